@@ -1,9 +1,11 @@
 //! `mesh30k agent`: attaches programs, language models and people to the mesh as agents.
 
+mod action;
 mod attach;
 mod attempt;
 mod checks;
 mod definition;
+mod gate;
 mod job_dir;
 mod log;
 mod model;
@@ -15,6 +17,7 @@ mod runner;
 mod save;
 mod sdk;
 mod serve;
+mod subscriber;
 mod tools;
 mod trial;
 
@@ -42,13 +45,18 @@ const ATTACH_HELP: &str = "Examples:
   mesh30k agent attach --save poet -- python3 poet.py
   mesh30k agent attach tally --resident -- python3 tally.py
   mesh30k agent attach diary --allow owner -- ./diary
+  mesh30k agent attach camera --on-event -- ./shoot.sh
   mesh30k agent attach --model qwen3:8b
   mesh30k agent attach --person anna
   mesh30k agent attach browser --mcp -- npx @playwright/mcp
 
 The program runs once per task. It reads the input from stdin and writes the
 result to stdout. It is not sandboxed: it runs with your permissions, on
-input from any user of the mesh unless you restrict it with --allow.";
+input from any user of the mesh unless you restrict it with --allow.
+
+With --on-event, it runs at each event's target time, with the payload on
+stdin. Exit code 0 is success. Exit code 75 states a conflict, with the last
+line of stderr as the reason.";
 
 /// Attach and manage agents: programs, models or people.
 #[derive(Subcommand)]
@@ -94,6 +102,9 @@ pub(crate) enum Agent {
     /// Run a program and terminate all its descendants (used by `agent attach`).
     #[command(hide = true, after_help = "Example: mesh30k agent reaper -- sleep 1")]
     Reaper {
+        /// Read the start time from stdin, and give this file to the program as its stdin.
+        #[arg(long, value_name = "FILE")]
+        held_input: Option<PathBuf>,
         /// The program to run.
         path: String,
         /// The program's arguments.
@@ -133,7 +144,7 @@ impl Agent {
             }
             Self::Sdk => Ok(Output::text_document(&sdk::single_file())),
             Self::Run { file } => runner::run_saved(session, &file),
-            Self::Reaper { path, arguments } => reaper::run(&path, &arguments),
+            Self::Reaper { held_input, path, arguments } => reaper::run(&path, &arguments, held_input.as_deref()),
         }
     }
 }

@@ -53,6 +53,13 @@ pub(crate) struct Attach {
     /// for example with the Python SDK.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "timeout"])]
     resident: bool,
+    /// Subscribe to events, and run the program at each event's target time. The program takes no tasks, unless you add
+    /// --slots to --resident or --manual.
+    #[arg(long, conflicts_with_all = ["model", "mcp"])]
+    on_event: bool,
+    /// Rate limit for events [default: 3600]
+    #[arg(long, value_name = "N", requires = "on_event", value_parser = clap::value_parser!(u32).range(1..))]
+    events_per_hour: Option<u32>,
     /// Run the program as an MCP server on stdio, and turn its tools into actions for plans. NAME defaults to the
     /// server's own name.
     #[arg(long, conflicts_with_all = ["model", "person", "manual", "resident", "skill", "spend", "trial"])]
@@ -101,7 +108,7 @@ pub(crate) struct Attach {
     /// Maximum number of concurrent tasks [default: 1; for a model, the slots of its server, or else 4]
     #[arg(long)]
     slots: Option<u16>,
-    /// Timeout for each task.
+    /// Timeout for each task or action.
     #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(TIMEOUT_S * SECOND_MS))]
     #[arg(value_parser = Span::within(SECOND_MS, TIMEOUT_S_MAX * SECOND_MS))]
     timeout: Span,
@@ -123,12 +130,16 @@ fn energy_source(word: &str) -> Result<EnergySource, serde_json::Error> {
 impl Attach {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let definition = self.definition(session)?;
+        definition.check_subscription(self.save).map_err(|error| UsageError(error.to_string()))?;
+        if self.trial.is_some() && !definition.takes_tasks() {
+            bail!(UsageError("this --on-event agent takes no tasks, so it has no trial; remove --trial".to_owned()));
+        }
         let name = match definition.program()?.filter(|_| self.mcp && self.name.is_none()) {
             Some(program) => name_of_server(session, &program)?,
             None => self.name()?,
         };
         // A person is asked a trial question only on request. A tool could have effects.
-        let has_trial = !self.no_trial && !definition.person && !definition.mcp;
+        let has_trial = !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
         let input = self.trial.or_else(|| has_trial.then(|| TRIAL_INPUT.to_owned()));
         if definition.has_concurrent_runs() {
             note(PRIVATE_DIRECTORIES);
@@ -162,6 +173,8 @@ impl Attach {
             description: self.description.clone(),
             input_schema: input_schema.as_ref().map(ToString::to_string),
             resident: self.resident,
+            on_event: self.on_event,
+            events_per_hour: self.events_per_hour,
             mcp: self.mcp,
             read_only: self.read_only.clone(),
             model: self.model.clone(),

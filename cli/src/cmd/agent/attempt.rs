@@ -1,16 +1,22 @@
 //! One attempt to run a job. The worker thread and the lease renewal thread share its state.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::holds::StartWindow;
 use mesh30k_api::work::{Accepted, ChunkRequest, DoneRequest, FailRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_platform::launch::QUIET_TIME;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::{LeaseId, Offer};
 use mesh30k_tasks_core::models::Head;
+
+use super::gate::{Gate, Hold, NoStart};
 
 /// Polling interval for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -24,12 +30,22 @@ pub(super) trait Backend: Send + Sync {
     /// Executes the job. Implementations must return soon after the attempt is over or has reached its time limit, as
     /// [`Attempt::wait`] does. They must stop all their background work before returning.
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer;
+
+    /// Executes the job once `gate` opens.
+    fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
+        gate.pass().map_err(|why| retryable_failure(why.to_string()))?;
+        self.answer(offer, attempt)
+    }
 }
 
 /// A handle to a running attempt. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Attempt {
-    begun: TimeMs,
+    /// When the time limit began. It is not set while the work waits for T.
+    begun: Arc<OnceLock<TimeMs>>,
+    hold: Arc<OnceLock<Arc<Hold>>>,
+    /// The directory of the agent's shared context.
+    context: Option<PathBuf>,
     limit: SpanMs,
     is_over: Arc<AtomicBool>,
     log: Arc<Mutex<Vec<u8>>>,
@@ -66,8 +82,39 @@ pub(super) fn keep_tail(tail: &mut Vec<u8>, bytes: &[u8], bytes_max: usize) {
 
 impl Attempt {
     pub(super) fn begin(limit: SpanMs) -> Self {
-        let (is_over, log, state) = Default::default();
-        Self { begun: monotonic(), limit, is_over, log, state, node: None }
+        Self { begun: Arc::new(monotonic().into()), ..Self::paused(limit) }
+    }
+
+    /// Returns an attempt whose time limit begins in [`Self::release`].
+    pub(super) fn paused(limit: SpanMs) -> Self {
+        let (begun, hold, is_over, log, state) = Default::default();
+        Self { begun, hold, context: None, limit, is_over, log, state, node: None }
+    }
+
+    /// Makes [`Self::end`] cancel `hold`.
+    pub(super) fn hold_with(&self, hold: Hold) -> Arc<Hold> {
+        Arc::clone(self.hold.get_or_init(|| Arc::new(hold)))
+    }
+
+    /// Calls [`Hold::release`], and ends the attempt if the work must not run. After a start, it waits until a report
+    /// no longer competes with other programs that start at T.
+    pub(super) fn release(&self, hold: &Hold, await_go: impl FnOnce() -> Option<StartWindow>) -> Result<i64, NoStart> {
+        let start = hold.release(await_go);
+        self.begun.get_or_init(monotonic);
+        match start {
+            Ok(_) => thread::sleep(QUIET_TIME),
+            Err(NoStart::Ended) => {}
+            Err(_) => self.end(),
+        }
+        start
+    }
+
+    pub(super) fn with_context(self, context: Option<PathBuf>) -> Self {
+        Self { context, ..self }
+    }
+
+    pub(super) fn context(&self) -> Option<&Path> {
+        self.context.as_deref()
     }
 
     pub(super) fn with_node(self, client: ApiClient, lease: LeaseId) -> Self {
@@ -98,6 +145,13 @@ impl Attempt {
 
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
+        if let Some(hold) = self.hold.get() {
+            hold.cancel();
+        }
+    }
+
+    fn has_timed_out(&self) -> bool {
+        self.begun.get().is_some_and(|begun| monotonic().since_ms(*begun) >= self.limit.0)
     }
 
     pub(super) fn is_over(&self) -> bool {
@@ -112,7 +166,7 @@ impl Attempt {
                 Err(RecvTimeoutError::Disconnected) => {
                     return Err(retryable_failure("the agent stopped without answering"));
                 }
-                Err(RecvTimeoutError::Timeout) if monotonic().since_ms(self.begun) >= self.limit.0 => {
+                Err(RecvTimeoutError::Timeout) if self.has_timed_out() => {
                     return Err(retryable_failure(format!("no answer within {}", self.limit)));
                 }
                 Err(RecvTimeoutError::Timeout) => {}

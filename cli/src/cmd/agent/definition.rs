@@ -49,6 +49,10 @@ pub(super) struct Definition {
     pub(super) directory: Option<PathBuf>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) resident: bool,
+    /// The agent subscribes to events.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) on_event: bool,
+    pub(super) events_per_hour: Option<u32>,
     /// The program is an MCP server on stdio.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) mcp: bool,
@@ -90,6 +94,8 @@ impl Default for Definition {
             command: Vec::new(),
             directory: None,
             resident: false,
+            on_event: false,
+            events_per_hour: None,
             mcp: false,
             read_only: Vec::new(),
             model: None,
@@ -113,7 +119,7 @@ impl Default for Definition {
 
 /// The reason why the text of a definition is invalid.
 #[derive(Debug, thiserror::Error)]
-enum DefinitionError {
+pub(super) enum DefinitionError {
     #[error("line {line}: {message}")]
     Syntax { line: usize, message: String },
     #[error("set exactly one of `command`, `model` and `person`")]
@@ -122,6 +128,12 @@ enum DefinitionError {
     ResidentWithoutCommand,
     #[error("`mcp` needs a `command`, and cannot be combined with `resident` or `skill`")]
     McpCombination,
+    #[error("a model or an MCP server cannot subscribe to events; remove `on_event`")]
+    CannotSubscribe,
+    #[error("a plain --on-event program takes no tasks; remove --slots, or attach it again under another name")]
+    ActionWithSlots,
+    #[error("a person sees events only in a terminal, so --person --on-event cannot be saved")]
+    SavedPersonOnEvent,
     #[error("`timeout_s` is {timeout_s}, but must be between 1 and {TIMEOUT_S_MAX}")]
     Timeout { timeout_s: u64 },
 }
@@ -154,7 +166,28 @@ impl Definition {
         if !(1..=TIMEOUT_S_MAX).contains(&it.timeout_s) {
             return Err(DefinitionError::Timeout { timeout_s: it.timeout_s });
         }
+        it.check_subscription(true)?;
         Ok(it)
+    }
+
+    /// Checks that the agent can act on events, if it subscribes to them.
+    pub(super) fn check_subscription(&self, is_saved: bool) -> Result<(), DefinitionError> {
+        if !self.on_event {
+            Ok(())
+        } else if self.model.is_some() || self.mcp {
+            Err(DefinitionError::CannotSubscribe)
+        } else if self.person && is_saved {
+            Err(DefinitionError::SavedPersonOnEvent)
+        } else if !self.command.is_empty() && !self.resident && self.takes_tasks() {
+            Err(DefinitionError::ActionWithSlots)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns `false` for an agent that only acts on events.
+    pub(super) fn takes_tasks(&self) -> bool {
+        !self.on_event || self.person || self.slots.is_some_and(|slots| slots > 0)
     }
 
     /// Returns the text of the agent's file. It pins the program's path, working directory and `PATH`, and a model
@@ -186,6 +219,7 @@ impl Definition {
     pub(super) fn example_call(&self, name: AgentName) -> String {
         match self.model {
             Some(_) => format!("mesh30k chat --model {name}"),
+            None if self.on_event => format!("mesh30k event broadcast --to {name} --in 5s"),
             None if self.mcp => "mesh30k plan actions".to_owned(),
             None => format!("mesh30k run {name} --text \"...\""),
         }
@@ -256,9 +290,9 @@ impl Definition {
             input_schema: self.input_schema.as_deref().map(str::parse::<InputSchema>).transpose()?,
             skill,
             price_uftns: price.unwrap_or(if kind.is_private() { Uftns(0) } else { PUBLIC_PRICE }),
-            slots: self.slots.unwrap_or(slots),
-            on_event: false,
-            events_per_hour: None,
+            slots: if self.takes_tasks() { self.slots.unwrap_or(slots) } else { 0 },
+            on_event: self.on_event,
+            events_per_hour: self.events_per_hour,
             lease_ms: LEASE_MS,
             timeout_ms: (!self.resident).then_some(self.timeout_s.saturating_mul(1_000)),
             energy: self.energy,
@@ -296,6 +330,9 @@ mod tests {
             ("person = true\nmcp = true", "`mcp` needs a `command`"),
             ("person = true\ntimeout_s = 0", "between 1 and"),
             ("person = true\nalow = ['owner']", "line 2: unknown field `alow`"),
+            ("command = ['a']\non_event = true\nslots = 1", "takes no tasks"),
+            ("model = 'm'\non_event = true", "cannot subscribe"),
+            ("person = true\non_event = true", "only in a terminal"),
             ("person = true\ndescription = ''", "the description has 0 bytes"),
             ("command = [", "line 1"),
         ] {

@@ -29,6 +29,13 @@ impl JobDir {
         self.0.join("state")
     }
 
+    /// Stores the input of a held run, and returns the file's path.
+    pub(super) fn write_input(&self, input: &[u8]) -> io::Result<PathBuf> {
+        let file = self.0.join("input");
+        fs::write(&file, input)?;
+        Ok(file)
+    }
+
     pub(super) fn read_state(&self) -> Result<String> {
         read_text(&self.state_file(), STATE_BYTES_MAX as u64)
     }

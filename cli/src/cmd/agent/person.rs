@@ -4,14 +4,15 @@
 
 use std::io::{IsTerminal as _, stdin};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-use mesh30k_api::work::DoneRequest;
+use mesh30k_api::work::{DoneRequest, FailRequest};
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
 use mesh30k_terminal::wrap;
 
-use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure, text_of};
+use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
+use super::gate::Gate;
 use crate::output::note;
 
 /// Maximum number of buffered input lines.
@@ -39,26 +40,57 @@ impl Person {
         thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
         person
     }
+
+    /// Shows an event's message once `gate` opens, and waits for a response. Returns the person's objection, if any.
+    pub(super) fn confirm(&self, payload: &[u8], attempt: &Attempt, gate: Gate) -> Result<Option<String>, FailRequest> {
+        let message = readable(payload)?;
+        gate.pass().map_err(|why| retryable_failure(why.to_string()))?;
+        note("");
+        note("  Event:");
+        show(message);
+        let typed = self.take_keyboard();
+        note("  Press Enter to confirm the event, or type `no` and a reason:");
+        let response = attempt.wait(&typed)?;
+        let first_word = response.trim().split(|letter: char| !letter.is_alphabetic()).next();
+        let is_objection = first_word.is_some_and(|word| ["n", "no"].iter().any(|no| word.eq_ignore_ascii_case(no)));
+        Ok(is_objection.then_some(response))
+    }
+
+    /// Waits until no earlier question or event needs the keyboard.
+    fn take_keyboard(&self) -> MutexGuard<'_, Receiver<String>> {
+        let typed = self.typed.lock().unwrap_or_else(PoisonError::into_inner);
+        if stdin().is_terminal() {
+            // Discard input that was typed before the prompt was shown.
+            typed.try_iter().for_each(drop);
+        }
+        typed
+    }
+}
+
+fn readable(input: &[u8]) -> Result<&str, FailRequest> {
+    let text =
+        std::str::from_utf8(input).map_err(|_| permanent_failure("this agent accepts only UTF-8 text as input"))?;
+    if text.lines().count().max(text.len() / COLUMNS) > LINES_MAX {
+        return Err(permanent_failure(format!(
+            "the text is too long for a person: the limit is {LINES_MAX} lines of {COLUMNS} bytes"
+        )));
+    }
+    Ok(text)
+}
+
+fn show(text: &str) {
+    text.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)).for_each(note);
 }
 
 impl Backend for Person {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let question = text_of(offer)?;
-        if question.lines().count().max(question.len() / COLUMNS) > LINES_MAX {
-            return Err(permanent_failure(format!(
-                "the question is too long for a person: the limit is {LINES_MAX} lines of {COLUMNS} bytes"
-            )));
-        }
-        let typed = self.typed.lock().unwrap_or_else(PoisonError::into_inner);
-        if stdin().is_terminal() {
-            // Discard input that was typed before the question was shown.
-            typed.try_iter().for_each(drop);
-        }
+        let question = readable(&offer.input)?;
+        let typed = self.take_keyboard();
         note("");
         if offer.kind == OfferKind::Trial {
             note("  This is the trial question. Only you see the answer.");
         }
-        question.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)).for_each(note);
+        show(question);
         note("  Type your answer on one line, or answer in the dashboard (an empty line skips the task):");
         let output = attempt.wait(&typed)?;
         if output.trim().is_empty() {

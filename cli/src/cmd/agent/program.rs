@@ -20,12 +20,13 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_platform::process::own_executable;
 use mesh30k_runtime::supervise::die_with_parent;
 use mesh30k_tasks::attached::{contains_token, one_line};
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind};
+use mesh30k_tasks_core::attached::{EventTarget, OUTPUT_BYTES_MAX, Offer, OfferKind};
 use mesh30k_types::output::Exit;
 use rustix::fs::{Access, access};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid};
 
 use super::attempt::{Answer, Attempt, Backend, keep_tail, permanent_failure, retryable_failure};
+use super::gate::Gate;
 use super::job_dir::JobDir;
 use super::model::API_KEY_VARIABLE;
 use super::reaper::GRACE;
@@ -33,7 +34,7 @@ use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
 
 /// The arguments with which `mesh30k` runs a program under a reaper.
-const REAPER_ARGUMENTS: [&str; 3] = ["agent", "reaper", "--"];
+const REAPER_ARGUMENTS: [&str; 2] = ["agent", "reaper"];
 /// Maximum time for the reaper to stop a program and its descendants.
 const STOP_MAX: Duration = GRACE.saturating_add(Duration::from_secs(3));
 /// How long the stderr pipe of a stopped program may take to close.
@@ -45,7 +46,13 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
 /// Environment variable with the path of the agent's state file.
 const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
+/// Environment variable with the directory of the agent's shared context.
+const CONTEXT_VARIABLE: &str = "MESH30K_CONTEXT";
+const EVENT_ID_VARIABLE: &str = "MESH30K_EVENT_ID";
+/// Environment variable with an event's target time on this machine's clock, in microseconds since the Unix epoch.
+const EVENT_AT_VARIABLE: &str = "MESH30K_EVENT_AT_US";
 
+#[derive(Clone)]
 pub(super) struct Program {
     pub(super) path: String,
     arguments: Vec<String>,
@@ -54,6 +61,15 @@ pub(super) struct Program {
     reaper: Option<PathBuf>,
     /// If set, each run has its own working directory, with links to the entries of this one.
     mirrored: Option<PathBuf>,
+}
+
+/// Why a program runs.
+#[derive(Clone, Copy)]
+enum Purpose {
+    /// A job with this idempotency key. Stdout is its result.
+    Job(Hash),
+    /// An event's action. Stdout goes to the agent's log.
+    Action(EventTarget),
 }
 
 /// The result of a program run that was not cancelled.
@@ -81,13 +97,24 @@ const ENDS: usize = 3;
 
 impl Backend for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let mut run = self.run(offer, attempt)?;
+        let mut run = self.run(Purpose::Job(offer.key), &offer.input, attempt, None)?;
         // A kill from outside need not be the input's fault, so the program gets a second try.
         if run.status.signal().is_some_and(is_external) && !offer.at_most_once {
             attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
-            run = self.run(offer, attempt)?;
+            run = self.run(Purpose::Job(offer.key), &offer.input, attempt, None)?;
         }
-        let Run { status, printed: Printed { stdout, mut stderr }, dir } = run;
+        run.into_answer(offer, attempt)
+    }
+
+    /// A killed program gets no second try, because its start time has passed.
+    fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
+        self.run(Purpose::Job(offer.key), &offer.input, attempt, Some(gate))?.into_answer(offer, attempt)
+    }
+}
+
+impl Run {
+    fn into_answer(self, offer: &Offer, attempt: &Attempt) -> Answer {
+        let Self { status, printed: Printed { stdout, mut stderr }, dir } = self;
         let code = match (status.code().map(u8::try_from), status.signal().map(u8::try_from)) {
             (Some(Ok(code)), _) => code,
             // An exit code would tell the caller of an at-most-once job that its outcome is known.
@@ -121,12 +148,16 @@ fn is_external(signal: i32) -> bool {
 fn with_last_stderr_line(mut failure: FailRequest, ends: &Receiver<Ended>) -> FailRequest {
     while let Ok(ended) = ends.recv_timeout(STDERR_WAIT) {
         if let Ended::Stderr(tail) = ended
-            && let Some(line) = String::from_utf8_lossy(&tail).trim_end().lines().next_back()
+            && let Some(line) = last_line(&tail)
         {
-            failure.reason = format!("{} (stderr: {})", failure.reason, one_line(line));
+            failure.reason = format!("{} (stderr: {line})", failure.reason);
         }
     }
     failure
+}
+
+pub(super) fn last_line(output: &[u8]) -> Option<String> {
+    String::from_utf8_lossy(output).trim_end().lines().next_back().map(one_line)
 }
 
 /// Hashes a file's size and its first [`FINGERPRINT_BYTES_MAX`] bytes.
@@ -201,12 +232,22 @@ impl Program {
     /// Builds the command that starts the program under a reaper, in a new process group. The program does not inherit
     /// the passphrase or any variable that contains an API token. It is stopped if the spawning thread exits.
     pub(super) fn command(&self) -> Command {
+        self.command_with(None)
+    }
+
+    /// With `held_input`, the reaper expects a gate as its stdin, and gives that file to the program.
+    fn command_with(&self, held_input: Option<&Path>) -> Command {
         let mut command = Command::new(self.reaper.as_deref().unwrap_or(Path::new(&self.path)));
         if self.reaper.is_some() {
-            command.args(REAPER_ARGUMENTS).arg(&self.path);
+            command.args(REAPER_ARGUMENTS);
+            if let Some(file) = held_input {
+                command.arg("--held-input").arg(file);
+            }
+            command.arg("--").arg(&self.path);
         }
         command.args(&self.arguments).env_remove(PASSPHRASE_VARIABLE).env_remove(TOKEN_VARIABLE).process_group(0);
         command.env_remove(API_TOKEN_VARIABLE).env_remove(SOCKET_VARIABLE).env_remove(API_KEY_VARIABLE);
+        command.env_remove(CONTEXT_VARIABLE);
         for (name, _) in env::vars_os().filter(|(_, value)| contains_token(&value.to_string_lossy())) {
             command.env_remove(name);
         }
@@ -214,23 +255,50 @@ impl Program {
         command
     }
 
-    fn run(&self, offer: &Offer, attempt: &Attempt) -> Result<Run, FailRequest> {
+    /// Runs the program once `gate` opens. Returns its exit status and the end of its stderr.
+    pub(super) fn act(
+        &self,
+        event: EventTarget,
+        payload: &[u8],
+        attempt: &Attempt,
+        gate: Gate,
+    ) -> Result<(ExitStatus, Vec<u8>), FailRequest> {
+        let run = self.run(Purpose::Action(event), payload, attempt, Some(gate))?;
+        Ok((run.status, run.printed.stderr))
+    }
+
+    fn run(&self, purpose: Purpose, input: &[u8], attempt: &Attempt, gate: Option<Gate>) -> Result<Run, FailRequest> {
+        if gate.is_some() {
+            // The file may have changed since the agent was attached, and `exec` would tell only at T.
+            Self::locate(&self.path).map_err(|error| retryable_failure(error.to_string()))?;
+        }
         let dir = JobDir::create(&attempt.state());
         let dir = dir.map_err(|error| {
             retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
         })?;
-        let mut command = self.command();
-        command.env(KEY_VARIABLE, offer.key.to_string()).env(STATE_VARIABLE, dir.state_file());
+        let held_input = gate.is_some().then(|| dir.write_input(input)).transpose();
+        let held_input = held_input
+            .map_err(|error| retryable_failure(format!("cannot write the input to a temporary file: {error}")))?;
+        let mut command = self.command_with(held_input.as_deref());
+        match purpose {
+            Purpose::Job(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
+            Purpose::Action(event) => {
+                command.env(EVENT_ID_VARIABLE, event.id.to_string()).env(EVENT_AT_VARIABLE, event.at_us.to_string())
+            }
+        };
+        command.envs(attempt.context().map(|directory| (CONTEXT_VARIABLE, directory)));
         if let Some(home) = &self.mirrored {
             let work_dir = dir.mirror(home);
             let work_dir =
                 work_dir.map_err(|error| retryable_failure(format!("cannot create a working directory: {error}")))?;
             command.current_dir(&work_dir).env("PWD", &work_dir);
         }
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(gate.map_or_else(Stdio::piped, Gate::into_stdin)).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child =
             command.spawn().map_err(|error| retryable_failure(format!("cannot start the program: {error}")))?;
-        let ends = watch(&mut child, offer.input.clone(), attempt.clone());
+        // The command's copy of the gate would hide the reaper's death.
+        drop(command);
+        let ends = watch(&mut child, purpose, input.to_vec(), attempt.clone());
         let printed = collect(&mut child, &ends, attempt);
         let status =
             stop(&mut child).map_err(|error| retryable_failure(format!("cannot wait for the program: {error}")))?;
@@ -239,37 +307,44 @@ impl Program {
 }
 
 /// Spawns one thread per pipe. A single thread could deadlock by waiting on one pipe while the program fills another.
-fn watch(child: &mut Child, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended> {
+fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) -> Receiver<Ended> {
     let (sender, ends) = sync_channel(ENDS);
-    let (Some(mut stdin), Some(stdout), Some(mut stderr)) =
-        (child.stdin.take(), child.stdout.take(), child.stderr.take())
-    else {
+    let (Some(stdout), Some(stderr)) = (child.stdout.take(), child.stderr.take()) else {
         return ends;
     };
     let pid = Pid::from_child(child);
     let tell_stdout = sender.clone();
     let tell_stderr = sender.clone();
-    thread::spawn(move || stdin.write_all(&input));
+    if let Some(mut stdin) = child.stdin.take() {
+        thread::spawn(move || stdin.write_all(&input));
+    }
+    let logger = attempt.clone();
     thread::spawn(move || {
         let mut bytes = Vec::new();
-        let read = stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes);
-        tell_stdout.send(Ended::Stdout(read.map(|_| bytes)))
+        let read = match purpose {
+            Purpose::Job(_) => stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map(|_| bytes),
+            Purpose::Action(_) => Ok(copy_to_log(stdout, &logger)),
+        };
+        tell_stdout.send(Ended::Stdout(read))
     });
-    thread::spawn(move || {
-        let mut bytes = [0; 4_096];
-        let mut tail = Vec::new();
-        while let Ok(count @ 1..) = stderr.read(&mut bytes) {
-            attempt.log(&bytes[..count]);
-            keep_tail(&mut tail, &bytes[..count], STDERR_BYTES_MAX);
-        }
-        tell_stderr.send(Ended::Stderr(tail))
-    });
+    thread::spawn(move || tell_stderr.send(Ended::Stderr(copy_to_log(stderr, &attempt))));
     thread::spawn(move || {
         // Do not reap the child yet, so that its process group ID cannot be reused.
         let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
         sender.send(Ended::Process)
     });
     ends
+}
+
+/// Logs a pipe until it closes. Returns its last [`STDERR_BYTES_MAX`] bytes.
+fn copy_to_log(mut pipe: impl Read, attempt: &Attempt) -> Vec<u8> {
+    let mut bytes = [0; 4_096];
+    let mut tail = Vec::new();
+    while let Ok(count @ 1..) = pipe.read(&mut bytes) {
+        attempt.log(&bytes[..count]);
+        keep_tail(&mut tail, &bytes[..count], STDERR_BYTES_MAX);
+    }
+    tail
 }
 
 fn collect(child: &mut Child, ends: &Receiver<Ended>, attempt: &Attempt) -> Result<Printed, FailRequest> {
@@ -316,120 +391,4 @@ fn kill_group(child: &mut Child) {
 }
 
 #[cfg(test)]
-mod tests {
-    use mesh30k_ledger::types::SpanMs;
-
-    use super::super::attempt::ask;
-    use super::*;
-
-    /// The test binary has no reaper command, so the whole-system tests cover the reaper.
-    fn shell(script: &str) -> Program {
-        Program { reaper: None, ..Program::find("sh", &["-c".to_owned(), script.to_owned()]).unwrap() }
-    }
-
-    fn answer(kind: OfferKind, script: &str) -> Answer {
-        shell(script).answer(&Offer::new(kind, Hash::ZERO, Vec::new()), &Attempt::begin(SpanMs(60_000)))
-    }
-
-    #[test]
-    fn tasks_return_bytes_and_events_return_text() {
-        let output = |kind, script: &str| answer(kind, script).ok().map(|done| done.output);
-        for (script, of_task, of_event) in [
-            ("printf 'a\\n\\n'", b"a\n\n".to_vec(), Some(b"a".to_vec())),
-            ("printf '\\303'", vec![0o303], None),
-            ("true", Vec::new(), None),
-        ] {
-            assert_eq!(
-                [OfferKind::Task, OfferKind::Question].map(|kind| output(kind, script)),
-                [Some(of_task), of_event]
-            );
-        }
-    }
-
-    #[test]
-    fn non_zero_exit_returns_code_and_end_of_stderr() {
-        let failed = answer(OfferKind::Task, "seq 9999 >&2; echo a; exit 3").unwrap_err();
-        assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(3), false));
-        assert_eq!(failed.stdout, "a\n");
-        assert!(failed.reason.len() == STDERR_BYTES_MAX && failed.reason.ends_with("9998\n9999\n"), "{failed:?}");
-    }
-
-    #[test]
-    fn crash_is_the_failure_of_its_input_and_runs_once() {
-        let home = tempfile::tempdir().unwrap();
-        let runs = home.path().join("runs");
-        let script = format!("ulimit -c 0; echo >> {}; printf oops >&2; kill -SEGV $$", runs.display());
-        let failed = answer(OfferKind::Task, &script).unwrap_err();
-        assert_eq!((failed.exit_code, failed.retry), (NonZeroU8::new(139), false));
-        assert_eq!(failed.reason, "oops\nthe program was killed by SIGSEGV\n");
-        assert_eq!(std::fs::read(runs).unwrap().len(), 1);
-    }
-
-    #[test]
-    fn private_directory_keeps_relative_paths_and_hides_new_files() {
-        let home = tempfile::tempdir().unwrap();
-        std::fs::write(home.path().join("script"), "cat >> scratch; cat scratch").unwrap();
-        let program = shell("sh script").with_private_directories(home.path().to_owned());
-        for input in ["1", "2"] {
-            assert_eq!(ask(&program, input, 60_000), Ok(input.to_owned()));
-        }
-    }
-
-    #[test]
-    fn fingerprint_depends_on_content_and_not_on_location() {
-        let [first, moved, changed] = ["v1", "v1", "v2"].map(|content| {
-            let script = tempfile::NamedTempFile::new().unwrap();
-            std::fs::write(&script, content).unwrap();
-            shell(script.path().to_str().unwrap()).fingerprint().unwrap()
-        });
-        assert!(first == moved && first != changed);
-        assert_ne!(shell("echo 1").fingerprint().unwrap(), shell("echo 2").fingerprint().unwrap());
-    }
-
-    #[test]
-    fn missing_program_is_refused() {
-        for path in ["no-such-command", "./no/such/file", "/"] {
-            assert!(Program::find(path, &[]).is_err(), "{path}");
-        }
-    }
-
-    #[test]
-    fn successful_exit_returns_stdout() {
-        let input = "x".repeat(300_000);
-        assert_eq!(ask(&shell("cat"), &input, 60_000).as_ref(), Ok(&input));
-        for script in ["printf a", "sleep 600 & printf a", "head -c 999999 /dev/zero >&2; printf a"] {
-            assert_eq!(ask(&shell(script), &input, 60_000), Ok("a".to_owned()), "{script}");
-        }
-    }
-
-    #[test]
-    fn killed_program_restarts_with_original_state() {
-        let home = tempfile::tempdir().unwrap();
-        let script = "printf x >> $MESH30K_WORK_STATE; mkdir \"$(cat)/once\" && kill -9 $$; cat $MESH30K_WORK_STATE";
-        assert_eq!(ask(&shell(script), home.path().to_str().unwrap(), 60_000), Ok("x".to_owned()));
-    }
-
-    #[test]
-    fn killed_program_is_not_restarted_for_an_at_most_once_call() {
-        let home = tempfile::tempdir().unwrap();
-        let file = home.path().join("calls");
-        let program = shell("echo >> \"$(cat)\"; kill -9 $$");
-        let offer = Offer::new(OfferKind::Task, Hash::ZERO, file.to_str().unwrap().into());
-        let failed = program.answer(&Offer { at_most_once: true, ..offer }, &Attempt::begin(SpanMs(60_000)));
-        assert_eq!((failed.unwrap_err().exit_code, std::fs::read(file).unwrap().len()), (None, 1));
-    }
-
-    #[test]
-    fn failures_report_reason_and_retryability() {
-        for (script, limit_ms, words, retry) in [
-            ("yes; sleep 600", 60_000, "more than 2097152 bytes", false),
-            ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
-            ("printf hal; kill -9 $$", 60_000, "SIGKILL", false),
-            ("echo stuck >&2; sleep 600", 1_000, "(stderr: stuck)", true),
-            ("echo a; sleep 600", 200, "no answer within", true),
-        ] {
-            let failed = ask(&shell(script), "", limit_ms).unwrap_err();
-            assert!(failed.0.contains(words) && failed.1 == retry, "{script}: {failed:?}");
-        }
-    }
-}
+mod tests;

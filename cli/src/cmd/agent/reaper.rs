@@ -6,19 +6,25 @@
 //!
 //! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its parent dies. It sends
 //! SIGTERM to all descendants and SIGKILL after a grace period. It then exits in the same way as the program did.
+//!
+//! The reaper of a held run forks at once, and lets its child execute the program when the [`Gate`] opens.
 
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{self, Command};
 use std::time::Duration;
 
 use mesh30k_platform::control::become_subreaper;
+use mesh30k_platform::launch::{COMMAND_PREFIX, Launcher, QUIET_TIME};
 use mesh30k_platform::process::descendants;
 use mesh30k_runtime::supervise::die_with_parent;
 use rustix::process::{Pid, Resource, Rlimit, Signal, WaitOptions, WaitStatus, kill_process, setrlimit, wait};
 use tokio::signal::unix::{self, SignalKind};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
+use super::gate::Gate;
 use crate::output::note;
 
 /// Time between SIGTERM and SIGKILL for a program that is stopped.
@@ -42,12 +48,13 @@ struct Reaper {
 /// Runs the program and ends this process with its exit code or signal.
 ///
 /// A failure of the reaper itself ends it with SIGKILL, so that it is never mistaken for the program's exit code.
-pub(super) fn run(path: &str, arguments: &[String]) -> ! {
+pub(super) fn run(path: &str, arguments: &[String], held_input: Option<&Path>) -> ! {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let status = runtime.and_then(|runtime| runtime.block_on(supervise(path, arguments))).unwrap_or_else(|error| {
-        note(format_args!("cannot start {path}: {error}"));
-        None
-    });
+    let status =
+        runtime.and_then(|runtime| runtime.block_on(supervise(path, arguments, held_input))).unwrap_or_else(|error| {
+            note(format_args!("cannot start {path}: {error}"));
+            None
+        });
     if let Some(code) = status.and_then(WaitStatus::exit_status) {
         process::exit(code);
     }
@@ -58,16 +65,23 @@ pub(super) fn run(path: &str, arguments: &[String]) -> ! {
     process::abort()
 }
 
-async fn supervise(path: &str, arguments: &[String]) -> io::Result<Option<WaitStatus>> {
+async fn supervise(path: &str, arguments: &[String], held_input: Option<&Path>) -> io::Result<Option<WaitStatus>> {
     // The program shares this process group, and may signal all of it.
     let _ignored = [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()].map(unix::signal);
-    let mut terminate = unix::signal(SignalKind::terminate())?;
     let exits = unix::signal(SignalKind::child())?;
-    // Until now, the parent's death would have killed this process outright.
     become_subreaper()?;
-    let mut command = Command::new(path);
-    die_with_parent(command.args(arguments));
-    let mut reaper = Reaper { program: Pid::from_child(&command.spawn()?), status: None, exits };
+    // Until SIGTERM has a handler, it kills this process, and with it a child that waits for T.
+    let launched = held_input.map(|input| launch(path, arguments, input)).transpose()?;
+    let mut terminate = unix::signal(SignalKind::terminate())?;
+    let program = if let Some(program) = launched {
+        sleep(QUIET_TIME).await;
+        program
+    } else {
+        let mut command = Command::new(path);
+        die_with_parent(command.args(arguments));
+        Pid::from_child(&command.spawn()?)
+    };
+    let mut reaper = Reaper { program, status: None, exits };
     let grace = loop {
         if !reaper.reap() || reaper.status.is_some() {
             break LEFTOVER_GRACE;
@@ -86,6 +100,22 @@ async fn supervise(path: &str, arguments: &[String]) -> io::Result<Option<WaitSt
         }
     }
     Ok(reaper.status)
+}
+
+/// Forks, and blocks until the child has executed the program at T or never will.
+fn launch(path: &str, arguments: &[String], input: &Path) -> io::Result<Pid> {
+    let gate = Gate::from_stdin()?;
+    let [shell, prefix @ ..] = COMMAND_PREFIX;
+    let mut command = Command::new(shell);
+    die_with_parent(command.args(prefix).arg(path).args(arguments).stdin(File::open(input)?));
+    let launcher = Launcher::attach(&mut command)?;
+    let child = Pid::from_child(&command.spawn()?);
+    drop(command);
+    if gate.launch(launcher).is_err() {
+        // A suspended child would start the program when it continues.
+        let _ = kill_process(child, Signal::KILL);
+    }
+    Ok(child)
 }
 
 impl Reaper {

@@ -9,6 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use mesh30k_api::agents::Declaration;
 use mesh30k_api::work::{SuperviseAnswer, SuperviseRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
@@ -25,7 +26,7 @@ pub(super) struct Resident<'a> {
     program: &'a Program,
     client: ApiClient,
     token: &'a str,
-    slots: u16,
+    declared: &'a Declaration,
     is_stopping: &'a AtomicBool,
     /// The program's output that has not been sent to the agent's log yet.
     log: Arc<Mutex<Vec<u8>>>,
@@ -36,11 +37,11 @@ impl<'a> Resident<'a> {
         program: &'a Program,
         api: &str,
         token: &'a str,
-        slots: u16,
+        declared: &'a Declaration,
         is_stopping: &'a AtomicBool,
     ) -> Self {
         let client = ApiClient::with_timeout(api, ASK_TIMEOUT).with_token(token);
-        Self { program, client, token, slots, is_stopping, log: Arc::default() }
+        Self { program, client, token, declared, is_stopping, log: Arc::default() }
     }
 
     /// Supervises the program until the agent is detached. Stops the old processes before each restart.
@@ -63,7 +64,8 @@ impl<'a> Resident<'a> {
     fn start(&self) -> Result<Child> {
         let mut command = self.program.command();
         command.env("MESH30K_API", self.client.base()).env("MESH30K_WORK_TOKEN", self.token);
-        command.env("MESH30K_WORK_SLOTS", self.slots.to_string()).stdin(Stdio::null());
+        command.env("MESH30K_WORK_SLOTS", self.declared.slots.to_string()).stdin(Stdio::null());
+        command.envs(self.declared.on_event.then_some(("MESH30K_ON_EVENT", "1")));
         let (mut output, writer) = io::pipe().context("cannot create a pipe for the program's output")?;
         command.stdout(writer.try_clone()?).stderr(writer);
         let log = Arc::clone(&self.log);

@@ -14,12 +14,14 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_types::agent_name::AgentName;
 
+use super::action::Actor;
 use super::attempt::Backend;
 use super::definition::Definition;
 use super::model::{Found, Model};
 use super::person::Person;
 use super::resident::Resident;
 use super::serve::Server;
+use super::subscriber::Subscriber;
 use super::tools::ToolServer;
 use super::trial;
 use crate::output::note;
@@ -74,7 +76,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
     });
     let tools = start_tools(name, definition, &owner)?;
     declared.tools = tools.as_deref().map(ToolServer::tools).unwrap_or_default();
-    let backend = backend(definition, found, tools.clone(), &parent)?;
+    let (backend, actor) = backend(definition, found, tools.clone(), &parent)?;
     let resident = definition.program()?.filter(|_| definition.resident);
     // Only the first stop reason is kept.
     let (end, ends) = sync_channel(1);
@@ -87,14 +89,22 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         prints_results: AtomicBool::new(false),
         is_stopping: AtomicBool::new(false),
     });
+    let subscribe = |actor| Subscriber::new(&server.client, attached.agent, actor, server.limit);
+    let subscriber = actor.filter(|_| definition.on_event && !definition.resident).map(subscribe).transpose()?;
     follow_parent(session, &owner, name, definition, parent, (Arc::clone(&server), end.clone()));
     let (why, is_detached) = thread::scope(|scope| {
         if let Some(tools) = &tools {
             scope.spawn(|| tools.supervise(&server.is_stopping));
         }
+        if let Some(subscriber) = &subscriber {
+            scope.spawn(|| {
+                subscriber.serve();
+                drop(end.try_send(End::Detached));
+            });
+        }
         if let Some(program) = &resident {
             scope.spawn(|| {
-                let it = Resident::new(program, owner.base(), &attached.token, declared.slots, &server.is_stopping);
+                let it = Resident::new(program, owner.base(), &attached.token, &declared, &server.is_stopping);
                 drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
             });
         } else {
@@ -107,6 +117,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         }
         let why = ends.recv().unwrap_or(End::Stopped);
         server.is_stopping.store(true, Ordering::Relaxed);
+        subscriber.iter().for_each(Subscriber::stop);
         let detach = || server.client.post::<_, Accepted>("/v1/work/detach", &()).is_ok();
         let is_detached = matches!(why, End::Detached) || detach();
         (why, is_detached)
@@ -149,28 +160,34 @@ fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> R
     definition.program()?.filter(|_| definition.mcp).map(start).transpose()
 }
 
+/// Returns what runs the agent's jobs, and what would act on its events.
 fn backend(
     definition: &Definition,
     found: Option<Found>,
     tools: Option<Arc<ToolServer>>,
     parent: &Parent,
-) -> Result<Box<dyn Backend>> {
+) -> Result<(Arc<dyn Backend>, Option<Actor>)> {
     if let Some(tools) = tools {
-        return Ok(Box::new(tools));
+        return Ok((Arc::new(tools), None));
     }
     if let Some(found) = found {
         announce(found.summary());
-        return Ok(Box::new(Model::new(found)));
+        return Ok((Arc::new(Model::new(found)), None));
     }
-    Ok(match (definition.program()?, parent) {
-        (Some(program), _) if definition.has_concurrent_runs() => {
+    if let Some(mut program) = definition.program()? {
+        if definition.has_concurrent_runs() {
             let home = std::env::current_dir().context("cannot read the working directory")?;
-            Box::new(program.with_private_directories(home))
+            program = program.with_private_directories(home);
         }
-        (Some(program), _) => Box::new(program),
-        (None, Parent::User { .. }) => Box::new(Person::at_terminal()),
-        (None, Parent::Node) => Box::new(Person::without_terminal()),
-    })
+        let actor = Actor::Program(program.clone());
+        return Ok((Arc::new(program), Some(actor)));
+    }
+    let person = Arc::new(match parent {
+        Parent::User { .. } => Person::at_terminal(),
+        Parent::Node => Person::without_terminal(),
+    });
+    let actor = Actor::Person(Arc::clone(&person));
+    Ok((person, Some(actor)))
 }
 
 fn introduce(

@@ -2,11 +2,13 @@
 //!
 //! A second thread renews the job's lease while it runs. An agent runs one loop per concurrent job.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, Job, StateRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
@@ -14,6 +16,7 @@ use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_terminal::millis;
 
 use super::attempt::{Answer, Attempt, Backend, retryable_failure};
+use super::gate::{self, NoStart};
 use crate::output::note;
 
 /// Long-poll route for the next job. Its `wait_ms` is shorter than the client's request timeout.
@@ -21,15 +24,15 @@ const NEXT: &str = "/v1/work/next?wait_ms=25000";
 /// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is much shorter than the
 /// lease.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DELIVERY_TRIES: usize = 3;
 
 /// State shared by all worker threads of an agent.
 pub(super) struct Server {
     /// A client that authenticates with the agent's token.
     pub(super) client: ApiClient,
-    pub(super) backend: Box<dyn Backend>,
+    pub(super) backend: Arc<dyn Backend>,
     pub(super) limit: SpanMs,
     /// Whether to print each result. False during the trial task, which prints its own result.
     pub(super) prints_results: AtomicBool,
@@ -60,14 +63,19 @@ impl Server {
     }
 
     fn work(&self, client: &ApiClient, job: &Job) {
-        let attempt = &Attempt::begin(self.limit).with_node(client.clone(), job.lease);
+        let attempt = if job.is_held { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
+        let attempt = &attempt.with_node(client.clone(), job.lease).with_context(job.context.clone());
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&job.state);
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
             scope.spawn(move || self.renew(client, job, attempt, &ended));
-            let done = self.backend.answer(&job.offer, attempt)?;
+            let done = if job.is_held {
+                self.answer_held(client, job, attempt)?
+            } else {
+                self.backend.answer(&job.offer, attempt)?
+            };
             let state = std::mem::take(&mut *attempt.state());
             if state != job.state {
                 let kept = client.post(&format!("/v1/work/{}/state", job.lease), &StateRequest { state });
@@ -89,6 +97,29 @@ impl Server {
         if prints_result {
             note(format_args!("  {}  {said}", job.offer.key.short()));
         }
+    }
+
+    /// Runs a job that starts at one instant with others. The node learns of the start before this returns.
+    fn answer_held(&self, client: &ApiClient, job: &Job, attempt: &Attempt) -> Answer {
+        let (hold, gate) =
+            gate::pair().map_err(|error| retryable_failure(format!("cannot create a socket: {error}")))?;
+        let hold = attempt.hold_with(hold);
+        thread::scope(|scope| {
+            let work = scope.spawn(|| self.backend.answer_held(&job.offer, attempt, gate));
+            let is_waiting = || !attempt.is_over() && !work.is_finished();
+            let start = attempt.release(&hold, || await_window(client, job, is_waiting));
+            if let Ok(started_us) = start {
+                let path = format!("/v1/work/{}/started", job.lease);
+                if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us })) {
+                    attempt.log(format!("cannot report the start: {error}\n").as_bytes());
+                }
+            }
+            let answer = work.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+            match start {
+                Ok(_) | Err(NoStart::Ended) => answer,
+                Err(why) => Err(retryable_failure(why.to_string())),
+            }
+        })
     }
 
     /// Sends heartbeats to renew the job's lease until the job ends.
@@ -117,12 +148,37 @@ impl Server {
     }
 }
 
+/// Says that a held job is ready, and polls for its start time. Returns `None` if the job must not start.
+fn await_window(client: &ApiClient, job: &Job, is_waiting: impl Fn() -> bool) -> Option<StartWindow> {
+    let path = format!("/v1/work/{}/hold?wait_ms=1000", job.lease);
+    while is_waiting() {
+        match client.post::<_, Option<StartWindow>>(&path, &serde_json::Map::new()) {
+            Ok(Some(window)) => return Some(window),
+            Ok(None) => {}
+            Err(error) if is_transient(&error) => thread::sleep(RETRY_PAUSE),
+            Err(_) => break,
+        }
+    }
+    None
+}
+
+/// Returns whether a failed request may succeed if it is repeated.
+pub(super) fn is_transient(error: &ClientError) -> bool {
+    match error {
+        ClientError::Refused(problem) => problem.status == 429 || problem.status >= 500,
+        other => matches!(other, ClientError::Unreachable { .. }),
+    }
+}
+
 /// Submits the result, with retries. Retrying is safe, because the node accepts only one result per lease.
 fn deliver(client: &ApiClient, job: &Job, answer: &Answer) -> Result<Accepted, ClientError> {
-    let post = || match answer {
+    with_retries(|| match answer {
         Ok(done) => client.post(&format!("/v1/work/{}/done", job.lease), done),
         Err(failed) => client.post(&format!("/v1/work/{}/fail", job.lease), failed),
-    };
+    })
+}
+
+fn with_retries(post: impl Fn() -> Result<Accepted, ClientError>) -> Result<Accepted, ClientError> {
     for _ in 1..DELIVERY_TRIES {
         match post() {
             Err(ClientError::Unreachable { .. }) => thread::sleep(RETRY_PAUSE),

@@ -9,9 +9,10 @@ use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
 use mesh30k_api::councils::CouncilRequest;
 use mesh30k_client::operations::{FindRequest, find};
 use mesh30k_client::{ApiClient, councils};
+use mesh30k_ledger::types::Capabilities;
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::catalog::Catalog;
-use mesh30k_terminal::millis;
+use mesh30k_terminal::{grouped, millis};
 
 use super::definition::Definition;
 use super::skill_and_price;
@@ -52,7 +53,12 @@ pub(super) fn introduce(
     input: Option<&str>,
 ) -> Result<Readiness> {
     announce(format!("{} is agent {}", session.agent_name(row.name, row.owner), row.agent));
-    announce(format!("  skill    {}", skill_and_price(row)));
+    if definition.takes_tasks() {
+        announce(format!("  skill    {}", skill_and_price(row)));
+    }
+    if let Some(limit) = row.events_per_hour {
+        announce(format!("  events   subscribed, at most {} an hour", grouped(u64::from(limit))));
+    }
     announce(format!("  allow    {}", with_names(session, &row.allow.to_string())));
     if definition.resident && definition.price.is_none() && row.price_uftns.is_zero() {
         announce("  note     --price and --allow apply, not the values in the program's @agent(...)".to_owned());
@@ -92,7 +98,8 @@ fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
 
 /// Waits until the agent is listed in the registry, so that tasks can find it.
 pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<Readiness> {
-    let capabilities = row.skill.capabilities().names().map(str::to_owned).collect();
+    let wanted = if row.on_event { Capabilities::ACTUATE } else { row.skill.capabilities() };
+    let capabilities = wanted.names().map(str::to_owned).collect();
     let order = FindRequest { capabilities, n: Some(10_000), ..FindRequest::default() };
     for _ in 0..POLLS_MAX {
         if find(client, &order)?.iter().any(|found| (found.agent, found.name) == (row.agent, Some(row.name))) {

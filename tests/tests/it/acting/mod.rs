@@ -1,4 +1,11 @@
 //! Real programs act at one instant. Each test compares a report with the logs of the programs themselves.
 
+mod actions;
 mod descriptions;
+mod interruptions;
+mod selection;
 mod subscriptions;
+mod witness;
+
+/// How far mesh time may be from this machine's clock.
+const CLOCK_ERROR_US: i64 = 50_000;

@@ -10,6 +10,8 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 fn event_is_cancelled_with_its_run_and_in_doubt_after_a_freeze() {
     let home = tempfile::tempdir().unwrap();
     let (shell, _node) = super::tools::init(home.path());
+    let log = home.path().join("calls");
+    shell.run_ok(&format!("agent attach camera --on-event --save -- tee -a {}", log.display()));
     let wait_for = |command: &str, words: &str| {
         wait_until(words, OUTCOME_TIMEOUT, || match shell.run_ok(command) {
             said if said.contains(words) => Ok(()),
@@ -34,4 +36,5 @@ fn event_is_cancelled_with_its_run_and_in_doubt_after_a_freeze() {
     let frozen = start(", in=4s");
     shell.run_ok("freeze --reason drill");
     wait_for(&format!("plan logs {frozen}"), "a freeze began before its report");
+    assert_eq!(fs::read_to_string(log).unwrap(), "go", "only the first event may call the program");
 }
