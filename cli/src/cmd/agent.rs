@@ -221,7 +221,21 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     for AttachedRow { name, breaker, .. } in &attached {
         breaker.iter().for_each(|state| out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`")));
     }
+    out.lines(attached.iter().filter_map(context_line));
     Ok(out)
+}
+
+/// Describes an agent's shared context, if it or another agent with its name has one.
+fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<String> {
+    let current = context.current.map_or_else(|| "no context".to_owned(), |hash| format!("context {}", hash.short()));
+    let remark = match (context.missed, &context.failure) {
+        (Some(missed), Some(failure)) => format!(", and cannot catch up with {}: {failure}", missed.short()),
+        (Some(missed), None) => format!(", and gets no work until it has caught up with {}", missed.short()),
+        (None, _) if context.differs => format!(", which differs from another agent named {name}"),
+        (None, _) if context.current.is_some() => String::new(),
+        (None, _) => return None,
+    };
+    Some(format!("{name} has {current}{remark}"))
 }
 
 fn checkpoints(owner: &ApiClient) -> Result<Output> {

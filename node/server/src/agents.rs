@@ -3,12 +3,12 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::agents::{
-    AttachAnswer, AttachedRow, CheckpointRow, Declaration, GroupAnswer, GroupDeclaration, LogRow, SavedRow,
+    AttachAnswer, AttachedRow, CheckpointRow, ContextRow, Declaration, GroupAnswer, GroupDeclaration, LogRow, SavedRow,
     TrialAnswer, TrialRequest,
 };
 use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
-use mesh30k_ledger::types::{AgentId, Hash, Skill, Uftns};
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Skill, Uftns};
 use mesh30k_tasks::attached::{AttachError, Origin};
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Tool, Usage};
 use mesh30k_tasks_core::order::call_price;
@@ -33,6 +33,14 @@ struct TrialParams {
     save_state: bool,
 }
 
+/// Query parameters of `GET /v1/contexts`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ContextParams {
+    /// The host to ask. The default is this node.
+    node: Option<NodeId>,
+}
+
 pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/agents", list, "List attached agents")
@@ -47,6 +55,7 @@ pub(super) fn routes() -> Routes {
         .post("/v1/agents/{name}/forget", forget, "Detach an agent and delete its state")
         .get("/v1/saved-agents", saved, "List the agents that start with the node")
         .get("/v1/checkpoints", checkpoints, "List agent checkpoints and their replicas")
+        .get("/v1/contexts", contexts, "List the shared contexts of one node's agents")
         .merge(super::reviews::routes())
 }
 
@@ -113,6 +122,15 @@ fn refusal(error: AttachError) -> ApiError {
         AttachError::Registration(_) => ApiError::refused(sentence(&error)),
         AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),
     }
+}
+
+async fn contexts(
+    State(state): State<ApiState>,
+    _: Owner,
+    Params(params): Params<ContextParams>,
+) -> Answer<Vec<ContextRow>> {
+    let rows = state.member()?.tasks.contexts(params.node).await;
+    rows.map(Json).map_err(|failure| ApiError::refused(format!("cannot ask the node for its contexts: {failure}")))
 }
 
 async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<AttachedRow>> {

@@ -1,5 +1,6 @@
 //! `mesh30k mesh agents`: six views of the agent registry.
 
+mod contexts;
 mod search;
 mod slow;
 
@@ -12,6 +13,7 @@ use mesh30k_membership_core::registry::Extreme;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::millis;
 
+use self::contexts::KnownContexts;
 use crate::exit::UsageError;
 use crate::output::or_dash;
 use crate::render::Output;
@@ -204,8 +206,10 @@ fn list(session: &Session, query: &str) -> Result<Output> {
 fn find(session: &Session, order: &FindRequest) -> Result<Output> {
     let rows = operations::find(&session.client()?, order)?;
     let mut out = Output::new(&rows);
+    let hosts = rows.iter().filter(|row| row.name.is_some()).map(|row| row.host).collect();
+    let contexts = Some(KnownContexts::ask(&session.client()?, hosts)).filter(KnownContexts::is_any_in_use);
     let rows = rows.iter().map(|row| {
-        vec![
+        let mut cells = vec![
             row.agent.to_string(),
             row.class.to_string(),
             row.cluster.to_string(),
@@ -219,9 +223,13 @@ fn find(session: &Session, order: &FindRequest) -> Result<Output> {
                 Some((name, skill)) => format!("{skill} as {}", session.agent_name(name, row.owner)),
                 None => row.capabilities.join(","),
             },
-        ]
+        ];
+        cells.extend(contexts.as_ref().map(|contexts| or_dash(row.name.map(|_| contexts.cell(row.agent)))));
+        cells
     });
-    let headings = ["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
+    let mut headings =
+        vec!["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
+    headings.extend(contexts.is_some().then_some("context"));
     out.table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
     Ok(out)
 }

@@ -1,6 +1,7 @@
 //! Real programs act at one instant. Each test compares a report with the logs of the programs themselves.
 
 mod actions;
+mod context;
 mod descriptions;
 mod interruptions;
 mod selection;
