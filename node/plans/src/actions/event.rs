@@ -33,6 +33,8 @@ const SESSION_FILE: &str = "plans/event.session";
 pub(crate) enum RequestError {
     /// No agent has acted on it.
     Known(Failure),
+    /// It has failed, but its report does not rule out that some agents have acted.
+    Partial(Failure),
     /// Agents may have acted on it.
     Unknown(String),
 }
@@ -53,13 +55,22 @@ pub(crate) async fn start(
     let report = send(services, call, stop, payload).await?;
     if let Err(failure) = report.verdict() {
         let detail = format!("{failure}; see `mesh30k event show {}`", report.event);
-        return Err(Failure::failed(detail).into());
+        if !may_have_acted(&report) {
+            return Err(Failure::failed(detail).into());
+        }
+        let advice = "Agents may have acted, so `retries` does not send the event again; `mesh30k plan resume` does";
+        return Err(RequestError::Partial(Failure::failed(format!("{detail}. {advice}"))));
     }
     Ok(Value::record([
         ("id", Value::text(&report.event.to_string())),
         ("agents", Value::Number(report.selected as f64)),
         ("on_time", Value::Number(report.on_time as f64)),
     ]))
+}
+
+fn may_have_acted(report: &EventReport) -> bool {
+    let mut misses = report.misses.iter().filter_map(|row| row.miss.as_ref());
+    report.acted > 0 || report.no_answer > 0 || misses.any(|miss| !miss.reason.rules_out_start())
 }
 
 /// Sends an event to the agents that the call selects, and waits for its report.

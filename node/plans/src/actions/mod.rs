@@ -82,6 +82,11 @@ pub(crate) fn reuse_key(call: &Call) -> Option<Hash> {
     Some(digest(&json!([call.action.name, call.action.version, variant]), &call.arguments))
 }
 
+/// Returns the hash of the arguments of an event, which `retries` must not deliver twice. Other calls have none.
+pub(crate) fn delivery_key(call: &Call) -> Option<Hash> {
+    (Kind::of(&call.action) == Some(Kind::Event)).then(|| digest(&Json::Null, &call.arguments))
+}
+
 /// Hashes arguments by their content, so a text has the same hash as a file with its bytes.
 fn digest<'a>(context: &Json, arguments: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Hash {
     fn fields<'a>(fields: impl IntoIterator<Item = (&'a String, &'a Value)>) -> Json {

@@ -16,7 +16,7 @@ use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
 use super::task::Followed;
 use super::worker::Worker;
-use crate::actions::{Kind, describe, is_at_most_once, task};
+use crate::actions::{Kind, Output, delivery_key, describe, is_at_most_once, task};
 
 /// Maximum number of calls in one task. One journal record lists them all.
 const CALLS_MAX: usize = 10_000;
@@ -158,6 +158,14 @@ impl Driver {
             let lane = Lane::of(&call.action);
             if self.record.is_given_up(&call.id) {
                 self.on_verdict(call, Verdict::Finished(Err(Failure::incomplete(GIVEN_UP))));
+            } else if let Some(outcome) =
+                delivery_key(&call).and_then(|key| self.record.delivered_outcome(&call.id, key))
+            {
+                let verdict = match outcome {
+                    Ok(value) => Verdict::Reused(Output { value, ..Output::default() }),
+                    Err(failure) => Verdict::Finished(Err(failure)),
+                };
+                self.on_verdict(call, verdict);
             } else if let Some(Kind::Confirm | Kind::Ask) = kind {
                 let excerpt = |name, bytes_max| call.arguments.get(name).map(|value| self.excerpt(value, bytes_max));
                 let text = excerpt("question", QUESTION_BYTES_MAX);
@@ -182,9 +190,16 @@ impl Driver {
     }
 
     fn on_verdict(&mut self, call: Call, verdict: Verdict) {
+        if matches!(verdict, Verdict::Finished(Ok(_)) | Verdict::Partial(_) | Verdict::Unknown(_))
+            && let Some(arguments) = delivery_key(&call)
+        {
+            let text = format!("{} will not be repeated automatically", call.id);
+            self.log(&text, Event::Delivered { call: call.id.clone(), arguments });
+        }
         let (outcome, is_reused) = match verdict {
             Verdict::Finished(outcome) => (outcome, false),
             Verdict::Reused(output) => (Ok(output), true),
+            Verdict::Partial(failure) => (Err(failure), false),
             Verdict::Again => return self.open.ready.push(call),
             Verdict::Unknown(cause) => {
                 let id = &call.id;

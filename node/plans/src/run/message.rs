@@ -44,6 +44,8 @@ pub(super) struct Report {
 pub(super) enum Verdict {
     Finished(Result<Output, Failure>),
     Reused(Output),
+    /// An event has failed, although agents may have acted on it.
+    Partial(Failure),
     /// The call may have had its effect. The text says why that is unknown.
     Unknown(String),
     /// The call has had no effect, and must be made again.

@@ -18,6 +18,7 @@
 //! - A worker pays or causes an effect only after its batch is in the journal and has a reservation.
 //! - The blobs of a result are synced before the journal names them, and are leased until the run ends.
 //! - An effect whose outcome is unknown becomes a question.
+//! - Only the owner can repeat an event on which agents may have acted.
 
 mod cache;
 mod context;

@@ -44,6 +44,7 @@ impl Worker {
         let bill = Some(Bill { cost: output.cost, carbon_ug: output.carbon_ug, ..Bill::free(batch) });
         match value {
             Err(RequestError::Unknown(cause)) => Report::of([call], &Verdict::Unknown(cause), bill),
+            Err(RequestError::Partial(failure)) => Report::of([call], &Verdict::Partial(failure), bill),
             Err(RequestError::Known(failure)) if is_freeze(&failure) => {
                 Report { freeze: Some(failure), ..Report::of([call], &Verdict::Again, bill) }
             }

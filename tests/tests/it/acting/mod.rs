@@ -4,6 +4,7 @@ mod actions;
 mod context;
 mod descriptions;
 mod interruptions;
+mod plans;
 mod selection;
 mod subscriptions;
 mod witness;

@@ -21,6 +21,11 @@ pub enum Event {
         id: Hash,
         batch: Batch,
     },
+    /// Agents may have acted on this call, so only the owner can repeat it. `arguments` is their hash.
+    Delivered {
+        call: String,
+        arguments: Hash,
+    },
     Finished {
         call: String,
         outcome: Result<Value, Failure>,

@@ -67,6 +67,15 @@ pub struct RunRecord {
     subjects: BTreeSet<String>,
     /// The calls for which the owner answered `fail`, without the retry counts in their ids.
     given_up: BTreeSet<String>,
+    /// The calls on which agents may have acted, by the same kind of id.
+    deliveries: BTreeMap<String, Delivery>,
+}
+
+/// A call that `retries` must not make again.
+#[derive(Clone, Debug)]
+struct Delivery {
+    arguments: Hash,
+    outcome: Option<Result<Value, Failure>>,
 }
 
 /// The reason why a person's answer is refused.
@@ -101,6 +110,7 @@ impl Default for RunRecord {
             questions_asked: 0,
             answers: Vec::new(),
             given_up: BTreeSet::new(),
+            deliveries: BTreeMap::new(),
         }
     }
 }
@@ -117,6 +127,9 @@ impl RunRecord {
                 self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
                 self.running.extend(batch.calls.iter().map(|call| (call.clone(), id)));
                 self.batches.insert(id, batch);
+            }
+            Event::Delivered { call, arguments } => {
+                self.deliveries.insert(without_retries(&call), Delivery { arguments, outcome: None });
             }
             Event::Finished { call, outcome, is_reused } => {
                 self.calls_reused = self.calls_reused.saturating_add(is_reused.into());
@@ -210,6 +223,17 @@ impl RunRecord {
         !self.given_up.is_empty() && self.given_up.contains(&without_retries(call))
     }
 
+    /// Returns the outcome of an automatic retry of a delivered call, or `None` if the call may be made. The retry gets
+    /// the first outcome, unless that would claim the delivery of other arguments.
+    #[must_use]
+    pub fn delivered_outcome(&self, call: &str, arguments: Hash) -> Option<Result<Value, Failure>> {
+        let delivery = self.deliveries.get(&without_retries(call))?;
+        let outcome = delivery.outcome.clone().filter(|_| delivery.arguments == arguments);
+        let refusal = "agents may have acted on an earlier attempt with other arguments, so `retries` does not repeat \
+                       this step; `mesh30k plan resume` does";
+        Some(outcome.unwrap_or_else(|| Err(Failure::incomplete(refusal))))
+    }
+
     /// Returns the number and the content of the open question `id`.
     ///
     /// # Errors
@@ -229,6 +253,9 @@ impl RunRecord {
     }
 
     fn on_finished(&mut self, call: String, outcome: Result<Value, Failure>) {
+        if let Some(delivery) = self.deliveries.get_mut(&without_retries(&call)) {
+            delivery.outcome.get_or_insert_with(|| outcome.clone());
+        }
         let intent = self.running.remove(&call).and_then(|id| self.batches.get(&id)).map(|batch| &batch.intent);
         if let (Some(Intent::Write { files, .. }), Ok(_)) = (intent, &outcome) {
             let room = SHOWN_MAX.saturating_sub(self.written.len());
@@ -249,7 +276,7 @@ impl RunRecord {
             }
             (Topic::Failure, "retry") => self.on_retry(subject),
             (Topic::Failure, _) => _ = self.decisions.insert(subject, Decision::Skip),
-            (Topic::Effect, "retry") => {}
+            (Topic::Effect, "retry") => _ = self.deliveries.remove(&without_retries(&subject)),
             (Topic::Effect, "skip") => self.on_finished(subject, Ok(Value::Null)),
             (Topic::Effect, _) => {
                 self.given_up.insert(without_retries(&subject));
@@ -263,6 +290,7 @@ impl RunRecord {
         let step = without_retries(&failure);
         let is_inside = |call: &str| call.strip_prefix(&step).is_some_and(|it| it.is_empty() || it.starts_with('/'));
         self.given_up.retain(|call| !is_inside(call));
+        self.deliveries.retain(|call, _| !is_inside(call));
         self.decisions.insert(failure, Decision::Retry);
     }
 }

@@ -126,6 +126,31 @@ fn finished(call: &str, outcome: Result<Value, Failure>) -> Event {
 }
 
 #[test]
+fn only_the_owner_can_repeat_a_delivered_call() {
+    let call = "block#1/go";
+    let retry = "block#1~1/go~2";
+    let arguments = Hash::of(b"go");
+    let failure = Failure::failed("1 of 2 agents acted");
+    let cases = [
+        (vec![finished(call, Ok(Value::Bool(true)))], Some(Ok(Value::Bool(true)))),
+        (vec![finished(call, Err(failure.clone()))], Some(Err(failure))),
+        (vec![doubt(call), answered(1, "skip")], Some(Ok(Value::Null))),
+        (vec![doubt(call), answered(1, "retry")], None),
+    ];
+    for (events, expected) in cases {
+        let mut record = RunRecord::default();
+        apply(&mut record, &Event::Delivered { call: call.to_owned(), arguments });
+        events.iter().for_each(|event| apply(&mut record, event));
+        apply(&mut record, &Event::Restored);
+        assert_eq!(record.delivered_outcome(retry, arguments), expected);
+        assert_eq!(matches!(record.delivered_outcome(retry, Hash::ZERO), Some(Err(_))), expected.is_some());
+        assert_eq!(record.delivered_outcome("block#2/go", arguments), None);
+        apply(&mut record, &Event::Resumed { budget: Uftns::ZERO, retried: vec!["block#1~1".to_owned()] });
+        assert_eq!(record.delivered_outcome(retry, arguments), None);
+    }
+}
+
+#[test]
 fn replacement_is_warned_of_the_effects_that_were_started() {
     let program = |source: &str| crate::compile(source, &crate::catalog::Catalog::offline()).unwrap();
     let old = program(
