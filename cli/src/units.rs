@@ -52,6 +52,13 @@ pub(crate) fn utc(time: TimeMs) -> String {
     format!("{} {}:{:02} UTC", time.date(), hour(time), time.0 / 60_000 % 60)
 }
 
+/// Formats an instant that a reader may compare with a program's own log.
+pub(crate) fn utc_with_millis(time: TimeMs) -> String {
+    let minute = time.0 / 60_000 % 60;
+    let second = time.0 / 1_000 % 60;
+    format!("{} {}:{minute:02}:{second:02}.{:03} UTC", time.date(), hour(time), time.0 % 1_000)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

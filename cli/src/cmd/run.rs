@@ -20,6 +20,8 @@ const HELP: &str = "Examples:
   mesh30k run --each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4
   mesh30k run --environment environment.yml --array 1-500 --time 2h -- python simulate.py {index}
   mesh30k run --gpus 1 --mount data/ --detach -- python train.py
+  mesh30k run --all -- uptime
+  mesh30k run --all --together --min 90% -- ./load.sh
   mesh30k run --each logs/ --out sorted/ -- sh -c 'sort \"$1\" > \"out/$2.txt\"' sh {} {name}
   echo 'select 6*7;' | mesh30k run sqlite.wasm
   mesh30k run python.wasm --mount scripts:/s --input flights.csv --split csv -- /s/delays.py > delays.txt
@@ -36,7 +38,7 @@ pub(crate) struct Run {
     #[command(flatten)]
     request: Request,
     /// Run only on the node of the best agent that matches these filters, without failover.
-    #[arg(long, help_heading = "Best agent")]
+    #[arg(long, conflicts_with = "all", help_heading = "Best agent")]
     best: bool,
     #[command(flatten, next_help_heading = "Best agent")]
     filter: AgentFilter,

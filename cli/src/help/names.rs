@@ -15,6 +15,7 @@ pub(super) const MOVED: &[(&str, &str)] = &[
     ("chat transcript", "chat show --transcript"),
     ("chat unpin", "chat pin --remove"),
     ("event dispatch", "run --best"),
+    ("event gather", "run --all"),
     ("event pipeline", "plan run"),
     ("event plan", "event cascade --dry-run"),
     ("service", "node service"),

@@ -31,6 +31,8 @@ use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{Hash, NodeId, TxId, Uftns};
 pub use mesh30k_tasks_core::filter::{NamePattern, TaskFilter};
+pub use mesh30k_tasks_core::group::{GroupStatus, PartStart};
+pub use mesh30k_tasks_core::minimum::Minimum;
 pub use mesh30k_tasks_core::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
     AgentQuery, MAX_COST_DEFAULT, NativeProgram, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify,
@@ -100,6 +102,8 @@ pub struct PartRow {
     pub failure: Option<Failure>,
     /// The node on which the part was placed last.
     pub host: Option<NodeId>,
+    /// For a task with `together`: the start that the host has reported.
+    pub start: Option<PartStart>,
 }
 
 impl PartRow {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskStatus};
+use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
@@ -20,7 +20,10 @@ use super::archive::{Archive, is_gone};
 use super::ended_parts::EndedParts;
 use super::escapes::EscapeFilter;
 use super::failures::{Failures, Tail};
+use super::group;
+use super::labels::LabelledLines;
 use super::live::LivePart;
+use super::live_group::LiveGroup;
 use super::output_dir::{Origin, OutputDir};
 use super::progress::Progress;
 use super::reconnect::retrying;
@@ -51,8 +54,11 @@ pub(super) struct Delivery {
     has_followed: bool,
     /// After a retry into the task's own directory, the parts that had succeeded before it.
     kept_parts: Option<BTreeSet<u32>>,
-    /// The live output of the task's only part, until that part ends.
+    /// The live output of the part whose streams are printed next.
     live: Option<LivePart>,
+    live_group: Option<LiveGroup>,
+    /// The part that the command has asked for, if it is not the whole task.
+    only: Option<u32>,
     /// The part whose streams are printed next.
     next_part: u32,
     /// The later parts that have ended.
@@ -69,6 +75,8 @@ struct LocalStreams {
     /// True in the collector, whose stdout nobody reads.
     is_discarded: bool,
     escapes: EscapeFilter,
+    /// The lines of stdout and of stderr, for a task with `--all`.
+    labels: Option<(LabelledLines, LabelledLines)>,
     progress: Progress,
 }
 
@@ -105,6 +113,7 @@ impl Delivery {
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
         let escapes = EscapeFilter::for_task(&client, &task).map_err(|error| with_advice(&task, error.into()))?;
+        let labels = group::is_labelled(&task).then(|| (LabelledLines::default(), LabelledLines::default()));
         Ok(Self {
             session: session.clone(),
             client,
@@ -113,12 +122,15 @@ impl Delivery {
                 stdout: raw_stdout()?,
                 is_discarded: false,
                 escapes,
+                labels,
                 progress: Progress::default(),
             },
             dir,
             has_followed: false,
             kept_parts: None,
             live: None,
+            live_group: None,
+            only: None,
             next_part: 0,
             waiting: BTreeMap::new(),
             buffered_bytes: 0,
@@ -127,9 +139,13 @@ impl Delivery {
         })
     }
 
-    /// Prints the output while the program runs, if the task has only one part.
-    pub(super) fn stream_live(&mut self) {
-        self.live = (self.task.parts == 1).then(|| LivePart::new(!self.streams.stdout.is_terminal()));
+    /// Prints the output while the program runs, if its lines are labelled or the task has only one part.
+    pub(super) fn stream_live(&mut self, is_gang: bool) {
+        if group::is_labelled(&self.task) {
+            self.live_group = Some(LiveGroup::new(is_gang));
+        } else if self.task.parts == 1 {
+            self.live = Some(LivePart::new(!self.streams.stdout.is_terminal()));
+        }
     }
 
     /// Continues an earlier delivery to the same directory, so that a success among the `earlier` rows may be evicted.
@@ -162,6 +178,7 @@ impl Delivery {
     /// Delivers the parts that already have a result, or `only` one of them.
     pub(super) fn fetch_finished(mut self, only: Option<u32>) -> Result<Self> {
         report::check_part(&self.task, only)?;
+        self.only = only;
         self.next_part = only.unwrap_or(0);
         let rows = match only {
             Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
@@ -184,6 +201,16 @@ impl Delivery {
         if let Some(part) = self.outcome.unfinished {
             bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
         }
+        if let Some(group) = self.task.group.filter(|_| self.only.is_none()) {
+            // The minimum does not excuse a result that the node had, but has evicted.
+            let without_result = self.task.parts.saturating_sub(self.task.parts_done) as usize;
+            if group.is_met() && self.outcome.lost_parts <= without_result {
+                return Ok(0);
+            }
+            if let (TaskState::Failed, Some(reason)) = (self.task.state, &self.task.reason) {
+                bail!("task {id} failed: {reason}");
+            }
+        }
         if self.outcome.lost_parts > 0 {
             bail!("task {id} has no result for {}", count(self.outcome.lost_parts, "part"));
         }
@@ -198,6 +225,8 @@ impl Delivery {
         let failures = self.outcome.failures.messages(&id);
         let has_failures = !failures.is_empty();
         messages.extend(failures);
+        messages.extend(group::start(&self.task));
+        messages.extend(group::minimum(&self.task).filter(|_| has_failures && self.task.state == TaskState::Done));
         if let Some(dir) = &self.dir {
             messages.extend(dir.messages(!has_failures && self.outcome.unfinished.is_none()));
         }
@@ -214,7 +243,7 @@ impl Delivery {
                 "the program wrote {files}; to save the output, run `mesh30k task result {id} --out DIR`"
             ));
         }
-        if has_failures && self.task.parts_failed > 0 && self.task.state.has_ended() {
+        if has_failures && self.task.group.is_none() && self.task.parts_failed > 0 && self.task.state.has_ended() {
             messages.push(format!("`mesh30k task retry --failed {id}` runs the failed parts again, with the same files and limits. After a \
                  change to those, start a new task."));
         }
@@ -254,6 +283,13 @@ impl Delivery {
                 // An unavailable log only delays the output, because the result contains it too.
                 live.poll(&self.client, &self.task.id, 0, |stream, bytes| self.streams.print(stream, bytes))?;
             }
+            if let Some(live) = &mut self.live_group {
+                let streams = &mut self.streams;
+                let is_piped = !streams.stdout.is_terminal();
+                live.poll(&self.client, &self.task, is_piped, |row, stream, bytes| {
+                    streams.print_of(row, stream, bytes)
+                })?;
+            }
             if is_idle {
                 self.streams.progress.explain_wait(&self.session, &self.task);
             }
@@ -273,6 +309,11 @@ impl Delivery {
     }
 
     fn deliver_part(&mut self, row: PartRow) -> Result<()> {
+        if group::is_labelled(&self.task) {
+            // Labelled lines need no order, so a slow member does not hold back the others.
+            self.next_part = row.part;
+            self.live = self.live_group.as_mut().and_then(|live| live.take(row.part));
+        }
         let buffered = self.save_files(&row)?;
         self.waiting.insert(row.part, Waiting { row, buffered });
         while let Some(Waiting { row, buffered }) = self.waiting.remove(&self.next_part) {
@@ -286,6 +327,7 @@ impl Delivery {
                 (None, Some(failure)) => self.record_loss(&row, failure),
                 (None, None) => _ = self.outcome.unfinished.get_or_insert(row.part),
             }
+            self.streams.end_lines_of(&row)?;
             self.next_part += 1;
         }
         Ok(())
@@ -294,10 +336,11 @@ impl Delivery {
     /// Saves a part's files, if there is an output directory. Returns the part's streams if they fit in memory.
     fn save_files(&mut self, row: &PartRow) -> Result<Option<(OutputIndex, Vec<u8>)>> {
         let Some(dir) = self.dir.as_mut().filter(|_| row.result.is_some()) else { return Ok(None) };
+        let origin_of = if group::is_labelled(&self.task) { Origin::of_member } else { Origin::new };
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
             Err(error) if is_gone(&error) => {
-                dir.note_evicted(Origin::new(row.part, &row.name, false));
+                dir.note_evicted(origin_of(row.part, &row.name, false));
                 return Ok(None);
             }
             archive => archive?,
@@ -311,7 +354,7 @@ impl Delivery {
         } else {
             archive.copy_to(stream_bytes, &mut io::sink())?;
         }
-        let mut origin = Origin::new(row.part, &row.name, index.exit != Exit::Code(0));
+        let mut origin = origin_of(row.part, &row.name, index.exit != Exit::Code(0));
         origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
         let is_kept = self.kept_parts.is_some() && !origin.is_retried;
         origin.saved_since = is_kept.then(|| UNIX_EPOCH + Duration::from_millis(self.task.created.0));
@@ -355,14 +398,17 @@ impl Delivery {
 
     fn print(&mut self, row: &PartRow, index: &OutputIndex, streams: &mut impl Read, live: &LivePart) -> Result<()> {
         let mut tail = Tail::default();
-        live.stdout.print_rest(streams, index.stdout_bytes, |stream, bytes| self.streams.print(stream, bytes))?;
+        live.stdout
+            .print_rest(streams, index.stdout_bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
         live.stderr.print_rest(streams, index.stderr_bytes, |stream, bytes| {
             // The stderr of a single part ends just above the summary.
             if self.task.parts > 1 {
                 tail.push(bytes);
             }
-            self.streams.print(stream, bytes)
+            self.streams.print_of(row, stream, bytes)
         })?;
+        // The last line is written before the part is acknowledged.
+        self.streams.end_lines_of(row)?;
         if index.exit != Exit::Code(0) {
             self.outcome.exit_code.get_or_insert(index.exit.code());
             self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
@@ -397,7 +443,26 @@ impl Delivery {
 }
 
 impl LocalStreams {
+    /// Prints a part's bytes, with its label if the task has labels.
+    fn print_of(&mut self, row: &PartRow, stream: LogStream, bytes: &[u8]) -> Result<()> {
+        let Some((stdout, stderr)) = &mut self.labels else { return self.print(stream, bytes) };
+        let lines = if stream == LogStream::Stdout { stdout } else { stderr };
+        let labelled = lines.push(row.part, &row.name, bytes);
+        self.print(stream, &labelled)
+    }
+
+    fn end_lines_of(&mut self, row: &PartRow) -> Result<()> {
+        let Some((stdout, stderr)) = &mut self.labels else { return Ok(()) };
+        let stdout_rest = stdout.finish(row.part, &row.name);
+        let stderr_rest = stderr.finish(row.part, &row.name);
+        self.print(LogStream::Stdout, &stdout_rest)?;
+        self.print(LogStream::Stderr, &stderr_rest)
+    }
+
     fn print(&mut self, stream: LogStream, bytes: &[u8]) -> Result<()> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
         self.progress.clear();
         let bytes = self.escapes.apply(stream, bytes);
         match stream {

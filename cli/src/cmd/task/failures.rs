@@ -34,7 +34,8 @@ impl Failures {
         }
         let host = row.run().map(|run| run.host).or(row.host);
         let noun = if session.members().is_empty() { "node " } else { "" };
-        let place = host.map(|host| format!(" on {noun}{}", node_name(session, host))).unwrap_or_default();
+        let member = host.map(|host| node_name(session, host)).filter(|member| !noun.is_empty() || *member != row.name);
+        let place = member.map(|member| format!(" on {noun}{member}")).unwrap_or_default();
         let mut lines = vec![format!("{}{place} {}", part_label(row), with_names(session, cause))];
         lines.extend(stderr.lines(if self.total <= DETAILED_MAX { TAIL_LINES_MAX } else { 1 }));
         self.listed.push(lines.join("\n  | "));

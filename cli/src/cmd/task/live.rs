@@ -23,6 +23,7 @@ const CHUNKS_MAX: usize = 256;
 pub(super) struct LivePart {
     pub(super) stdout: LiveStream,
     pub(super) stderr: LiveStream,
+    chunks_max: usize,
 }
 
 /// What has been printed of one stream.
@@ -41,7 +42,14 @@ impl LivePart {
         Self {
             stdout: LiveStream::new(LogStream::Stdout, is_stdout_piped),
             stderr: LiveStream::new(LogStream::Stderr, false),
+            chunks_max: CHUNKS_MAX,
         }
+    }
+
+    /// Sets the maximum number of requests for one stream in one poll.
+    pub(super) const fn with_chunks_max(mut self, chunks_max: usize) -> Self {
+        self.chunks_max = chunks_max;
+        self
     }
 
     /// Passes the new output to `print`. Returns the reason if the log is unavailable for now.
@@ -53,7 +61,7 @@ impl LivePart {
         mut print: impl FnMut(LogStream, &[u8]) -> Result<()>,
     ) -> Result<Option<ClientError>> {
         for live in [&mut self.stdout, &mut self.stderr].into_iter().filter(|live| !live.is_paused) {
-            for _ in 0..CHUNKS_MAX {
+            for _ in 0..self.chunks_max {
                 let chunk = match client.part_log(task, part, live.stream, live.printed_bytes()) {
                     Ok(chunk) => chunk,
                     Err(error) => return Ok(Some(error)),

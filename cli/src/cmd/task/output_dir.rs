@@ -66,6 +66,12 @@ impl Origin {
         let own_dir = format!("{parent}part-{label}/");
         Self { shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false, saved_since: None }
     }
+
+    /// A part of a task with `--all` always has its own directory, which is named after its member.
+    pub(super) fn of_member(part: u32, name: &str, has_failed: bool) -> Self {
+        let dir = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
+        Self { shared_dir: dir.clone(), own_dir: dir, has_failed, is_retried: false, saved_since: None }
+    }
 }
 
 impl OutputDir {

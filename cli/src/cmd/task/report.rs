@@ -13,6 +13,7 @@ use mesh30k_types::native::ResourceRequest;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
+use super::group;
 use crate::member_names::{node_name, with_names};
 use crate::output::{from_now, or_dash};
 use crate::render::{Output, emit};
@@ -234,6 +235,11 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
 
 /// Describes a task after a request to cancel it.
 pub(super) fn cancelled(task: &TaskStatus) -> String {
+    let warning = group::late_cancellation(task).map(|warning| format!("\n{warning}")).unwrap_or_default();
+    format!("{}{warning}", summary_with_refund(task))
+}
+
+fn summary_with_refund(task: &TaskStatus) -> String {
     // The bill omits an escrow that is still opening.
     if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) = (task.state, task.is_settled, &task.reason) {
         return format!("{}; the refund continues in the background and is {reason}", summary(task, ""));
@@ -268,9 +274,10 @@ pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) ->
     let mut parts = Vec::new();
     for row in client.task_parts(&task.id)? {
         let stdout = stdout(client, task, &row)?;
-        let PartRow { part, name, result, failure, host } = row;
+        let PartRow { part, name, result, failure, host, start } = row;
         parts.push(json!({
             "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
+            "start": start,
         }));
     }
     report.insert("task".to_owned(), serde_json::to_value(task)?);
@@ -317,6 +324,8 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
         ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),
         ("took", task.ended.map(|ended| SpanMs(ended.since_ms(task.created)).to_string())),
         ("parts", (task.parts > 0).then(|| parts_done(task))),
+        ("minimum", group::minimum(task)),
+        ("start", group::start(task)),
         ("request", task.resources.map(requested)),
         ("cpu", cpu_time(overview.cpu_us)),
         ("memory", memory(overview.peak_memory_bytes).map(|peak| format!("{peak} at the peak of the largest part"))),
@@ -375,6 +384,7 @@ fn memory_use(run: &PartRun, task: &TaskStatus) -> Option<String> {
 fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts: Vec<PartRow>) {
     let hidden = (task.parts as usize).saturating_sub(parts.len());
     let has_fuel = parts.iter().filter_map(PartRow::run).any(|run| run.fuel > 0);
+    let has_start = task.group.is_some_and(|group| group.start_at_us.is_some());
     parts.sort_by_key(|row| row.part);
     let rows = parts.iter().map(|row| {
         let run = row.run();
@@ -386,7 +396,7 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
             None if row.result.is_some() => "cached",
             None => "none",
         };
-        vec![
+        let mut cells = vec![
             format!("{} {}", row.part, row.name).trim_end().to_owned(),
             source.to_owned(),
             or_dash(row.result.as_ref().map(|result| result.exit.code())),
@@ -395,10 +405,14 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
             or_dash(run.and_then(|run| if has_fuel { Some(grouped(run.fuel)) } else { cpu_use(&run, task) })),
             or_dash(run.and_then(|run| memory_use(&run, task))),
             or_dash(run.map(|run| run.cost_uftns)),
-        ]
+        ];
+        cells.extend(has_start.then(|| or_dash(row.start.map(group::offset))));
+        cells
     });
     out.line("");
-    let headings = ["part", "result", "exit", "node", "took", if has_fuel { "fuel" } else { "cpu" }, "memory", "cost"];
+    let mut headings =
+        vec!["part", "result", "exit", "node", "took", if has_fuel { "fuel" } else { "cpu" }, "memory", "cost"];
+    headings.extend(has_start.then_some("start"));
     out.table(&headings, &[2, 3, 4, 5, 6, 7], rows.collect());
     if hidden > 0 {
         out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));

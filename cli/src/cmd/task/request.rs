@@ -6,7 +6,7 @@ use std::path::{self, PathBuf};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use mesh30k_api::tasks::{MAX_COST_DEFAULT, Prefer, TaskOptions, TaskSpec, Verify, check_name};
+use mesh30k_api::tasks::{MAX_COST_DEFAULT, Minimum, Prefer, TaskOptions, TaskSpec, Verify, check_name};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
@@ -65,6 +65,17 @@ struct Placement {
     /// Run only on the node with this ID or member name; can be repeated.
     #[arg(long, value_name = "NODE", help_heading = "Placement")]
     host: Vec<String>,
+    /// Run once on every member, or on every agent with this name, and label each line of the output.
+    ///
+    /// Members that are offline are reported, and are waited for only with --timeout. --out gets a directory for each.
+    #[arg(long, conflicts_with_all = ["each", "array", "split"], help_heading = "Placement")]
+    all: bool,
+    /// Start all parts at one instant, once their hosts are ready, and print the measured spread.
+    #[arg(long, help_heading = "Placement")]
+    together: bool,
+    /// With --all or --together, require only this many parts to start and succeed, such as 7 or 90% [default: 100%]
+    #[arg(long, value_name = "N|PERCENT", help_heading = "Placement")]
+    min: Option<Minimum>,
     /// Choose hosts by this goal; `green` means the lowest carbon intensity.
     #[arg(long, default_value = "fast", value_parser = one_of::<Prefer>(&["fast", "cheap", "green"]))]
     #[arg(help_heading = "Placement")]
@@ -199,7 +210,7 @@ impl Request {
         }
         let drafts = division.drafts(kind);
         let is_repeated = matches!(division, Division::Array(_)) && drafts.len() > 1 && !line.uses(Placeholder::Index);
-        if is_repeated && (kind == Kind::Wasm || self.job.idempotent) {
+        if is_repeated && !self.placement.together && (kind == Kind::Wasm || self.job.idempotent) {
             bail!("all parts of the array would have the same result; put {{index}} into an argument, as a seed");
         }
         let module = self.program.iter().map(|program| program.trim_end_matches(".wasm").to_owned());
@@ -224,6 +235,9 @@ impl Request {
         Ok(TaskOptions {
             name: self.name.clone(),
             at_most_once: false,
+            all: self.placement.all,
+            together: self.placement.together,
+            minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,
             excluded_host: self.placement.remote.then(|| payer::node_id(client)).transpose()?,
             prefer: self.placement.prefer,

@@ -65,7 +65,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
     on_interrupt(sender.clone())?;
     let mut delivery = Delivery::new(client.clone(), submit()?, None, session)?;
     if matches!(spec.program, Program::Native(_)) {
-        delivery.stream_live();
+        delivery.stream_live(spec.options.together);
     }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
     let id = spec.id.short();

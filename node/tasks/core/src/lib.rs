@@ -7,6 +7,7 @@
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
 //! - [`dispatch`] combines these into the next action of a running task. [`silence`] tells when a host is gone.
+//! - [`group`]: tasks that run everywhere or start together, and the [`minimum`] of parts that they need.
 //! - [`backlog`] holds the tasks that have not started, and decides which one starts next.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
 //! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native jobs it runs, and
@@ -47,6 +48,7 @@ pub mod filter;
 pub mod free_runs;
 pub mod free_work;
 pub mod funds;
+pub mod group;
 pub mod keywords;
 pub mod minimum;
 pub mod models;

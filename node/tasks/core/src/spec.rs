@@ -15,6 +15,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::INPUT_BYTES_MAX;
+use crate::group::GROUP_PARTS_MAX;
+use crate::minimum::Minimum;
 use crate::secrets::Secrets;
 
 /// Maximum number of parts in a task.
@@ -127,6 +129,12 @@ pub struct TaskOptions {
     pub hosts: Vec<NodeId>,
     /// A node that must not run parts, such as the requester's own. Nodes that join later remain allowed.
     pub excluded_host: Option<NodeId>,
+    /// Runs the task's only part once on every allowed node or matching agent. The node makes one part for each.
+    pub all: bool,
+    /// Starts the parts at one instant, once their hosts are ready.
+    pub together: bool,
+    /// With `all` or `together`: how many parts must be ready, and must succeed. The default is all of them.
+    pub minimum: Option<Minimum>,
     /// The default is `never` in a private mesh and `sampled` elsewhere.
     pub verify: Option<Verify>,
     pub prefer: Prefer,
@@ -216,9 +224,25 @@ pub enum SpecError {
     PrepaidNative,
     #[error("a native job is not deterministic, so it cannot be verified; remove --verify always")]
     VerifiedNative,
+    #[error("--all gives everyone the same input, but the task has {0} parts; remove --each, --array or --split")]
+    AllWithParts(usize),
+    #[error("the task has {0} parts, but --all and --together need between 1 and {GROUP_PARTS_MAX}")]
+    GroupParts(usize),
+    #[error("--min is {minimum}, but must be between 1 and the number of parts, which is {parts}")]
+    Minimum { minimum: u32, parts: usize },
+    #[error("--min applies only to --all and --together")]
+    MinimumWithoutGroup,
+    #[error("with --all or --together, no part runs twice; remove {0}")]
+    GroupOption(&'static str),
 }
 
 impl TaskOptions {
+    /// Returns whether the task is a [group](crate::group).
+    #[must_use]
+    pub const fn is_group(&self) -> bool {
+        self.all || self.together
+    }
+
     /// Returns whether the task may run on `host`.
     #[must_use]
     pub fn allows(&self, host: NodeId) -> bool {
@@ -230,7 +254,8 @@ impl TaskSpec {
     /// Returns whether the task is native or has several parts, and no agent waits for it.
     #[must_use]
     pub const fn is_batch(&self) -> bool {
-        self.options.callers.is_empty() && (matches!(self.program, Program::Native(_)) || self.parts.len() > 1)
+        let has_several_parts = self.parts.len() > 1 || self.options.is_group();
+        self.options.callers.is_empty() && (matches!(self.program, Program::Native(_)) || has_several_parts)
     }
 
     /// Returns whether the task waits for the hosts of a private mesh without limit. All tasks do, except calls whose
@@ -239,6 +264,51 @@ impl TaskSpec {
     pub const fn is_patient(&self) -> bool {
         let options = &self.options;
         self.is_batch() || options.callers.is_empty() && !options.fail_if_frozen && !options.at_most_once
+    }
+
+    /// Returns whether the task waits until its timeout for an agent that is known but absent, in any kind of mesh.
+    #[must_use]
+    pub const fn awaits_agent(&self) -> bool {
+        let options = &self.options;
+        let may_wait = options.timeout_ms.is_some() && options.callers.is_empty() && !options.fail_if_frozen;
+        may_wait && matches!(self.program, Program::Agent(_))
+    }
+
+    /// Returns how many parts must succeed.
+    #[must_use]
+    pub fn minimum(&self) -> u32 {
+        self.options.minimum.unwrap_or(Minimum::ALL).of(u32::try_from(self.parts.len()).unwrap_or(u32::MAX))
+    }
+
+    /// Checks the size of a group whose parts are known.
+    ///
+    /// # Errors
+    /// Fails if it has too many parts, or fewer than its minimum.
+    pub fn check_group_size(&self) -> Result<(), SpecError> {
+        let parts = self.parts.len();
+        let minimum = self.minimum();
+        if !(1..=GROUP_PARTS_MAX).contains(&parts) {
+            return Err(SpecError::GroupParts(parts));
+        }
+        if (1..=parts).contains(&(minimum as usize)) { Ok(()) } else { Err(SpecError::Minimum { minimum, parts }) }
+    }
+
+    fn check_group(&self) -> Result<(), SpecError> {
+        let options = &self.options;
+        if !options.is_group() {
+            return options.minimum.map_or(Ok(()), |_| Err(SpecError::MinimumWithoutGroup));
+        }
+        if options.verify.is_some_and(|verify| verify != Verify::Never) {
+            return Err(SpecError::GroupOption("--verify"));
+        }
+        if options.at_most_once {
+            return Err(SpecError::GroupOption("`at_most_once`"));
+        }
+        match self.parts.len() {
+            _ if !options.all => self.check_group_size(),
+            1 => Ok(()),
+            parts => Err(SpecError::AllWithParts(parts)),
+        }
     }
 
     /// Checks everything that can be checked without reading the task's files.
@@ -268,6 +338,7 @@ impl TaskSpec {
         if let Program::Agent(query) = &self.program {
             query.check()?;
         }
+        self.check_group()?;
         self.check_parts(&self.options.secrets)
     }
 

@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
+use crate::group::GroupStatus;
 
 /// The summary of a task or a model call. A model call and a damaged task have no parts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -37,7 +38,10 @@ pub struct TaskStatus {
     pub parts_done: u32,
     /// Number of parts that have a non-zero exit code, or have ended without a result.
     pub parts_failed: u32,
-    /// The first non-zero exit code among the parts, or 0. Set only for a task whose state is `done`.
+    /// Set only for a task with `all` or `together`.
+    pub group: Option<GroupStatus>,
+    /// The first non-zero exit code among the parts, or 0 if there is none or a group has met its minimum.
+    /// Set only for a task whose state is `done`.
     pub exit_code: Option<u8>,
     /// Why the task failed and what to do, or why the task or its refund is waiting, as text for people.
     pub reason: Option<String>,
@@ -81,7 +85,7 @@ pub enum TaskState {
     /// No part has started yet. The status has the reason.
     Queued,
     Running,
-    /// Every part has a result. The program's exit code may still be non-zero.
+    /// Every part has a result, or a group has met its minimum. The program's exit code may still be non-zero.
     Done,
     /// The mesh could not run a part.
     Failed,
@@ -191,6 +195,8 @@ pub enum Stage {
     Resumed,
     Locked,
     Placed,
+    /// The parts that start together have got their start time.
+    Scheduled,
     Fetched,
     Ran,
     Verified,
@@ -215,10 +221,11 @@ impl TaskState {
 }
 
 impl TaskStatus {
-    /// Returns the state for a person, to whom "done" would mean that every part has succeeded.
+    /// Returns the state for a person, to whom "done" would mean that the required parts have succeeded.
     #[must_use]
     pub fn outcome(&self) -> TaskState {
-        if self.state == TaskState::Done && self.parts_failed > 0 { TaskState::Failed } else { self.state }
+        let has_failed = self.group.map_or(self.parts_failed > 0, |group| !group.is_met());
+        if self.state == TaskState::Done && has_failed { TaskState::Failed } else { self.state }
     }
 
     /// Returns a status without parts, a bill or an outcome.
@@ -237,6 +244,7 @@ impl TaskStatus {
             parts: 0,
             parts_done: 0,
             parts_failed: 0,
+            group: None,
             warnings: Vec::new(),
             exit_code: None,
             reason: None,

@@ -166,8 +166,7 @@ impl Executor {
     /// Returns once a call should stop waiting for a slot.
     async fn wait_is_futile(&self, call: &AgentCall, options: &RunOptions, deadline: Option<TimeMs>) -> Failure {
         let is_nested = options.chain.is_nested();
-        // Once a host has accepted an at-most-once call, the requester must assume that it has run.
-        let may_queue = options.is_withdrawable && !options.chain.at_most_once;
+        let may_queue = options.is_withdrawable && !options.chain.must_not_queue;
         loop {
             sleep(CHECK_EVERY).await;
             // Two jobs may each hold the slot that the other needs. A requester waits for a busy agent without limit,

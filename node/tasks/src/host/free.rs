@@ -100,7 +100,7 @@ impl Host {
     ) -> Result<TaskAnswer, Failure> {
         let id = request.order.message.run;
         let known = self.free_runs().poll(from.id, &id, monotonic()).map(|entry| Arc::clone(&entry.free));
-        let hold = if known.is_some() || request.chain.at_most_once { HOLD } else { FIRST_HOLD };
+        let hold = if known.is_some() || request.chain.must_not_queue { HOLD } else { FIRST_HOLD };
         let free = match known {
             Some(_) if request.ticket.owner != from.id => {
                 return Err(Failure::declined("the ticket is not the requester's"));

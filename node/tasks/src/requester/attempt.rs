@@ -114,6 +114,7 @@ impl Attempt {
                 error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
             )
         })?;
+        self.sync_placement().await?;
         let obtained =
             if self.target.candidate.is_local { self.run_here(&inputs).await } else { self.run_there(&inputs).await };
         let obtained =
@@ -141,9 +142,10 @@ impl Attempt {
         let chain = self.funding.task.chain();
         let token = self.funding.task.submission.token_name;
         let reservation = self.grant.as_ref().map(|grant| grant.id);
+        let is_held = self.funding.task.submission.spec.options.together;
         let options = RunOptions {
             meter: FuelMeter::unlimited(),
-            origin: Origin { reservation, ..executor.admit_local(token, &self.work)? },
+            origin: Origin { reservation, is_held, ..executor.admit_local(token, &self.work)? },
             chain,
             gate: gate.clone(),
             is_withdrawable: true,
@@ -159,7 +161,7 @@ impl Attempt {
         let finished = tokio::select! {
             biased;
             refusal = executor.kill_switch.enforce(self.target.agent, &self.work, &gate) => Err(refusal.into()),
-            finished = run => finished,
+            finished = self.with_barrier(Box::pin(run)) => finished,
         }?;
         self.note_run(0, finished.compile_us, finished.wall_us, finished.fuel);
         let Finished { output, exit, fuel, usage, wall_us, cpu_us, peak_memory_bytes, energy, .. } = finished;
@@ -211,8 +213,9 @@ impl Attempt {
         }
         // The host of a paid run does not say when it starts.
         self.state.set_phase(Phase::Running);
+        let followed = run.follow(stdin, self.fuel_seen, self.is_last_host, self.is_resumed, || self.note_start());
         let (Delivery { receipt, usage, output, fetch_us, compile_us, .. }, slot) =
-            run.follow(stdin, self.fuel_seen, self.is_last_host, || self.note_start()).await?;
+            self.with_barrier(Box::pin(followed)).await?;
         self.note_run(fetch_us, compile_us, receipt.report.wall_us, receipt.report.fuel);
         let (output, is_verified) = match &self.work {
             Work::Job(job) if self.is_sampled(&receipt)? => (self.verify(job, inputs, &receipt).await?, true),
@@ -229,8 +232,7 @@ impl Attempt {
         inputs: &Inputs,
     ) -> Result<Obtained, AttemptError> {
         self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
-        self.sync_placement().await?;
-        let mut delivery = self.follow_free(&run, stdin, self.is_resumed).await?;
+        let mut delivery = self.with_barrier(Box::pin(self.follow_free(&run, stdin, self.is_resumed))).await?;
         self.note_run(
             delivery.fetch_us,
             delivery.compile_us,

@@ -21,6 +21,7 @@ pub(super) struct AttemptState {
 struct Observed {
     phase: Phase,
     has_started: bool,
+    is_ready: bool,
     obstacle: Option<Failure>,
 }
 
@@ -41,6 +42,15 @@ impl AttemptState {
     /// Records that the run has started. Returns `true` the first time.
     pub(super) fn mark_started(&self) -> bool {
         !std::mem::replace(&mut self.lock().has_started, true)
+    }
+
+    /// Returns whether a gang's run waits only for its start time, on a host that still answers.
+    pub(super) fn is_ready(&self) -> bool {
+        self.lock().is_ready
+    }
+
+    pub(super) fn set_ready(&self, is_ready: bool) {
+        self.lock().is_ready = is_ready;
     }
 
     /// Returns why a finished run's output could not be stored yet.

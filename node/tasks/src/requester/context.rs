@@ -9,6 +9,7 @@ use mesh30k_backoff::Backoff;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AccountId, NodeId};
+use mesh30k_p2p::RequestError;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::order::{RunId, Work};
@@ -60,7 +61,7 @@ pub(crate) struct Context {
 /// The reason why a call to another node has no useful answer.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(super) enum CallError {
-    #[error("not reachable: {0}")]
+    #[error("{0}")]
     Unreachable(String),
     #[error(transparent)]
     Refused(#[from] Failure),
@@ -74,9 +75,15 @@ impl Context {
     /// Sends a request on the task lane.
     pub(super) async fn call(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
         let peer = self.services.ledger.roster().peer_of(node);
-        let peer = peer.ok_or_else(|| CallError::Unreachable("the node is not registered".to_owned()))?;
+        let peer = peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
         let bytes = self.services.control.request(peer, lanes::TASK, Bytes::from(encode(call)), timeout).await;
-        let bytes = bytes.map_err(|error| CallError::Unreachable(error.to_string()))?;
+        let bytes = bytes.map_err(|error| {
+            CallError::Unreachable(match error {
+                RequestError::Unreachable { .. } => format!("node {node} is offline"),
+                RequestError::Timeout { .. } => format!("node {node} did not answer in time"),
+                error => format!("node {node} is not reachable: {error}"),
+            })
+        })?;
         match decode(&bytes, MESSAGE_BYTES_MAX) {
             Ok(TaskAnswer::Refused(failure)) => {
                 let is_frozen =
@@ -95,7 +102,7 @@ impl Context {
             let _turn = permits.polls.acquire().await;
             self.call(node, call, timeout).await
         });
-        answer.await.unwrap_or_else(|_| Err(CallError::Unreachable("the request timed out".to_owned())))
+        answer.await.unwrap_or_else(|_| Err(CallError::Unreachable(format!("node {node} did not answer in time"))))
     }
 
     /// Cancels or acknowledges a run in the background. Its id must not be used again.

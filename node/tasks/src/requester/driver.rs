@@ -1,5 +1,7 @@
 //! The loop that runs a task: it carries out the [`Dispatcher`]'s actions, and ends and settles the task.
 
+mod group;
+mod progress;
 mod surveys;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,12 +13,12 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Progress, Verdict};
+use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Verdict};
+use mesh30k_tasks_core::group::Barrier;
 use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
 use mesh30k_tasks_core::retries::Penalty;
 use mesh30k_tasks_core::schedule::{CandidateId, Placement};
 use mesh30k_tasks_core::secrets::Secrets;
-use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::{Stage, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{MissedTickBehavior, interval};
@@ -65,6 +67,8 @@ struct Driver<'a> {
     funding: &'a Funding,
     task: &'a StoredTask,
     dispatcher: Dispatcher<'a>,
+    /// Only a task with `together` uses it.
+    barrier: Barrier,
     secrets: Secrets,
     steps: FuturesUnordered<BoxFuture<'static, Step>>,
     /// `None` until the first survey.
@@ -111,6 +115,7 @@ impl<'a> Driver<'a> {
             funding,
             task,
             dispatcher: Dispatcher::new(&task.submission, &task.record(), is_private, monotonic()),
+            barrier: Barrier::new(task.submission.spec.minimum()),
             secrets: Secrets::default(),
             steps: FuturesUnordered::new(),
             targets: None,
@@ -151,6 +156,7 @@ impl<'a> Driver<'a> {
                 () = task.cancelled() => return Ok(TaskState::Cancelled),
                 due = ticks.tick() => {
                     self.on_tick(due.elapsed());
+                    self.advance_group()?;
                     self.act()?;
                     // Otherwise, ticks that take longer than their interval would starve the steps.
                     ticks.reset();
@@ -248,11 +254,14 @@ impl<'a> Driver<'a> {
                     self.task.log(placed);
                 }
                 match outcome {
+                    Some(Ok(obtained)) if self.is_premature(&obtained) => {
+                        self.fail(part, Failure::failed("the host delivered a result before it had a start time"));
+                    }
                     Some(Ok(obtained)) => self.on_obtained((part, on), obtained, running.fingerprint, total_ms),
                     Some(Err(error)) => self.on_failed((part, on), error, total_ms, running.state.has_started())?,
                     None => {}
                 }
-                if running.is_free && running.unlogged.is_none() && self.is_open(part) {
+                if (running.is_free || self.is_group()) && running.unlogged.is_none() && self.is_open(part) {
                     self.task.log(Event::Abandoned { part });
                 }
             }
@@ -311,6 +320,10 @@ impl<'a> Driver<'a> {
         total_ms: u64,
         has_run: bool,
     ) -> Result<(), Failure> {
+        if self.is_group() {
+            self.on_group_failure((part, on), error, has_run);
+            return Ok(());
+        }
         let has_not_started = error.has_not_started();
         let is_own = on.host == self.task.submission.requester;
         let (penalty, failure) = match error {
@@ -370,43 +383,6 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
-    fn check_progress(&mut self) -> Result<(), Failure> {
-        self.task.check_timeout()?;
-        let names = |hosts: BTreeSet<NodeId>| {
-            hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
-        };
-        let program = &self.task.submission.spec.program;
-        let has_environment = matches!(program, Program::Native(native) if native.environment.is_some());
-        let progress = self.dispatcher.progress(&self.task.record(), monotonic());
-        let freeze = if let Progress::Frozen(freeze) = &progress { Some(freeze) } else { None };
-        if self.dispatcher.knows_freezes() {
-            self.task.record_freeze(freeze);
-        }
-        let is_frozen = freeze.is_some();
-        let reason = match progress {
-            Progress::Frozen(freeze) => Some(format!("waiting for a thaw: {freeze}")),
-            Progress::Stuck(failure) => return Err(failure),
-            Progress::Waiting(failure) => Some(format!("waiting for a host: {failure}")),
-            Progress::Compiling => Some("compiling the module; each host does this only once".to_owned()),
-            Progress::Queued(hosts) if has_environment => Some(format!(
-                "waiting for {} to start it; each host builds the environment once, which can take minutes",
-                names(hosts)
-            )),
-            Progress::Queued(hosts) => Some(format!("waiting for {} to start it", names(hosts))),
-            Progress::Silent(hosts) => Some(format!("waiting for {} to answer again", names(hosts))),
-            Progress::Working => {
-                let obstacle = self.attempts.values().find_map(|running| running.state.obstacle());
-                obstacle.map(|obstacle| format!("waiting to collect a result: {obstacle}"))
-            }
-        };
-        // A payment gives its own reason.
-        if is_frozen || self.dispatcher.paying().is_empty() {
-            self.task.set_reason(reason);
-        }
-        Ok(())
-    }
-
     fn place(&mut self, part: u32, placement: Placement, why: &str) -> Result<(), Failure> {
         let target = self.targets.iter().flatten().find(|target| target.candidate.id == placement.candidate.id);
         let target = *target.ok_or_else(|| Failure::internal(format!("cannot order part {part} {placement}")))?;
@@ -439,7 +415,11 @@ impl<'a> Driver<'a> {
             self.task.log(placed);
             None
         };
-        let state = Arc::default();
+        let state = Arc::<AttemptState>::default();
+        if is_resumed && self.is_group() {
+            // It may have started before the restart.
+            state.mark_started();
+        }
         let attempt = Attempt {
             funding: self.funding.clone(),
             id,

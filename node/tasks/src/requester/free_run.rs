@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::attempt::Attempt;
 use super::context::CallError;
-use super::remote_run::{AttemptError, CALL_TIMEOUT, POLL_PAUSE, PRIVATE_POLL_TIMEOUT, RemoteRun, has_run, tolerate};
+use super::remote_run::{AttemptError, CALL_TIMEOUT, POLL_PAUSE, PRIVATE_POLL_TIMEOUT, RemoteRun, tolerate};
 use crate::services::now;
 use crate::wire::{Delivery, TaskAnswer, TaskCall};
 
@@ -29,7 +29,10 @@ impl Attempt {
     /// Waits until the placement is on disk, so that this node finds the run again even after a power loss.
     pub(super) async fn sync_placement(&self) -> Result<(), Failure> {
         let task = &self.funding.task;
-        if self.is_resumed || task.is_at_most_once() || task.submission.spec.program.is_idempotent() {
+        let spec = &task.submission.spec;
+        let outlives_node = self.is_free && !self.target.candidate.is_local;
+        let must_not_repeat = spec.options.is_group() || outlives_node && !spec.program.is_idempotent();
+        if self.is_resumed || task.is_at_most_once() || !must_not_repeat {
             return Ok(());
         }
         let synced = task.sync().await;
@@ -71,7 +74,7 @@ impl Attempt {
                 silence = Silence::since(now());
                 started = monotonic();
             }
-            is_poll = has_run(&answer).unwrap_or(is_poll);
+            is_poll = run.is_next_a_poll(&answer, is_poll);
             let phase = match answer {
                 Ok(TaskAnswer::Done(delivery)) => return Ok(run.check(&order, *delivery)?),
                 Ok(TaskAnswer::Cancelled) if is_withdrawing => return Err(AttemptError::Withdrawn),
@@ -130,7 +133,10 @@ impl Attempt {
         let host = self.target.candidate.id.host;
         // A removed member never answers again, so its runs move at once.
         let is_member = self.funding.context.services.ledger.roster().peer_of(host).is_some();
-        if may_be_running && is_member && self.is_patient() {
+        // A part of a group cannot move, so without a timeout a dead host would hold up the task for ever.
+        let options = &self.funding.task.submission.spec.options;
+        let may_wait = !options.is_group() || is_accepted && (is_recent || options.timeout_ms.is_some());
+        if may_be_running && is_member && may_wait && self.is_patient() {
             self.state.set_phase(if is_recent { Phase::Unanswered } else { Phase::Silent });
             return Ok(());
         }

@@ -166,6 +166,13 @@ impl Funding {
             Step::Take(slot, limit) => return Ok(Some(HeldSlot { task: Arc::clone(&self.task), slot, limit })),
             Step::Open(size) => self.open(size).await?,
             Step::Close(id) => self.drive(Payer::try_cancel(id, now())).await?,
+            // The other parts keep their slots until this one is ready.
+            Step::Wait if self.task.is_gathering() => {
+                return Err(Failure::budget(format!(
+                    "the limit of {max_cost} or the balance of {balance} does not cover all parts at once; raise \
+                     --max-cost, or add funds"
+                )));
+            }
             Step::Wait => _ = tokio::time::timeout(BALANCE_CHECK, changes.changed()).await,
             Step::Short => {
                 let needed = Uftns(need.least.0.saturating_add(reserve(need.least)?.0));

@@ -166,6 +166,7 @@ mod tests {
             requester,
             payer,
             agents: None,
+            pins: Vec::new(),
             listing: None,
             rate_max: limit,
             max_cost: limit,

@@ -95,7 +95,7 @@ impl Surveyor<'_> {
             let standing = self.context.standing(host, Prefer::Fast)?.ok_or(PlacementError::Jailed(host));
             match standing.and_then(|_| agent.map_or(Ok(()), |agent| self.check_member_agent(host, agent))) {
                 Ok(()) => prospects.push(Prospect { host, agent, attached, is_established: true }),
-                Err(obstacle) => survey.exclude(&obstacle),
+                Err(obstacle) => survey.exclude_host(host, &obstacle),
             }
         }
         Ok(prospects)

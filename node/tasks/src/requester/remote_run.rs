@@ -37,7 +37,7 @@ const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
 const JOB_SILENCE_MS: u64 = 3_000;
 /// The same for a call to an attached agent. This is twice the usual lease, so the agent's program has stopped by then.
 const CALL_SILENCE_MS: u64 = 30_000;
-/// The same for a native job, which may have hours of work to lose.
+/// The same for a native job, which may have hours of work to lose, and for a part of a group, which cannot move.
 const NATIVE_SILENCE_MS: u64 = 60_000;
 /// The time that a host gets for queueing and compiling a job.
 const SETUP_MS: u64 = 600_000;
@@ -119,6 +119,7 @@ impl RemoteRun {
         stdin: Option<Vec<u8>>,
         fuel_seen: u64,
         is_last_host: bool,
+        is_resumed: bool,
         on_running: impl Fn(),
     ) -> Result<(Delivery, HeldSlot), AttemptError> {
         let services = &self.funding.context.services;
@@ -126,7 +127,7 @@ impl RemoteRun {
         let is_private = services.is_private();
         let mut started = monotonic();
         let mut heard = None;
-        let mut is_poll = false;
+        let mut is_poll = is_resumed && self.is_in_group();
         'orders: loop {
             let held = self.acquire(need, heard.is_some()).await?;
             let order = self.order(Some(held.slot), held.limit);
@@ -145,7 +146,7 @@ impl RemoteRun {
                 let call = self.request(order, stdin.clone(), is_poll);
                 let pause = sleep(POLL_PAUSE);
                 let answer = self.funding.context.call(self.host(), &call, timeout).await;
-                is_poll = has_run(&answer).unwrap_or(is_poll);
+                is_poll = self.is_next_a_poll(&answer, is_poll);
                 if matches!(answer, Ok(TaskAnswer::Running { .. })) {
                     on_running();
                 }
@@ -176,6 +177,15 @@ impl RemoteRun {
         }
     }
 
+    /// Returns whether the next request may only poll the run. A part of a group never starts a second time.
+    pub(super) fn is_next_a_poll(&self, answer: &Result<TaskAnswer, CallError>, is_poll: bool) -> bool {
+        is_poll && self.is_in_group() || has_run(answer).unwrap_or(is_poll)
+    }
+
+    fn is_in_group(&self) -> bool {
+        self.funding.task.submission.spec.options.is_group()
+    }
+
     pub(super) fn order(&self, slot: Option<Slot>, limit: Uftns) -> Order {
         Order { run: self.id, agent: self.agent(), rate: self.rate(), limit, slot }
     }
@@ -190,7 +200,7 @@ impl RemoteRun {
             ticket: context.ticket(self.host(), &self.work, TICKET_VALID),
             stdin,
             is_poll,
-            is_held: false,
+            is_held: self.funding.task.submission.spec.options.together,
             token: self.funding.task.submission.token_name,
             reservation: self.reservation,
             chain: self.funding.task.chain(),
@@ -308,8 +318,9 @@ impl RemoteRun {
         !matches!(self.work, Work::Call(_)) && self.funding.context.executor.kill_switch.is_frozen(self.agent())
     }
 
-    pub(super) const fn silence_max_ms(&self) -> u64 {
+    pub(super) fn silence_max_ms(&self) -> u64 {
         match self.work {
+            _ if self.is_in_group() => NATIVE_SILENCE_MS,
             Work::Job(_) => JOB_SILENCE_MS,
             Work::Call(_) => CALL_SILENCE_MS,
             Work::Native(_) => NATIVE_SILENCE_MS,
@@ -348,7 +359,7 @@ impl Drop for RemoteRun {
 }
 
 /// Returns whether a host must still have the run after this answer, or `None` if it did not answer.
-pub(super) const fn has_run(answer: &Result<TaskAnswer, CallError>) -> Option<bool> {
+const fn has_run(answer: &Result<TaskAnswer, CallError>) -> Option<bool> {
     match answer {
         Ok(_) => Some(true),
         // A host forgets a run that it could not start, and the next order tries again.

@@ -12,7 +12,6 @@ use mesh30k_types::failure::Failure;
 use super::backlog::{self, Admission, Commands};
 use super::context::Context;
 use super::funding::Funding;
-use super::stored_task::StoredTask;
 use super::submission::{inputs_of, lease_remaining_inputs};
 use super::task::Task;
 use crate::services::blocking;
@@ -56,7 +55,7 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
         return;
     }
     stored.mark_started();
-    abandon_lost_runs(stored);
+    abandon_lost_runs(&task.0);
     let holds_class = TaskKind::of(options) == TaskKind::Queued && is_half_placed(&stored.record());
     let turn = holds_class.then(|| task.0.context.backlog.resume(task));
     let resumed = task.clone();
@@ -91,15 +90,24 @@ pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec
 }
 
 /// Gives up the runs that this node had ordered from itself. They ended with its process.
-fn abandon_lost_runs(task: &StoredTask) {
+/// A gang without a start time gives up all of its runs, and gathers again.
+fn abandon_lost_runs(Funding { context, task }: &Funding) {
+    let is_gathering = task.is_gathering();
     let record = task.record();
-    let is_own = |part: &u32| record.current_run(*part).is_some_and(|(on, _)| on.host == task.submission.requester);
-    let lost: Vec<_> =
-        record.waiting().iter().copied().filter(|part| record.ended().is_none() && is_own(part)).collect();
+    let runs =
+        record.waiting().iter().filter_map(|part| record.current_run(*part)).filter(|_| record.ended().is_none());
+    let lost: Vec<_> = runs.filter(|(on, _)| is_gathering || on.host == task.submission.requester).collect();
     drop(record);
-    for part in lost {
-        task.note(part, Stage::Retried, "the attempt was lost, because this node restarted".to_owned());
-        task.log(Event::Abandoned { part });
+    for (on, run) in lost {
+        let part = run.part;
+        if task.submission.spec.options.is_group() && !is_gathering {
+            let failure = Failure::incomplete("this node restarted; the part may have run, so it is not repeated");
+            task.log(Event::PartFailed { part, failure });
+        } else {
+            context.cancel(on.host, run);
+            task.note(part, Stage::Retried, "the attempt was lost, because this node restarted".to_owned());
+            task.log(Event::Abandoned { part });
+        }
     }
 }
 

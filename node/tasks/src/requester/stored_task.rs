@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
-use mesh30k_ledger::types::{Hash, SpanMs};
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
@@ -96,11 +96,22 @@ impl StoredTask {
         let options = &self.submission.spec.options;
         let elapsed_ms = self.record().elapsed_ms(now());
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
-        CallChain { remaining_ms, callers: options.callers.clone(), at_most_once: options.at_most_once }
+        let at_most_once = options.at_most_once || options.is_group();
+        CallChain { remaining_ms, callers: options.callers.clone(), at_most_once, must_not_queue: options.at_most_once }
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, TaskRecord> {
         self.record.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the host on which a part was placed last, or else the one to which it is pinned.
+    pub(super) fn host_of(&self, record: &TaskRecord, part: u32) -> Option<NodeId> {
+        record.host_of(part).or_else(|| self.submission.pins.get(part as usize).map(|pin| pin.host))
+    }
+
+    /// Returns whether the task is a gang without a start time, so that none of its runs can have started.
+    pub(super) fn is_gathering(&self) -> bool {
+        self.submission.spec.options.together && self.record().start_at().is_none()
     }
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {

@@ -25,6 +25,7 @@ use mesh30k_types::blob::BlobRef;
 
 use super::context::Context;
 use super::error::TaskError;
+use super::expansion::expand;
 use crate::services::{blocking, now};
 use crate::wire::OfferFor;
 
@@ -49,6 +50,8 @@ pub(super) struct AgentSearch<'a> {
     is_pooled: bool,
     /// Whether the task is also shared with members who charge for what this node's own agent does for free.
     is_batch: bool,
+    /// Whether agents that are known but absent count if none is available.
+    accepts_absent: bool,
 }
 
 /// An attached agent that matches a query.
@@ -84,8 +87,14 @@ pub(super) async fn prepare(
             let is_pooled = services.is_private() && spec.is_patient() && !options.at_most_once;
             let is_batch = spec.is_batch();
             let is_remote = !options.allows(services.me());
-            let search = AgentSearch { hosts: &options.hosts, is_remote, wait_ms: AGENT_WAIT_MS, is_pooled, is_batch };
-            let (agents, median) = find_agents(context, *query, search).await?;
+            let hosts = &options.hosts;
+            let accepts_absent = spec.awaits_agent();
+            let search = AgentSearch { hosts, is_remote, wait_ms: AGENT_WAIT_MS, is_pooled, is_batch, accepts_absent };
+            let (mut agents, median) = find_agents(context, *query, search).await?;
+            if options.all && services.is_private() {
+                // This node's own agent must not hide those of the other members.
+                agents.owner = query.owner;
+            }
             // A spending token must not choose what a short name means for the node's owner.
             let may_pin = !services.is_private() && (is_owner || query.owner.is_none());
             if may_pin {
@@ -99,8 +108,10 @@ pub(super) async fn prepare(
     if let Some(prepaid) = prepaid {
         spec.options.hosts = vec![prepaid.host];
     }
+    let pins = expand(context, &mut spec, agents).await?;
     let submission = Submission {
         spec,
+        pins,
         at: now(),
         requester: services.me(),
         payer,
@@ -126,6 +137,12 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, is_private: bool) -> Result
         spec.options.verify = Some(Verify::Never);
         // Any stranger could accept a native job, read its inputs and forge its results.
         if spec.options.hosts.is_empty() && !is_private {
+            if spec.options.all {
+                return Err(TaskError::Invalid(
+                    "on a public network, --all would send a native job to strangers; name hosts with --host"
+                        .to_owned(),
+                ));
+            }
             spec.options.hosts = vec![me];
         }
     }
@@ -135,7 +152,11 @@ fn complete_options(spec: &mut TaskSpec, me: NodeId, is_private: bool) -> Result
                 .to_owned(),
         ));
     }
-    spec.options.verify.get_or_insert(if is_private { Verify::Never } else { Verify::Sampled });
+    spec.options.verify.get_or_insert(if is_private || spec.options.is_group() {
+        Verify::Never
+    } else {
+        Verify::Sampled
+    });
     if spec.options.within_ms.is_some() {
         spec.options.prefer = Prefer::Green;
     }
@@ -258,7 +279,7 @@ pub(super) async fn find_agents(
     mut query: AgentQuery,
     search: AgentSearch<'_>,
 ) -> Result<(AgentQuery, Uftns), TaskError> {
-    let AgentSearch { hosts, is_remote, wait_ms, is_pooled, is_batch } = search;
+    let AgentSearch { hosts, is_remote, wait_ms, is_pooled, is_batch, .. } = search;
     let is_private = context.services.is_private();
     query.owner = query.owner.or_else(|| context.memory.pinned(query.name?));
     let own = context.services.account();
@@ -318,23 +339,22 @@ fn median_of(state: &dyn StateRead, sellers: &[Seller]) -> Result<Option<Uftns>,
 async fn find_sellers(
     context: &Context,
     query: &AgentQuery,
-    AgentSearch { hosts, is_remote, is_pooled, .. }: AgentSearch<'_>,
+    AgentSearch { hosts, is_remote, is_pooled, accepts_absent, .. }: AgentSearch<'_>,
 ) -> Result<Vec<Seller>, StateError> {
     let services = &context.services;
-    let own = services
-        .attached
-        .callable_rows()
-        .into_iter()
-        .filter(|row| row.is_present && query.matches(row.name, row.skill));
-    let mut sellers: Vec<_> =
-        own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
     let (registry, records) = find_records(context, query).await?;
     let is_offline = |record: &&Arc<Record>| {
         record.host != services.me() && registry.state(record.agent, services.mesh.now()) == Some(AgentState::Offline)
     };
     let mut available: Vec<_> = records.iter().filter(|record| is_seller(context, &registry, record)).collect();
     let offline: Vec<_> = records.iter().filter(is_offline).collect();
-    if is_pooled {
+    let mut own = services.attached.callable_rows();
+    own.retain(|row| query.matches(row.name, row.skill) && query.owner.is_none_or(|owner| owner == row.owner));
+    let counts_absent = accepts_absent && available.is_empty() && !own.iter().any(|row| row.is_present);
+    let own = own.into_iter().filter(|row| row.is_present || counts_absent);
+    let mut sellers: Vec<_> =
+        own.map(|row| Seller { owner: services.account(), skill: row.skill, price: row.price_uftns }).collect();
+    if is_pooled || counts_absent {
         available.extend(offline);
     } else if services.is_private() && available.is_empty() && sellers.is_empty() {
         // Without a quorum, the registry takes every agent for offline.

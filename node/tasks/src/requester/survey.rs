@@ -54,6 +54,8 @@ pub(super) struct Survey {
     pub(super) refusals: Vec<(NodeId, Failure)>,
     /// True if one of them is only offline or busy.
     pub(super) has_absent_host: bool,
+    /// The hosts that this node itself has left out, with the reasons.
+    exclusions: Vec<(NodeId, Failure)>,
     /// A freeze that has kept a host out.
     pub(super) freeze: Option<Failure>,
     /// How much of the mesh was searched. `None` if no other node may run the task, or none was found.
@@ -145,7 +147,7 @@ impl Surveyor<'_> {
     ) -> Result<(), StateError> {
         let is_private = self.context.services.is_private();
         let is_call = self.submission.agents.is_some() && !self.submission.spec.is_batch() && !self.is_patient();
-        if is_private && !is_call {
+        if is_private && !is_call || self.submission.spec.options.all {
             let members = self.members(survey, request).await?;
             self.add_offers(survey, members, is_quick).await;
             return Ok(());
@@ -170,7 +172,8 @@ impl Surveyor<'_> {
 
     /// A task that may wait for weeks asks for offers, because each refused order would enter its journal.
     fn is_patient(&self) -> bool {
-        self.context.services.is_private() && self.submission.spec.is_patient()
+        let spec = &self.submission.spec;
+        spec.awaits_agent() || self.context.services.is_private() && spec.is_patient()
     }
 
     /// Applies the task's options and this requester's experience. Returns the request for other nodes, if any is
@@ -242,7 +245,9 @@ impl Surveyor<'_> {
     async fn add_own_machine(&self, survey: &mut Survey) -> Result<(), StateError> {
         let services = &self.context.services;
         let me = services.me();
-        let Ok(agent) = self.own_agent().inspect_err(|obstacle| survey.exclude(obstacle)) else { return Ok(()) };
+        let Ok(agent) = self.own_agent().inspect_err(|obstacle| survey.exclude_host(me, obstacle)) else {
+            return Ok(());
+        };
         let idle = self.own_candidate(None)?;
         let target = |candidate, fingerprint| Target { candidate, agent, name: None, quote: None, fingerprint };
         match &self.submission.spec.program {
@@ -290,7 +295,7 @@ impl Surveyor<'_> {
                 continue;
             }
             if let Err(obstacle) = self.context.executor.kill_switch.check_agent(row.agent) {
-                survey.exclude(&obstacle);
+                survey.exclude_host(services.me(), &obstacle);
                 continue;
             }
             if self.is_patient()
@@ -354,6 +359,7 @@ impl Surveyor<'_> {
         } else {
             survey.obstacle =
                 Some(Failure::declined(format!("node {} asks {rate}, but this task accepts at most {limit}", id.host)));
+            survey.exclusions.extend(survey.obstacle.clone().map(|obstacle| (id.host, obstacle)));
         }
     }
 
@@ -413,12 +419,18 @@ impl Survey {
     pub(super) fn coverage(&self) -> Coverage {
         Coverage {
             obstacle: self.obstacle.clone(),
+            refusals: [self.refusals.as_slice(), &self.exclusions].concat(),
             is_forbidden: self.is_forbidden,
             is_partial: self.is_partial,
             can_widen: self.breadth.and_then(Breadth::wider).is_some(),
             has_absent_host: self.has_absent_host,
             freeze: self.freeze.clone(),
         }
+    }
+
+    pub(super) fn exclude_host(&mut self, host: NodeId, error: &PlacementError) {
+        self.exclusions.push((host, error.clone().into()));
+        self.exclude(error);
     }
 
     pub(super) fn exclude(&mut self, error: &PlacementError) {

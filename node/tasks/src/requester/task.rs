@@ -94,7 +94,8 @@ impl Task {
             name,
             result: state.result().cloned(),
             failure: state.failure().cloned(),
-            host: record.host_of(part),
+            host: self.0.task.host_of(record, part),
+            start: record.start_of(part),
         })
     }
 
@@ -199,6 +200,9 @@ impl Task {
         if !state.has_ended() {
             return conflict(&format!("the task is still {state}"));
         }
+        if task.submission.spec.options.together {
+            return conflict("a task with --together has only one start time; run the command again instead");
+        }
         check_retry(&self.0.context.services, &task.submission, max_cost_uftns.is_some() || mandate.is_some())?;
         if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission.payer)) {
             return Err(TaskError::Invalid(format!(
@@ -227,7 +231,7 @@ impl Task {
             TaskState::Done if status.parts_failed == 0 => {
                 return conflict("every part has its result; to run the program again, use `mesh30k run --no-cache`");
             }
-            TaskState::Done if !failed => {
+            TaskState::Done if !failed && status.parts_done == status.parts => {
                 return conflict(
                     "every part has its result; add --failed to run those with a non-zero exit code again",
                 );

@@ -100,6 +100,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             remaining_ms: Some(1_000),
             callers: vec![AgentId(4)],
             at_most_once: true,
+            must_not_queue: true,
         },
         purpose: Purpose::default(),
         token: "ben".parse().ok(),

@@ -1,5 +1,6 @@
 //! Real programs act at one instant. Each test compares a report with the logs of the programs themselves.
 
+mod absent;
 mod actions;
 mod context;
 mod descriptions;
@@ -7,6 +8,7 @@ mod interruptions;
 mod plans;
 mod selection;
 mod subscriptions;
+mod together;
 mod witness;
 
 /// How far mesh time may be from this machine's clock.

@@ -15,6 +15,8 @@ pub struct CallChain {
     pub callers: Vec<AgentId>,
     /// True if the call has effects, so that the agent must not start it again after a crash.
     pub at_most_once: bool,
+    /// True if the requester takes an accepted order for a started one, so that a busy host must refuse it.
+    pub must_not_queue: bool,
 }
 
 impl CallChain {

@@ -28,6 +28,7 @@ pub enum TaskKind {
     /// The task waits in the backlog.
     Queued,
     /// A nested or at-most-once call starts at once. Its caller may hold the slot that the backlog waits for.
+    /// So does a group, which queues on all of its hosts.
     Immediate,
     /// The task waits for cleaner power, and then starts at once in order to meet its deadline.
     Deferred,
@@ -165,7 +166,7 @@ impl TaskKind {
     pub const fn of(options: &TaskOptions) -> Self {
         if options.within_ms.is_some() {
             Self::Deferred
-        } else if options.at_most_once || !options.callers.is_empty() {
+        } else if options.at_most_once || options.is_group() || !options.callers.is_empty() {
             Self::Immediate
         } else {
             Self::Queued
@@ -177,7 +178,7 @@ impl fmt::Display for TaskKind {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
             Self::Queued => "unfinished tasks",
-            Self::Immediate => "nested or at-most-once calls",
+            Self::Immediate => "nested or at-most-once calls and tasks with --all or --together",
             Self::Deferred => "tasks with --within",
         })
     }

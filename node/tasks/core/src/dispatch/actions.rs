@@ -14,7 +14,7 @@ const PRIVATE_ACTIVE_MAX: usize = 8_192;
 const LOOKAHEAD: usize = 16;
 /// After a restart, a part waits this long for its host. It waits longer if a second run may do harm.
 const RETURN_MS: u64 = 5_000;
-const UNREPEATABLE_RETURN_MS: u64 = 60_000;
+pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
 /// A part is not moved before it has waited for this long, because the move itself takes time.
 const MOVE_AFTER_MS: u64 = 50;
 /// A part that waits although its host seems to have a free slot is moved after this time.
@@ -23,16 +23,20 @@ const SETUP_WAIT_MS: u64 = 5_000;
 impl Dispatcher<'_> {
     /// Returns a part and what to do for it now. The caller must do that before it calls this function again.
     pub fn next_action(&mut self, record: &TaskRecord, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let (part, action) = self
-            .resume_free_run(record)
-            .or_else(|| self.return_to_host(recent, now))
-            .or_else(|| self.use_grant(record, now))
-            .or_else(|| self.give_up_review(now))
-            .or_else(|| self.finish_move(record, now))
-            .or_else(|| self.place(record, recent, now))
-            .or_else(|| self.leave_silent_host(recent, now))
-            .or_else(|| self.withdraw(now))
-            .or_else(|| self.hedge(record, recent, now))?;
+        let resumed = self.resume_free_run(record);
+        let (part, action) = if self.submission.spec.options.is_group() {
+            resumed.or_else(|| self.next_group_action(record, recent, now))?
+        } else {
+            resumed
+                .or_else(|| self.return_to_host(recent, now))
+                .or_else(|| self.use_grant(record, now))
+                .or_else(|| self.give_up_review(now))
+                .or_else(|| self.finish_move(record, now))
+                .or_else(|| self.place(record, recent, now))
+                .or_else(|| self.leave_silent_host(recent, now))
+                .or_else(|| self.withdraw(now))
+                .or_else(|| self.hedge(record, recent, now))?
+        };
         self.returning.remove(&part);
         match &action {
             Action::Start(placement) | Action::Hedge(placement) => self.on_started(part, &placement.candidate, now),
@@ -193,7 +197,7 @@ impl Dispatcher<'_> {
         self.attempt_count(part) == 1 && !self.moving.contains_key(&part) && !self.paying.contains(&part)
     }
 
-    fn choose(
+    pub(super) fn choose(
         &self,
         part: u32,
         backlog: usize,

@@ -9,6 +9,7 @@
 
 mod actions;
 mod freeze;
+mod group;
 mod outcomes;
 mod progress;
 mod turn;
@@ -72,6 +73,8 @@ pub enum Action {
 pub struct Coverage {
     /// Why a node was left out.
     pub obstacle: Option<Failure>,
+    /// Why each host made no offer.
+    pub refusals: Vec<(NodeId, Failure)>,
     /// True if the obstacle is a decision, so that waiting will not help.
     pub is_forbidden: bool,
     /// True if some hosts had not answered when the survey ended.
@@ -99,6 +102,8 @@ pub struct Dispatcher<'a> {
     /// `None` until the first survey.
     coverage: Option<Coverage>,
     is_first_survey: bool,
+    /// True while a gang leaves the hosts to others.
+    is_yielding: bool,
     /// The host that holds resources for the first part, until that is placed.
     grant: Option<CandidateId>,
     attempts: BTreeMap<(u32, CandidateId), Attempt>,
@@ -146,6 +151,7 @@ impl<'a> Dispatcher<'a> {
             probation: ProbationHandle::default(),
             coverage: None,
             is_first_survey: true,
+            is_yielding: false,
             grant: None,
             attempts: BTreeMap::new(),
             attempt_freeze: None,
@@ -214,7 +220,7 @@ impl<'a> Dispatcher<'a> {
     /// Returns whether no other candidate can run a part.
     #[must_use]
     pub fn is_last_host(&self, part: u32, on: CandidateId) -> bool {
-        self.usable(part).all(|other| other == on)
+        self.submission.spec.options.is_group() || self.usable(part).all(|other| other == on)
     }
 
     /// Returns the task's failed attempts.
@@ -242,7 +248,8 @@ impl<'a> Dispatcher<'a> {
     const fn has_probation(&self) -> bool {
         let spec = &self.submission.spec;
         let has_peers = spec.parts.len() > 1 || self.probation.is_shared();
-        has_peers && !spec.options.at_most_once && !matches!(spec.program, Program::Wasm(_))
+        let may_repeat = !spec.options.at_most_once && !spec.options.is_group();
+        has_peers && may_repeat && !matches!(spec.program, Program::Wasm(_))
     }
 
     fn is_survey_partial(&self) -> bool {

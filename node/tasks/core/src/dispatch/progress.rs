@@ -11,7 +11,7 @@ use super::{Dispatcher, Phase};
 use crate::record::TaskRecord;
 use crate::sybil::CANDIDATES_MAX;
 
-/// A task fails if no candidate has been available for this long, unless it is patient and the mesh is private.
+/// A task fails if no candidate has been available for this long, unless it may wait for its hosts or its agent.
 const PATIENCE_MS: u64 = 30_000;
 /// Clients are told why a task waits once it has waited for this long.
 const QUIET_MS: u64 = 1_000;
@@ -50,12 +50,18 @@ impl Dispatcher<'_> {
             self.progressed = now;
             return self.progress_of_attempts();
         }
+        if self.submission.spec.options.is_group() {
+            // Its parts fail one by one, so the task as a whole is never stuck.
+            let is_waiting = self.attempts.is_empty() && now.since_ms(self.progressed) > QUIET_MS;
+            return coverage.obstacle.clone().filter(|_| is_waiting).map_or(Progress::Working, Progress::Waiting);
+        }
         let has_candidates = !self.scheduler.candidates().is_empty();
         if self.usable(*part).next().is_some() && !self.returning.is_empty() && self.attempts.is_empty() {
             self.progressed = now;
             return Progress::Silent(self.returning.values().map(|on| on.host).collect());
         }
-        let is_patient = self.is_private && (self.submission.spec.is_patient() || self.awaits_owner);
+        let spec = &self.submission.spec;
+        let is_patient = spec.awaits_agent() || self.is_private && (spec.is_patient() || self.awaits_owner);
         let awaits_host = is_patient && coverage.has_absent_host;
         let is_hopeless = if has_candidates { self.is_exhausted(*part) } else { coverage.is_forbidden };
         let obstacle = coverage.obstacle.as_ref().filter(|_| !has_candidates || awaits_host);

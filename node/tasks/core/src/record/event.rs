@@ -8,10 +8,12 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
+use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
 use crate::attached::Usage;
 use crate::funds::EscrowSize;
+use crate::group::PartStart;
 use crate::order::{Slot, native_module};
 use crate::person::Person;
 use crate::record::FreeOrder;
@@ -31,6 +33,9 @@ pub struct Submission {
     pub payer: AccountId,
     /// For an agent task: the query with its skill and pinned owner filled in.
     pub agents: Option<AgentQuery>,
+    /// For a task with `all`: the only place where each part may run.
+    #[serde(default)]
+    pub pins: Vec<CandidateId>,
     /// The listing that the task's escrows name: the one from which the payer bought the program, or the agent's.
     pub listing: Option<Hash>,
     /// The highest rate that the task accepts from a host. With prepaid capacity, it is the prepaid rate.
@@ -69,7 +74,7 @@ impl Submission {
     pub fn cache_key(&self, part: u32) -> Option<Hash> {
         let part = self.spec.parts.get(part as usize)?;
         let job = match &self.spec.program {
-            _ if self.has_secrets() => None,
+            _ if self.has_secrets() || self.spec.options.is_group() => None,
             Program::Wasm(program) => Some(program.job(part).hash()),
             Program::Native(program) => program.is_idempotent.then(|| program.job(part).hash()),
             Program::Agent(_) => None,
@@ -160,6 +165,16 @@ pub enum Event {
         free: Option<FreeOrder>,
         /// Empty for a repeated placement, which the timeline omits.
         detail: String,
+    },
+    /// The current runs of a gang's waiting parts start at this time, and no other run ever does. It is on disk before
+    /// any host hears of it.
+    Scheduled {
+        start_at: MeshTimeUs,
+    },
+    /// A host has reported the start of a gang's part.
+    PartStarted {
+        part: u32,
+        start: PartStart,
     },
     /// A part's run was withdrawn or has failed. The next run gets a new id, so that a late cancellation cannot hit it.
     Abandoned {

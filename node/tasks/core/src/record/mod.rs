@@ -17,6 +17,7 @@
 
 mod event;
 mod freeze;
+mod group;
 mod parts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -26,6 +27,7 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::event::{Accepted, Event, Settlement, Submission};
+use self::group::Group;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState};
 use crate::funds::Funds;
@@ -55,6 +57,7 @@ pub struct TaskRecord {
     id: Hash,
     requester: NodeId,
     parts: Vec<PartState>,
+    group: Option<Box<Group>>,
     waiting: BTreeSet<u32>,
     parts_done: u32,
     /// The latest order of each part, if it was free.
@@ -95,6 +98,7 @@ impl TaskRecord {
             failure: None,
             id: spec.id,
             requester: submission.requester,
+            group: Group::of(spec),
             parts: vec![PartState::Waiting { placed: None }; spec.parts.len()],
             waiting: (0..).take(spec.parts.len()).collect(),
             parts_done: 0,
@@ -128,6 +132,8 @@ impl TaskRecord {
             Event::Started { detail } => self.on_started(at, detail),
             Event::Frozen { detail } => self.on_frozen(at, detail),
             Event::Thawed => self.on_thawed(at),
+            Event::Scheduled { start_at } => self.on_scheduled(at, start_at),
+            Event::PartStarted { part, start } => self.on_part_started(part, start),
             Event::Placed { part, on, work, attempt, free, detail } => {
                 self.on_placed(at, on, RunId { task: self.id, part, work, attempt }, free, detail);
             }
@@ -167,13 +173,7 @@ impl TaskRecord {
                 }
             }
             Event::Paid { part, tx, settlement } => self.on_paid(at, part, tx, settlement),
-            Event::Dropped { part, reason } => {
-                if let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize) {
-                    self.funds.on_payment_ended(&execution.slot, false);
-                }
-                self.run_again(part);
-                self.note(at, Some(part), Stage::Retried, reason);
-            }
+            Event::Dropped { part, reason } => self.on_dropped(at, part, reason),
             Event::Finished { part, result } => self.on_finished(at, part, result),
             Event::Refuted { part, receipt, output } => {
                 self.on_refuted(at, &FalseReceipt { part, receipt: *receipt, output });
@@ -206,8 +206,10 @@ impl TaskRecord {
             parts: self.parts_done.saturating_add(self.parts_left()),
             parts_done: self.parts_done,
             parts_failed: self.parts_failed(),
+            group: self.group_status(),
             warnings: self.version_warning().into_iter().collect(),
-            exit_code: (self.state == TaskState::Done).then(|| first_failure().unwrap_or(0)),
+            exit_code: (self.state == TaskState::Done)
+                .then(|| first_failure().filter(|_| !self.has_met_minimum()).unwrap_or(0)),
             reason: self
                 .failure
                 .as_ref()
@@ -335,6 +337,7 @@ impl TaskRecord {
     fn explain(&self, failure: &Failure, submission: &Submission) -> String {
         let id = self.id.short();
         match failure.code {
+            _ if submission.spec.options.together => failure.to_string(),
             FailureCode::LimitReached => {
                 let key = if self.mandate.is_some() { " --key KEY" } else { "" };
                 format!("{failure}; continue with `mesh30k task retry {id} --max-cost AMOUNT{key}`")
@@ -361,6 +364,14 @@ impl TaskRecord {
         let detail = format!("{what} node {} in transaction {tx}", execution.receipt.report.host);
         self.set(part, PartState::Paid { execution, tx, settlement: Box::new(settlement) });
         self.note(at, Some(part), Stage::Paid, detail);
+    }
+
+    fn on_dropped(&mut self, at: TimeMs, part: u32, reason: String) {
+        if let Some(PartState::Accepted { execution, .. }) = self.parts.get(part as usize) {
+            self.funds.on_payment_ended(&execution.slot, false);
+        }
+        self.run_again(part);
+        self.note(at, Some(part), Stage::Retried, reason);
     }
 
     fn on_finished(&mut self, at: TimeMs, part: u32, result: PartResult) {
@@ -401,6 +412,9 @@ impl TaskRecord {
 
     fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>, failed: bool) {
         self.reopen_parts(failed);
+        if let Some(group) = &mut self.group {
+            group.delivered.retain(|part| !self.waiting.contains(part));
+        }
         self.state = TaskState::Running;
         self.started = at;
         self.ended = None;

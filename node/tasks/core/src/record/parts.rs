@@ -115,6 +115,15 @@ impl TaskRecord {
     #[must_use]
     pub fn failure_of_parts(&self) -> Option<Failure> {
         let first = self.parts.iter().find_map(PartState::failure)?.clone();
+        if let Some(group) = self.group_status() {
+            let detail = format!(
+                "{} of {} parts succeeded, but the minimum is {}",
+                group.succeeded,
+                self.parts.len(),
+                group.minimum
+            );
+            return (!group.is_met()).then(|| Failure::new(first.code, detail));
+        }
         Some(match self.parts.len() {
             1 => first,
             parts => first.context(format_args!("no result for {} of {parts} parts", self.parts_left())),
@@ -211,10 +220,14 @@ impl TaskRecord {
     pub fn must_store(&self, event: &Event) -> bool {
         let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
         match *event {
-            Event::Placed { part, .. } => placements(part) < STORED_PLACEMENTS_MAX,
+            Event::Placed { part, .. } => self.can_store_placement(part),
             Event::Abandoned { part } => placements(part) <= STORED_PLACEMENTS_MAX,
             _ => true,
         }
+    }
+
+    pub(super) fn can_store_placement(&self, part: u32) -> bool {
+        self.histories.get(part as usize).is_none_or(|history| history.placements < STORED_PLACEMENTS_MAX)
     }
 
     pub(super) fn on_placed(
@@ -316,6 +329,11 @@ impl TaskRecord {
         if state.has_ended() && !history.is_in_end_order {
             history.is_in_end_order = true;
             self.end_order.push(part);
+        }
+        if let Some(group) = &mut self.group
+            && matches!(state, PartState::Accepted { .. } | PartState::Done(_))
+        {
+            group.delivered.insert(part);
         }
         *old = state;
     }

@@ -36,6 +36,7 @@ pub(crate) fn submission() -> Submission {
         requester: NodeId(1),
         payer,
         agents: None,
+        pins: Vec::new(),
         listing: None,
         rate_max: limit,
         max_cost: limit,

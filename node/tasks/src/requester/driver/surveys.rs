@@ -53,7 +53,7 @@ impl Driver<'_> {
     /// Tells clients and the backlog once the task has started, and the backlog once its parts are placed.
     pub(super) fn report_start(&mut self, has_result: bool) {
         let has_started = has_result || self.attempts.values().any(|running| running.state.phase().has_started());
-        let is_news = has_started && self.task.mark_started();
+        let is_news = has_started && !self.task.is_gathering() && self.task.mark_started();
         let Some(turn) = &mut self.turn else { return };
         if is_news {
             turn.on_running();

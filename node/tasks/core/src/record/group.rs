@@ -1,0 +1,94 @@
+//! What the record of a group adds: its minimum, its start time and the starts that hosts have reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::time::MeshTimeUs;
+
+use super::TaskRecord;
+use crate::group::{GroupStatus, PartStart};
+use crate::spec::TaskSpec;
+use crate::status::Stage;
+
+#[derive(Clone, Debug)]
+pub(super) struct Group {
+    all: bool,
+    minimum: u32,
+    start_at: Option<MeshTimeUs>,
+    starts: BTreeMap<u32, PartStart>,
+    /// The parts that have delivered a result since the last retry, even if it was lost later.
+    pub(super) delivered: BTreeSet<u32>,
+}
+
+impl Group {
+    pub(super) fn of(spec: &TaskSpec) -> Option<Box<Self>> {
+        spec.options.is_group().then(|| {
+            Box::new(Self {
+                all: spec.options.all,
+                minimum: spec.minimum(),
+                start_at: None,
+                starts: BTreeMap::new(),
+                delivered: BTreeSet::new(),
+            })
+        })
+    }
+}
+
+impl TaskRecord {
+    /// Returns the start time of a gang, once it is decided. It never changes.
+    #[must_use]
+    pub fn start_at(&self) -> Option<MeshTimeUs> {
+        self.group.as_ref()?.start_at
+    }
+
+    /// Returns the start that a part's host has reported.
+    #[must_use]
+    pub fn start_of(&self, part: u32) -> Option<PartStart> {
+        self.group.as_ref()?.starts.get(&part).copied()
+    }
+
+    /// Returns whether the task is a group, and enough of its parts have succeeded.
+    #[must_use]
+    pub fn has_met_minimum(&self) -> bool {
+        self.group_status().is_some_and(|group| group.is_met())
+    }
+
+    /// Returns why a waiting part of a group must not get a new run.
+    pub(crate) fn obstacle_to_new_run(&self, part: u32) -> Option<Failure> {
+        let group = self.group.as_ref()?;
+        if group.start_at.is_some() || group.delivered.contains(&part) {
+            return Some(Failure::incomplete("its run or its result was lost, and it must not run twice"));
+        }
+        // After a restart, a run that is not in the journal would be ordered again.
+        (!self.can_store_placement(part)).then(|| Failure::busy("not started, because its host stayed busy"))
+    }
+
+    pub(super) fn group_status(&self) -> Option<GroupStatus> {
+        let group = self.group.as_ref()?;
+        let errors_us = || group.starts.values().map(|start| start.error_us);
+        let bounds_us: Option<Vec<u32>> = group.starts.values().map(|start| start.clock_bound_us).collect();
+        Some(GroupStatus {
+            all: group.all,
+            minimum: group.minimum,
+            succeeded: self.results().map(|(_, result)| u32::from(result.exit.code() == 0)).sum(),
+            start_at_us: group.start_at,
+            started: u32::try_from(group.starts.len()).unwrap_or(u32::MAX),
+            spread_us: errors_us().min().zip(errors_us().max()).map(|(first, last)| last.abs_diff(first)),
+            clock_bound_us: bounds_us.into_iter().flatten().max(),
+        })
+    }
+
+    pub(super) fn on_scheduled(&mut self, at: TimeMs, start_at: MeshTimeUs) {
+        let Some(group) = &mut self.group else { return };
+        group.start_at.get_or_insert(start_at);
+        let detail = format!("{} of {} parts are ready, and get one start time", self.waiting.len(), self.parts.len());
+        self.note(at, None, Stage::Scheduled, detail);
+    }
+
+    pub(super) fn on_part_started(&mut self, part: u32, start: PartStart) {
+        if let Some(group) = &mut self.group {
+            group.starts.entry(part).or_insert(start);
+        }
+    }
+}
