@@ -35,6 +35,12 @@ pub(crate) fn batch_key(call: &Call) -> Hash {
     digest(&json!([call.step, tool_call]), shared)
 }
 
+/// Returns the timeout of an `agent.ask`, in milliseconds.
+pub(crate) fn agent_timeout_ms(call: &Call) -> Option<u64> {
+    let timeout_ms = call.arguments.number("timeout").filter(|_| Kind::of(&call.action) == Some(Kind::Agent))?;
+    Some(timeout_ms as u64)
+}
+
 /// Returns the task for calls with the same [`batch_key`], and the leases of its inputs. It has no spending limit yet.
 /// Blocks.
 pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(TaskSpec, Vec<Lease>), Failure> {

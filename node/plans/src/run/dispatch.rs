@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::Read as _;
 use std::sync::Arc;
 
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::interpreter::{Call, Request};
 use mesh30k_plans_core::record::{Batch, Event, GIVEN_UP, Inquiry, Intent, Topic};
 use mesh30k_plans_core::value::Value;
@@ -126,10 +126,11 @@ impl Driver {
             let Some((lane, mut calls)) = free.find_map(|(lane, (queue, _))| Some((*lane, queue.pop_front()?))) else {
                 return;
             };
+            let deadline = calls.first().and_then(|call| self.deadline(call));
             self.spawn(lane, move |worker| async move {
                 worker.back_off(calls.iter().map(|call| call.retry).max().unwrap_or(0)).await;
                 if lane == Lane::Task {
-                    return worker.run_task(calls).await;
+                    return worker.run_task(calls, deadline).await;
                 }
                 let Some(call) = calls.pop() else { return };
                 match lane {
@@ -139,6 +140,11 @@ impl Driver {
                 }
             });
         }
+    }
+
+    /// Returns the deadline that an `agent.ask` had before a restart cancelled its task.
+    fn deadline(&self, call: &Call) -> Option<TimeMs> {
+        Some(self.record.first_made(&call.id)?.plus_ms(task::agent_timeout_ms(call)?))
     }
 
     /// Lets the interpreter continue. Returns whether it had new requests.
@@ -152,7 +158,7 @@ impl Driver {
     /// Answers the ready calls that need no worker, and queues the others.
     fn route(&mut self) {
         let mut groups = Vec::<(Lane, Vec<Call>)>::new();
-        let mut last_group_of = BTreeMap::<Hash, usize>::new();
+        let mut last_group_of = BTreeMap::<(Hash, Option<TimeMs>), usize>::new();
         for call in std::mem::take(&mut self.open.ready) {
             let kind = Kind::of(&call.action);
             let lane = Lane::of(&call.action);
@@ -175,7 +181,7 @@ impl Driver {
             } else if let Some(output) = self.worker.context.reuse(&call) {
                 self.on_verdict(call, Verdict::Reused(output));
             } else {
-                let key = (lane == Lane::Task).then(|| task::batch_key(&call));
+                let key = (lane == Lane::Task).then(|| (task::batch_key(&call), self.deadline(&call)));
                 let parts_max = if is_at_most_once(&call.action) { EFFECTS_MAX } else { CALLS_MAX };
                 match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
                     Some((_, calls)) if calls.len() < parts_max => calls.push(call),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{Hash, NodeId, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
@@ -21,7 +21,7 @@ use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
 use crate::actions::{Output, is_at_most_once, native, task};
-use crate::services::blocking;
+use crate::services::{blocking, now};
 
 /// Looking for new results takes time for each part, so a large task waits this long per part between two looks.
 const PAUSE_PER_PART: Duration = Duration::from_micros(20);
@@ -39,11 +39,11 @@ pub(super) struct Followed {
 }
 
 impl Worker {
-    /// Makes calls that have the same batch key, and reports a verdict for each.
-    pub(super) async fn run_task(&self, calls: Vec<Call>) {
+    /// Makes calls that have the same batch key, and reports a verdict for each. `deadline` replaces their timeout.
+    pub(super) async fn run_task(&self, calls: Vec<Call>, deadline: Option<TimeMs>) {
         let mut next = Some((calls, Demand::Share));
         while let Some((calls, demand)) = next.take() {
-            let Some((calls, mut spec, _inputs)) = self.prepare(calls).await else { return };
+            let Some((calls, mut spec, _inputs)) = self.prepare(calls, deadline).await else { return };
             if let Err(verdict) = self.resolve_environment(&mut spec, &calls).await {
                 return self.report(Report::of(calls, &verdict, None)).await;
             }
@@ -53,7 +53,13 @@ impl Worker {
             let Some((id, limit)) = self.open(&calls, Intent::Task, demand).await else {
                 return self.report(Report::of(calls, &Verdict::Again, None)).await;
             };
+            let remaining_ms = deadline.map(|deadline| deadline.since_ms(now()));
+            if remaining_ms == Some(0) {
+                let failure = Failure::timed_out("the agent did not take the call within its timeout");
+                return self.report(Report::of(calls, &Verdict::Finished(Err(failure)), Some(Bill::free(id)))).await;
+            }
             spec.id = id;
+            spec.options.timeout_ms = remaining_ms.or(spec.options.timeout_ms);
             spec.options.max_cost_uftns = Some(limit);
             let is_freeze = self.freeze_test();
             let followed = Followed { id, limit, calls: (0..).zip(calls).collect(), is_restored: false };
@@ -87,7 +93,7 @@ impl Worker {
     }
 
     /// Returns the valid calls with their task and its inputs. Reports the other calls as failed.
-    async fn prepare(&self, calls: Vec<Call>) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
+    async fn prepare(&self, calls: Vec<Call>, deadline: Option<TimeMs>) -> Option<(Vec<Call>, TaskSpec, Vec<Lease>)> {
         let context = Arc::clone(&self.context);
         let services = &self.context.services;
         let (calls, verdicts, spec) = blocking(move || {
@@ -112,7 +118,8 @@ impl Worker {
         }
         if let Ok((TaskSpec { program: Program::Agent(query), .. }, _)) = &spec {
             self.reattached(|| async {
-                !matches!(services.tasks.agent_price(*query).await, Err(TaskError::NotFound(_)))
+                deadline.is_some_and(|deadline| now() >= deadline)
+                    || !matches!(services.tasks.agent_price(*query).await, Err(TaskError::NotFound(_)))
             })
             .await;
         }

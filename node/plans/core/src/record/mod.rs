@@ -69,6 +69,10 @@ pub struct RunRecord {
     given_up: BTreeSet<String>,
     /// The calls on which agents may have acted, by the same kind of id.
     deliveries: BTreeMap<String, Delivery>,
+    /// When each open batch was opened.
+    opened: BTreeMap<Hash, TimeMs>,
+    /// When each call that a restart has interrupted was first made.
+    interrupted: BTreeMap<String, TimeMs>,
 }
 
 /// A call that `retries` must not make again.
@@ -111,6 +115,8 @@ impl Default for RunRecord {
             answers: Vec::new(),
             given_up: BTreeSet::new(),
             deliveries: BTreeMap::new(),
+            opened: BTreeMap::new(),
+            interrupted: BTreeMap::new(),
         }
     }
 }
@@ -127,6 +133,7 @@ impl RunRecord {
                 self.budget.reserved = self.budget.reserved.saturating_add(batch.limit);
                 self.running.extend(batch.calls.iter().map(|call| (call.clone(), id)));
                 self.batches.insert(id, batch);
+                self.opened.insert(id, at);
             }
             Event::Delivered { call, arguments } => {
                 self.deliveries.insert(without_retries(&call), Delivery { arguments, outcome: None });
@@ -137,6 +144,7 @@ impl RunRecord {
             }
             Event::Closed { id, cost, carbon_ug } => {
                 let Some(batch) = self.batches.remove(&id) else { return };
+                self.opened.remove(&id);
                 self.budget.reserved = self.budget.reserved.saturating_sub(batch.limit);
                 self.budget.spent = self.budget.spent.saturating_add(cost);
                 self.carbon_ug = self.carbon_ug.saturating_add(carbon_ug);
@@ -148,6 +156,7 @@ impl RunRecord {
             }
             Event::Asked(inquiry) => {
                 self.running.remove(&inquiry.subject);
+                self.interrupted.remove(&inquiry.subject);
                 self.subjects.insert(inquiry.subject.clone());
                 self.questions_asked += 1;
                 self.questions.insert(self.questions_asked, inquiry);
@@ -167,7 +176,7 @@ impl RunRecord {
                     self.questions.clear();
                 }
             }
-            Event::Restored => {}
+            Event::Restored => self.on_restored(),
         }
     }
 
@@ -234,6 +243,12 @@ impl RunRecord {
         Some(outcome.unwrap_or_else(|| Err(Failure::incomplete(refusal))))
     }
 
+    /// Returns when a call was first made, if a restart has interrupted it. Its timeout counts from then.
+    #[must_use]
+    pub fn first_made(&self, call: &str) -> Option<TimeMs> {
+        self.interrupted.get(call).copied()
+    }
+
     /// Returns the number and the content of the open question `id`.
     ///
     /// # Errors
@@ -252,7 +267,16 @@ impl RunRecord {
         }
     }
 
+    fn on_restored(&mut self) {
+        for (call, batch) in &self.running {
+            if let Some(opened) = self.opened.get(batch) {
+                self.interrupted.entry(call.clone()).or_insert(*opened);
+            }
+        }
+    }
+
     fn on_finished(&mut self, call: String, outcome: Result<Value, Failure>) {
+        self.interrupted.remove(&call);
         if let Some(delivery) = self.deliveries.get_mut(&without_retries(&call)) {
             delivery.outcome.get_or_insert_with(|| outcome.clone());
         }

@@ -151,6 +151,21 @@ fn only_the_owner_can_repeat_a_delivered_call() {
 }
 
 #[test]
+fn timeout_counts_from_the_first_attempt_across_restarts() {
+    let mut record = RunRecord::default();
+    for at_ms in [100_u64, 200, 300] {
+        let id = Hash::of(&at_ms.to_le_bytes());
+        record.apply(TimeMs(at_ms), opened(id, "ask", Uftns::ZERO));
+        record.apply(TimeMs(at_ms + 50), Event::Restored);
+        record.apply(TimeMs(at_ms + 60), Event::Closed { id, cost: Uftns::ZERO, carbon_ug: 0 });
+        assert_eq!(record.first_made("ask"), Some(TimeMs(100)));
+    }
+    assert_eq!(record.first_made("ask~1"), None);
+    apply(&mut record, &doubt("ask"));
+    assert_eq!(record.first_made("ask"), None, "the owner's retry gets the whole timeout");
+}
+
+#[test]
 fn replacement_is_warned_of_the_effects_that_were_started() {
     let program = |source: &str| crate::compile(source, &crate::catalog::Catalog::offline()).unwrap();
     let old = program(
