@@ -76,12 +76,12 @@ groups:
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshoffender"
       - alert: MeshArrivalLate
         expr: >-
-          increase(mesh30k_arrival_release_error_seconds_bucket{le="0.05"}[15m])
-          / ignoring (le) (increase(mesh30k_arrival_release_error_seconds_count[15m]) >= 100) < 0.95
+          increase(mesh30k_arrival_within_50ms_total[15m])
+          / (increase(mesh30k_arrival_selected_total[15m]) >= 20) < 0.95
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: More than 5 % of agent actions missed the target time by over 50 ms.
+          summary: More than 5 % of the selected agents reported no start within 50 ms of the target time.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#mesharrivallate"
       - alert: MeshTimingAttack
         expr: mesh30k_arrival_locked_agents > 0

@@ -123,8 +123,8 @@ tests:
               runbook_url: /guides/monitoring.html#meshoffender
   - interval: 1m
     input_series:
-      - { series: 'mesh30k_arrival_release_error_seconds_bucket{le="0.05"}', values: 0+99x59 5841+80x59 }
-      - { series: 'mesh30k_arrival_release_error_seconds_count', values: 0+100x59 5900+100x59 }
+      - { series: 'mesh30k_arrival_within_50ms_total', values: 0+99x59 5841+80x59 }
+      - { series: 'mesh30k_arrival_selected_total', values: 0+100x59 5900+100x59 }
     alert_rule_test:
       - { alertname: MeshArrivalLate, eval_time: 59m }
       - alertname: MeshArrivalLate
@@ -132,7 +132,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: More than 5 % of agent actions missed the target time by over 50 ms.
+              summary: More than 5 % of the selected agents reported no start within 50 ms of the target time.
               runbook_url: /guides/monitoring.html#mesharrivallate
   - interval: 1m
     input_series:

@@ -197,6 +197,11 @@ impl Shared {
     pub(super) fn count_summary(&self, event: EventId) {
         let Some(report) = self.report(event) else { return };
         self.metrics.count_conflicts(report.conflict);
+        if report.is_ended_action() {
+            self.metrics.actions.selected.inc_by(report.selected);
+            self.metrics.actions.within_10ms.inc_by(report.on_time);
+            self.metrics.actions.within_50ms.inc_by(report.estimated_within_50ms);
+        }
     }
 
     /// Returns up to `limit` matching reports of events started on this node, newest first.

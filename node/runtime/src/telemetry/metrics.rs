@@ -5,6 +5,7 @@ use prometheus::{
     Counter, Histogram, HistogramOpts, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
 
+use super::actions::ActionMetrics;
 use super::blobs::BlobMetrics;
 use super::duties::BackgroundJobMetrics;
 use super::feeds::FeedMetrics;
@@ -92,6 +93,7 @@ pub struct Metrics {
     pub resources: ResourceMetrics,
     pub health: HealthMetrics,
     pub blobs: BlobMetrics,
+    pub actions: ActionMetrics,
     /// Number of connected peers.
     pub peers: IntGauge,
     /// Number of agents hosted by this node.
@@ -150,6 +152,7 @@ impl Metrics {
             resources: ResourceMetrics::new(r)?,
             health: HealthMetrics::new(r)?,
             blobs: BlobMetrics::new(r)?,
+            actions: ActionMetrics::new(r)?,
             peers: gauge(r, "mesh30k_p2p_peers", "Connected peers.")?,
             agents: gauge(r, "mesh30k_agents_hosted", "Agents hosted by this node.")?,
             cascades: counter(r, "mesh30k_arrival_cascades_total", "Events this node orchestrated.")?,
@@ -160,11 +163,7 @@ impl Metrics {
             disk_free_bytes: gauge(r, "mesh30k_disk_free_bytes", "Free space on the disk of the data directory.")?,
             disk_read_only: gauge(r, "mesh30k_disk_read_only", "1 while read-only because of low disk space.")?,
             task_s: histogram(r, "mesh30k_task_duration_seconds", "Wall time of a task.", &TASK_BOUNDS_S)?,
-            task_energy_j: fractions(
-                r,
-                "mesh30k_task_energy_joules_total",
-                "Energy used by tasks on this node, as stated in receipts.",
-            )?,
+            task_energy_j: fractions(r, "mesh30k_task_energy_joules_total", "Task energy, as stated in receipts.")?,
             release_error_s: histogram(
                 r,
                 "mesh30k_arrival_release_error_seconds",

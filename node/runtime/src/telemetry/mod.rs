@@ -1,5 +1,6 @@
 //! Telemetry: logs and Prometheus metrics.
 
+mod actions;
 mod blobs;
 mod duties;
 mod feeds;
@@ -10,6 +11,7 @@ mod metrics;
 mod misbehaviour;
 mod resources;
 
+pub use actions::ActionMetrics;
 pub use blobs::BlobMetrics;
 pub use duties::BackgroundJobMetrics;
 pub use feeds::FeedMetrics;
