@@ -5,6 +5,7 @@ use serde::Serialize;
 use crate::demo::cascades::Cascade;
 use crate::demo::closing::Closing;
 use crate::demo::freeze::FreezeDrill;
+use crate::demo::programs::ProgramRun;
 use crate::demo::task::TaskRun;
 use crate::demo::vote::VoteRun;
 
@@ -27,6 +28,7 @@ pub struct Report {
     pub task: Option<TaskRun>,
     pub vote: Option<VoteRun>,
     pub freeze: Option<FreezeDrill>,
+    pub programs: Option<ProgramRun>,
     /// Highest final block height reported by any node.
     pub final_height: Option<u64>,
     /// Highest peak resident memory of any node, in KiB.
@@ -60,6 +62,7 @@ mod tests {
             task: Some(TaskRun::default()),
             vote: Some(VoteRun::default()),
             freeze: Some(FreezeDrill::default()),
+            programs: Some(ProgramRun::default()),
             ..Report::default()
         };
         let object = serde_json::to_value(&report).unwrap();
@@ -83,6 +86,7 @@ mod tests {
             "/task/liar",
             "/vote/executed",
             "/freeze/paused_ms",
+            "/programs/events",
             "/final_height",
             "/peak_rss_kib_max",
         ];

@@ -11,7 +11,7 @@ use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
 use crate::demo::vote::VotingTimes;
-use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_job, stalls, task, vote};
+use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_job, programs, stalls, task, vote};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
@@ -286,7 +286,11 @@ fn run_demo(stage: &DemoContext<'_>, fleet: &mut Fleet, ready: &Ready, times: Op
     console.heading("5  Pause and resume all emulated agents");
     report.freeze = step(stage, fleet, &mut report, "freeze", freeze::FreezeDrill::failures, || freeze::run(stage))?;
 
-    console.heading("6  Check node status");
+    console.heading("6  Make real programs act at the same time");
+    report.programs =
+        step(stage, fleet, &mut report, "programs", programs::ProgramRun::failures, || programs::run(stage))?;
+
+    console.heading("7  Check node status");
     let closing = closing::run(stage, fleet);
     let closed = step(stage, fleet, &mut report, "closing", closing::Closing::failures, || closing)?;
     if let Some(closing) = closed {

@@ -1,4 +1,4 @@
-//! Demo step 6: shows each node's ledger height and memory use.
+//! Demo step 7: shows each node's ledger height and memory use.
 
 use anyhow::Result;
 use mesh30k_api::status::Status;

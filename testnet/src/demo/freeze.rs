@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use mesh30k_api::harness::PauseRow;
+use mesh30k_api::status::Status;
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::types::{Scope, TimeMs, TxId};
@@ -58,7 +59,9 @@ impl FreezeDrill {
 /// # Errors
 /// Fails if a command is rejected or a host does not respond.
 pub fn run(stage: &DemoContext<'_>) -> Result<FreezeDrill> {
-    let agents = u64::from(stage.layout.size.agents);
+    // A resumed testnet also has the ids of programs that were attached earlier.
+    let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
+    let agents: u64 = statuses.iter().map(|status| status.hosted_agents as u64).sum();
     let mut drill = FreezeDrill { agents, ..FreezeDrill::default() };
     let until = TimeMs(wall_ms().saturating_add(LASTS_MS));
     let freeze = Freeze { scope: Scope::Global, reason: "local testnet demo".into(), until };

@@ -7,7 +7,8 @@
 //! 3. [`task`] runs a WASI program on other nodes and pays for it, after [`liar`] has caught a lying host.
 //! 4. [`vote`] changes a network parameter by a governance vote.
 //! 5. [`freeze`] pauses and resumes all agents.
-//! 6. [`closing`] shows each node's ledger height and memory use.
+//! 6. [`programs`] makes real programs act at the same time, and checks the report against their logs.
+//! 7. [`closing`] shows each node's ledger height and memory use.
 //!
 //! Steps share a [`DemoContext`], which holds the API clients and wallets. Each step prints its measurements and
 //! returns the same values, so the JSON report always matches the printed output.
@@ -19,6 +20,7 @@ pub mod freeze;
 pub mod grid_job;
 pub mod liar;
 mod predictions;
+pub mod programs;
 mod requester;
 pub mod stalls;
 pub mod task;
