@@ -53,6 +53,7 @@ test: build-tests verify ## check format, lints and rustdoc, run all tests, then
 
 .PHONY: soak
 soak: build-tests ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
+	@SOAK=1 .tools/setup.sh --tests
 	@$(CARGO) nextest run --locked --workspace --tests --profile soak --run-ignored only --no-capture $(ARGS)
 
 .PHONY: release-gate

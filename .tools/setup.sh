@@ -44,6 +44,8 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
+if [ "${SOAK:-}" = 1 ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
+if [ "${SOAK:-}" = 1 ] && [ ! -x /usr/sbin/sshd ]; then lacks "sshd (to compare --together with ssh)" openssh-server; fi
 
 # One test checks the exported journal with hledger. Without hledger, only that test cannot run.
 want_hledger=no

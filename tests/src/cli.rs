@@ -172,6 +172,11 @@ impl Background {
         format!("{}\n{}", read(&self.out), read(&self.err))
     }
 
+    /// Returns whether the command has exited.
+    pub fn has_ended(&mut self) -> bool {
+        self.child.try_wait().expect("own child").is_some()
+    }
+
     /// Sends a signal to the command.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("own child");

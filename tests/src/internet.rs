@@ -7,6 +7,7 @@
 //! ```
 
 use std::fs::File;
+use std::io::{BufRead as _, BufReader};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -107,6 +108,18 @@ impl Internet {
         })
     }
 
+    /// Gives the links of the machines these round-trip times, in the order in which they were added. Needs Python.
+    #[must_use]
+    pub fn delay(&self, round_trips_ms: &[u32]) -> Daemon {
+        let mut command = Command::new("ip");
+        command.args(["netns", "exec", &self.backbone.0, "python3", "-c", include_str!("delay.py")]);
+        command.args(round_trips_ms.iter().map(u32::to_string)).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut relay = Daemon(command.spawn().unwrap());
+        let ready = BufReader::new(relay.0.stdout.take().unwrap()).lines().next();
+        assert!(ready.is_some(), "the delay relay did not start");
+        relay
+    }
+
     /// Adds a machine in its own address prefix, optionally behind a NAT router.
     pub fn machine(&mut self, router: Option<Router>) -> Machine {
         self.sites += 1;
@@ -156,7 +169,7 @@ impl Machine {
     /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may be mapped. Prints a
     /// notice and returns `None` if miniupnpd is not installed.
     #[must_use]
-    pub fn grant_port(&self, port: u16, dir: &Path) -> Option<PortMapper> {
+    pub fn grant_port(&self, port: u16, dir: &Path) -> Option<Daemon> {
         if Command::new("miniupnpd").arg("--version").output().is_err() {
             eprintln!("NOT TESTED: port mapping, which needs miniupnpd (Debian: miniupnpd-nftables)");
             return None;
@@ -174,7 +187,7 @@ impl Machine {
             dir.display()
         ));
         let words = ["netns", "exec", &self.edge.0, "miniupnpd", "-d", "-f", "miniupnpd.conf", "-P", "miniupnpd.pid"];
-        Some(PortMapper(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
+        Some(Daemon(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
     }
 
     /// Disconnects the machine from the network.
@@ -189,11 +202,11 @@ impl Machine {
     }
 }
 
-/// A router's port-mapping daemon, killed when dropped.
+/// A process that is part of the network, killed when dropped.
 #[derive(Debug)]
-pub struct PortMapper(Child);
+pub struct Daemon(Child);
 
-impl Drop for PortMapper {
+impl Drop for Daemon {
     fn drop(&mut self) {
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }

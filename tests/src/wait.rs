@@ -29,6 +29,11 @@ impl Stopwatch {
     }
 }
 
+/// Sleeps to pace injected faults. To wait for an outcome, use [`wait_until`].
+pub fn pause(length: Duration) {
+    thread::sleep(length);
+}
+
 /// Polls `look` until it returns `Ok`. An `Err` from `look` should describe the current state.
 ///
 /// # Panics

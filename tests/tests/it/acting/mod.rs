@@ -7,6 +7,8 @@ mod descriptions;
 mod interruptions;
 mod plans;
 mod selection;
+mod soak;
+mod spread;
 mod subscriptions;
 mod together;
 mod witness;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::cli::unwrapped;
-use mesh30k_tests::wait::{Stopwatch, wait_until};
+use mesh30k_tests::wait::pause;
 use rustix::process::Signal;
 
 use super::{Lab, numbers, ok, read, start, write};
@@ -73,9 +73,4 @@ fn suspend(member: &Member, length: Duration) {
     node.signal(Signal::STOP);
     pause(length);
     node.signal(Signal::CONT);
-}
-
-fn pause(length: Duration) {
-    let since = Stopwatch::start();
-    wait_until("the pause ends", length, || if since.elapsed() >= length { Ok(()) } else { Err(String::new()) });
 }
