@@ -7,6 +7,7 @@
 //! | `parts` | the overhead of paid parts | activities on Temporal's dev server |
 //! | `native` | the overhead of native parts, which are never verified | GNU parallel, HyperQueue and xargs |
 //! | `queue` | memory, traffic and recovery with many waiting tasks | the idle mesh |
+//! | `subscribers` | how close to T real programs act, by their own logs | |
 //! | `blob` | the transfer of a large file between nodes | rsync over ssh |
 //! | `green` | the emissions with `--prefer green` | even placement |
 //! | `load` | event timing while all nodes run tasks | the idle mesh |
@@ -26,6 +27,7 @@ mod private_mesh;
 mod queue;
 mod report;
 mod sqlite;
+mod subscribers;
 mod testbed;
 mod timed;
 
@@ -37,6 +39,7 @@ use clap::Subcommand;
 pub use self::native::NativeArgs;
 pub use self::queue::QueueArgs;
 pub use self::report::{Measurement, TaskReport};
+pub use self::subscribers::SubscribersArgs;
 pub use self::testbed::TestbedArgs;
 
 /// A task benchmark and its arguments.
@@ -78,6 +81,9 @@ pub enum TaskBench {
     /// Measure the memory and traffic of many waiting tasks, and their recovery after kill -9.
     #[command(after_help = "Example: mesh30k-bench queue --tasks 1000")]
     Queue(QueueArgs),
+    /// Measure how close to T real programs act, and compare the reports with their logs.
+    #[command(after_help = "Example: mesh30k-bench subscribers --scenarios groups --agents 3000,6000,9000")]
+    Subscribers(SubscribersArgs),
     /// Benchmark blob transfer between nodes against rsync over ssh.
     #[command(after_help = "Example: mesh30k-bench blob --megabytes 100")]
     Blob {
@@ -137,6 +143,7 @@ impl TaskBench {
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
             Self::Native(args) => args.run(json),
             Self::Queue(args) => args.run(),
+            Self::Subscribers(args) => args.run(),
             Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),
             Self::Green { parts_per_host, testbed } => green::run(&testbed.start(5, None, json)?, parts_per_host),
             Self::Load { cascades, agents, testbed } => load::run(&testbed.start(4, Some(agents), json)?, cascades),

@@ -1,4 +1,4 @@
-//! A private mesh of a requester and a host, started as users do: with `init`, `invite` and `join`.
+//! A private mesh of a requester and hosts, started as users do: with `init`, `invite` and `join`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -28,6 +28,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub(super) struct PrivateMesh {
     pub(super) requester: Member,
     pub(super) host: Member,
+    other_hosts: Vec<Member>,
     pub(super) stop: StopFlag,
     /// Declared last, so that the nodes are killed before their files are deleted.
     _folder: Folder,
@@ -38,12 +39,17 @@ pub(super) struct Member {
     pub(super) api: ApiClient,
     pub(super) api_port: u16,
     pub(super) process: NodeProcess,
-    program: PathBuf,
-    home: PathBuf,
+    pub(super) program: PathBuf,
+    pub(super) home: PathBuf,
 }
 
 impl PrivateMesh {
     pub(super) fn start(args: &TestbedArgs) -> Result<Self> {
+        Self::with_members(args, 2)
+    }
+
+    /// Starts `count` members, and at least two.
+    pub(super) fn with_members(args: &TestbedArgs, count: usize) -> Result<Self> {
         let program = program::mesh30k(args.program.as_deref())?;
         let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
         let folder = Folder::of(args.dir.as_deref())?;
@@ -55,16 +61,38 @@ impl PrivateMesh {
             Ok(member)
         };
         let requester = start("requester", "init bench --native-jobs none")?;
-        let invitation = String::from_utf8(requester.run("invite")?.stdout)?;
-        let host = start("host", &format!("join {invitation} --native-jobs all"))?;
-        Ok(Self { requester, host, stop, _folder: folder })
+        let mut join = |name: &str| -> Result<Member> {
+            let invitation = String::from_utf8(requester.run("invite")?.stdout)?;
+            start(name, &format!("join {invitation} --native-jobs all"))
+        };
+        let host = join("host")?;
+        let other_hosts = (2..count).map(|number| join(&format!("host-{number}"))).collect::<Result<_>>()?;
+        Ok(Self { requester, host, other_hosts, stop, _folder: folder })
+    }
+
+    pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
+        [&self.requester, &self.host].into_iter().chain(&self.other_hosts)
     }
 }
 
 impl Member {
     /// Runs `mesh30k COMMAND` as this member's user.
     pub(super) fn run(&self, command: &str) -> Result<Timed> {
-        Timed::run(Command::new("env").args(env_arguments(&self.program, &self.home, command)).stdin(Stdio::null()))
+        Timed::run(&mut self.command(command))
+    }
+
+    /// Prepares `mesh30k COMMAND` for this member's user.
+    pub(super) fn command(&self, command: &str) -> Command {
+        let mut env = Command::new("env");
+        env.args(env_arguments(&self.program, &self.home, command)).stdin(Stdio::null());
+        env
+    }
+
+    /// Starts a program as this member's user. Its output goes to `NAME.log` in the home directory.
+    pub(super) fn spawn(&self, name: &str, program: &Path, arguments: &[&str]) -> Result<NodeProcess> {
+        let mut line = env_arguments(program, &self.home, "");
+        line.extend(arguments.iter().copied().map(str::to_owned));
+        Ok(NodeProcess::start(name, Path::new("env"), &line, &self.home.join(format!("{name}.log")))?)
     }
 
     /// Sends SIGKILL, starts the node again, and waits until it lists its tasks.
