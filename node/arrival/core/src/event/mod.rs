@@ -75,8 +75,8 @@ pub use message::{
 pub use minimum::{MINIMUM_CHECK_US, MINIMUM_LEAD_US, Shortfall};
 pub use miss::{MissCause, miss_cause};
 pub use outcome::{AgentOutcome, MAX_MISS_TEXT_BYTES, Miss, MissReason, Stage};
-pub use params::ArrivalParams;
-pub use parent::{Enrolment, MAX_CHILDREN, MAX_RUNS, ParentAction, ParentCounters, ParentMachine};
+pub use params::{ArrivalParams, MAX_RUNS};
+pub use parent::{Enrolment, MAX_CHILDREN, ParentAction, ParentCounters, ParentMachine};
 pub use plan::{ALL_AGENTS_PPM, DEFAULT_CONFIDENCE_PPM, Plan, PlanError, PlanInputs, plan};
 pub use progress::is_decided;
 pub use question::{QuestionKind, UnknownQuestion};

@@ -1,5 +1,9 @@
 //! Event parameters, some of which governance can change.
 
+/// Maximum number of concurrent events per parent or cluster lead. Further events get an immediate summary with all
+/// agents in TRANSIT.
+pub const MAX_RUNS: usize = 64;
+
 /// Parameters of the arrival state machines. The caller supplies the ledger's values.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct ArrivalParams {

@@ -17,13 +17,11 @@ use super::lead::AgentLink;
 use super::lead_time_report::LeadTimeReport;
 use super::message::{DownMessage, HostReply, Prepare, UpMessage};
 use super::minimum::Shortfall;
-use super::params::ArrivalParams;
+use super::params::{ArrivalParams, MAX_RUNS};
 use super::plan::{Plan, PlanError, PlanInputs, plan};
 use super::schedule::DueReport;
 use super::spec::Reach;
 
-/// Maximum number of concurrent events per parent. Further events get an immediate summary with all agents in TRANSIT.
-pub const MAX_RUNS: usize = 64;
 /// Maximum number of children whose lead-time reports a parent stores. An event reaches every child on the ledger.
 pub const MAX_CHILDREN: usize = 4_096;
 /// Number of finished event ids kept for duplicate detection.

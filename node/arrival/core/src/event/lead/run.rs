@@ -13,7 +13,7 @@ use super::super::id::EventId;
 use super::super::message::{HostMessage, HostPrepare, MAX_BATCH, Prepare, PrepareEntry, UpMessage};
 use super::super::minimum::MINIMUM_LEAD_US;
 use super::super::outcome::MissReason;
-use super::super::parent::MAX_RUNS;
+use super::super::params::MAX_RUNS;
 use super::super::resend::ResendTimer;
 use super::super::schedule::{DueReport, ReportSchedule, RunStatus};
 use super::super::spec::{Reach, SignedEvent, Strategy};
