@@ -57,8 +57,8 @@ class Agent:
         """Subscribes the agent to cascades and broadcasts, with `prepare` as handler.
 
         The handler takes an Event before the target time T, and must have no effects.
-        It returns the function to call at T, or None if accepting is all there is to
-        do. It may raise Refuse or Conflict. Both functions may be `async`.
+        It returns the function to call at T. Only for a context switch may it return
+        None. It may raise Refuse or Conflict. Both functions may be `async`.
         """
         self._prepare = prepare
         return prepare

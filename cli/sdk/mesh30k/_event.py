@@ -111,9 +111,11 @@ class Participant:
         if callable(action):
             self._action = action
             self.is_async = inspect.iscoroutinefunction(action)
+        elif action is None and self.event.context is None:
+            raise Fail("the event handler returned None; it must return the function to call at T")
         elif action is not None:
             raise Fail(f"the event handler returned a {type(action).__name__};"
-                       " it must return a function or None")
+                       " it must return the function to call at T")
         with self._lock:
             self.is_preparing = False
             if self.state == "preparing":

@@ -136,7 +136,7 @@ class Events(unittest.TestCase):
     def test_failures_have_reasons(self):
         node = EventNode(raising(Refuse("no")), raising(Conflict("in use")),
                          lambda event: event.text, lambda _: ("answer", print),
-                         lambda _: raising(SystemExit("secret")), lambda _: None)
+                         lambda _: raising(SystemExit("secret")), self.plain)
         declined = ["refused", "conflict", "refused", "failed"]
         node.tell("prepare")
         node.expect(*declined, "ready", "ready")
@@ -145,6 +145,15 @@ class Events(unittest.TestCase):
         self.assertEqual(rows[1]["text"], "in use")
         self.assertEqual(rows[4]["text"], "the agent raised SystemExit")
         self.assertEqual(["started_us" in row for row in rows], [False] * 4 + [True] * 2)
+
+    def test_only_a_context_switch_needs_no_action(self):
+        node = EventNode(lambda _: None)
+        node.tell("prepare", event="plain")
+        self.assertIn("returned None", node.expect("failed", event="plain")[0]["text"])
+        node.tell("prepare", context="/context")
+        node.expect("ready")
+        node.tell("go")
+        node.expect("done")
 
     def test_requests_are_retried(self):
         node = EventNode(self.plain).prepared()
