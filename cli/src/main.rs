@@ -118,9 +118,11 @@ enum Command {
     /// Propose changes and vote; show parameters, roles and validators.
     #[command(subcommand)]
     Gov(cmd::gov::Gov),
-    /// Pause all activity in a scope immediately (emergency stop).
+    /// Pause the work in a scope immediately (emergency stop).
     ///
     /// Jobs are paused, and continue after the thaw. Calls to attached agents are ended, and sent again after the thaw.
+    ///
+    /// No event's action starts, but one that has started runs on. To end it, stop its agent.
     ///
     /// This works in a private mesh and on a public network. To resume, run `mesh30k thaw`.
     Freeze(cmd::freeze::Freeze),

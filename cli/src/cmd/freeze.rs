@@ -12,7 +12,7 @@ use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
 
-/// Pause all activity in a scope immediately (emergency stop).
+/// Pause the work in a scope immediately (emergency stop).
 #[derive(Args)]
 #[command(after_help = "Examples:\n  mesh30k freeze --scope sector:1 --reason \"drill\" --duration 10m\n  \
                         mesh30k freeze --reason \"drill\" --key ana --offline freeze.json")]
