@@ -2,7 +2,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::delay::ErrorHistogram;
-use mesh30k_arrival_core::event::{Event, EventId, Reach, Tally, Verb, is_decided};
+use mesh30k_arrival_core::event::{Event, EventId, MissReason, Reach, Tally, Verb, is_decided};
 use mesh30k_arrival_core::quorum::{QuorumDecision, QuorumRates, TrinaryCounts, decide};
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_types::time::TimeUs;
@@ -105,7 +105,7 @@ impl DispatchedEvent {
             arrival: Share::new(tally.estimated, enrolled),
             emulated: Share::new(emulated, enrolled),
             predicted: Share::new(tally.predicted, tally.timed),
-            conflicts: Share::new(states.conflict, enrolled),
+            conflicts: Share::new(states.conflict.saturating_add(conflicts_after_start(tally)), enrolled),
             ..Counts::default()
         };
         // The time that programs get to prepare is not the mesh's latency.
@@ -118,6 +118,13 @@ impl DispatchedEvent {
         let around_target = LastEvent { id: self.id, target: self.target, enrolled, emulated, errors };
         Some(EventOutcome { counts, around_target, canary: self.canary })
     }
+}
+
+/// Counts the conflicts that the tally has as starts. A plain program can state a conflict only with its exit code.
+fn conflicts_after_start(tally: &Tally) -> u64 {
+    let started = tally.outcomes.iter().filter(|outcome| outcome.has_started());
+    let misses = started.filter_map(|outcome| outcome.miss.as_ref());
+    misses.filter(|miss| miss.reason == MissReason::Conflict).count() as u64
 }
 
 /// Returns the counts for the quorum. As in the event's report, an agent that started and then failed is not ready.

@@ -99,6 +99,19 @@ fn failed_action_is_neither_a_quorum_nor_a_fast_cascade() {
 }
 
 #[test]
+fn conflict_counts_once_before_or_after_the_start() {
+    let conflict = |(id, stage)| {
+        let miss = Some(MissReason::Conflict.into());
+        AgentOutcome { agent: AgentId(id), stage, start_error_us: None, miss, by_standby: false }
+    };
+    let outcomes = [(1, Stage::Received), (2, Stage::Started)].map(conflict).to_vec();
+    let mut tally = Tally { outcomes, ..Tally::default() };
+    tally.classes[0] = StateCounts { enrolled: 4, released: 3, conflict: 1, ..StateCounts::default() };
+    let counts = DispatchedEvent::new(&cascade(1), at(0)).unwrap().outcome(at(1), &tally).unwrap().counts;
+    assert_eq!([counts.conflicts.part, counts.conflicts.whole], [2, 4]);
+}
+
+#[test]
 fn canary_counts_only_its_own_events_and_old_canaries_are_evicted() {
     let mut history = SliHistory::default();
     let record = |history: &mut SliHistory, canary: Option<u64>| {
