@@ -236,15 +236,15 @@ pub struct EventReport {
 /// The reason why an event did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EventFailure {
-    #[error("cancelled before T: only {prepared} of {selected} agents were ready, and the minimum is {minimum}")]
+    #[error("cancelled before T: too few agents were ready ({prepared} of {selected}); the minimum is {minimum}")]
     TooFewReady { prepared: u64, selected: u64, minimum: u64 },
     #[error("the event was cancelled")]
     Cancelled,
-    #[error("only {succeeded} of {selected} agents acted without failing, and the minimum is {minimum}")]
+    #[error("too few agents succeeded ({succeeded} of {selected}); the minimum is {minimum}")]
     BelowMinimum { succeeded: u64, selected: u64, minimum: u64 },
-    #[error("{conflict} of {selected} agents reported a conflict, and {succeeded} succeeded")]
+    #[error("too many agents reported a conflict ({conflict} of {selected}); {succeeded} succeeded")]
     Conflicts { conflict: u64, succeeded: u64, selected: u64 },
-    #[error("only {succeeded} of {selected} agents acted without failing, and the default quorum is 95%")]
+    #[error("too few agents succeeded ({succeeded} of {selected}); the default quorum is 95%")]
     NoQuorum { succeeded: u64, selected: u64 },
 }
 

@@ -80,9 +80,15 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         return out.line(format!("{selected} selected; no report has arrived yet"));
     }
     let verb = if report.switches_context { "switched" } else { "acted" };
-    out.line(format!("{} of {selected} {verb}: {on_time} within 10 ms of T, {late} late", grouped(report.acted)));
+    let acted = grouped(report.acted);
+    let timing = format!("{on_time} within 10 ms of T, {late} late");
+    out.line(match failed {
+        0 => format!("{acted} of {selected} {verb}: {timing}"),
+        _ => format!("{acted} of {selected} started ({timing}), but {failed} then failed"),
+    });
     if report.has_summary {
-        out.line(format!("received {received}  prepared {prepared}  failed {failed}  no answer {no_answer}"));
+        let absent = report.selected.saturating_sub(report.acted).saturating_sub(*no_answer);
+        out.line(format!("received {received}  prepared {prepared}  did not start {absent}  no answer {no_answer}"));
         write_agents(out, rows.unwrap_or(&report.misses), verb);
     }
     if rows.is_none() {

@@ -219,7 +219,12 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
     let problem = match event.verdict() {
         Err(failure) if event.failed > 0 || event.prepared_at_cancel.is_some() => failure.to_string(),
         _ if row.met == Some(false) => {
-            format!("only {} of {} agents acted in time (target {})", arrival.part, arrival.whole, row.target_text())
+            format!(
+                "too few agents acted in time ({} of {}; target {})",
+                arrival.part,
+                arrival.whole,
+                row.target_text()
+            )
         }
         _ => return None,
     };

@@ -158,7 +158,7 @@ fn missed_arrival_target_alerts_temporarily() {
         });
         found(|_, seen, _| seen.last_event = serde_json::from_value(event).unwrap())
     };
-    is_only(&after(94, 0, 0), Warn, "only 94 of 100 agents");
-    is_only(&after(100, 30, 0), Warn, "only 70 of 100 agents acted without failing");
+    is_only(&after(94, 0, 0), Warn, "acted in time (94 of 100;");
+    is_only(&after(100, 30, 0), Warn, "too few agents succeeded (70 of 100)");
     assert_eq!([after(95, 0, 0), after(94, 0, EVENT_NOTICE_MS)].concat(), []);
 }
