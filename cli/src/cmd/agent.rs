@@ -291,9 +291,9 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     }
     if row.takes_jobs() {
         out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
-        out.line(format!("  tasks     {} done, {} failed", row.done, row.failed));
         out.line(format!("  duration  {}", or_dash(takes)));
     }
+    out.line(format!("  work      {} done, {} failed", row.done, row.failed));
     out.line(match row.reliability_ppm.map(percent) {
         None => "  reliable  no data in the last hour".to_owned(),
         Some(score) => format!("  reliable  {score} (a score for the last hour's work; it starts at 90 %)"),

@@ -59,6 +59,8 @@ fn successful_actions_do_not_hide_a_lost_job() {
     assert_eq!(say(&mut worker, LEASE_US, FIRST, "late"), Err(WorkError::NoLease));
     assert_eq!(worker.outcome(LEASE_US, FIRST), Some(Err(WorkError::Lost)));
     assert_eq!(worker.record().reliability_ppm(LEASE_US), Some(818_181));
+    worker.record_mut().on_action(LEASE_US, false);
+    assert_eq!([worker.record().done, worker.record().failed], [1, 2]);
 }
 
 #[test]

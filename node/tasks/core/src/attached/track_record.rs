@@ -14,9 +14,9 @@ pub struct TrackRecord {
     work_us: QuantileRing,
     prepare_us: QuantileRing,
     drift: DriftWindow,
-    /// Total number of completed work items.
+    /// Total number of completed work items and actions.
     pub done: u64,
-    /// Total number of failed or lost work items.
+    /// Total number of failed or lost work items and actions.
     pub failed: u64,
 }
 
@@ -46,6 +46,8 @@ impl TrackRecord {
 
     /// Records whether the agent's action in an event succeeded.
     pub fn on_action(&mut self, now_us: u64, is_success: bool) {
+        let total = if is_success { &mut self.done } else { &mut self.failed };
+        *total = total.saturating_add(1);
         self.actions.push(now_us, is_success);
     }
 
