@@ -3,6 +3,7 @@
 mod context;
 mod council;
 mod dry_run;
+pub(crate) mod id;
 mod list;
 mod report;
 mod start;
@@ -16,13 +17,14 @@ use anyhow::{Context as _, Result};
 use clap::{Args, Subcommand};
 use mesh30k_api::events::{Recipient, Until};
 use mesh30k_arrival_core::event::{
-    EventId, EventKind, MAX_PAYLOAD_LEN, QuestionKind, Session as EventSession, Strategy, UnknownQuestion,
+    EventKind, MAX_PAYLOAD_LEN, QuestionKind, Session as EventSession, Strategy, UnknownQuestion,
 };
 use mesh30k_client::events::{self, EventRequest, IfTooSoon, When};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::types::{AgentClass, SectorId};
 use mesh30k_tasks_core::minimum::Minimum;
 
+use self::id::EventPrefix;
 use crate::exit::UsageError;
 use crate::files::read_json;
 use crate::output::sentence;
@@ -112,14 +114,14 @@ pub(crate) enum Event {
     /// Cancel an event before T, on the node that started it.
     #[command(after_help = "Example: mesh30k event cancel 01976f3a5c2b4d5e6f708192a3b4c5d6")]
     Cancel {
-        /// Event ID.
-        id: EventId,
+        /// Event ID, or a unique prefix of it.
+        id: EventPrefix,
     },
     /// Show who acted in an event, when, and why the others did not.
     #[command(after_help = "Example: mesh30k event show 01976f3a5c2b4d5e6f708192a3b4c5d6")]
     Show {
-        /// Event ID.
-        id: EventId,
+        /// Event ID, or a unique prefix of it.
+        id: EventPrefix,
     },
 }
 
@@ -213,10 +215,13 @@ impl Event {
             Self::Council(council) => council.run(session),
             Self::Verify { file } => council::verify(session, &file),
             Self::List => list::run(session),
-            Self::Cancel { id } => start::cancel(&session.client()?, id),
+            Self::Cancel { id } => {
+                let client = session.client()?;
+                start::cancel(&client, id.resolve(&client)?)
+            }
             Self::Show { id } => {
                 let client = session.client()?;
-                report::output(&client, &session.testnet_nodes(), None, &events::show(&client, id)?)
+                report::output(&client, &session.testnet_nodes(), None, &events::show(&client, id.resolve(&client)?)?)
             }
         }
     }

@@ -3,10 +3,10 @@
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use mesh30k_api::diagnosis::{Diagnosis, Severity};
-use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
+use crate::cmd::event::id::EventPrefix;
 use crate::exit::UsageError;
 use crate::render::Output;
 use crate::screen;
@@ -42,7 +42,10 @@ impl Topic {
             }
             (Self::Unpaid, None) => "unpaid".to_owned(),
             (Self::Late, None) => "late".to_owned(),
-            (Self::Late, Some(event)) => format!("late?event={}", UsageError::parse::<EventId>("event ID", event)?),
+            (Self::Late, Some(event)) => {
+                let event: EventPrefix = UsageError::parse("event ID", event)?;
+                format!("late?event={}", event.resolve(&session.client()?)?)
+            }
             (Self::Vote, Some(proposal)) => {
                 let proposal: ProposalId = UsageError::parse("proposal ID", proposal)?;
                 format!("vote?proposal={proposal}&account={}", session.account(voter.unwrap_or(NODE_KEY))?)

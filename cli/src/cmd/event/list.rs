@@ -2,14 +2,20 @@
 
 use anyhow::Result;
 use mesh30k_api::events::EventReport;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::TimeMs;
 
 use crate::output::{from_now, or_dash};
 use crate::render::Output;
 use crate::session::Session;
 
+/// Returns all reports that the node has kept, newest first.
+pub(super) fn fetch(client: &ApiClient) -> Result<Vec<EventReport>> {
+    Ok(client.get("/v1/events?limit=256")?)
+}
+
 pub(super) fn run(session: &Session) -> Result<Output> {
-    let events: Vec<EventReport> = session.client()?.get("/v1/events?limit=256")?;
+    let events = fetch(&session.client()?)?;
     let mut out = Output::new(&events);
     let now = session.now()?;
     let row = |event: &EventReport| {

@@ -23,6 +23,8 @@ fn event_calls_only_selected_subscribers_and_only_once() {
     assert!(report["agents"][0]["name"] == "camera" && report["agents"][0]["member"] == "ana", "{report}");
     assert_eq!(calls(), ["ff 00"]);
     exits(&ana, 4, &format!("mesh30k event cancel {}", report["event"]), &["too late"]);
+    let id = report["event"].as_str().unwrap();
+    ok(&ana, &format!("mesh30k event show {id:.16} && mesh30k doctor late {id:.16}"));
 
     let interrupt =
         "mesh30k event broadcast c --in 30s 2>said &\nuntil grep -qs Ctrl-C said; do :; done; kill $!; wait $!";
