@@ -1,13 +1,14 @@
 //! Diagnosis for `doctor late`: why agents missed an event's target time T.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::diagnosis::Diagnosis;
 use mesh30k_api::diagnosis::FindingKind::{Arrival, Breaker, Clock, Down, Frozen, Mesh};
 use mesh30k_api::events::EventReport;
-use mesh30k_arrival_core::event::EventId;
+use mesh30k_arrival_core::event::{EventId, MissReason};
 use mesh30k_types::time::TimeUs;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -78,12 +79,9 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
         "received the message or finished the work only after T ({}). A later T gives slow agents more time",
         late_by_class(event)
     );
+    let absent = why_absent(event);
     let mut misses = [
-        (
-            event.transit.saturating_sub(event.no_answer),
-            "did not act, for a reason that the report gives",
-            Some(show.as_str()),
-        ),
+        (event.transit.saturating_sub(event.no_answer), absent.as_str(), Some(show.as_str())),
         (
             event.no_answer,
             "sent no report, and may or may not have acted. Run this diagnosis on each host for its own agents",
@@ -109,6 +107,21 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     why.note(format!("By their own reports, {on_time} of {all} acted within 10 ms of T."), Some(&show));
 }
 
+/// Says why agents did not start. The report has only the first misses, so there may be other reasons.
+fn why_absent(event: &EventReport) -> String {
+    let misses = event.misses.iter().filter(|row| !row.has_acted()).filter_map(|row| row.miss.as_ref());
+    let known: Vec<_> = misses.filter(|it| !matches!(it.reason, MissReason::NoAnswer | MissReason::Conflict)).collect();
+    let distinct: BTreeSet<String> = known.iter().map(|miss| miss.reason.to_string()).collect();
+    let reasons = Vec::from_iter(distinct).join(", ");
+    if known.is_empty() {
+        "did not act".to_owned()
+    } else if (known.len() as u64) < event.transit.saturating_sub(event.no_answer) {
+        format!("did not act, for reasons that include: {reasons}")
+    } else {
+        format!("did not act: {reasons}")
+    }
+}
+
 fn late_by_class(event: &EventReport) -> String {
     let classes = event.classes.iter().filter(|row| row.late > 0);
     classes.map(|row| format!("{} of class {}", row.late, row.class)).collect::<Vec<_>>().join(", ")
@@ -121,16 +134,20 @@ mod tests {
 
     #[test]
     fn each_miss_has_one_cause_largest_first() {
+        let frozen = serde_json::json!({
+            "agent": 1, "host": 1, "stage": "selected", "miss": {"reason": "frozen", "text": ""}, "by_standby": false,
+        });
         let event = serde_json::from_value(serde_json::json!({
             "event": "0".repeat(32), "state": "complete", "at_us": 0, "selected": 100, "acted": 90, "transit": 9,
             "is_action": true, "has_summary": true, "emulated": 0, "received": 91, "prepared": 90, "late": 23,
-            "failed": 0, "no_answer": 2,
+            "failed": 0, "no_answer": 2, "misses": [frozen],
             "conflict": 1, "estimated_within_5ms": 0, "on_time": 67, "estimated_within_50ms": 90, "quorum": "",
             "corrected": false, "classes": [{"class": "E", "enrolled": 100, "ready": 90, "late": 20, "conflict": 1, "transit": 9}],
         }));
         let output = causes(|why| explain(why, &event.unwrap()));
         let agents: Vec<&str> = output.lines().filter_map(|line| line.split(' ').next()).collect();
         assert_eq!(agents, ["20", "7", "3", "2", "1"], "{output}");
+        assert!(output.contains("7 agents did not act, for reasons that include: frozen"), "{output}");
         assert!(output.contains("after T (20 of class E)"), "{output}");
     }
 }
