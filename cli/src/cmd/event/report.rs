@@ -62,10 +62,23 @@ pub(super) fn output(
     if report.state == "cancelled" && report.no_answer > 0 {
         out.hint("Not all hosts have confirmed the cancellation. An agent that it does not reach may still act at T.");
     }
+    if report.switches_context && report.state == "complete" {
+        if report.acted == 0 {
+            out.hint("No agent is known to have switched, so do not expect any to catch up. Send the context again.");
+        } else if agents.unwrap_or(&report.misses).iter().any(will_catch_up) {
+            out.hint("Absent agents will catch up with this context when they and this node are online.");
+        }
+    }
     if !report.has_summary {
         out.hint(format_args!("For the final counts, run `mesh30k event show {}`.", report.event));
     }
     Ok(out)
+}
+
+/// Returns whether an agent missed a context switch through absence, and not by declining it.
+fn will_catch_up(row: &EventAgentRow) -> bool {
+    use MissReason::{Frozen, NoAnswer, Offline};
+    !row.has_acted() && row.miss.as_ref().is_some_and(|miss| matches!(miss.reason, Offline | NoAnswer | Frozen))
 }
 
 /// Adds the report of an action. `rows` is `None` if the node has kept only the counts.
@@ -225,6 +238,7 @@ mod tests {
         let mut rows: Vec<_> = (0..100).map(row).collect();
         let miss = Some(MissReason::NoAnswer.into());
         rows.push(EventAgentRow { stage: Stage::Prepared, start_error_us: None, miss, ..row(100) });
+        assert_eq!(rows.iter().filter(|row| will_catch_up(row)).count(), 1);
         let text = exceptions(&rows, "switched").join("\n");
         assert_eq!(text.matches("@desk").count(), 51, "{text}");
         assert!(text.contains("switched late (50 agents)") && text.contains("may or may not"), "{text}");
