@@ -167,7 +167,7 @@ impl Attempt {
                     return Err(retryable_failure("the agent stopped without answering"));
                 }
                 Err(RecvTimeoutError::Timeout) if self.has_timed_out() => {
-                    return Err(retryable_failure(format!("no answer within {}", self.limit)));
+                    return Err(retryable_failure(format!("timed out after {}", self.limit)));
                 }
                 Err(RecvTimeoutError::Timeout) => {}
             }

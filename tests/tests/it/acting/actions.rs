@@ -27,7 +27,7 @@ const MISSES: [(&str, Stage, MissReason, &str); 10] = [
     ("exits", Stage::Started, MissReason::Failed, "code 3: jammed"),
     ("objects", Stage::Started, MissReason::Conflict, "in use"),
     ("crashes", Stage::Started, MissReason::Failed, ""),
-    ("overruns", Stage::Started, MissReason::Failed, ""),
+    ("overruns", Stage::Started, MissReason::Failed, "timed out"),
 ];
 
 #[test]

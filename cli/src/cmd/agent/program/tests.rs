@@ -109,7 +109,7 @@ fn failures_report_reason_and_retryability() {
         ("head -c 1048577 /dev/zero > $MESH30K_WORK_STATE; echo a", 60_000, "1048576 bytes", true),
         ("printf hal; kill -9 $$", 60_000, "SIGKILL", false),
         ("echo stuck >&2; sleep 600", 1_000, "(stderr: stuck)", true),
-        ("echo a; sleep 600", 200, "no answer within", true),
+        ("echo a; sleep 600", 200, "timed out after", true),
     ] {
         let failed = ask(&shell(script), "", limit_ms).unwrap_err();
         assert!(failed.0.contains(words) && failed.1 == retry, "{script}: {failed:?}");

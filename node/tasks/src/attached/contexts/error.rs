@@ -17,8 +17,8 @@ pub(super) enum ContextError {
     NoContext,
     #[error("the host is starting or stopping")]
     NotRunning,
-    #[error("the files were not fetched and unpacked within {0} ms; allow more time with --in")]
-    TooSlow(u128),
+    #[error("T was too soon to fetch and unpack the files; allow more time with --in")]
+    TooSlow,
     #[error("node {0} did not send the files: {1}")]
     Sender(NodeId, Failure),
     #[error("the sender has cancelled the switch")]

@@ -121,7 +121,7 @@ impl Contexts {
         let switch = Arc::new(Switch { version, certificate: signed.clone() });
         let allowed = Duration::from_millis(ahead_ms).saturating_sub(FETCH_MARGIN);
         let obtained = timeout(allowed, self.obtain(&peers, switch)).await;
-        Ok(obtained.map_err(|_| ContextError::TooSlow(allowed.as_millis()))??)
+        Ok(obtained.map_err(|_| ContextError::TooSlow)??)
     }
 
     /// Gives the context to all later jobs of an agent, without I/O. Returns a revision for [`Self::is_saved`].

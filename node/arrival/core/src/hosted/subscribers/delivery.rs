@@ -193,7 +193,7 @@ impl Delivery {
                 can_prepare.clone()?;
                 if let Handler::Program { token, events_per_hour } = handler {
                     if !limits.entry(agent).or_default().spend(now, events_per_hour as usize) {
-                        let text = format!("its owner allows {events_per_hour} events per hour (--events-per-hour)");
+                        let text = format!("its owner's limit is {events_per_hour} per hour (--events-per-hour)");
                         return Err(Miss::new(MissReason::RateLimited, text));
                     }
                     self.by_token.entry(token).or_default().push(agent);

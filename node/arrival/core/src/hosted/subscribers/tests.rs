@@ -214,7 +214,7 @@ fn rate_limit_is_named() {
     scene.event = event(T + 1_000);
     scene.enrol(0);
     let steps = scene.at(GO).steps();
-    assert!(matches!(&steps[..], [Progress::Missed(miss)] if miss.text.contains("1 events per hour")), "{steps:?}");
+    assert!(matches!(&steps[..], [Progress::Missed(miss)] if miss.text.contains("limit is 1 per hour")), "{steps:?}");
 }
 
 #[test]
