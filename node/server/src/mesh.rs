@@ -84,7 +84,9 @@ pub(super) async fn tree(State(state): State<ApiState>) -> Result<Json<MeshTree>
 
 /// Returns the sector, cluster and host of every agent. It reads the local roster and does not query other nodes.
 pub(super) async fn layout(State(state): State<ApiState>) -> Result<Json<MeshLayout>, ApiError> {
-    Ok(Json(mesh30k_membership::mesh::layout(&state.member()?.mesh.roster())))
+    let mesh = &state.member()?.mesh;
+    let roster = mesh.roster();
+    Ok(Json(mesh30k_membership::mesh::layout(&roster, &mesh.detached(&roster))))
 }
 
 pub(super) async fn agents(

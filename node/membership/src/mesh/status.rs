@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use mesh30k_api::mesh::{AgentRow, ClusterRow, MeshTree, SectorRow};
 use mesh30k_arrival::is_emulated;
 use mesh30k_ledger::features::topology::{AgentRecord, SectorRecord};
-use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::fencing::raft_term_of;
 use mesh30k_membership_core::freeze::FreezeView;
@@ -62,6 +62,7 @@ impl MeshHandle {
     }
 
     /// Lists the agents in the whole mesh that match `filter`, sorted by id. Fetches only their sectors.
+    /// Detached ids are left out.
     pub async fn agents(&self, filter: &AgentFilter) -> Vec<AgentRow> {
         let roster = self.roster();
         let wanted = roster.agents.values().filter(|agent| {
@@ -73,14 +74,29 @@ impl MeshHandle {
         });
         // The state is known only after fetching, so a filter on it needs every agent's sector.
         let limit = filter.limit.filter(|_| filter.state.is_none()).unwrap_or(usize::MAX);
-        let wanted: Vec<AgentRecord> = wanted.take(limit).copied().collect();
+        // Any attached agent may turn out to be detached, so only the others are certain to fill a row.
+        let certain = wanted.clone().enumerate().filter(|(_, it)| !it.capabilities.contains(Capabilities::ATTACHED));
+        let needed = certain.map(|(place, _)| place).nth(limit).unwrap_or(usize::MAX);
+        let wanted: Vec<AgentRecord> = wanted.take(needed).copied().collect();
         let sectors: BTreeSet<SectorId> = wanted.iter().map(|agent| agent.cluster.sector).collect();
         self.refresh(|sector| sectors.contains(&sector)).await;
         let now = self.now();
         let freezes = self.freezes().view();
-        let rows = wanted.iter().map(|agent| self.agent_row(agent, &freezes, now));
+        let rows =
+            wanted.iter().filter(|agent| !self.is_detached(agent)).map(|agent| self.agent_row(agent, &freezes, now));
         let rows = rows.filter(|row| filter.state.as_ref().is_none_or(|state| *state == row.state));
         rows.take(filter.limit.unwrap_or(usize::MAX)).collect()
+    }
+
+    /// Returns the ids that only await reuse, according to local state.
+    #[must_use]
+    pub fn detached(&self, roster: &Roster) -> BTreeSet<AgentId> {
+        roster.agents.values().filter(|agent| self.is_detached(agent)).map(|agent| agent.id).collect()
+    }
+
+    fn is_detached(&self, agent: &AgentRecord) -> bool {
+        agent.capabilities.contains(Capabilities::ATTACHED)
+            && self.sectors().view(agent.cluster.sector).get(agent.id).is_some_and(|record| record.is_vacant())
     }
 
     fn sector_row(&self, roster: &Roster, record: &SectorRecord, now: TimeUs) -> SectorRow {

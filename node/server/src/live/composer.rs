@@ -1,5 +1,6 @@
 //! Builds live stream messages, mostly from local data. Other nodes are queried only if the mesh is small.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_api::accounts::AccountRow;
@@ -8,7 +9,7 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::live::{LiveMesh, LiveState};
 use mesh30k_api::mesh::MeshLayout;
 use mesh30k_api::proposals::ProposalPage;
-use mesh30k_ledger::types::{Height, SectorId};
+use mesh30k_ledger::types::{AgentId, Height, SectorId};
 use mesh30k_membership::mesh;
 use mesh30k_membership::sectors::SectorHandle;
 use mesh30k_runtime::clock;
@@ -42,6 +43,8 @@ const EARNINGS_BUDGET: usize = 500;
 pub(super) struct Composer {
     /// The roster from which `layout` was built.
     roster: Option<Arc<Roster>>,
+    /// The ids that `layout` leaves out.
+    detached: BTreeSet<AgentId>,
     layout: MeshLayout,
     /// Number of updates to skip before the `mesh` message is rebuilt.
     mesh_after: usize,
@@ -114,8 +117,10 @@ impl Composer {
         let roster = member.mesh.roster();
         let now = member.mesh.now();
         let sectors = member.mesh.sectors();
-        if !self.roster.as_ref().is_some_and(|known| Arc::ptr_eq(known, &roster)) {
-            self.layout = mesh::layout(&roster);
+        let detached = member.mesh.detached(&roster);
+        if detached != self.detached || !self.roster.as_ref().is_some_and(|known| Arc::ptr_eq(known, &roster)) {
+            self.layout = mesh::layout(&roster, &detached);
+            self.detached = detached;
             self.roster = Some(Arc::clone(&roster));
         }
         let numbers: Vec<SectorId> = self.layout.sectors.iter().map(|sector| sector.sector).collect();

@@ -1,6 +1,8 @@
 //! The ledger and the registry follow the subscriptions of attached agents.
 
 use mesh30k_api::agents::{AttachedRow, CheckpointRow, GroupAnswer};
+use mesh30k_api::mesh::{AgentRow, MeshLayout};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
 use crate::native::{ok, started};
@@ -49,4 +51,12 @@ fn group_attaches_and_detaches_as_a_whole() {
     assert_eq!(attach(vec![subscriber("lamp")]).unwrap().agents, group.agents[..1], "ids are reused");
     let found = ok(&ana, "mesh30k mesh agents --best --capability actuate --json");
     assert!(found.contains("lamp") && !found.contains("camera"), "{found}");
+    wait_until("the list and the map to omit detached ids", OUTCOME_TIMEOUT, || {
+        let rows: Vec<AgentRow> = owner.get("/v1/mesh/agents?limit=1000").unwrap();
+        let layout: MeshLayout = owner.get("/v1/mesh/layout").unwrap();
+        let mapped = layout.sectors.into_iter().flat_map(|sector| sector.clusters).flat_map(|cluster| cluster.agents);
+        let shown = mapped.chain(rows.iter().map(|row| row.agent));
+        let of_group: Vec<_> = shown.filter(|agent| group.agents.contains(agent)).collect();
+        if of_group == [group.agents[0]; 2] { Ok(()) } else { Err(format!("{of_group:?}")) }
+    });
 }
