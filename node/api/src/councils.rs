@@ -78,7 +78,7 @@ pub struct AnswerGroup {
     pub agents: Vec<AgentId>,
 }
 
-/// A council member. The name and timings are known only after the member has answered.
+/// A council member. Its answer carries its name and timings. A new council has the names that the node knows.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "CouncilMemberRow")]
 pub struct MemberRow {

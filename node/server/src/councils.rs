@@ -35,13 +35,26 @@ async fn plan(
 
 async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Convened {
     let report = state.member()?.arrival.convene(signed_event(&body)?).await;
-    Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
+    Ok(AcceptedResponse(with_names(&state, report.map_err(|error| problem(&error))?)?))
 }
 
 async fn convene_own(State(state): State<ApiState>, _: Caller, Body(request): Body<CouncilRequest>) -> Convened {
     let request = events(&state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
     let report = state.member()?.arrival.convene_own(&request).await;
-    Ok(AcceptedResponse(report.map_err(|error| problem(&error))?))
+    Ok(AcceptedResponse(with_names(&state, report.map_err(|error| problem(&error))?)?))
+}
+
+/// Adds the names in the local registry to a new council. Later, an id may belong to another agent.
+fn with_names(state: &ApiState, mut report: CouncilReport) -> Result<CouncilReport, ApiError> {
+    let mesh = &state.member()?.mesh;
+    let roster = mesh.roster();
+    for member in &mut report.members {
+        let view = roster.agents.get(&member.agent).map(|agent| mesh.sectors().view(agent.cluster.sector));
+        if let Some(name) = view.as_ref().and_then(|view| view.get(member.agent)?.name) {
+            member.name = name.to_string();
+        }
+    }
+    Ok(report)
 }
 
 async fn report(

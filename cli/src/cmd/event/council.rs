@@ -75,7 +75,11 @@ impl Council {
             councils::convene(&session.event_wallet(&self.key, self.session.is_some())?, self.session, &request)?
         };
         emit(introduction(&begun))?;
-        let report = councils::wait(&client, begun.council)?;
+        let mut report = councils::wait(&client, begun.council)?;
+        // Both reports list the same members, but the last names only those that answered.
+        for (member, asked) in report.members.iter_mut().zip(begun.members).filter(|(it, _)| it.name.is_empty()) {
+            member.name = asked.name;
+        }
         let mut out = answers(session, &report);
         if report.groups.is_empty() {
             out.fail(anyhow!("no agent answered; allow more time with --in, or check `mesh30k agent logs`"));

@@ -104,7 +104,8 @@ impl Host {
             return Err(reason);
         }
         let programs = context.shared.programs.get().ok_or(MissReason::NoProgram)?;
-        let name = programs.program(agent).ok_or(MissReason::NoProgram)?.name;
+        let absence = if programs.is_connected(agent) { MissReason::TakesNoQuestions } else { MissReason::NoProgram };
+        let name = programs.program(agent).ok_or(absence)?.name;
         // A council that this node signed itself comes from the agent's owner, who is always allowed.
         let event = &signed.event;
         let authority = signed.authority();

@@ -69,6 +69,8 @@ pub enum MissReason {
     TooLong,
     /// No report arrived. The agent may or may not have acted.
     NoAnswer,
+    /// The program is running, but only acts on events or serves tools.
+    TakesNoQuestions,
 }
 
 impl MissReason {
@@ -99,6 +101,7 @@ impl fmt::Display for MissReason {
             Self::Failed => "its program failed",
             Self::TooLong => "answer too long",
             Self::NoAnswer => "no answer",
+            Self::TakesNoQuestions => "takes no questions",
         })
     }
 }
