@@ -33,7 +33,7 @@ fn event_calls_only_selected_subscribers_and_only_once() {
 
     let failed = exits(&ana, 1, "mesh30k event broadcast a", &["too few agents succeeded (1 of 2)"]);
     assert!(failed.stdout.contains("but 1 then failed"), "{failed:?}");
-    let list = ok(&ana, "mesh30k event list");
+    let list = exits(&ana, 0, "mesh30k event list", &[]).stdout;
     assert_eq!(list.lines().skip(1).filter(|row| row.contains("failed")).count(), 1, "{list}");
     write(&ana, "go.plan", r#"event.start(payload="b", to=["camera", "broken"], min="100%");"#);
     let run = ok(&ana, "! mesh30k plan run go.plan --yes 2>&1");
