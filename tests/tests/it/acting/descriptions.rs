@@ -45,8 +45,11 @@ fn words_find_the_agents_of_another_member() {
     assert!(resources["found"] == 1 && resources["machines"][0]["usage"]["total"].is_object(), "{resources}");
 
     exits(&ben, MESH_FAILED, "mesh30k run run --best --text private", &["name an agent"]);
+    let owner = ben.api().as_owner().unwrap();
+    let made: Value = owner.post("/v1/tokens", &json!({ "name": "assistant", "limit_uftns": 0 })).unwrap();
+    let assistant = owner.with_token(made["token"].as_str().unwrap());
     for call in [json!({ "skill": "run", "input": "private" }), json!({ "input": "private" })] {
-        let refused: Result<Value, _> = ben.api().as_owner().unwrap().post("/v1/calls", &call);
+        let refused: Result<Value, _> = assistant.post("/v1/calls", &call);
         assert!(refused.unwrap_err().to_string().contains("name an agent"));
     }
 }
