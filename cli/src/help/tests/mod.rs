@@ -30,7 +30,7 @@ fn options_are_consistent_across_commands() {
         let value = value.map(ToString::to_string).unwrap_or_default();
         assert_eq!(arg.is_global_set(), arg.get_help_heading() == Some(GLOBAL_OPTIONS), "{place}");
         assert!(!synonyms.contains(&long), "{place} has a usual name");
-        assert!(long != "from" || value == "NODE" || value == "URL", "{place}: the signer is --key");
+        assert!(long != "from" || ["NODE", "URL", "RUN"].contains(&value.as_str()), "{place}: the signer is --key");
         assert!(!(["key", "config"].contains(&long) && arg.is_required_set()), "{place} needs a default");
         let units = ["ms", "seconds", "minutes", "hours", "days"];
         let names_unit = |name: &str| units.contains(&name.rsplit('-').next().unwrap_or_default());
