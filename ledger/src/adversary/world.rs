@@ -83,7 +83,11 @@ impl World {
         for step in &scene.steps {
             match self.attempt(step).unwrap() {
                 Ok(applied) => self.accept(step, applied),
-                Err(rejection) => rejections.push(rejection),
+                Err(rejection) => {
+                    rejections.push(rejection);
+                    // Validators are paid by the millisecond, so a scene must not end earlier than in the idle world.
+                    self.commit(ChangeSet::default());
+                }
             }
         }
         Some(rejections)
