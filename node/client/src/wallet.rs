@@ -197,13 +197,16 @@ impl Wallet {
             let id = signed.id();
             let nonce = signed.tx.nonce;
             if let Err(error) = self.submit(&signed) {
-                let is_refused = matches!(&error, WalletError::Client(ClientError::Refused(problem))
-                    if matches!(problem.status, 409 | 422));
-                if !is_refused || wall_ms() >= deadline_ms {
+                let WalletError::Client(ClientError::Refused(problem)) = &error else { return Err(error) };
+                let is_nonce_taken = problem.status == 409;
+                let is_rejected = problem.status == 422;
+                if !(is_nonce_taken || is_rejected) || wall_ms() >= deadline_ms {
                     return Err(error);
                 }
                 account = self.row()?;
-                if account.pending_nonce <= nonce {
+                // A taken nonce can still look free, because a block may arrive between the node's reads of the ledger
+                // and of the mempool.
+                if is_rejected && account.pending_nonce <= nonce {
                     return Err(error);
                 }
                 continue;
