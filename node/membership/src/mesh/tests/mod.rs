@@ -154,7 +154,7 @@ async fn plan_waits_for_failover_despite_reconnected_hosts() {
     until("the crashed coordinator is disconnected", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
     (1..=HOSTS).for_each(|host| asker.departures.note(NodeId(host)));
 
-    let plan = serde_json::from_value(serde_json::json!({ "strategy": "hold" })).unwrap();
+    let plan = serde_json::from_value(serde_json::json!({ "purpose": "action" })).unwrap();
     let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_failover(&plan)).await.is_err();
     assert!(is_held || asker.holder_of(Scope::Sector(SECTOR)) != Some(dead), "the plan would go to node {dead}");
 }
