@@ -201,6 +201,8 @@ class Participant:
         self._started_us = now_us
         self.state = "started"
         self._on_change(self)
+        # Waking the reporting thread can cost this one its core for milliseconds.
+        self._started_us = wall_us()
         return True
 
     def _fail(self, error: BaseException) -> None:
