@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::fd::AsFd as _;
+use std::os::fd::AsFd;
 
 use mesh30k_types::failure::Failure;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -54,6 +54,6 @@ pub(super) fn cancelled() -> Failure {
     Failure::unavailable("the part was cancelled")
 }
 
-pub(super) fn is_ready(file: &File, events: PollFlags) -> io::Result<bool> {
+pub(super) fn is_ready(file: &impl AsFd, events: PollFlags) -> io::Result<bool> {
     Ok(poll(&mut [PollFd::new(file, events)], Some(&Timespec::default()))? > 0)
 }

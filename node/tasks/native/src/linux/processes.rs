@@ -123,6 +123,13 @@ pub(super) fn signal_all(signal: Signal) -> bool {
     has_found
 }
 
+/// Signals the children of `parent`, but not their descendants.
+pub(super) fn signal_children(parent: Pid, signal: Signal) {
+    for child in children(parent.as_raw_pid()).into_iter().filter_map(Pid::from_raw) {
+        _ = kill_process(child, signal);
+    }
+}
+
 /// Kills and reaps until the kernel reports that the helper has no children, and therefore no descendants.
 pub(super) fn kill_all(mut on_reaped: impl FnMut(Reaped)) -> io::Result<()> {
     let mut should_block = false;

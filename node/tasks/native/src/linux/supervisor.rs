@@ -50,7 +50,8 @@ pub(super) fn supervise(
     let log = |pipe, stream| Log { pipe: Some(pipe), path: dir.log(stream), file: None };
     let logs = [log(program.stdout, LogStream::Stdout), log(program.stderr, LogStream::Stderr)];
     let state = State { buffer: vec![0; PIPE_BYTES], ..State::default() };
-    let hold = program.launcher.map(Hold::new);
+    let bubblewrap = program.bubblewrap.is_some().then_some(program.pid);
+    let hold = program.launcher.map(|launcher| Hold::new(launcher, bubblewrap));
     let mut supervisor = Supervisor { launch, dir, channel, disk, logs, hold, state };
     let ending = supervisor.watch(program.pid);
     processes::kill_all(|child| supervisor.state.count(&child))?;
@@ -168,7 +169,7 @@ impl Supervisor<'_> {
             }
             previous = now;
             self.obey_node()?;
-            if self.advance_hold(&first_exit)? {
+            if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
             self.store_logs()?;
@@ -188,12 +189,12 @@ impl Supervisor<'_> {
     }
 
     /// Returns `true` if a held part has just started. The time that this call took is then accounted for.
-    fn advance_hold(&mut self, first_exit: &OwnedFd) -> Result<bool, Failure> {
+    fn advance_hold(&mut self) -> Result<bool, Failure> {
         let Some(hold) = self.hold.take() else { return Ok(false) };
         if hold.is_ready {
             self.state.held = self.state.active;
         }
-        match hold.advance(self.channel, first_exit.as_fd())? {
+        match hold.advance(self.channel)? {
             Step::Waiting(hold) => self.hold = Some(hold),
             Step::Unusable => {}
             Step::Started(ran) => {
