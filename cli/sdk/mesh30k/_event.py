@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from ._errors import Conflict, Fail, Refuse
-from ._timing import sleep_until, wall_us
+from ._timing import QUIET_BEFORE_US, sleep_until, wall_us
 
 REASON_CHARS_MAX = 120
 OPEN_STATES = ("preparing", "ready", "started")
@@ -158,6 +158,11 @@ class Participant:
             self._loop.call_soon_threadsafe(self._task.cancel)
 
     def act(self) -> None:
+        quiet_from_us = self._at_us - QUIET_BEFORE_US
+        if wall_us() < quiet_from_us:
+            sleep_until(quiet_from_us)
+            # The reporting thread then sleeps through T, and does not compete for the GIL.
+            self._on_change(self)
         if not self._start():
             return
         try:
