@@ -195,12 +195,26 @@ def wait_listed(owner: Node, names: dict[int, str]) -> bool:
     """Waits until tasks and events can find these agents. A reused id has its old name at first."""
     missing = set(names.items())
     for _ in range(200):
-        found = owner.get("/v1/mesh/find?capability=attached&n=10000")
-        missing -= {(row["agent"], row["name"]) for row in found}
+        # A search of the whole mesh returns only the best 10,000 agents, so go cluster by cluster.
+        while missing:
+            agent_id, name = min(missing)
+            missing -= listed_in_cluster_of(owner, agent_id)
+            if (agent_id, name) in missing:
+                break
         if not missing:
             return True
         time.sleep(0.1)
     return False
+
+
+def listed_in_cluster_of(owner: Node, agent_id: int) -> set[tuple[int, str]]:
+    """Returns the ids and names of the active attached agents in this agent's cluster."""
+    placed = owner.get(f"/v1/mesh/agents?agent={agent_id}")
+    if not placed:
+        return set()
+    cluster = placed[0]["cluster"]
+    found = owner.get(f"/v1/mesh/find?capability=attached&cluster={cluster}&n=10000")
+    return {(row["agent"], row["name"]) for row in found}
 
 
 def describe(handler: object, given: str | None) -> str | None:

@@ -7,9 +7,11 @@ import asyncio
 import queue
 import threading
 import unittest
+from unittest.mock import patch
+from urllib.parse import parse_qsl
 
 from mesh30k import OPEN_EVENTS_MAX, Attempt, Conflict, Job, Listener, Refuse, Refused
-from mesh30k import start_loop, wall_us
+from mesh30k import start_loop, wait_listed, wall_us
 
 WAIT_S = 30
 LOOP = start_loop()
@@ -195,6 +197,25 @@ class HeldJobs(unittest.TestCase):
     def test_late_or_cancelled_job_does_not_start(self):
         for answer in [window(-2_000_000, 1_000_000), Refused(409, "cancelled")]:
             self.assertEqual(self.run_job(answer), ["fail"])
+
+
+class Listing(unittest.TestCase):
+    ROWS = [{"agent": it, "name": "a", "cluster": f"0-{it // 100}"} for it in range(12_000)]
+
+    def get(self, path):
+        query = dict(parse_qsl(path.partition("?")[2]))
+        rows = self.ROWS
+        for key in query.keys() & {"agent", "cluster"}:
+            rows = [row for row in rows if str(row[key]) == query[key]]
+        return rows[:10_000]
+
+    def test_agents_beyond_the_search_limit_are_found(self):
+        self.assertTrue(wait_listed(self, dict.fromkeys(range(9_000, 12_000), "a")))
+
+    def test_old_name_or_unknown_id_is_not_listed(self):
+        with patch("time.sleep"):
+            self.assertFalse(wait_listed(self, {0: "a", 1: "renamed"}))
+            self.assertFalse(wait_listed(self, {12_000: "a"}))
 
 
 if __name__ == "__main__":
