@@ -61,7 +61,7 @@ pub use stake_role::{StakeRole, StakeRoleError};
 pub use time::{SpanMs, TimeMs};
 pub use topic::Topic;
 pub use track::Track;
-pub use visible::visible;
+pub use visible::{is_unprintable, plain_line, visible};
 pub use zone::{Zone, ZoneError};
 
 /// A transaction id: the hash of the unsigned transaction's canonical encoding.

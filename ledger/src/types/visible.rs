@@ -1,4 +1,7 @@
 //! Escaping of untrusted text for display.
+//!
+//! [`is_unprintable`] is the only definition of the characters that must not reach a person. The writers of terminals
+//! and logs apply [`visible`] to all text, so other code need not escape what it prints.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;
@@ -8,12 +11,12 @@ use std::fmt::Write as _;
 /// and equivalent.
 #[must_use]
 pub fn visible(text: &str) -> Cow<'_, str> {
-    if !text.contains(needs_escape) {
+    if !text.contains(is_unprintable) {
         return Cow::Borrowed(text);
     }
     let mut shown = String::with_capacity(text.len().saturating_add(16));
     for letter in text.chars() {
-        if needs_escape(letter) {
+        if is_unprintable(letter) {
             for unit in letter.encode_utf16(&mut [0; 2]) {
                 // Writing to a `String` cannot fail.
                 let _ = write!(shown, "\\u{unit:04x}");
@@ -25,9 +28,17 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
+/// Replaces each character that [`visible`] would escape with a space. The text never grows, so this suits a line that
+/// is stored or sent under a size limit.
+#[must_use]
+pub fn plain_line(text: &str) -> String {
+    text.replace(is_unprintable, " ")
+}
+
 /// Matches control characters, line breaks, bidirectional marks and zero-width characters. Joiners are allowed, because
 /// several scripts need them.
-fn needs_escape(letter: char) -> bool {
+#[must_use]
+pub fn is_unprintable(letter: char) -> bool {
     letter.is_control()
         || matches!(letter, '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}' | '\u{200e}' | '\u{200f}' | '\u{feff}')
         || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{fff9}'..='\u{fffb}')
@@ -53,5 +64,10 @@ mod tests {
         let shown = visible(&json);
         assert_ne!(shown, json);
         assert_eq!(serde_json::from_str::<String>(&shown).unwrap(), title);
+    }
+
+    #[test]
+    fn plain_line_needs_no_escape() {
+        assert_eq!(plain_line("a\nb\u{1b}c\u{202e}é\u{e0041}"), "a b c é ");
     }
 }

@@ -1,7 +1,7 @@
 //! Errors of a feed, and the checks that all formats share.
 
 use mesh30k_ledger::operation::MAX_INTENSITY_MG_PER_KWH;
-use mesh30k_ledger::types::{SpanMs, TimeMs, Zone};
+use mesh30k_ledger::types::{SpanMs, TimeMs, Zone, is_unprintable};
 use serde::de::DeserializeOwned;
 
 /// Maximum document size in bytes, enough for a week of all earthquakes.
@@ -74,5 +74,5 @@ pub(crate) fn not_future(at: TimeMs, now: TimeMs) -> Result<TimeMs, FeedError> {
 
 /// Makes untrusted text safe for a message: at most 100 characters, and no control characters.
 pub(crate) fn short(text: &str) -> String {
-    text.chars().filter(|letter| !letter.is_control()).take(100).collect()
+    text.chars().filter(|letter| !is_unprintable(*letter)).take(100).collect()
 }

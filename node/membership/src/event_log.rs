@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_api::event_log::{Change, ChangeKind};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{TimeMs, plain_line};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
 
@@ -64,7 +64,7 @@ impl EventLog {
 }
 
 fn printable(text: &dyn Display) -> String {
-    text.to_string().chars().map(|c| if c.is_control() { ' ' } else { c }).take(TEXT_CHARS_MAX).collect()
+    plain_line(&text.to_string()).chars().take(TEXT_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use mesh30k_api::work::{
     Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, STATE_BYTES_MAX, STDERR_BYTES_MAX,
     StateRequest, SuperviseAnswer, SuperviseRequest,
 };
-use mesh30k_ledger::types::Scope;
+use mesh30k_ledger::types::{Scope, is_unprintable};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks::attached::{Chunk, one_line};
 use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError, payload};
@@ -136,7 +136,7 @@ async fn fail(
 fn log_tail(text: &str) -> String {
     let start = (text.len().saturating_sub(STDERR_BYTES_MAX)..text.len()).find(|at| text.is_char_boundary(*at));
     let tail = start.and_then(|start| text.get(start..)).unwrap_or_default();
-    tail.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), " ")
+    tail.replace(|letter: char| is_unprintable(letter) && !matches!(letter, '\n' | '\t'), " ")
 }
 
 async fn save_state(

@@ -10,6 +10,7 @@ use std::{fmt, io};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::is_unprintable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -154,7 +155,7 @@ impl Failure {
             Busy | Absent | Unavailable | Declined | Failed | Frozen | Forbidden | Invalid | Exited | Blocked
             | Draining | Preempted => self.code,
         };
-        let printable = self.detail.chars().filter(|letter| !letter.is_control() || *letter == '\n');
+        let printable = self.detail.chars().filter(|letter| !is_unprintable(*letter) || *letter == '\n');
         let detail = printable.take(PEER_DETAIL_CHARS_MAX).collect();
         Self { code, detail, exit_code: self.exit_code.filter(|_| code == Exited) }
     }
@@ -232,7 +233,7 @@ mod tests {
 
     #[test]
     fn detail_from_a_peer_is_short_and_printable() {
-        let hostile = Failure { exit_code: Some(3), ..Failure::failed("\x1b[2Ja\n".repeat(10_000)) };
+        let hostile = Failure { exit_code: Some(3), ..Failure::failed("\x1b[2J\u{202e}a\n".repeat(10_000)) };
         let shown = hostile.claimed_by_peer(false).to_string();
         assert_eq!(shown.len(), PEER_DETAIL_CHARS_MAX);
         assert!(shown.starts_with("[2Ja\n"));

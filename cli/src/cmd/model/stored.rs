@@ -5,7 +5,7 @@ use mesh30k_api::blobs::BlobPin;
 use mesh30k_api::market::{ListingRow, ListingsQuery};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::Item;
-use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns, plain_line};
 use mesh30k_types::blob::BlobRef;
 use serde::Serialize;
 
@@ -101,7 +101,7 @@ pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>) -
         ("SHA-256", sha256.and_then(|digits| digits.get(..64))),
     ];
     let line = |(name, value): (&str, Option<&str>)| {
-        let value = value?.replace(char::is_control, " ");
+        let value = plain_line(value?);
         Some(format!("\n{name}: {}", &value[..value.floor_char_boundary(VALUE_BYTES_MAX)]))
     };
     FORMAT.to_owned() + &fields.into_iter().filter_map(line).collect::<String>()

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, is_unprintable};
 use mesh30k_tasks_core::attached::Tool;
 use serde_json::{Map, Value as Json};
 
@@ -103,14 +103,9 @@ fn identifier(name: &str) -> String {
 
 /// Returns the start of a description as one line that is safe to print.
 fn summary(description: &str) -> String {
-    let is_gap = |it: char| it.is_whitespace() || it.is_control() || !is_visible(it);
+    let is_gap = |it: char| it.is_whitespace() || is_unprintable(it);
     let words = description.split(is_gap).filter(|word| !word.is_empty());
     words.flat_map(|word| std::iter::once(' ').chain(word.chars())).skip(1).take(SUMMARY_CHARS_MAX).collect()
-}
-
-/// Returns false for the characters that hide text or change its direction.
-const fn is_visible(character: char) -> bool {
-    !matches!(character, '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{e0000}'..='\u{e007f}')
 }
 
 /// Returns the parameters of an object schema, the required ones first.

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::plain_line;
 use mesh30k_types::failure::Failure;
 
 /// The reason why a job has no result. A program that crashes or reaches one of the job's limits does have a result.
@@ -59,5 +60,5 @@ const TEXT_CHARS_MAX: usize = 500;
 
 /// Shortens a text, and replaces control characters such as terminal escapes with spaces.
 pub(crate) fn printable(text: &str) -> String {
-    text.trim().chars().take(TEXT_CHARS_MAX).map(|char| if char.is_control() { ' ' } else { char }).collect()
+    plain_line(&format!("{:.TEXT_CHARS_MAX$}", text.trim()))
 }

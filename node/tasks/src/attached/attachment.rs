@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs, plain_line};
 use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock;
 use mesh30k_tasks_core::attached::{LeaseId, Offer, OfferKind, WorkError, Worker};
@@ -92,7 +92,7 @@ impl Origin {
 /// Truncates untrusted text to one log line and replaces control characters with spaces.
 #[must_use]
 pub fn one_line(text: &str) -> String {
-    text.chars().take(LINE_CHARS_MAX).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+    plain_line(&format!("{text:.LINE_CHARS_MAX$}"))
 }
 
 /// Returns the message for a caller of a subscriber without slots.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_api::jobs::{JobKind, JobRow, JobState, StoppedJobs};
-use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_ledger::types::{SpanMs, TimeMs, visible};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_sandbox::StartGate;
@@ -278,7 +278,7 @@ fn banned() -> Failure {
 }
 
 fn printable(command: &str) -> String {
-    command.escape_debug().take(PROGRAM_CHARS_MAX).collect()
+    visible(command).chars().take(PROGRAM_CHARS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -319,7 +319,7 @@ mod tests {
 
     #[test]
     fn command_from_a_peer_is_short_and_escaped() {
-        assert_eq!(printable("a\n\x1b[2J\u{202e}"), r"a\n\u{1b}[2J\u{202e}");
+        assert_eq!(printable("a\n\x1b[2J\u{202e}"), r"a\u000a\u001b[2J\u202e");
         assert_eq!(printable(&"a".repeat(1_000)).len(), PROGRAM_CHARS_MAX);
     }
 }

@@ -10,7 +10,7 @@ use mesh30k_backoff::Backoff;
 use mesh30k_blobs::{BlobError, Blobs, Lease};
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns, plain_line};
 use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::dispatch::Phase;
@@ -463,5 +463,5 @@ fn read_stderr_tail(archive: &Path) -> io::Result<String> {
     file.seek(SeekFrom::Start(start))?;
     let mut tail = Vec::new();
     file.take(tail_bytes).read_to_end(&mut tail)?;
-    Ok(String::from_utf8_lossy(&tail).trim().replace(char::is_control, " "))
+    Ok(plain_line(String::from_utf8_lossy(&tail).trim()))
 }

@@ -6,7 +6,7 @@
 use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::types::{AgentId, is_unprintable, plain_line};
 use mesh30k_types::wire::MAX_BODY_BYTES;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -118,27 +118,17 @@ impl Miss {
     /// Creates a miss. Replaces control characters with spaces, and truncates the text to [`MAX_MISS_TEXT_BYTES`].
     #[must_use]
     pub fn new(reason: MissReason, text: impl AsRef<str>) -> Self {
-        let mut line = String::new();
-        for character in text.as_ref().trim().chars() {
-            let character = if is_printable(character) { character } else { ' ' };
-            if line.len().saturating_add(character.len_utf8()) > MAX_MISS_TEXT_BYTES {
-                break;
-            }
-            line.push(character);
-        }
+        let start = format!("{:.MAX_MISS_TEXT_BYTES$}", text.as_ref().trim());
+        let mut line = plain_line(&start);
+        line.truncate(line.floor_char_boundary(MAX_MISS_TEXT_BYTES));
         Self { reason, text: line }
     }
 
     /// Returns whether the text is short and printable. A miss from a peer may be neither.
     #[must_use]
     pub fn is_clean(&self) -> bool {
-        self.text.len() <= MAX_MISS_TEXT_BYTES && self.text.chars().all(is_printable)
+        self.text.len() <= MAX_MISS_TEXT_BYTES && !self.text.contains(is_unprintable)
     }
-}
-
-/// Excludes control characters, and the Unicode characters that break or reorder a line.
-fn is_printable(character: char) -> bool {
-    !character.is_control() && !matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 impl From<MissReason> for Miss {

@@ -1,6 +1,7 @@
 //! Creating and rendering diagnostics.
 
 use annotate_snippets::{AnnotationKind, Level, Renderer, Snippet};
+use mesh30k_ledger::types::is_unprintable;
 
 use super::tree::Span;
 use crate::api::Diagnostic;
@@ -65,9 +66,8 @@ impl Diagnostic {
 
 /// Returns whether a character can control a terminal, or hide or reorder the text around it.
 pub(crate) fn is_invisible(character: char) -> bool {
-    character.is_control()
-        || matches!(character, '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}')
-        || matches!(character, '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{e0000}'..='\u{e007f}')
+    // Joiners are harmless in prose, but would make two different names or paths in a plan look alike.
+    is_unprintable(character) || matches!(character, '\u{200c}' | '\u{200d}')
 }
 
 /// Returns the start of a text, to quote it in a message.

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use mesh30k_ledger::types::visible;
+use mesh30k_ledger::types::is_unprintable;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -46,7 +46,7 @@ impl FromStr for Description {
     type Err = DescriptionError;
 
     fn from_str(text: &str) -> Result<Self, DescriptionError> {
-        let shown: String = text.chars().filter(|letter| letter.is_whitespace() || !is_hidden(*letter)).collect();
+        let shown: String = text.chars().filter(|letter| letter.is_whitespace() || !is_unprintable(*letter)).collect();
         let line = Vec::from_iter(shown.split_whitespace()).join(" ");
         match line.len() {
             1..=DESCRIPTION_BYTES_MAX => Ok(Self(line)),
@@ -89,7 +89,7 @@ impl TryFrom<Map<String, Value>> for InputSchema {
             Err(DescriptionError::SchemaLength(text.len()))
         } else if depth > SCHEMA_DEPTH_MAX {
             Err(DescriptionError::SchemaDepth(depth))
-        } else if let Some(hidden) = text.chars().find(|letter| is_hidden(*letter)) {
+        } else if let Some(hidden) = text.chars().find(|letter| is_unprintable(*letter)) {
             Err(DescriptionError::SchemaCharacter(hidden))
         } else {
             Ok(Self(schema))
@@ -102,10 +102,6 @@ impl fmt::Display for InputSchema {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.0)
     }
-}
-
-fn is_hidden(letter: char) -> bool {
-    visible(letter.encode_utf8(&mut [0; 4])).len() != letter.len_utf8()
 }
 
 fn depth_of(value: &Value) -> usize {

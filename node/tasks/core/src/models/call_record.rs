@@ -1,7 +1,7 @@
 //! What a requester remembers about one model call.
 
 use mesh30k_ledger::features::carbon::Footprint;
-use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, Hash, TimeMs, Uftns, plain_line};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde::{Deserialize, Serialize};
 
@@ -122,5 +122,5 @@ impl CallRecord {
 /// Returns the start of `text`, with spaces in place of control characters.
 fn shortened(text: &str, bytes_max: usize) -> String {
     let (start, _) = text.split_at(text.floor_char_boundary(bytes_max));
-    start.replace(char::is_control, " ")
+    plain_line(start)
 }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_ledger::types::is_unprintable;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
 
@@ -142,7 +143,7 @@ pub(super) fn tool_failure(code: FailureCode, manager: Manager, output: &ToolOut
         other => other.to_string(),
     };
     let mut stderr = without_credentials(&String::from_utf8_lossy(&output.stderr));
-    stderr.retain(|letter| letter == '\n' || !letter.is_control());
+    stderr.retain(|letter| letter == '\n' || !is_unprintable(letter));
     let tail = stderr.split_off(stderr.ceil_char_boundary(stderr.len().saturating_sub(TAIL_BYTES_MAX)));
     Failure::new(code, format!("{} {ending}\n{tail}", manager.name()).trim_end())
 }
