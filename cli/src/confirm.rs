@@ -1,14 +1,15 @@
 //! Confirmation prompts.
 
-use std::io::Write as _;
-
 use anyhow::{Context as _, Result};
 
 use crate::output::note;
 
 /// Asks a yes-or-no question on stderr. Any answer but yes, and the end of the input, mean no.
 pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
-    let _ = write!(std::io::stderr(), "{question} [y/N] ");
+    let mut lines = question.split('\n');
+    let last_line = lines.next_back().unwrap_or(question);
+    lines.for_each(note);
+    mesh30k_terminal::prompt(&format!("{last_line} [y/N] "));
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer).context("reading the answer")? == 0 {
         note("");

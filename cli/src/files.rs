@@ -1,12 +1,12 @@
 //! Helpers for reading and writing user-supplied files.
 
 use std::fs::File;
-use std::io::{self, BufWriter, ErrorKind, IsTerminal as _, Read as _, Write as _};
-use std::os::fd::AsFd as _;
+use std::io::{BufWriter, ErrorKind, Read as _, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_files::{Access, AtomicFile};
+use mesh30k_terminal::{ByteStream, Escapes};
 use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
@@ -68,14 +68,10 @@ pub(crate) fn check_new(path: &Path) -> Result<()> {
 
 /// Writes a new output file with `fill`. A failure leaves no file. `-` is stdout, and pipes and devices are written in
 /// place. [`Access::Owner`] marks a secret, which is never written to a terminal.
-pub(crate) fn create_with<T>(
-    path: &Path,
-    access: Access,
-    fill: impl FnOnce(&mut BufWriter<&File>) -> Result<T>,
-) -> Result<T> {
+pub(crate) fn create_with<T>(path: &Path, access: Access, fill: impl FnOnce(&mut dyn Write) -> Result<T>) -> Result<T> {
     check_new(path)?;
     let writing = || format!("writing {}", path.display());
-    let write = |file: &File| -> Result<T> {
+    let write = |file: &mut dyn Write| -> Result<T> {
         let mut out = BufWriter::new(file);
         let filled = fill(&mut out)?;
         out.flush().with_context(writing)?;
@@ -83,17 +79,17 @@ pub(crate) fn create_with<T>(
     };
     if is_stream(path) {
         let stream = if is_stdout(path) {
-            io::stdout().as_fd().try_clone_to_owned().map(File::from)
+            ByteStream::stdout(Escapes::Shown)
         } else {
-            File::options().append(true).open(path)
+            File::options().append(true).open(path).map(|file| ByteStream::new(file, Escapes::Shown))
         };
-        let stream = stream.with_context(writing)?;
+        let mut stream = stream.with_context(writing)?;
         let refusal = "this output contains secret keys and is not shown on a terminal; redirect it, or name a file";
         ensure!(access == Access::Shared || !stream.is_terminal(), UsageError(refusal.into()));
-        return write(&stream);
+        return write(&mut stream);
     }
     let atomic = AtomicFile::begin(path, access).with_context(writing)?;
-    let filled = write(atomic.file())?;
+    let filled = write(&mut atomic.file())?;
     atomic.create().with_context(writing)?;
     Ok(filled)
 }
@@ -127,6 +123,8 @@ pub(crate) fn read_if_present(path: &Path) -> Result<Option<Vec<u8>>> {
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     #[test]

@@ -12,7 +12,6 @@ mod tests;
 use std::fmt::Display;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,7 +19,7 @@ use anyhow::{Result, ensure};
 use clap::Args;
 use mesh30k_ledger::types::visible;
 use mesh30k_runtime::output::Lines;
-use mesh30k_terminal::{Console, Line};
+use mesh30k_terminal::{ByteStream, Console, Escapes, Line};
 use serde::Serialize;
 
 use crate::exit::UsageError;
@@ -268,10 +267,10 @@ pub(crate) fn require_text(reason: &str) -> Result<()> {
 }
 
 /// Returns an unbuffered handle to stdout for a program's own bytes. The JSON format discards them.
-pub(crate) fn raw_stdout() -> io::Result<File> {
+pub(crate) fn program_stdout() -> io::Result<ByteStream> {
     match Format::selected() {
-        Format::Text => io::stdout().as_fd().try_clone_to_owned().map(File::from),
-        Format::Json => File::options().write(true).open("/dev/null"),
+        Format::Text => ByteStream::stdout(Escapes::Colours),
+        Format::Json => Ok(ByteStream::new(File::options().write(true).open("/dev/null")?, Escapes::Colours)),
     }
 }
 

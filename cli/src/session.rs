@@ -5,7 +5,6 @@ mod submit;
 mod write_mode;
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -463,7 +462,7 @@ fn read_hidden(prompt: &str) -> Result<String> {
         ))
         .into());
     }
-    let _ = write!(std::io::stderr(), "{prompt}");
+    mesh30k_terminal::prompt(prompt);
     let shown = tcgetattr(&terminal).context("reading the terminal's settings")?;
     let mut hidden = shown.clone();
     hidden.local_modes.remove(LocalModes::ECHO);

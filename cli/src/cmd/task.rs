@@ -15,7 +15,6 @@ mod collector;
 mod delivery;
 mod each;
 mod ended_parts;
-mod escapes;
 mod escrow;
 mod failures;
 mod group;
@@ -37,6 +36,7 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod source;
+mod streams;
 mod template;
 mod tree;
 
@@ -49,7 +49,6 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
-use self::escapes::EscapeFilter;
 use self::logs::Logs;
 use self::report::Extra;
 use self::run::like_program;
@@ -246,8 +245,7 @@ fn logs(session: &Session, task: &TaskId, only: Option<u32>, follows: bool) -> R
     }
     let (client, task) = task.find_with_output(session)?;
     report::check_part(&task, only)?;
-    let escapes = EscapeFilter::for_task(&client, &task)?;
-    Ok(Logs { session: session.clone(), client, task, only, follows, escapes }.output())
+    Ok(Logs { session: session.clone(), client, task, only, follows }.output())
 }
 
 fn prove(session: &Session, task: &TaskId) -> Result<Output> {

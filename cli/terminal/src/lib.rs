@@ -1,6 +1,7 @@
 //! Terminal output: wrapped text, tables, bars and histograms that fit the terminal's width.
 //!
 //! - [`print()`] writes results to stdout, and [`note`] writes messages to stderr.
+//! - [`ByteStream`] carries a program's output or a file's content, which is filtered only for a terminal.
 //! - [`Line`] is a line of text styled with [`Tone`]s.
 //! - [`Console`] prints headings, paragraphs and progress bars for long-running commands.
 //! - [`table()`], [`bar`] and [`histogram()`] render data as plain strings.
@@ -13,16 +14,20 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod console;
+mod filter;
 mod histogram;
 mod line;
 mod output;
+mod stream;
 mod table;
 mod text;
 
 pub use console::Console;
+pub use filter::Escapes;
 pub use histogram::{bar, histogram};
 pub use line::{Line, Tone};
-pub use output::{columns, failure, note, print, print_part};
+pub use output::{columns, erase_line, failure, note, print, print_part, prompt};
+pub use stream::ByteStream;
 pub use table::table;
 pub use text::{count, grouped, millis, percent, wrap};
 

@@ -5,6 +5,8 @@ use std::sync::OnceLock;
 
 use mesh30k_ledger::types::visible;
 
+use crate::filter::{ERASE_TO_LINE_END, Escapes};
+
 /// The first error from writing to stdout.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
 
@@ -23,8 +25,7 @@ pub fn print(line: &str) {
 
 /// Prints a part of a text to stdout at once, keeping its line breaks and tabs. Errors are handled as in `print`.
 pub fn print_part(text: &str) {
-    let escape = |line: &str| line.split('\t').map(visible).collect::<Vec<_>>().join("\t");
-    let text = text.split('\n').map(escape).collect::<Vec<_>>().join("\n");
+    let text = Escapes::Shown.apply(text.as_bytes());
     check(write!(io::stdout(), "{text}").and_then(|()| io::stdout().flush()), OnBrokenPipe::Exit);
 }
 
@@ -35,6 +36,16 @@ pub fn note(text: &str) {
         let indent = if number == 0 || line.starts_with(' ') { "" } else { "    " };
         let _ = writeln!(io::stderr(), "{indent}{}", visible(line));
     }
+}
+
+/// Prints a prompt or a progress line to stderr, without ending the line. Ignores errors.
+pub fn prompt(text: &str) {
+    let _ = io::stderr().write_all(visible(text).as_bytes());
+}
+
+/// Erases the line that [`prompt`] has printed. Call this only if stderr is a terminal.
+pub fn erase_line() {
+    let _ = write!(io::stderr(), "\r{ERASE_TO_LINE_END}");
 }
 
 /// Returns the first error from writing to stdout, such as a full disk.

@@ -14,6 +14,7 @@ use mesh30k_api::work::{SuperviseAnswer, SuperviseRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::RestartDelay;
+use mesh30k_terminal::{ByteStream, Escapes};
 
 use super::attempt::{LOG_BYTES_MAX, keep_tail};
 use super::program::{Program, has_exited, stop};
@@ -69,11 +70,13 @@ impl<'a> Resident<'a> {
         let (mut output, writer) = io::pipe().context("cannot create a pipe for the program's output")?;
         command.stdout(writer.try_clone()?).stderr(writer);
         let log = Arc::clone(&self.log);
+        // The program may print what its callers have sent.
+        let mut stderr = ByteStream::stderr(Escapes::Colours).context("cannot open stderr")?;
         thread::spawn(move || {
             let mut bytes = [0; 4_096];
             while let Ok(count @ 1..) = output.read(&mut bytes) {
                 keep_tail(&mut log.lock().unwrap_or_else(PoisonError::into_inner), &bytes[..count], LOG_BYTES_MAX);
-                let _ = io::stderr().write_all(&bytes[..count]);
+                let _ = stderr.write_all(&bytes[..count]);
             }
         });
         command.spawn().with_context(|| format!("cannot start {}", self.program.path))

@@ -1,7 +1,7 @@
 //! Sends messages to a conversation, and prints the answers while they arrive.
 
 use std::collections::VecDeque;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Read as _};
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::conversations::{ConversationRow, Partner, TurnEvent, TurnRequest};
@@ -55,7 +55,7 @@ impl Talk<'_> {
         note(format_args!("Conversation {} with {with}, {} turns so far. Press Ctrl-D to leave.", row.name, row.turns));
         loop {
             let mut text = String::new();
-            let _ = write!(io::stderr(), "> ");
+            mesh30k_terminal::prompt("> ");
             if io::stdin().read_line(&mut text).context("reading stdin")? == 0 {
                 note("");
                 return Ok(Output::empty());

@@ -9,6 +9,7 @@ use mesh30k_api::blobs::{BlobEviction, BlobPin, BlobRow, EvictedBlobs, MODEL_COP
 use mesh30k_client::ApiClient;
 use mesh30k_files::Access;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_terminal::{ByteStream, Escapes};
 use mesh30k_types::blob::BlobRef;
 
 use crate::exit::UsageError;
@@ -194,7 +195,7 @@ fn get(node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>
         return Ok(Output::new(&row));
     }
     ensure!(!row.is_directory, UsageError(format!("blob {hash} is a directory; name a new directory with --out")));
-    match node.read_blob(row.blob, &mut io::stdout().lock())? {
+    match node.read_blob(row.blob, &mut ByteStream::stdout(Escapes::Shown)?)? {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(Output::empty()),
         written => written.map(|()| Output::empty()).context("the output could not be written"),
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
@@ -257,7 +257,7 @@ fn ask(question: &str) -> Result<String> {
     }
     note(format_args!("The model asks: {question}"));
     let mut answer = String::new();
-    let _ = write!(io::stderr(), "> ");
+    mesh30k_terminal::prompt("> ");
     io::stdin().read_line(&mut answer).context("cannot read the answer")?;
     if answer.trim().is_empty() { Err(unanswered()) } else { bounded("the answer", &answer) }
 }

@@ -1,7 +1,7 @@
 //! Follows a run until it ends: live progress, its questions, its result and its bill.
 
 use std::collections::BTreeSet;
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::{env, thread};
 
@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::api::{PlanDetail, RunDetail, RunRow, RunState};
-use mesh30k_terminal::{Tone, columns, count};
+use mesh30k_terminal::{Tone, columns, count, erase_line, prompt};
 use signal_hook::consts::SIGINT;
 use signal_hook::iterator::Signals;
 
@@ -75,7 +75,7 @@ impl Follower {
         }
         if io::stderr().is_terminal() {
             let line = Tone::Plain.of(progress(detail)).fold(columns().max(20) - 1);
-            let _ = write!(io::stderr(), "{}", line.first().map(ToString::to_string).unwrap_or_default());
+            prompt(&line.first().map(ToString::to_string).unwrap_or_default());
             self.is_drawn = true;
         }
         Ok(())
@@ -83,7 +83,7 @@ impl Follower {
 
     fn clear(&mut self) {
         if std::mem::take(&mut self.is_drawn) {
-            let _ = write!(io::stderr(), "\r\x1b[K");
+            erase_line();
         }
     }
 

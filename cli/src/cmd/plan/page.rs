@@ -6,7 +6,7 @@
 use std::io::{self, IsTerminal as _, Read};
 
 use anyhow::{Context as _, Result};
-use mesh30k_terminal::{COLUMNS, Tone};
+use mesh30k_terminal::{ByteStream, COLUMNS, Escapes, Tone};
 use rustix::termios::tcgetwinsize;
 
 use crate::output::note;
@@ -86,8 +86,8 @@ impl Page {
 /// Call it from [`Output::lazy_text`].
 pub(super) fn copy_bytes(out: &mut Output, mut content: impl Read) -> Result<()> {
     if !io::stdout().is_terminal() {
-        let mut stdout = io::stdout();
-        return match io::copy(&mut content, &mut stdout).and_then(|_| io::Write::flush(&mut stdout)) {
+        let mut stdout = ByteStream::stdout(Escapes::Shown)?;
+        return match io::copy(&mut content, &mut stdout).map(drop) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
             copied => copied.context("cannot copy the result to stdout"),
         };

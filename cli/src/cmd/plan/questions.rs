@@ -1,6 +1,6 @@
 //! A run's questions for its owner: `plan answer`, and the prompt of `plan run` and `plan wait`.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
@@ -119,8 +119,8 @@ impl Prompter {
     }
 
     fn read(&mut self, client: &ApiClient, run: &Hash, question: &Question) -> Result<Option<String>> {
-        let choices = mesh30k_ledger::types::visible(&question.choices.join("/")).into_owned();
-        let _ = write!(io::stderr(), "{}> ", if choices.is_empty() { "answer" } else { &choices });
+        let choices = question.choices.join("/");
+        mesh30k_terminal::prompt(&format!("{}> ", if choices.is_empty() { "answer" } else { &choices }));
         loop {
             match self.pending.get_or_insert_with(read_line).recv_timeout(CHECK_INTERVAL) {
                 Ok(typed) => {

@@ -3,45 +3,37 @@
 //! The node protects each result from eviction until it is acknowledged here, so a full disk loses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::File;
-use std::io::{self, ErrorKind, IsTerminal as _, Read, Write as _};
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::count;
-use mesh30k_types::output::{Exit, LogStream, OutputIndex};
+use mesh30k_types::output::{Exit, OutputIndex};
 
 use super::archive::{Archive, is_gone};
 use super::ended_parts::EndedParts;
-use super::escapes::EscapeFilter;
 use super::failures::{Failures, Tail};
 use super::group;
-use super::labels::LabelledLines;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
 use super::output_dir::{Origin, OutputDir};
-use super::progress::Progress;
 use super::reconnect::retrying;
 use super::report::{self, Extra};
+use super::streams::{ClosedStdout, LocalStreams};
 use crate::member_names::with_names;
 use crate::output::{note, sentence};
-use crate::render::{Output, emit, raw_stdout};
+use crate::render::{Output, emit};
 use crate::session::Session;
 
 /// Maximum memory for the streams of parts that wait for an earlier part. Further streams are fetched again.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
 /// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold it.
 const SETTLE_WAIT_MS: u64 = 30_000;
-
-/// The reader of stdout has exited, as `head` does.
-#[derive(Debug, thiserror::Error)]
-#[error("stdout is closed")]
-pub(super) struct ClosedStdout;
 
 /// The state of one command that fetches a task's results.
 pub(super) struct Delivery {
@@ -67,17 +59,6 @@ pub(super) struct Delivery {
     /// The parts whose archives are no longer needed.
     unacknowledged: Vec<u32>,
     outcome: Outcome,
-}
-
-/// This process's stdout and stderr.
-struct LocalStreams {
-    stdout: File,
-    /// True in the collector, whose stdout nobody reads.
-    is_discarded: bool,
-    escapes: EscapeFilter,
-    /// The lines of stdout and of stderr, for a task with `--all`.
-    labels: Option<(LabelledLines, LabelledLines)>,
-    progress: Progress,
 }
 
 /// A part whose files are saved, and whose streams are not printed yet.
@@ -112,19 +93,12 @@ impl Delivery {
     pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
         let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
-        let escapes = EscapeFilter::for_task(&client, &task).map_err(|error| with_advice(&task, error.into()))?;
-        let labels = group::is_labelled(&task).then(|| (LabelledLines::default(), LabelledLines::default()));
+        let streams = LocalStreams::open(group::is_labelled(&task))?;
         Ok(Self {
             session: session.clone(),
             client,
             task,
-            streams: LocalStreams {
-                stdout: raw_stdout()?,
-                is_discarded: false,
-                escapes,
-                labels,
-                progress: Progress::default(),
-            },
+            streams,
             dir,
             has_followed: false,
             kept_parts: None,
@@ -268,6 +242,7 @@ impl Delivery {
     }
 
     fn conclude(mut self, result: Result<()>) -> Result<Self> {
+        self.streams.reset();
         self.streams.progress.end_line();
         result.map_err(|error| with_advice(&self.task, error))?;
         Ok(self)
@@ -437,44 +412,6 @@ impl Delivery {
                     self.task.id.short()
                 );
             }
-        }
-        Ok(())
-    }
-}
-
-impl LocalStreams {
-    /// Prints a part's bytes, with its label if the task has labels.
-    fn print_of(&mut self, row: &PartRow, stream: LogStream, bytes: &[u8]) -> Result<()> {
-        let Some((stdout, stderr)) = &mut self.labels else { return self.print(stream, bytes) };
-        let lines = if stream == LogStream::Stdout { stdout } else { stderr };
-        let labelled = lines.push(row.part, &row.name, bytes);
-        self.print(stream, &labelled)
-    }
-
-    fn end_lines_of(&mut self, row: &PartRow) -> Result<()> {
-        let Some((stdout, stderr)) = &mut self.labels else { return Ok(()) };
-        let stdout_rest = stdout.finish(row.part, &row.name);
-        let stderr_rest = stderr.finish(row.part, &row.name);
-        self.print(LogStream::Stdout, &stdout_rest)?;
-        self.print(LogStream::Stderr, &stderr_rest)
-    }
-
-    fn print(&mut self, stream: LogStream, bytes: &[u8]) -> Result<()> {
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        self.progress.clear();
-        let bytes = self.escapes.apply(stream, bytes);
-        match stream {
-            LogStream::Stdout => match self.stdout.write_all(&bytes) {
-                Err(error) if error.kind() == ErrorKind::BrokenPipe => return Err(ClosedStdout.into()),
-                written => written.context("the output could not be written")?,
-            },
-            // A closed stderr must not cost the user the output files.
-            LogStream::Stderr => drop(io::stderr().write_all(&bytes)),
-        }
-        if io::stderr().is_terminal() && (stream == LogStream::Stderr || self.stdout.is_terminal()) {
-            self.progress.wrote_to_terminal(bytes.ends_with(b"\n"));
         }
         Ok(())
     }

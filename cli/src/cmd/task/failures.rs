@@ -1,7 +1,7 @@
 //! The list of failed parts at the end of a task.
 
 use mesh30k_api::tasks::PartRow;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{Escapes, count};
 
 use super::report::part_label;
 use crate::member_names::{node_name, with_names};
@@ -60,30 +60,11 @@ impl Tail {
 
     /// Returns the last lines that are not blank.
     fn lines(&self, lines_max: usize) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.0);
-        let lines = text.split(['\n', '\r']).map(without_escapes).filter(|line| !line.trim().is_empty());
+        let text = Escapes::Removed.apply(&self.0).replace('\t', " ");
+        let lines = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()).map(str::to_owned);
         let mut lines: Vec<String> = lines.collect();
         lines.split_off(lines.len().saturating_sub(lines_max))
     }
-}
-
-/// Removes control characters, and the CSI and OSC sequences of ECMA-48.
-fn without_escapes(line: &str) -> String {
-    let mut plain = String::new();
-    let mut chars = line.chars().peekable();
-    while let Some(next) = chars.next() {
-        match next {
-            '\x1b' => match chars.next() {
-                Some('[') => _ = chars.find(|end| ('@'..='~').contains(end)),
-                Some(']') => while chars.next_if(|inner| !inner.is_control()).is_some() {},
-                _ => {}
-            },
-            '\t' => plain.push(' '),
-            _ if next.is_control() => {}
-            _ => plain.push(next),
-        }
-    }
-    plain
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 //! The tails of stopped attempts come first, each with a heading, so that they cannot be mistaken for a result.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, ErrorKind, Write as _};
 
 use anyhow::{Context as _, Result};
 use mesh30k_api::tasks::{PartRow, StoppedLog, StoppedLogs, TaskStatus};
@@ -14,15 +13,14 @@ use mesh30k_types::output::LogStream;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
-use super::delivery::ClosedStdout;
 use super::ended_parts::EndedParts;
-use super::escapes::EscapeFilter;
 use super::live::LivePart;
 use super::reconnect::retrying;
 use super::report::part_label;
+use super::streams::{ClosedStdout, write_stdout};
 use crate::member_names::{node_name, with_names};
 use crate::output::note;
-use crate::render::{Output, emit_line};
+use crate::render::{Output, emit_line, program_stdout};
 use crate::session::Session;
 
 /// Receives the pieces of the logs.
@@ -36,7 +34,6 @@ pub(super) struct Logs {
     pub(super) task: TaskStatus,
     pub(super) only: Option<u32>,
     pub(super) follows: bool,
-    pub(super) escapes: EscapeFilter,
 }
 
 /// The position of a command in the logs.
@@ -65,10 +62,14 @@ impl Logs {
         let stopped = self.stopped()?;
         stopped.iter().try_for_each(|(row, log)| self.print_stopped(row, log))?;
         let has_headings = (self.task.parts > 1 && self.only.is_none()) || !stopped.is_empty();
+        let mut stdout = program_stdout()?;
         let mut source = None;
         let mut is_mid_line = false;
         self.read(&stopped, &mut |row, stream, bytes| {
             let is_new_source = source.replace((row.part, stream)) != Some((row.part, stream));
+            if is_new_source {
+                stdout.reset();
+            }
             if is_new_source && is_mid_line {
                 emit_line("");
             }
@@ -76,7 +77,7 @@ impl Logs {
                 emit_line(format_args!("==> {}, {} <==", part_label(row), stream_name(stream)));
             }
             is_mid_line = !bytes.ends_with(b"\n");
-            write_stdout(&self.escapes.apply(LogStream::Stdout, bytes))
+            write_stdout(&mut stdout, bytes)
         })
     }
 
@@ -108,7 +109,7 @@ impl Logs {
             }
             let start = if tail.offset > 0 { format!(" from byte {}", tail.offset) } else { String::new() };
             emit_line(format_args!("==> {}, stopped on {host}, {}{start} <==", part_label(row), stream_name(stream)));
-            write_stdout(&self.escapes.apply(LogStream::Stdout, &bytes))?;
+            write_stdout(&mut program_stdout()?, &bytes)?;
             if !bytes.ends_with(b"\n") {
                 emit_line("");
             }
@@ -165,13 +166,6 @@ impl Logs {
 
     fn note_unavailable(&self, row: &PartRow, reason: &impl std::fmt::Display) {
         note(format_args!("no log of {}: {}", part_label(row), with_names(&self.session, &reason.to_string())));
-    }
-}
-
-fn write_stdout(bytes: &[u8]) -> Result<()> {
-    match io::stdout().write_all(bytes).and_then(|()| io::stdout().flush()) {
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Err(ClosedStdout.into()),
-        written => written.context("the output could not be written"),
     }
 }
 

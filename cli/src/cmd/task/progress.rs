@@ -1,9 +1,9 @@
 //! The progress line on stderr. It shares the terminal with the program's output and never overwrites it.
 
-use std::io::{self, IsTerminal as _, Write as _};
+use std::io::{self, IsTerminal as _};
 
 use mesh30k_api::tasks::TaskStatus;
-use mesh30k_terminal::count;
+use mesh30k_terminal::{count, erase_line, prompt};
 
 use crate::member_names::with_names;
 use crate::output::note;
@@ -34,7 +34,8 @@ impl Progress {
         if !self.is_mid_line && io::stderr().is_terminal() {
             let parts = count(task.parts as usize, "part");
             let failed = if task.parts_failed > 0 { format!(", {} failed", task.parts_failed) } else { String::new() };
-            put(&format!("\r\x1b[Ktask {}: {} of {parts} finished{failed} ", task.id.short(), task.parts_done));
+            erase_line();
+            prompt(&format!("task {}: {} of {parts} finished{failed} ", task.id.short(), task.parts_done));
             self.is_drawn = true;
         }
     }
@@ -42,7 +43,7 @@ impl Progress {
     /// Removes the line. Call this before writing the program's output.
     pub(super) fn clear(&mut self) {
         if std::mem::take(&mut self.is_drawn) {
-            put("\r\x1b[K");
+            erase_line();
         }
     }
 
@@ -55,12 +56,7 @@ impl Progress {
     pub(super) fn end_line(&mut self) {
         self.clear();
         if std::mem::take(&mut self.is_mid_line) {
-            put("\n");
+            note("");
         }
     }
-}
-
-/// Errors are ignored, because the task does not depend on stderr.
-fn put(text: &str) {
-    let _ = io::stderr().write_all(text.as_bytes());
 }

@@ -11,10 +11,11 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::collector;
-use super::delivery::{ClosedStdout, Delivery};
+use super::delivery::Delivery;
 use super::report::{self, Extra};
 use super::request::Prepared;
 use super::source::missing_agent_hint;
+use super::streams::ClosedStdout;
 use crate::exit::{ExitCode, ProgramExit};
 use crate::member_names::with_names;
 use crate::output::{self, note};

@@ -9,6 +9,7 @@ pub(super) fn check(lab: &Lab) {
     summary_names_each_input_and_cause(lab.ana());
     part_without_a_result_stops_no_other(lab.ana());
     logs_are_live(lab.ana());
+    terminal_gets_only_colours(lab.ana());
     retry_runs_only_the_failed_parts(lab);
     retry_keeps_edited_results(lab.ana());
 }
@@ -54,6 +55,16 @@ fn logs_are_live(user: &Member) {
     follower.wait_for("epoch 2");
     ok(user, &format!("mesh30k task cancel {id}"));
     follower.ended();
+}
+
+fn terminal_gets_only_colours(user: &Member) {
+    let hostile = "\x1b]0;title\x07\x1b[31mred\x1b[2J\n";
+    write(user, "hostile", hostile);
+    let id = ok(user, "mesh30k run --remote --detach --input hostile -- cat");
+    assert_eq!(exits(user, 0, &format!("mesh30k task wait {id}"), &[]).stdout, hostile);
+    let terminal = "echo | python3 -c 'import pty, sys; pty.spawn(sys.argv[1:])' sh -c";
+    let shown = exits(user, 0, &format!("{terminal} 'mesh30k task result {id}; mesh30k task logs {id}'"), &[]).stdout;
+    assert!(shown.matches("\x1b[31mred\x1b[0m").count() == 2 && !shown.contains("\x1b]"), "{shown:?}");
 }
 
 fn retry_runs_only_the_failed_parts(lab: &Lab) {

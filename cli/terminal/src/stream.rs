@@ -1,0 +1,71 @@
+//! Byte streams from programs and files.
+
+use std::fs::File;
+use std::io::{self, IsTerminal as _, Write};
+use std::os::fd::AsFd as _;
+
+use crate::filter::{Escapes, Filter};
+
+/// An unbuffered writer for untrusted bytes. A terminal gets them filtered. A pipe or a file gets the exact bytes.
+pub struct ByteStream {
+    file: File,
+    /// Present on a terminal.
+    filter: Option<Filter>,
+}
+
+impl ByteStream {
+    /// Writes to `file`. `escapes` applies if that is a terminal.
+    #[must_use]
+    pub fn new(file: File, escapes: Escapes) -> Self {
+        let filter = file.is_terminal().then(|| Filter::new(escapes));
+        Self { file, filter }
+    }
+
+    /// Writes to stdout.
+    ///
+    /// # Errors
+    /// The file descriptor cannot be duplicated.
+    pub fn stdout(escapes: Escapes) -> io::Result<Self> {
+        Ok(Self::new(io::stdout().as_fd().try_clone_to_owned()?.into(), escapes))
+    }
+
+    /// Writes to stderr.
+    ///
+    /// # Errors
+    /// The file descriptor cannot be duplicated.
+    pub fn stderr(escapes: Escapes) -> io::Result<Self> {
+        Ok(Self::new(io::stderr().as_fd().try_clone_to_owned()?.into(), escapes))
+    }
+
+    #[must_use]
+    pub const fn is_terminal(&self) -> bool {
+        self.filter.is_some()
+    }
+
+    /// Ends one program's output, so that its colours and unfinished sequences do not affect what follows. Dropping the
+    /// stream does the same.
+    pub fn reset(&mut self) {
+        if let Some(filter) = &mut self.filter {
+            // A terminal that is gone needs no reset.
+            let _ = self.file.write_all(filter.finish().as_bytes());
+        }
+    }
+}
+
+impl Write for ByteStream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(filter) = &mut self.filter else { return self.file.write(bytes) };
+        self.file.write_all(filter.push(bytes).as_bytes())?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl Drop for ByteStream {
+    fn drop(&mut self) {
+        self.reset();
+    }
+}
