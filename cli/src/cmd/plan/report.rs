@@ -4,16 +4,17 @@
 //! hash off the screen.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
 
+use anyhow::{Result, ensure};
+use mesh30k_files::confined::{ConfinedDir, Entry, Rules};
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_plans_core::api::{Disclosure, Estimate, InputRow, PlanDetail, Simulation};
 use mesh30k_terminal::count;
 
 use super::page::Page;
 use super::select::abbreviated;
-use crate::files::read_text;
 use crate::units::{carbon, price, size, utc};
 
 /// Maximum size of a proposed file that is shown, in bytes.
@@ -73,23 +74,37 @@ fn programs(page: &mut Page, detail: &PlanDetail) {
 
 /// Shows the files of one input. The node refuses to run the plan if they differ from those that it has hashed.
 fn proposed_files(page: &mut Page, folder: &Path, input: &InputRow) {
-    let mut open = Vec::from_iter(input.hash.map(|_| folder.join(&input.path)));
+    let mut open = Vec::from_iter(input.hash.map(|_| PathBuf::from(&input.path)));
     for _ in 0..FILES_MAX {
         let Some(path) = open.pop() else { return };
-        if let Ok(entries) = fs::read_dir(&path) {
-            open.extend(entries.flatten().map(|entry| entry.path()));
-            open.sort_by(|left, right| right.cmp(left));
-            continue;
-        }
+        let Some(text) = visit(folder, &path, &mut open).transpose() else { continue };
         page.heading("Proposed file");
-        page.entry("  ", &path.strip_prefix(folder).unwrap_or(&path).to_string_lossy());
-        match read_text(&path, FILE_BYTES_MAX) {
+        page.entry("  ", &path.to_string_lossy());
+        match text {
             Ok(text) => page.quote(&text),
             Err(error) => page.entry("  NOT SHOWN: ", &error.to_string()),
         }
     }
     if !open.is_empty() {
         page.entry("  NOT SHOWN: ", &format!("the other files in {}", folder.join(&input.path).display()));
+    }
+}
+
+/// Returns the text of a proposed file. For a directory, adds its entries to `open`, with the first one last.
+fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<String>> {
+    match ConfinedDir::open(folder, Rules { allows_hidden: false, is_durable: false })?.entry(path)? {
+        Entry::Directory(directory) => {
+            for name in directory.names()? {
+                open.push(path.join(name?));
+            }
+            open.sort_by(|left, right| right.cmp(left));
+            Ok(None)
+        }
+        Entry::File(file) => {
+            let bytes = file.metadata()?.len();
+            ensure!(bytes <= FILE_BYTES_MAX, "{} has more than {FILE_BYTES_MAX} bytes", folder.join(path).display());
+            Ok(Some(io::read_to_string(file.take(FILE_BYTES_MAX))?))
+        }
     }
 }
 
@@ -222,6 +237,8 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use mesh30k_ledger::types::{Hash, visible};
     use proptest::prelude::*;
     use serde_json::json;
@@ -286,6 +303,18 @@ mod tests {
             for line in hostile.lines() {
                 prop_assert!(visible(line) == *line && mesh30k_terminal::Tone::Plain.of(line).width() <= widest, "{line:?}");
             }
+        }
+    }
+
+    #[test]
+    fn proposed_path_cannot_leave_its_folder() {
+        let home = tempfile::tempdir().unwrap();
+        let folder = home.path().join("plan");
+        fs::create_dir(&folder).unwrap();
+        fs::write(home.path().join("secret"), "secret").unwrap();
+        std::os::unix::fs::symlink("../secret", folder.join("link")).unwrap();
+        for path in ["../secret", "link"] {
+            assert!(visit(&folder, Path::new(path), &mut Vec::new()).is_err(), "{path}");
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Verified downloads from the node to a writer, a file or a directory.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind, Read as _, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
+use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError};
 
 use super::file_error;
@@ -15,6 +15,10 @@ const BUFFER_BYTES: u64 = 256 << 10;
 /// The permissions of new files, before the umask applies.
 const FILE_MODE: u32 = 0o666;
 const EXECUTABLE_MODE: u32 = 0o777;
+/// The user has chosen the content by its hash, and it goes into a new directory.
+const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
+/// The name of the download in its staging directory.
+const DRAFT: &str = "content";
 
 impl ApiClient {
     /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the inner result.
@@ -60,11 +64,11 @@ impl ApiClient {
         }
         let staging = target.with_file_name(format!(".mesh30k-{}-{}", row.blob.hash.short(), std::process::id()));
         fs::create_dir(&staging).map_err(file_error(target))?;
-        let draft = staging.join("content");
-        let saved = if row.is_directory {
-            self.save_tree(row.blob, &draft)
-        } else {
-            self.save_file(row.blob, &draft, FILE_MODE)
+        let draft = staging.join(DRAFT);
+        let saved = match ConfinedDir::open(&staging, RULES) {
+            Ok(dir) if row.is_directory => self.save_tree(row.blob, &dir),
+            Ok(dir) => self.save_file(row.blob, &dir, Path::new(DRAFT), FILE_MODE),
+            Err(error) => Ok(Err(io::Error::from(error))),
         };
         let result =
             saved.and_then(|written| written.and_then(|()| fs::rename(&draft, target)).map_err(file_error(target)));
@@ -73,28 +77,34 @@ impl ApiClient {
         result
     }
 
-    fn save_file(&self, blob: BlobRef, path: &Path, mode: u32) -> Result<io::Result<()>, ClientError> {
-        let create = |()| File::options().write(true).create_new(true).mode(mode).open(path);
-        match path.parent().map_or(Ok(()), fs::create_dir_all).and_then(create) {
+    fn save_file(
+        &self,
+        blob: BlobRef,
+        dir: &ConfinedDir,
+        path: &Path,
+        mode: u32,
+    ) -> Result<io::Result<()>, ClientError> {
+        match dir.create_file(path, mode) {
             Ok(mut file) => self.read_blob(blob, &mut file),
-            Err(error) => Ok(Err(error)),
+            Err(error) => Ok(Err(error.into())),
         }
     }
 
-    /// Decoding the listing checks that none of its paths can leave `dir`.
-    fn save_tree(&self, root: BlobRef, dir: &Path) -> Result<io::Result<()>, ClientError> {
+    fn save_tree(&self, root: BlobRef, dir: &ConfinedDir) -> Result<io::Result<()>, ClientError> {
         let invalid = |error: TreeError| self.unexpected("/v1/blobs", &error.to_string());
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(invalid(TreeError::Malformed));
         }
+        let draft = Path::new(DRAFT);
+        let create_directory = |path: &Path| dir.create_directory(path).map_err(io::Error::from);
         let mut listing = Vec::new();
-        let mut written = self.read_blob(root, &mut listing)?.and_then(|()| fs::create_dir(dir));
+        let mut written = self.read_blob(root, &mut listing)?.and_then(|()| create_directory(draft));
         for (name, entry) in Tree::from_bytes(&listing).map_err(invalid)?.entries() {
             written = match entry {
                 _ if written.is_err() => break,
-                TreeEntry::File(blob) => self.save_file(blob, &dir.join(name), FILE_MODE)?,
-                TreeEntry::Executable(blob) => self.save_file(blob, &dir.join(name), EXECUTABLE_MODE)?,
-                TreeEntry::Directory => fs::create_dir_all(dir.join(name)),
+                TreeEntry::File(blob) => self.save_file(blob, dir, &draft.join(name), FILE_MODE)?,
+                TreeEntry::Executable(blob) => self.save_file(blob, dir, &draft.join(name), EXECUTABLE_MODE)?,
+                TreeEntry::Directory => create_directory(&draft.join(name)),
             };
         }
         Ok(written)

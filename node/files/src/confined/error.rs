@@ -38,3 +38,12 @@ impl ConfinedError {
         matches!(self, Self::Io(error) if error.kind() == io::ErrorKind::NotFound)
     }
 }
+
+impl From<ConfinedError> for io::Error {
+    fn from(error: ConfinedError) -> Self {
+        match error {
+            ConfinedError::Io(error) => error,
+            refusal => Self::new(io::ErrorKind::InvalidFilename, refusal),
+        }
+    }
+}

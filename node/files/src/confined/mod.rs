@@ -1,6 +1,6 @@
 //! Path confinement: file access by untrusted paths that cannot leave one directory.
 //!
-//! The paths come from plans, MCP clients and remote programs. `cap-std` keeps every access below an open directory.
+//! The paths come from plans, clients, peers and their programs. `cap-std` keeps every access below an open directory.
 //! [`ConfinedDir`] adds stricter rules:
 //!
 //! - It follows no symbolic link, because even a link that stays inside could lead to a hidden file. It opens each name
@@ -23,13 +23,16 @@ use std::path::{Component, Path};
 
 use cap_fs_ext::{DirExt as _, FollowSymlinks, OpenOptionsFollowExt as _, OpenOptionsSyncExt as _};
 use cap_std::ambient_authority;
-use cap_std::fs::{Dir, Metadata, MetadataExt as _, OpenOptions};
+use cap_std::fs::{Dir, Metadata, MetadataExt as _, OpenOptions, OpenOptionsExt as _};
 use rustix::fs::{Access, AtFlags, accessat};
 
 pub use self::error::ConfinedError;
 use crate::TEMPORARY_SUFFIX;
 
 type Result<T> = std::result::Result<T, ConfinedError>;
+
+/// The usual permissions of a new file, before the umask applies.
+const FILE_MODE: u32 = 0o666;
 
 /// The choices in which the users of a [`ConfinedDir`] differ.
 #[derive(Clone, Copy, Debug)]
@@ -204,6 +207,26 @@ impl ConfinedDir {
         parent.sync()
     }
 
+    /// Creates an empty file and its directories. The umask applies to `mode`. The caller syncs what it writes.
+    ///
+    /// # Errors
+    /// As for [`Self::create`].
+    pub fn create_file(&self, path: &Path, mode: u32) -> Result<File> {
+        let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
+        let file = parent.open_new(name, mode)?;
+        parent.sync()?;
+        Ok(file)
+    }
+
+    /// Creates a directory and its parents, unless they exist.
+    ///
+    /// # Errors
+    /// The path breaks a rule or is a file, or a directory cannot be created.
+    pub fn create_directory(&self, path: &Path) -> Result<()> {
+        let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
+        parent.ensure_subdirectory(name).map(drop)
+    }
+
     fn of_root(root: &Dir, rules: Rules) -> Result<Self> {
         // `root` may have been opened with `O_PATH`, which checks no permission and cannot be synced.
         Ok(Self { dir: Dir::from_std_file(root.open(".")?.into_std()), rules, excluded: None })
@@ -275,11 +298,15 @@ impl ConfinedDir {
         }
     }
 
+    fn open_new(&self, name: &OsStr, mode: u32) -> Result<File> {
+        match self.dir.open_with(name, OpenOptions::new().write(true).create_new(true).mode(mode)) {
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(ConfinedError::Exists(name.into())),
+            file => Ok(file?.into_std()),
+        }
+    }
+
     fn write_new(&self, name: &OsStr, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
-        let mut file = match self.dir.open_with(name, OpenOptions::new().write(true).create_new(true)) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(ConfinedError::Exists(name.into())),
-            file => file?.into_std(),
-        };
+        let mut file = self.open_new(name, FILE_MODE)?;
         let written = fill(&mut file).and_then(|()| if self.rules.is_durable { file.sync_all() } else { Ok(()) });
         Ok(written.inspect_err(|_| self.discard(name))?)
     }

@@ -6,12 +6,14 @@ use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use mesh30k_files::confined::ConfinedDir;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, LogStream, OutputIndex};
 use rustix::fs::SeekFrom;
 
 use super::disk;
+use super::inputs::open_work_dir;
 use crate::part_dir::{PartDir, grant_access};
 use crate::protocol::Launch;
 
@@ -27,28 +29,33 @@ pub(super) fn write(launch: &Launch, dir: &PartDir, exit: Exit) -> Result<Exit, 
     let stderr = dir.log(LogStream::Stderr);
     let stdout_bytes = metadata(&stdout)?.map_or(0, |log| log.len());
     let stderr_bytes = metadata(&stderr)?.map_or(0, |log| log.len());
+    grant_access(&dir.work())?;
     let mut selection = Selection {
+        work: open_work_dir(dir)?,
         out: dir.out(),
         index: OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() },
         bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
         hole_bytes_left: HOLE_BYTES_MAX,
         index_bytes_left: INDEX_BYTES_MAX - 2 * EXIT_TEXT_BYTES_MAX,
     };
-    grant_access(&dir.work())?;
     selection.walk()?;
-    let index = selection.index;
+    let index = &selection.index;
 
-    let mut contents = vec![(stdout, stdout_bytes), (stderr, stderr_bytes)];
-    contents.extend(index.files.iter().map(|(name, size)| (dir.out().join(name), *size)));
-    disk::check_last_room(&launch.output, contents.iter().map(|(_, size)| size).sum())?;
+    let file_bytes: u64 = index.files.values().sum();
+    disk::check_last_room(&launch.output, stdout_bytes + stderr_bytes + file_bytes)?;
     let mut archive = File::options().write(true).open(&*launch.output)?;
     archive.write_all(&index.to_bytes())?;
-    for (path, size) in contents.into_iter().filter(|(_, size)| *size > 0) {
-        if io::copy(&mut File::open(path)?.take(size), &mut archive)? < size {
-            return Err(io::Error::from(ErrorKind::UnexpectedEof).into());
-        }
+    for (log, bytes) in [(stdout, stdout_bytes), (stderr, stderr_bytes)].into_iter().filter(|(_, bytes)| *bytes > 0) {
+        copy_exact(File::open(log)?, bytes, &mut archive)?;
     }
-    Ok(index.exit)
+    for (name, bytes) in index.files.iter().filter(|(_, bytes)| **bytes > 0) {
+        copy_exact(selection.open(name)?, *bytes, &mut archive)?;
+    }
+    Ok(selection.index.exit)
+}
+
+fn copy_exact(source: File, bytes: u64, archive: &mut File) -> io::Result<()> {
+    if io::copy(&mut source.take(bytes), archive)? < bytes { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
 }
 
 fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
@@ -60,6 +67,7 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
 
 /// The files that go into the archive, and the room that remains.
 struct Selection {
+    work: ConfinedDir,
     out: PathBuf,
     index: OutputIndex,
     bytes_left: u64,
@@ -101,7 +109,7 @@ impl Selection {
         }
         let is_executable = metadata.mode() & libc::S_IXUSR != 0;
         let index_bytes = ENTRY_BYTES + name.len() * (1 + usize::from(is_executable));
-        let hole_bytes = hole_bytes(&path, metadata)?;
+        let hole_bytes = self.hole_bytes(name, metadata)?;
         if hole_bytes > self.hole_bytes_left {
             self.reject(Path::new(name), &format!("is sparse, with {} MiB of holes; compress it", hole_bytes >> 20));
         } else if index_bytes > self.index_bytes_left {
@@ -118,6 +126,17 @@ impl Selection {
         Ok(())
     }
 
+    fn open(&self, name: &str) -> io::Result<File> {
+        Ok(self.work.file(&Path::new("out").join(name))?)
+    }
+
+    fn hole_bytes(&self, name: &str, metadata: &Metadata) -> io::Result<u64> {
+        let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
+        // A file also has fewer blocks if the file system compresses it.
+        let is_sparse = missing_bytes > 0 && rustix::fs::seek(self.open(name)?, SeekFrom::Hole(0))? < metadata.len();
+        Ok(if is_sparse { missing_bytes } else { 0 })
+    }
+
     fn reject(&mut self, path: &Path, reason: &str) {
         let name: String = path.to_string_lossy().chars().take(SHOWN_NAME_CHARS_MAX).collect();
         self.fail(Exit::InvalidOutput(format!("out/{} {reason}", name.escape_debug())));
@@ -129,11 +148,4 @@ impl Selection {
             self.index.exit = exit;
         }
     }
-}
-
-fn hole_bytes(path: &Path, metadata: &Metadata) -> io::Result<u64> {
-    let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
-    // A file also has fewer blocks if the file system compresses it.
-    let is_sparse = missing_bytes > 0 && rustix::fs::seek(File::open(path)?, SeekFrom::Hole(0))? < metadata.len();
-    Ok(if is_sparse { missing_bytes } else { 0 })
 }

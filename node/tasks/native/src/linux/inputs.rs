@@ -5,9 +5,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_types::failure::Failure;
 
 use super::{disk, user};
@@ -31,20 +32,22 @@ pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<Share
     if let Some(stdin) = &launch.stdin {
         copy(stdin, File::create_new(dir.stdin())?, dir)?;
     }
+    let work = open_work_dir(dir)?;
     let mut shared = Vec::new();
     for (name, input) in &launch.inputs {
-        let path = dir.work().join(name);
-        let explain = |error: io::Error| match error.kind() {
-            ErrorKind::InvalidFilename => Failure::invalid(format!("cannot create the input {name:?}: {error}")),
-            _ => error.into(),
+        let path = Path::new(name);
+        let explain = |error: ConfinedError| match io::Error::from(error) {
+            error if error.kind() == ErrorKind::InvalidFilename => {
+                Failure::invalid(format!("cannot create the input {name:?}: {error}"))
+            }
+            error => error.into(),
         };
         let Input::File { source, is_executable } = input else {
-            fs::create_dir_all(path).map_err(explain)?;
+            work.create_directory(path).map_err(explain)?;
             continue;
         };
-        path.parent().map_or(Ok(()), fs::create_dir_all).map_err(explain)?;
         let mode = if *is_executable { 0o755 } else { 0o644 };
-        let file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(explain)?;
+        let file = work.create_file(path, mode).map_err(explain)?;
         if !is_executable && shared.len() < SHARED_FILES_MAX && can_share(launch, source)? {
             shared.push(SharedFile { source, name });
         } else {
@@ -52,6 +55,11 @@ pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<Share
         }
     }
     Ok(shared)
+}
+
+/// Opens the working directory, in which the requester and its program choose all names.
+pub(super) fn open_work_dir(dir: &PartDir) -> io::Result<ConfinedDir> {
+    Ok(ConfinedDir::open(&dir.work(), Rules { allows_hidden: true, is_durable: false })?)
 }
 
 fn can_share(launch: &Launch, source: &Path) -> io::Result<bool> {

@@ -148,9 +148,7 @@ fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) ->
     let confined = ConfinedDir::open(target, Rules { allows_hidden: true, is_durable: true })?;
     for (name, entry) in tree.entries() {
         let Some(blob) = entry.content() else {
-            // A tree has no links, and its paths cannot leave it.
-            fs::create_dir_all(target.join(name))?;
-            Path::new(name).ancestors().try_for_each(|dir| File::open(target.join(dir))?.sync_all())?;
+            confined.create_directory(Path::new(name))?;
             continue;
         };
         let source = sources.get(&blob).ok_or(BlobError::Missing(blob.hash))?;
