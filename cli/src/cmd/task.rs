@@ -29,6 +29,7 @@ mod logs;
 mod output_dir;
 mod payer;
 mod progress;
+mod provenance;
 pub(super) mod quantity;
 mod quote;
 pub(crate) mod reconnect;
@@ -50,6 +51,7 @@ use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
 use self::logs::Logs;
+use self::output_dir::Consent;
 use self::report::Extra;
 use self::run::like_program;
 use crate::output::{note, or_dash};
@@ -134,6 +136,8 @@ pub(crate) struct Fetch {
     /// Save the files that the program wrote to out/ in this directory [default: the one given to `mesh30k run`]
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    consent: Consent,
 }
 
 /// Arguments of `task retry`.
@@ -151,7 +155,7 @@ pub(crate) struct Retry {
     #[arg(long, help_heading = "Payment")]
     key: Option<String>,
     /// Print the task's id and return at once.
-    #[arg(long, conflicts_with = "output")]
+    #[arg(long, conflicts_with_all = ["output", "overwrite", "save_hidden"])]
     detach: bool,
 }
 
@@ -206,7 +210,7 @@ impl TaskId {
 impl Fetch {
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find_with_output(session)?;
-        Delivery::new(client, task, self.output.as_deref(), session)
+        Delivery::new(client, task, self.output.as_deref(), self.consent, session)
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
@@ -231,7 +235,7 @@ impl Retry {
         if self.detach {
             return run::detach(&client, &task, Extra::new());
         }
-        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), session)?;
+        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), self.fetch.consent, session)?;
         if let Some(earlier) = earlier {
             delivery.continue_after(&earlier);
         }

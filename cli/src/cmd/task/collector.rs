@@ -28,6 +28,7 @@ use mesh30k_ledger::types::Hash;
 
 use super::delivery::Delivery;
 use super::ended_parts::EndedParts;
+use super::output_dir::Consent;
 use super::reconnect::{is_outage, retrying};
 use crate::machine::Machine;
 use crate::output::{note, sentence};
@@ -231,7 +232,8 @@ impl Collector<'_> {
                 if task.parts_done == 0 || !has_room {
                     return Ok(has_ended);
                 }
-                (Delivery::new(self.client.clone(), task, None, self.session)?, EndedParts::without_waiting())
+                let delivery = Delivery::new(self.client.clone(), task, None, Consent::default(), self.session)?;
+                (delivery, EndedParts::without_waiting())
             }
         };
         let is_complete = delivery.catch_up(&mut ended)?;

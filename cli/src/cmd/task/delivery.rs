@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
 use std::path::Path;
-use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Result, anyhow, bail};
 use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskState, TaskStatus};
@@ -21,7 +20,7 @@ use super::failures::{Failures, Tail};
 use super::group;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
-use super::output_dir::{Origin, OutputDir};
+use super::output_dir::{Consent, Origin, OutputDir};
 use super::reconnect::retrying;
 use super::report::{self, Extra};
 use super::streams::{ClosedStdout, LocalStreams};
@@ -90,8 +89,15 @@ struct Outcome {
 
 impl Delivery {
     /// Prepares to write files to `output`, or else to the directory that the task records.
-    pub(super) fn new(client: ApiClient, task: TaskStatus, output: Option<&Path>, session: &Session) -> Result<Self> {
-        let dir = output.or(task.output_dir.as_deref().map(Path::new)).map(OutputDir::open).transpose();
+    pub(super) fn new(
+        client: ApiClient,
+        task: TaskStatus,
+        output: Option<&Path>,
+        consent: Consent,
+        session: &Session,
+    ) -> Result<Self> {
+        let path = output.or(task.output_dir.as_deref().map(Path::new));
+        let dir = path.map(|path| OutputDir::open(path, task.created, consent)).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
         let streams = LocalStreams::open(group::is_labelled(&task))?;
         Ok(Self {
@@ -146,6 +152,7 @@ impl Delivery {
                 return Ok(false);
             }
         }
+        self.check_saved()?;
         Ok(true)
     }
 
@@ -172,6 +179,7 @@ impl Delivery {
         if self.outcome.is_stdout_wrong {
             bail!("discard this output: it mixes two attempts; get the correct output with `mesh30k task result {id}`");
         }
+        self.check_saved()?;
         if let Some(part) = self.outcome.unfinished {
             bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
         }
@@ -278,7 +286,8 @@ impl Delivery {
         if delivered.as_ref().is_err_and(anyhow::Error::is::<ClosedStdout>) {
             self.unacknowledged.push(self.next_part);
         }
-        let parts = std::mem::take(&mut self.unacknowledged);
+        let mut parts = std::mem::take(&mut self.unacknowledged);
+        parts.retain(|part| self.dir.as_ref().is_none_or(|dir| !dir.is_unsaved(*part)));
         let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
         delivered.and(acknowledged.map_err(Into::into))
     }
@@ -331,8 +340,7 @@ impl Delivery {
         }
         let mut origin = origin_of(row.part, &row.name, index.exit != Exit::Code(0));
         origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
-        let is_kept = self.kept_parts.is_some() && !origin.is_retried;
-        origin.saved_since = is_kept.then(|| UNIX_EPOCH + Duration::from_millis(self.task.created.0));
+        origin.is_repeated = self.kept_parts.is_some() && !origin.is_retried;
         for (path, bytes) in std::mem::take(&mut index.files) {
             dir.save(&origin, &path, index.executables.remove(&path), |mut file| archive.copy_to(bytes, &mut file))?;
         }
@@ -397,6 +405,12 @@ impl Delivery {
     fn record_loss(&mut self, row: &PartRow, reason: &impl std::fmt::Display) {
         self.outcome.lost_parts += 1;
         self.outcome.failures.add(&self.session, row, &format!("has no result: {reason}"), &Tail::default());
+    }
+
+    /// Fails if a file was refused, so that a script does not go on with a stale or missing one.
+    fn check_saved(&self) -> Result<()> {
+        let refusal = self.dir.as_ref().and_then(|dir| dir.refusal(&self.task.id.short()));
+        refusal.map_or(Ok(()), |refusal| Err(anyhow!(refusal)))
     }
 
     /// Fails if a part was delivered and then ran again with another result, because its host was caught lying.

@@ -1,7 +1,8 @@
 //! The `--out` directory.
 //!
 //! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write inside the
-//! directory, and never shows a half-written file.
+//! directory, and never shows a half-written file. Without the user's [`Consent`], a result replaces only an unchanged
+//! earlier result, and has no hidden name such as `.git/config`.
 //!
 //! The place of a file does not depend on the order in which the parts end. For the part `mon/a.txt`, `out/x` becomes:
 //!
@@ -11,26 +12,68 @@
 //! | several parts wrote `mon/x` | `mon/part-a.txt/x`, and likewise for each of them |
 //! | the part failed | `.failed/mon/part-a.txt/x` |
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
+use clap::Args;
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
+use mesh30k_ledger::types::{TimeMs, is_unprintable};
+use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
 
-/// A program may write hidden files. Syncing thousands of files would be slow, and they can be fetched again.
+use super::provenance::{ExistingFile, write_result};
+
+/// [`OutputDir::save`] checks hidden names. Syncing thousands of files would be slow, and they can be fetched again.
 const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes them for results.
 const FAILED_DIR: &str = ".failed";
+
+/// What the user lets the hosts do in the output directory.
+#[derive(Args, Clone, Copy, Default)]
+pub(super) struct Consent {
+    /// Let output files replace files that you have created or edited.
+    #[arg(long)]
+    overwrite: bool,
+    /// Also save output files whose names start with a dot or contain control characters.
+    #[arg(long)]
+    save_hidden: bool,
+}
+
+/// Why an output file was not written.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Skip {
+    /// The user's file has the same content.
+    Identical,
+    /// The user's file is newer than the task, so it is probably an edit of this very result.
+    Edited,
+    /// The user's file is older than the task.
+    Occupied,
+    Hidden,
+}
+
+/// The files that were skipped for one reason.
+struct Skipped {
+    example: PathBuf,
+    files: usize,
+}
 
 /// A directory that receives the output files of one task.
 pub(super) struct OutputDir {
     path: PathBuf,
     root: ConfinedDir,
+    consent: Consent,
+    task_created: SystemTime,
+    skipped: BTreeMap<Skip, Skipped>,
+    /// The parts with a file whose content is only on the node.
+    unsaved_parts: BTreeSet<u32>,
     /// Each path that a successful part wrote. While the file is there, the value is its place in case of a collision.
     claims: BTreeMap<String, Option<String>>,
     /// The paths of the files that are in a part's own directory.
@@ -41,19 +84,26 @@ pub(super) struct OutputDir {
     /// True if the directory may hold files of this task that `claims` lacks, because their archives were evicted.
     has_unknown_files: bool,
     /// The existing own directories of those parts, by shared directory.
-    evicted_dirs: BTreeMap<String, Vec<PathBuf>>,
+    evicted_dirs: BTreeMap<String, Vec<String>>,
 }
 
 /// The part that wrote a file. Both directories are prefixes for a relative path.
 pub(super) struct Origin {
+    part: u32,
     shared_dir: String,
     own_dir: String,
     has_failed: bool,
     /// True if this command has retried the part, so that no earlier delivery has saved its files.
     pub(super) is_retried: bool,
-    /// Set if an earlier delivery may have saved the part's files. A file that has changed since then is kept, because
-    /// it is either that copy or the user's edit of it.
-    pub(super) saved_since: Option<SystemTime>,
+    /// True if an earlier delivery may have saved the part's files. A file that is newer than the task is then kept,
+    /// because it is either that copy or the user's edit of it.
+    pub(super) is_repeated: bool,
+}
+
+impl Skipped {
+    fn shown(&self) -> String {
+        format!("{}{}", self.example.display(), if self.files > 1 { ", ..." } else { "" })
+    }
 }
 
 impl Origin {
@@ -64,25 +114,32 @@ impl Origin {
         // With its prefix, the label must fit the 255 bytes of a file name.
         let label = if (1..=250).contains(&file.len()) { file.to_owned() } else { part.to_string() };
         let own_dir = format!("{parent}part-{label}/");
-        Self { shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false, saved_since: None }
+        Self { part, shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false, is_repeated: false }
     }
 
     /// A part of a task with `--all` always has its own directory, which is named after its member.
     pub(super) fn of_member(part: u32, name: &str, has_failed: bool) -> Self {
         let dir = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
-        Self { shared_dir: dir.clone(), own_dir: dir, has_failed, is_retried: false, saved_since: None }
+        Self { part, shared_dir: dir.clone(), own_dir: dir, has_failed, is_retried: false, is_repeated: false }
+    }
+
+    /// Returns whether the file `out/PATH` would have a hidden or misleading name. An output is often named after its
+    /// input, so the characters of the part's name are allowed.
+    fn hides(&self, path: &str) -> bool {
+        let has_hidden_name = Path::new(&self.shared_dir).join(path).iter().any(is_hidden);
+        has_hidden_name || path.chars().any(|letter| is_unprintable(letter) && !self.own_dir.contains(letter))
     }
 }
 
 impl OutputDir {
     /// Creates the directory if needed, and checks that it is writable.
-    pub(super) fn open(path: &Path) -> Result<Self> {
+    pub(super) fn prepare(path: &Path) -> Result<ConfinedDir> {
         if path.is_file() {
             bail!("{} is a file, but --out needs a directory", path.display());
         }
         if holds_startup_files(path) {
             bail!(
-                "hosts choose the names of output files, so they could replace Git hooks or login scripts in {}; use a \
+                "hosts choose the names of output files, so they could add files that your tools run to {}; use a \
                  subdirectory, as in --out {}",
                 path.display(),
                 path.join("results").display()
@@ -94,10 +151,18 @@ impl OutputDir {
             root.check_writable(Path::new(""))?;
             Ok(root)
         };
-        let root = open().with_context(|| format!("cannot write to the output directory {}", path.display()))?;
+        open().with_context(|| format!("cannot write to the output directory {}", path.display()))
+    }
+
+    /// Prepares the directory for the files of one task.
+    pub(super) fn open(path: &Path, task_created: TimeMs, consent: Consent) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
-            root,
+            root: Self::prepare(path)?,
+            consent,
+            task_created: UNIX_EPOCH + Duration::from_millis(task_created.0),
+            skipped: BTreeMap::new(),
+            unsaved_parts: BTreeSet::new(),
             claims: BTreeMap::new(),
             separated: BTreeSet::new(),
             collision: None,
@@ -107,7 +172,8 @@ impl OutputDir {
         })
     }
 
-    /// Saves the file `out/PATH` of a part, whose content `fill` writes.
+    /// Saves the file `out/PATH` of a part, whose content `fill` writes. A refused file does not stop the others;
+    /// [`Self::refusal`] reports it.
     pub(super) fn save(
         &mut self,
         origin: &Origin,
@@ -116,35 +182,85 @@ impl OutputDir {
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         check_path(path)?;
-        let target = self.place(origin, path)?;
-        let shown = self.path.join(&target);
-        let modified = || shown.symlink_metadata()?.modified();
-        if origin.saved_since.is_some_and(|since| modified().is_ok_and(|at| at >= since)) {
+        if origin.hides(path) && !self.consent.save_hidden {
+            self.record(origin, &format!("{}{path}", origin.shared_dir), Skip::Hidden);
             return Ok(fill(&mut io::sink())?);
         }
-        let write = |file: &mut File| {
-            fill(file)?;
-            if is_executable { make_executable(file) } else { Ok(()) }
-        };
-        self.root.replace(target.as_ref(), write).with_context(|| format!("cannot write {}", shown.display()))
+        let target = self.place(origin, path)?;
+        let modified = || -> io::Result<SystemTime> { self.root.file(target.as_ref())?.metadata()?.modified() };
+        if origin.is_repeated && !self.consent.overwrite && modified().is_ok_and(|at| at >= self.task_created) {
+            return Ok(fill(&mut io::sink())?);
+        }
+        let mut skip = None;
+        let written = self.root.replace_if(target.as_ref(), |file| {
+            let content = write_result(file, &target, fill)?;
+            if is_executable {
+                make_executable(file)?;
+            }
+            // This comes last, because the user may edit the old file during a long download.
+            skip = self.protected(&target)?.map(|existing| self.skip_for(&existing, content));
+            Ok(skip.is_none())
+        });
+        written.with_context(|| format!("cannot write {}", self.path.join(&target).display()))?;
+        if let Some(skip) = skip {
+            self.record(origin, &target, skip);
+            // A later collision must not move the user's file.
+            self.claims.entry(target).and_modify(|own| *own = None);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the directory lacks a file of this part, so that the node must keep its result.
+    pub(super) fn is_unsaved(&self, part: u32) -> bool {
+        self.unsaved_parts.contains(&part)
+    }
+
+    /// Explains the refused files of the task with the short id `id`, if there are any.
+    pub(super) fn refusal(&self, id: &str) -> Option<String> {
+        let mut causes = Vec::new();
+        let mut options = String::new();
+        for (skip, option, is_given, cause) in [
+            (Skip::Occupied, " --overwrite", self.consent.overwrite, "that would replace your own"),
+            (Skip::Hidden, " --save-hidden", self.consent.save_hidden, "with a hidden name"),
+        ] {
+            let skipped = self.skipped.get(&skip);
+            causes.extend(skipped.map(|it| format!("{} {cause} ({})", count(it.files, "file"), it.shown())));
+            if is_given || skipped.is_some() {
+                options.push_str(option);
+            }
+        }
+        if causes.is_empty() {
+            return None;
+        }
+        Some(format!(
+            "did not save {}\nHosts choose these names. If you expect them, run `mesh30k task result {id} --out DIR` \
+             with{options}",
+            causes.join(", and ")
+        ))
     }
 
     /// Records a part whose archive is gone. What an earlier delivery has saved of it is the only copy.
     pub(super) fn note_evicted(&mut self, origin: Origin) {
         self.has_unknown_files = true;
-        let own_dir = self.path.join(origin.own_dir);
-        if own_dir.is_dir() {
-            self.evicted_dirs.entry(origin.shared_dir).or_default().push(own_dir);
+        if self.root.directory(origin.own_dir.as_ref()).is_ok() {
+            self.evicted_dirs.entry(origin.shared_dir).or_default().push(origin.own_dir);
         }
     }
 
     /// Says where files are, if they are not where the user expects them.
     pub(super) fn messages(&self, has_succeeded: bool) -> Vec<String> {
         let mut messages = Vec::from_iter(self.collision.clone());
+        if let Some(edited) = self.skipped.get(&Skip::Edited) {
+            messages.push(format!(
+                "warning: kept {} that changed after the task began ({}); add --overwrite to get the task's version",
+                count(edited.files, "file"),
+                edited.shown()
+            ));
+        }
         if self.has_failed_files {
             messages.push(format!("the files of failed parts are in {}", self.path.join(FAILED_DIR).display()));
         }
-        if has_succeeded && self.claims.is_empty() && !self.has_unknown_files {
+        if has_succeeded && self.claims.is_empty() && self.skipped.is_empty() && !self.has_unknown_files {
             messages.push(format!(
                 "warning: no file was saved in {}; a program must write its files to out/, or to /out under WASI",
                 self.path.display()
@@ -169,13 +285,7 @@ impl OutputDir {
         for from in colliding {
             let Some(to) = self.claims.get_mut(&from).and_then(Option::take) else { continue };
             let to = self.reserve(to)?;
-            let moved = self.root.rename(from.as_ref(), to.as_ref());
-            // A concurrent delivery, such as that of `--detach`, may have moved the file already.
-            let is_moved =
-                moved.as_ref().is_err_and(ConfinedError::is_not_found) && self.root.file(to.as_ref()).is_ok();
-            if is_moved {
-                continue;
-            }
+            let moved = self.relocate(origin, &from, &to);
             moved.with_context(|| format!("cannot move {from} to {to} in {}", self.path.display()))?;
         }
         self.collision.get_or_insert_with(|| {
@@ -186,12 +296,55 @@ impl OutputDir {
         self.reserve(own)
     }
 
+    /// Moves a saved file that collides with one of `origin`. An earlier or concurrent delivery, such as that of
+    /// `--detach`, may have done so already, and the user may have edited that copy.
+    fn relocate(&mut self, origin: &Origin, from: &str, to: &str) -> Result<()> {
+        let moved = match self.protected(to)? {
+            None => self.root.rename(from.as_ref(), to.as_ref()),
+            Some(existing) => {
+                let Some(saved) = ExistingFile::read(&self.root, from)? else { return Ok(()) };
+                let skip = self.skip_for(&existing, saved.content);
+                self.record(origin, to, skip);
+                let is_redundant = skip == Skip::Identical || (skip == Skip::Edited && saved.is_unchanged_result);
+                if is_redundant { self.root.remove(from.as_ref()) } else { Ok(()) }
+            }
+        };
+        let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found) && self.root.file(to.as_ref()).is_ok();
+        if is_moved { Ok(()) } else { Ok(moved?) }
+    }
+
+    /// Returns the file at `path`, if there is one that a result must not replace.
+    fn protected(&self, path: &str) -> io::Result<Option<ExistingFile>> {
+        if self.consent.overwrite {
+            return Ok(None);
+        }
+        Ok(ExistingFile::read(&self.root, path)?.filter(|existing| !existing.is_unchanged_result))
+    }
+
+    /// The clocks choose only between a warning and an error. The protected file stays in any case.
+    fn skip_for(&self, protected: &ExistingFile, result: blake3::Hash) -> Skip {
+        if protected.content == result {
+            Skip::Identical
+        } else if protected.modified >= self.task_created {
+            Skip::Edited
+        } else {
+            Skip::Occupied
+        }
+    }
+
+    fn record(&mut self, origin: &Origin, path: &str, skip: Skip) {
+        self.skipped.entry(skip).or_insert_with(|| Skipped { example: self.path.join(path), files: 0 }).files += 1;
+        if skip != Skip::Identical {
+            self.unsaved_parts.insert(origin.part);
+        }
+    }
+
     /// Returns whether the files on disk suggest that an evicted part wrote the same path.
     fn collides_with_evicted(&self, origin: &Origin, path: &str) -> bool {
-        let shared = self.path.join(&origin.shared_dir).join(path);
-        let is_taken = self.has_unknown_files && origin.is_retried && shared.exists();
+        let exists_in = |dir: &String| self.root.entry(&Path::new(dir).join(path)).is_ok();
+        let is_taken = self.has_unknown_files && origin.is_retried && exists_in(&origin.shared_dir);
         let mut siblings = self.evicted_dirs.get(&origin.shared_dir).into_iter().flatten();
-        is_taken || siblings.any(|dir| dir.join(path).exists())
+        is_taken || siblings.any(exists_in)
     }
 
     /// Takes a path in a part's own directory. Fails if another file of the task is there.
@@ -221,93 +374,4 @@ fn holds_startup_files(dir: &Path) -> bool {
 fn make_executable(file: &File) -> io::Result<()> {
     let mode = file.metadata()?.permissions().mode();
     file.set_permissions(Permissions::from_mode(mode | ((mode & 0o444) >> 2)))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::symlink;
-
-    use super::*;
-
-    fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
-        dir.save(&Origin::new(part, "", false), path, false, |file| write!(file, "{part}"))
-    }
-
-    #[test]
-    fn refuses_the_root_of_a_repository() {
-        let root = tempfile::tempdir().unwrap();
-        fs::create_dir(root.path().join(".git")).unwrap();
-        assert!(OutputDir::open(root.path()).is_err());
-        assert!(OutputDir::open(&root.path().join("results")).is_ok());
-    }
-
-    #[test]
-    fn never_writes_outside_the_directory() {
-        let inside = tempfile::tempdir().unwrap();
-        let outside = tempfile::tempdir().unwrap();
-        symlink(outside.path(), inside.path().join("dir")).unwrap();
-        symlink(outside.path().join("x"), inside.path().join("file")).unwrap();
-        let mut dir = OutputDir::open(inside.path()).unwrap();
-        let absolute = outside.path().join("x").display().to_string();
-        for path in ["dir/x", "dir/sub/x", "file", "../x", absolute.as_str()] {
-            assert!(save(&mut dir, 0, path).is_err(), "{path}");
-        }
-        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
-    }
-
-    #[test]
-    fn colliding_files_are_all_kept_in_any_order() {
-        let mut files = [(0, "a/b"), (1, "a/b"), (2, "a"), (3, "a/b/c"), (4, "d")];
-        for _ in 0..files.len() {
-            files.rotate_left(1);
-            let home = tempfile::tempdir().unwrap();
-            let mut dir = OutputDir::open(home.path()).unwrap();
-            for (part, path) in files {
-                save(&mut dir, part, path).unwrap();
-            }
-            let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
-            assert_eq!(["part-0/a/b", "part-1/a/b", "part-2/a", "part-3/a/b/c", "d"].map(read).concat(), "01234");
-            assert!(!home.path().join("a/b").is_file());
-            assert!(dir.messages(true).concat().contains("several parts wrote a"));
-        }
-    }
-
-    #[test]
-    fn files_mirror_the_input_and_failures_stay_apart() {
-        let home = tempfile::tempdir().unwrap();
-        let mut dir = OutputDir::open(home.path()).unwrap();
-        assert!(dir.messages(true).concat().contains("no file was saved"));
-        dir.save(&Origin::new(0, "mon/a.c", false), "a", true, |file| write!(file, "good")).unwrap();
-        dir.save(&Origin::new(1, "mon/b.c", true), "a", false, |file| write!(file, "bad")).unwrap();
-        let paths = ["mon/a", ".failed/mon/part-b.c/a"].map(|path| home.path().join(path));
-        assert_eq!(paths.each_ref().map(|path| fs::read_to_string(path).unwrap()), ["good", "bad"]);
-        assert_eq!(paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o100), [0o100, 0]);
-    }
-
-    #[test]
-    fn retry_respects_the_files_of_evicted_parts() {
-        let home = tempfile::tempdir().unwrap();
-        let mut first = OutputDir::open(home.path()).unwrap();
-        for (part, path) in [(0, "a"), (0, "b"), (1, "b")] {
-            save(&mut first, part, path).unwrap();
-        }
-        let mut second = OutputDir::open(home.path()).unwrap();
-        second.note_evicted(Origin::new(0, "", false));
-        let retried = Origin { is_retried: true, ..Origin::new(2, "", false) };
-        for path in ["a", "b", "c"] {
-            second.save(&retried, path, false, |file| write!(file, "2")).unwrap();
-        }
-        let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
-        assert_eq!(["a", "part-2/a", "part-2/b", "c"].map(read).concat(), "0222");
-    }
-
-    #[test]
-    fn failed_write_keeps_the_old_file() {
-        let home = tempfile::tempdir().unwrap();
-        fs::write(home.path().join("a"), "old").unwrap();
-        let fill = |file: &mut dyn Write| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
-        assert!(OutputDir::open(home.path()).unwrap().save(&Origin::new(0, "", false), "a", false, fill).is_err());
-        assert_eq!(fs::read_to_string(home.path().join("a")).unwrap(), "old");
-        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
-    }
 }

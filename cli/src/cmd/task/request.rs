@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use super::input::{Division, Input};
 use super::job_args::JobArgs;
-use super::output_dir::OutputDir;
+use super::output_dir::{Consent, OutputDir};
 use super::source::{Kind, Restriction, Source, native_hint};
 use super::template::{CommandLine, Placeholder};
 use super::tree::Mounts;
@@ -38,8 +38,10 @@ pub(crate) struct Request {
     /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
+    #[command(flatten)]
+    consent: Consent,
     /// Print the task's id and return at once; continue with `task wait`.
-    #[arg(long)]
+    #[arg(long, conflicts_with_all = ["overwrite", "save_hidden"])]
     detach: bool,
     /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a name.
     #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
@@ -121,6 +123,7 @@ pub(crate) struct Prepared {
     pub(crate) client: ApiClient,
     pub(crate) spec: TaskSpec,
     pub(super) is_detached: bool,
+    pub(super) consent: Consent,
 }
 
 impl Request {
@@ -160,7 +163,7 @@ impl Request {
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
         }
-        Ok(Prepared { client, spec, is_detached: self.detach })
+        Ok(Prepared { client, spec, is_detached: self.detach, consent: self.consent })
     }
 
     fn source(&self, session: &Session) -> Result<Source> {
@@ -225,7 +228,7 @@ impl Request {
     /// Creates the output directory, checks that it is writable, and returns its absolute path.
     fn checked_output_dir(&self) -> Result<Option<String>> {
         let Some(dir) = &self.output else { return Ok(None) };
-        OutputDir::open(dir)?;
+        OutputDir::prepare(dir)?;
         let absolute = path::absolute(dir)?;
         Ok(Some(absolute.to_str().context("the path of --out is not valid UTF-8")?.to_owned()))
     }

@@ -45,7 +45,7 @@ pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Outpu
 
 /// Submits the task, delivers its results and returns the program's exit code. `extra` is added to the JSON report.
 pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8> {
-    let Prepared { client, spec, is_detached } = task;
+    let Prepared { client, spec, is_detached, consent } = task;
     let submit = || match client.submit_task(&spec) {
         Err(error @ ClientError::Unreachable { .. }) => {
             Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
@@ -64,7 +64,7 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
     on_interrupt(sender.clone())?;
-    let mut delivery = Delivery::new(client.clone(), submit()?, None, session)?;
+    let mut delivery = Delivery::new(client.clone(), submit()?, None, consent, session)?;
     if matches!(spec.program, Program::Native(_)) {
         delivery.stream_live(spec.options.together);
     }

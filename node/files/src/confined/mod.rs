@@ -166,6 +166,14 @@ impl ConfinedDir {
     /// # Errors
     /// The path breaks a rule or is a directory, or the file cannot be written. No partial file remains.
     pub fn replace(&self, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<()>) -> Result<()> {
+        self.replace_if(path, |file| fill(file).map(|()| true))
+    }
+
+    /// Like [`Self::replace`], but discards the new content if `fill` returns false.
+    ///
+    /// # Errors
+    /// As for [`Self::replace`].
+    pub fn replace_if(&self, path: &Path, fill: impl FnOnce(&mut File) -> io::Result<bool>) -> Result<()> {
         let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
         let permissions = match parent.inspect(name) {
             Ok(old) if old.is_dir() => return Err(ConfinedError::NotFile(name.into())),
@@ -175,12 +183,17 @@ impl ConfinedDir {
         };
         let nonce = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let temporary = OsString::from(format!(".mesh30k-{nonce:016x}{TEMPORARY_SUFFIX}"));
+        let mut is_wanted = false;
         parent.write_new(&temporary, |file| {
             if let Some(permissions) = permissions {
                 file.set_permissions(permissions)?;
             }
-            fill(file)
+            is_wanted = fill(file)?;
+            Ok(())
         })?;
+        if !is_wanted {
+            return Ok(parent.dir.remove_file(&temporary)?);
+        }
         parent.dir.rename(&temporary, &parent.dir, name).inspect_err(|_| parent.discard(&temporary))?;
         parent.sync()
     }
@@ -195,6 +208,17 @@ impl ConfinedDir {
         old_parent.dir.rename(old_name, &new_parent.dir, new_name)?;
         new_parent.sync()?;
         old_parent.sync()
+    }
+
+    /// Removes a file.
+    ///
+    /// # Errors
+    /// The path breaks a rule, does not exist or is a directory.
+    pub fn remove(&self, path: &Path) -> Result<()> {
+        let (parent, name) = self.parent(path, Self::subdirectory)?;
+        parent.inspect(name)?;
+        parent.dir.remove_file(name)?;
+        parent.sync()
     }
 
     /// Writes a new file in place, and creates its directories.

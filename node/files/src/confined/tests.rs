@@ -80,6 +80,7 @@ fn each_attack_is_refused_for_its_reason() {
                 assert!(format!("{error:?}").starts_with(reason), "{path}: {error:?}");
             }
             assert!(scene.dir.create(path.as_ref(), b"").is_err(), "{path}");
+            assert!(scene.dir.remove(path.as_ref()).is_err(), "{path}");
             assert!(scene.dir.create_file(path.as_ref(), FILE_MODE).is_err(), "{path}");
             assert_eq!(scene.dir.create_directory(path.as_ref()).is_ok(), reason == "NotFile", "{path}");
         }

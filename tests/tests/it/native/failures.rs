@@ -75,8 +75,15 @@ fn retry_runs_only_the_failed_parts(lab: &Lab) {
     exits(user, 1, &format!("mesh30k task wait {id} --out solved"), &["--failed"]);
     assert_eq!(read(user, "solved/2"), "earlier", "a failure must not replace a good file");
     lab.install("ben", "solve", "echo new | tee out/$1");
-    let retried = exits(user, 0, &format!("mesh30k task retry --failed {id} --out solved"), &[]);
+    let retried = exits(
+        user,
+        MESH_FAILED,
+        &format!("mesh30k task retry --failed {id} --out solved"),
+        &["solved/2", "--overwrite"],
+    );
     assert_eq!(unwrapped(&retried.stdout), "old new old");
+    assert_eq!(read(user, "solved/2"), "earlier", "a host must not replace the user's file");
+    ok(user, &format!("mesh30k task result {id} --out solved --overwrite"));
     assert_eq!(read(user, "solved/2"), "new\n");
 
     let id = ok(user, "mesh30k run --local --detach -- false");

@@ -1,0 +1,178 @@
+//! Hostile, colliding and repeated deliveries.
+
+use std::os::unix::fs::symlink;
+
+use super::*;
+
+const TASK_CREATED: TimeMs = TimeMs(1_000_000);
+
+fn open(path: &Path) -> OutputDir {
+    OutputDir::open(path, TASK_CREATED, Consent::default()).unwrap()
+}
+
+fn write_before_task(path: &Path, content: &str) {
+    fs::write(path, content).unwrap();
+    File::open(path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+}
+
+fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
+    dir.save(&Origin::new(part, "", false), path, false, |file| write!(file, "{part}"))
+}
+
+#[test]
+fn refuses_the_root_of_a_repository() {
+    let root = tempfile::tempdir().unwrap();
+    fs::create_dir(root.path().join(".git")).unwrap();
+    assert!(OutputDir::prepare(root.path()).is_err());
+    assert!(OutputDir::prepare(&root.path().join("results")).is_ok());
+}
+
+#[test]
+fn never_writes_outside_the_directory() {
+    let inside = tempfile::tempdir().unwrap();
+    let outside = tempfile::tempdir().unwrap();
+    symlink(outside.path(), inside.path().join("dir")).unwrap();
+    symlink(outside.path().join("x"), inside.path().join("file")).unwrap();
+    let mut dir = open(inside.path());
+    let absolute = outside.path().join("x").display().to_string();
+    for path in ["dir/x", "dir/sub/x", "file", "../x", absolute.as_str()] {
+        assert!(save(&mut dir, 0, path).is_err(), "{path}");
+    }
+    assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn colliding_files_are_all_kept_in_any_order() {
+    let mut files = [(0, "a/b"), (1, "a/b"), (2, "a"), (3, "a/b/c"), (4, "d")];
+    for _ in 0..files.len() {
+        files.rotate_left(1);
+        let home = tempfile::tempdir().unwrap();
+        let mut dir = open(home.path());
+        for (part, path) in files {
+            save(&mut dir, part, path).unwrap();
+        }
+        let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+        assert_eq!(["part-0/a/b", "part-1/a/b", "part-2/a", "part-3/a/b/c", "d"].map(read).concat(), "01234");
+        assert!(!home.path().join("a/b").is_file());
+        assert!(dir.messages(true).concat().contains("several parts wrote a"));
+    }
+}
+
+#[test]
+fn files_mirror_the_input_and_failures_stay_apart() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dir = open(home.path());
+    assert!(dir.messages(true).concat().contains("no file was saved"));
+    dir.save(&Origin::new(0, "mon/a.c", false), "a", true, |file| write!(file, "good")).unwrap();
+    dir.save(&Origin::new(1, "mon/b.c", true), "a", false, |file| write!(file, "bad")).unwrap();
+    let paths = ["mon/a", ".failed/mon/part-b.c/a"].map(|path| home.path().join(path));
+    assert_eq!(paths.each_ref().map(|path| fs::read_to_string(path).unwrap()), ["good", "bad"]);
+    assert_eq!(paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o100), [0o100, 0]);
+}
+
+#[test]
+fn retry_respects_the_files_of_evicted_parts() {
+    let home = tempfile::tempdir().unwrap();
+    let mut first = open(home.path());
+    for (part, path) in [(0, "a"), (0, "b"), (1, "b")] {
+        save(&mut first, part, path).unwrap();
+    }
+    let mut second = open(home.path());
+    second.note_evicted(Origin::new(0, "", false));
+    let retried = Origin { is_retried: true, ..Origin::new(2, "", false) };
+    for path in ["a", "b", "c"] {
+        second.save(&retried, path, false, |file| write!(file, "2")).unwrap();
+    }
+    let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+    assert_eq!(["a", "part-2/a", "part-2/b", "c"].map(read).concat(), "0222");
+}
+
+#[test]
+fn failed_write_keeps_the_old_file() {
+    let home = tempfile::tempdir().unwrap();
+    fs::write(home.path().join("a"), "old").unwrap();
+    let fill = |file: &mut dyn Write| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
+    assert!(open(home.path()).save(&Origin::new(0, "", false), "a", false, fill).is_err());
+    assert_eq!(fs::read_to_string(home.path().join("a")).unwrap(), "old");
+    assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn host_neither_replaces_nor_moves_the_users_files() {
+    let home = tempfile::tempdir().unwrap();
+    let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+    write_before_task(&home.path().join("Makefile"), "mine");
+    write_before_task(&home.path().join("known"), "1");
+    let mut dir = open(home.path());
+    for (part, path) in [(0, "Makefile"), (0, "new"), (1, "known"), (2, "Makefile"), (2, "known")] {
+        save(&mut dir, part, path).unwrap();
+    }
+    assert_eq!(["Makefile", "known", "new"].map(read), ["mine", "1", "0"]);
+    assert_eq!(home.path().read_dir().unwrap().count(), 4, "these files and part-2");
+    assert_eq!([0, 1].map(|part| dir.is_unsaved(part)), [true, false]);
+    assert!(dir.refusal("5f").unwrap().ends_with("with --overwrite"));
+
+    let mut dir = OutputDir::open(home.path(), TASK_CREATED, Consent { overwrite: true, save_hidden: false }).unwrap();
+    save(&mut dir, 0, "Makefile").unwrap();
+    assert_eq!(read("Makefile"), "0");
+}
+
+#[test]
+fn hidden_names_need_their_own_consent() {
+    for save_hidden in [false, true] {
+        let home = tempfile::tempdir().unwrap();
+        let mut dir = OutputDir::open(home.path(), TASK_CREATED, Consent { overwrite: true, save_hidden }).unwrap();
+        for path in [".profile", "repo/.git/hooks/pre-commit", "a\x1b[2J", "a\u{202e}"] {
+            save(&mut dir, 0, path).unwrap();
+        }
+        for origin in [Origin::of_member(1, ".ssh", false), Origin::new(2, ".git/a", false)] {
+            dir.save(&origin, "config", false, |_| Ok(())).unwrap();
+        }
+        assert_eq!(home.path().read_dir().unwrap().count(), if save_hidden { 6 } else { 0 });
+        assert_eq!(dir.refusal("5f").is_none(), save_hidden);
+    }
+}
+
+#[test]
+fn rerun_replaces_only_unchanged_results() {
+    let home = tempfile::tempdir().unwrap();
+    let mut first = open(home.path());
+    for path in ["same", "edited", "model"] {
+        save(&mut first, 0, path).unwrap();
+    }
+    write_before_task(&home.path().join("edited"), "x");
+    fs::rename(home.path().join("model"), home.path().join("best")).unwrap();
+    let mut second = open(home.path());
+    for (path, expected) in [("same", "1"), ("edited", "x"), ("best", "0")] {
+        save(&mut second, 1, path).unwrap();
+        assert_eq!(fs::read_to_string(home.path().join(path)).unwrap(), expected);
+    }
+}
+
+#[test]
+fn restarted_delivery_keeps_edits() {
+    let home = tempfile::tempdir().unwrap();
+    let deliver = || {
+        let mut dir = open(home.path());
+        for (part, path) in [(0, "a"), (0, "b"), (1, "b")] {
+            save(&mut dir, part, path).unwrap();
+        }
+        dir
+    };
+    deliver();
+    let paths = ["a", "part-0/b", "part-1/b"].map(|path| home.path().join(path));
+    paths.iter().for_each(|path| fs::write(path, "edited").unwrap());
+    let dir = deliver();
+    assert_eq!(paths.map(|path| fs::read_to_string(path).unwrap()), ["edited"; 3]);
+    assert!(!home.path().join("b").exists());
+    assert!(dir.refusal("5f").is_none() && dir.messages(true).concat().contains("kept 3 files"));
+}
+
+#[test]
+fn edit_during_a_download_is_kept() {
+    let home = tempfile::tempdir().unwrap();
+    let path = home.path().join("a");
+    save(&mut open(home.path()), 0, "a").unwrap();
+    open(home.path()).save(&Origin::new(0, "", false), "a", false, |_| fs::write(&path, "edited")).unwrap();
+    assert_eq!(fs::read_to_string(path).unwrap(), "edited");
+}

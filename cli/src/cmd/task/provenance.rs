@@ -1,0 +1,73 @@
+//! Tells unchanged results from the user's own files.
+//!
+//! A saved file has an extended attribute with a hash of its name and content, so an edit or a new name makes it the
+//! user's. The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs neither a
+//! lock between concurrent deliveries nor a clean-up. Without extended attributes, every file counts as the user's.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::path::Path;
+use std::time::SystemTime;
+
+use mesh30k_files::confined::ConfinedDir;
+use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
+
+const ATTRIBUTE: &str = "user.mesh30k.result";
+
+/// A file that is already in the output directory.
+pub(super) struct ExistingFile {
+    pub(super) content: blake3::Hash,
+    pub(super) modified: SystemTime,
+    pub(super) is_unchanged_result: bool,
+}
+
+struct HashingWriter<'a> {
+    file: &'a File,
+    hasher: blake3::Hasher,
+}
+
+impl ExistingFile {
+    /// Returns `None` if there is no file at `path`.
+    pub(super) fn read(root: &ConfinedDir, path: &str) -> io::Result<Option<Self>> {
+        let file = match root.file(Path::new(path)) {
+            Err(error) if error.is_not_found() => return Ok(None),
+            file => file?,
+        };
+        let content = blake3::Hasher::new().update_reader(&file)?.finalize();
+        let mut found = [0_u8; blake3::OUT_LEN];
+        let is_unchanged_result = fgetxattr(&file, ATTRIBUTE, &mut found).is_ok() && mark(path, &content) == found;
+        Ok(Some(Self { content, modified: file.metadata()?.modified()?, is_unchanged_result }))
+    }
+}
+
+/// Fills and marks the file that will be saved at `path`. Returns the hash of its content.
+pub(super) fn write_result(
+    file: &File,
+    path: &str,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<blake3::Hash> {
+    let mut writer = HashingWriter { file, hasher: blake3::Hasher::new() };
+    fill(&mut writer)?;
+    let content = writer.hasher.finalize();
+    // Some file systems have no attributes. Without its mark, a file is only harder to replace.
+    let _ = fsetxattr(file, ATTRIBUTE, mark(path, &content).as_bytes(), XattrFlags::empty());
+    Ok(content)
+}
+
+/// Leaves out the directory, because a collision moves a file to its part's own.
+fn mark(path: &str, content: &blake3::Hash) -> blake3::Hash {
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
+    blake3::keyed_hash(content.as_bytes(), name.as_bytes())
+}
+
+impl Write for HashingWriter<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.file.write_all(bytes)?;
+        self.hasher.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
