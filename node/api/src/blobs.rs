@@ -36,6 +36,9 @@ pub struct BlobRow {
 pub struct BlobPin {
     /// A label of at most 255 bytes.
     pub name: String,
+    /// Whether the blob is a directory, whose files are pinned and shared with it. The content cannot decide this,
+    /// because a file from someone else could list private blobs.
+    pub is_directory: bool,
     /// Number of other nodes that should store a replica, at most 16.
     pub copies: u8,
     /// Whether every registered node may read the blob.

@@ -18,6 +18,7 @@
 //! - **A hash grants nothing.** Every read needs a [`Ticket`] from the owner. A node gives the same answer to a request
 //!   without a valid ticket as to a request for a blob that it does not have.
 //! - **A listing grants nothing** until the owner adds it to the blob's pin. Its buyers then get tickets.
+//! - **Content grants nothing.** A ticket covers the files that a blob lists only if the owner calls it a directory.
 //! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash with a Merkle proof.
 //! - **A leased blob is never evicted.**
 //!

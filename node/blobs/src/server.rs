@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use crate::blocking::{locked, on_pool};
 use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, Lease, Store};
-use crate::ticket::{Ticket, Tickets};
+use crate::ticket::{Ticket, Tickets, file_only};
 use crate::transfer::HOLDERS_MAX;
 use crate::wire::{Claim, READ_BYTES_MAX, ReplicaOrder, Request, Response};
 
@@ -129,7 +129,7 @@ impl Server {
     /// does not reveal whether the blob exists.
     fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
         let is_allowed = ticket.names(sender, &tree.unwrap_or(*blob).hash)
-            && tree.is_none_or(|tree| ticket.blobs.contains(&tree.hash))
+            && tree.is_none_or(|tree| ticket.covers_files_of(&tree.hash))
             && !ticket.is_expired(clock::wall_ms())
             && self.tickets.is_authentic(ticket)
             && tree.is_none_or(|tree| self.files(ticket.owner, &tree).is_some_and(|it| it.binary_search(blob).is_ok()));
@@ -195,7 +195,7 @@ impl Server {
                 || settings.allowed_nodes.contains(&sender)
                 || settings.allowed_accounts.contains(&account))
         {
-            let ticket = self.tickets.sign(sender, &[*hash], SHARED_TICKET_LIFETIME);
+            let ticket = self.tickets.sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
             return Some(Response::Found { ticket, blob: pin.blob, holders: pin.replicas.confirmed() });
         }
         let (ticket, blob) = self.hosted.with_hash(hash).into_iter().find_map(|it| Some((it.public?, it.blob)))?;
@@ -206,16 +206,17 @@ impl Server {
     fn deliver(&self, sender: NodeId, listing: &Hash, blob: BlobRef, buyer: Option<AccountId>) -> Option<Response> {
         let pin =
             self.pins.get(&blob.hash).filter(|pin| pin.blob == blob && pin.settings.listings.contains(listing))?;
-        self.store.reported(self.store.get_whole(self.store.me, blob))?;
+        self.store.reported(self.store.get_declared(blob, pin.settings.is_directory))?;
         if buyer.and_then(|buyer| (self.delivery_node)(&buyer, listing)) != Some(sender) {
             return Some(Response::ForSale { total_bytes: pin.total_bytes, quota_bytes: pin.quota_bytes });
         }
-        let ticket = self.tickets.sign(sender, &[blob.hash], SHARED_TICKET_LIFETIME);
+        let ticket = self.tickets.sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
         Some(Response::Found { ticket, blob, holders: pin.replicas.confirmed() })
     }
 
     fn replicate(&self, sender: NodeId, order: ReplicaOrder) -> Option<Response> {
-        let is_senders = |ticket: &Ticket| ticket.owner == sender && ticket.blobs == [order.blob.hash];
+        let entries = [order.blob.hash, file_only(&order.blob.hash)];
+        let is_senders = |ticket: &Ticket| ticket.owner == sender && entries.iter().any(|it| ticket.blobs == [*it]);
         if !is_senders(&order.ticket) || !order.public.iter().all(is_senders) {
             return None;
         }

@@ -42,6 +42,11 @@ impl Ticket {
             && [*hash, file_only(hash)].iter().any(|name| self.blobs.contains(name))
     }
 
+    /// Returns whether the ticket names `hash` as a directory, and so covers the files that it lists.
+    pub(crate) fn covers_files_of(&self, hash: &Hash) -> bool {
+        self.blobs.contains(hash)
+    }
+
     pub(crate) const fn is_expired(&self, now_ms: u64) -> bool {
         now_ms > self.expires.0.saturating_add(SKEW_MS)
     }

@@ -131,8 +131,8 @@ async fn pin(
     Body(pin): Body<BlobPin>,
 ) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    let BlobPin { name, copies, is_public, allowed_nodes, allowed_accounts, listings } = pin;
-    let settings = PinSettings { name, copies, is_public, allowed_nodes, allowed_accounts, listings };
+    let BlobPin { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings } = pin;
+    let settings = PinSettings { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings };
     Ok(Json(row(blocking(move || blobs.pin(&hash, settings)).await??)))
 }
 
@@ -148,14 +148,10 @@ async fn remove(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<
 
 pub(super) fn row(info: BlobInfo) -> BlobRow {
     let BlobInfo { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas } = info;
-    let pin = pin.map(|PinSettings { name, copies, is_public, allowed_nodes, allowed_accounts, listings }| BlobPin {
-        name,
-        copies,
-        is_public,
-        allowed_nodes,
-        allowed_accounts,
-        listings,
-    });
+    let pin =
+        pin.map(|PinSettings { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings }| {
+            BlobPin { name, is_directory, copies, is_public, allowed_nodes, allowed_accounts, listings }
+        });
     BlobRow { blob, is_directory, total_bytes, is_complete, replica_for, pin, replicas }
 }
 

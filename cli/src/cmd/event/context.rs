@@ -111,7 +111,7 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
         return Ok(());
     }
     let name = format!("{series}/{:013}", wall_ms());
-    owner.pin_blob(&hash.to_string(), &BlobPin { name, ..existing.unwrap_or_default() })?;
+    owner.pin_blob(&hash.to_string(), &BlobPin { name, is_directory: true, ..existing.unwrap_or_default() })?;
     let pins = owner.blobs(false)?.blobs.into_iter().filter_map(|row| Some((row.pin?.name, row.blob.hash)));
     let older: BTreeSet<_> = pins.filter(|(name, other)| series_of(name) == series && *other != hash).collect();
     for (_, oldest) in older.iter().rev().skip(PINNED_MAX - 1) {

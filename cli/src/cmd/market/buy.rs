@@ -107,7 +107,8 @@ impl BuyArgs {
                 Some(out) => save(&node, &blob, out)?,
                 None if blob.pin.is_some() => {}
                 None => {
-                    let pin = BlobPin { name: row.record.terms.title.clone(), ..BlobPin::default() };
+                    let name = row.record.terms.title.clone();
+                    let pin = BlobPin { name, is_directory: blob.is_directory, ..BlobPin::default() };
                     node.pin_blob(&blob.blob.hash.to_string(), &pin)?;
                 }
             }

@@ -183,6 +183,7 @@ impl Offer {
             // The pin is the node's consent to deliver the blob under this listing.
             let hash = blob.hash.to_string();
             let mut pin = node.blob(&hash)?.pin.unwrap_or(BlobPin { name: file_name(&path), ..BlobPin::default() });
+            pin.is_directory = path.is_dir();
             add_once(&mut pin.listings, id);
             node.pin_blob(&hash, &pin)?;
         }

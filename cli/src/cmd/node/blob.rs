@@ -66,6 +66,9 @@ pub(crate) enum Blob {
         hash: String,
         #[command(flatten)]
         pin: PinArgs,
+        /// Confirm that the blob is a directory, and also pin and share the files that it lists.
+        #[arg(long, conflicts_with = "remove")]
+        recursive: bool,
         /// Remove the pin and the replicas instead.
         #[arg(long, conflicts_with = "PinArgs")]
         remove: bool,
@@ -118,7 +121,15 @@ impl Blob {
                 note_if_sold(&node, &hash);
                 Ok(report(node.unpin_blob(&hash)?, "is no longer pinned"))
             }
-            Self::Pin { hash, pin, .. } => pin.apply(session, &node, &node.fetch_blob(&hash, None)?, None),
+            Self::Pin { hash, pin, recursive, .. } => {
+                let row = node.fetch_blob(&hash, None)?;
+                let advice = format!(
+                    "blob {hash} lists other files, which its readers would get too; add --recursive if it is a \
+                     directory, or store it as a file with `mesh30k node blob put FILE`"
+                );
+                ensure!(recursive || !row.is_directory || row.pin.is_some(), UsageError(advice));
+                pin.apply(session, &node, &row, None)
+            }
             Self::Remove { from: Some(from), .. } => evict(&node, session.node(&from)?),
             Self::Remove { hash, .. } => {
                 let hash = hash.ok_or_else(|| UsageError("give a hash or --from".to_owned()))?;
@@ -137,6 +148,7 @@ impl PinArgs {
         if self.private {
             pin = BlobPin { name: pin.name, copies: pin.copies, listings: pin.listings, ..BlobPin::default() };
         }
+        pin.is_directory = row.is_directory;
         pin.name = self.name.unwrap_or(pin.name);
         pin.copies = self.copies.or(self.model.then_some(MODEL_COPIES)).unwrap_or(pin.copies);
         pin.is_public |= self.public;
@@ -174,13 +186,16 @@ pub(crate) fn add_once<T: PartialEq>(list: &mut Vec<T>, item: T) {
 }
 
 fn put(session: &Session, node: &ApiClient, path: Option<&Path>, pin: PinArgs) -> Result<Output> {
+    let is_directory = path.is_some_and(Path::is_dir);
     let blob = match path {
-        Some(path) if path.is_dir() => node.put_blob_directory(path)?,
+        Some(path) if is_directory => node.put_blob_directory(path)?,
         Some(path) => node.put_blob_file(path)?,
         None => node.put_blob_stream(&mut io::stdin().lock())?,
     };
     let file_name = path.and_then(Path::file_name).and_then(|name| name.to_str()).map(str::to_owned);
-    pin.apply(session, node, &node.blob(&blob.hash.to_string())?, file_name)
+    // The node can only guess the kind from the content.
+    let row = BlobRow { is_directory, ..node.blob(&blob.hash.to_string())? };
+    pin.apply(session, node, &row, file_name)
 }
 
 fn get(node: &ApiClient, hash: &str, output: Option<&Path>, from: Option<NodeId>) -> Result<Output> {

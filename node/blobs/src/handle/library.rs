@@ -114,7 +114,13 @@ impl Blobs {
             let adopt = |lease: &Lease| if lease.owner() == store.me { Ok(lease.clone()) } else { store.adopt(lease) };
             let own = leases.iter().map(adopt).collect::<Result<Vec<_>, _>>()?;
             own.iter().for_each(|lease| store.hold_upload(lease));
-            Ok(blobs.describe(store.me, own.first().ok_or(BlobError::Missing(hash))?.blob()))
+            let root = own.first().ok_or(BlobError::Missing(hash))?;
+            let info = blobs.describe(store.me, root.blob());
+            // A listing that came without its files was shared as a file.
+            if own.len() == 1 && store.files(root)?.is_some_and(|files| !files.is_empty()) {
+                return Ok(BlobInfo { is_directory: false, total_bytes: root.blob().size, is_complete: true, ..info });
+            }
+            Ok(info)
         })
         .await
     }
@@ -122,19 +128,17 @@ impl Blobs {
     /// Pins a file or directory, or replaces the settings of its pin. Replication continues in the background. Blocks.
     ///
     /// # Errors
-    /// Fails if content is missing, a setting exceeds its limit, or the disk fails.
+    /// Fails if content is missing, a setting exceeds its limit, the blob is not of the declared kind or is pinned as
+    /// the other kind, or the disk fails.
     pub fn pin(&self, prefix: &str, settings: PinSettings) -> Result<BlobInfo, BlobError> {
         let store = &self.store;
         let blob = self.resolve(prefix)?.1;
-        let mut leases = store.get_all(store.me, [blob])?;
-        let files = leases.first().map(|root| store.files(root)).transpose()?.flatten();
-        let is_directory = files.is_some();
-        leases.extend(store.get_all(store.me, files.unwrap_or_default())?);
+        let leases = store.get_declared(blob, settings.is_directory)?;
         store.sync(&leases)?;
         let sizes = || leases.iter().map(|lease| lease.blob().size);
         let total_bytes = sizes().sum();
         let quota_bytes = sizes().map(quota_bytes).sum();
-        let pin = Pin { blob, is_directory, total_bytes, quota_bytes, settings, replicas: Default::default() };
+        let pin = Pin { blob, total_bytes, quota_bytes, settings, replicas: Default::default() };
         self.repair.pins.insert(pin, leases)?;
         Ok(self.describe(store.me, blob))
     }
@@ -163,11 +167,15 @@ impl Blobs {
     /// # Errors
     /// Fails like [`Self::unpin`], and if the blob is in use. It is then unpinned but not deleted.
     pub async fn remove(&self, prefix: &str) -> Result<BlobRef, BlobError> {
+        let pin = self.repair.pins.get(&self.resolve(prefix)?.1.hash);
+        let is_file = pin.is_some_and(|pin| !pin.settings.is_directory);
         let blob = self.unpin(prefix).await?;
         let mut attempts = 0..REMOVE_RETRIES;
         loop {
             let store = Arc::clone(&self.store);
-            match on_pool(move || store.remove_all(store.me, &blob)).await {
+            let remove =
+                move || if is_file { store.remove(store.me, &blob) } else { store.remove_all(store.me, &blob) };
+            match on_pool(remove).await {
                 Err(BlobError::InUse(_)) if attempts.next().is_some() => tokio::time::sleep(REMOVE_DELAY).await,
                 result => return result.map(|()| blob),
             }
@@ -200,12 +208,16 @@ impl Blobs {
     fn describe(&self, owner: NodeId, blob: BlobRef) -> BlobInfo {
         let pin = self.repair.pins.get(&blob.hash).filter(|_| owner == self.store.me);
         let (is_directory, total_bytes) =
-            pin.as_ref().map(|pin| (pin.is_directory, pin.total_bytes)).unwrap_or_else(|| {
+            pin.as_ref().map(|pin| (pin.settings.is_directory, pin.total_bytes)).unwrap_or_else(|| {
                 let files =
                     self.store.peek(owner, &blob).and_then(|root| self.store.reported(self.store.files(&root))?);
                 (files.is_some(), files.iter().flatten().fold(blob.size, |sum, file| sum.saturating_add(file.size)))
             });
-        let is_complete = self.store.missing_bytes(owner, &[blob]) == 0;
+        let is_complete = if is_directory {
+            self.store.missing_bytes(owner, &[blob]) == 0
+        } else {
+            self.store.peek(owner, &blob).is_some_and(|file| file.is_complete())
+        };
         let replicas = pin.as_ref().map(|pin| pin.replicas.confirmed()).unwrap_or_default();
         let replica_for = (owner != self.store.me).then_some(owner);
         let pin = pin.map(|pin| pin.settings);

@@ -62,7 +62,10 @@ impl Blobs {
     /// # Errors
     /// Fails like [`Self::check_sale`], and if the seller does not see the purchase within the stall timeout.
     pub async fn obtain_bought(&self, sale: Sale, buyer: AccountId) -> Result<BlobInfo, BlobError> {
-        if let Ok(leases) = self.obtain_known(self.store.me, sale.blob).await {
+        // An unpinned listing may be a seller's file that names private blobs, so the seller must supply them.
+        if let Ok(leases) = self.obtain_known(self.store.me, sale.blob).await
+            && (leases.len() == 1 || self.repair.pins.get(&sale.blob.hash).is_some())
+        {
             return self.adopt_all(sale.blob.hash, leases).await;
         }
         let deadline = Instant::now() + self.transfer.stall_timeout;

@@ -14,6 +14,7 @@ use super::replica_set::ReplicaSet;
 use crate::blocking::locked;
 use crate::error::BlobError;
 use crate::store::{Lease, Store};
+use crate::ticket::file_only;
 
 /// The file in the store's directory that lists the pins and the hosts of their replicas. A node that has only this
 /// file fetches its replicated blobs again.
@@ -30,6 +31,9 @@ const LISTINGS_MAX: usize = 16;
 pub struct PinSettings {
     /// A label for listings.
     pub name: String,
+    /// Whether the blob is a directory, whose files are pinned and shared with it. The content cannot decide this,
+    /// because a file from someone else could list private blobs.
+    pub is_directory: bool,
     /// Number of other nodes that should store a replica.
     pub copies: u8,
     /// Whether every registered node may read the blob.
@@ -61,13 +65,19 @@ impl PinSettings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Pin {
     pub(crate) blob: BlobRef,
-    pub(crate) is_directory: bool,
     /// The size of the content, including the files of a directory.
     pub(crate) total_bytes: u64,
     /// The quota that a replica needs.
     pub(crate) quota_bytes: u64,
     pub(crate) settings: PinSettings,
     pub(crate) replicas: ReplicaSet,
+}
+
+impl Pin {
+    /// Returns the entry of a ticket that covers exactly what is pinned.
+    pub(crate) fn ticket_entry(&self) -> Hash {
+        if self.settings.is_directory { self.blob.hash } else { file_only(&self.blob.hash) }
+    }
 }
 
 /// The pins, each with the leases that prevent eviction.
@@ -101,6 +111,14 @@ impl Pins {
         pin.settings.check()?;
         let mut table = locked(&self.table);
         if let Some((old, _)) = table.get(&pin.blob.hash) {
+            if old.settings.is_directory != pin.settings.is_directory {
+                let hash = pin.blob.hash.short();
+                let kind = if old.settings.is_directory { "directory" } else { "file" };
+                return Err(BlobError::Invalid(format!(
+                    "blob {hash} is already pinned as a {kind}; to change that, first run \
+                     `mesh30k node blob pin {hash} --remove`"
+                )));
+            }
             pin.replicas = old.replicas.clone();
         } else if table.len() >= PINS_MAX {
             return Err(BlobError::Invalid(format!(

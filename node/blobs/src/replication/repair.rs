@@ -75,7 +75,7 @@ impl Repair {
 
     /// Verifies this node's copy of a pinned blob, and fetches what is missing from the replicas.
     pub(crate) async fn restore(&self, pin: &Pin) -> Result<Vec<Lease>, BlobError> {
-        let ticket = self.tickets.sign(self.transfer.store.me, &[pin.blob.hash], REPLICA_LIFETIME);
+        let ticket = self.tickets.sign(self.transfer.store.me, &[pin.ticket_entry()], REPLICA_LIFETIME);
         let leases = self.transfer.fetch_all(&ticket, pin.blob, &pin.replicas.hosts(), u64::MAX).await?;
         self.pins.update(&pin.blob.hash, |_, held| held.clone_from(&leases));
         Ok(leases)
@@ -136,7 +136,7 @@ impl Repair {
 
     /// Asks a node to store a replica. If it claims to have one, reads a random block of `sample` from it.
     async fn check_host(&self, pin: &Pin, host: NodeId, sample: BlobRef) -> Check {
-        let sign = |grantee| self.tickets.sign(grantee, &[pin.blob.hash], REPLICA_LIFETIME);
+        let sign = |grantee| self.tickets.sign(grantee, &[pin.ticket_entry()], REPLICA_LIFETIME);
         let public = pin.settings.is_public.then(|| sign(ANY_NODE));
         let order = ReplicaOrder { ticket: sign(host), blob: pin.blob, quota_bytes: pin.quota_bytes, public };
         match self.transfer.ask(host, &Request::Replicate(Box::new(order))).await {

@@ -65,6 +65,13 @@ impl Store {
         self.get_all(owner, std::iter::once(blob).chain(self.files(&root)?.unwrap_or_default()))
     }
 
+    /// Like [`Self::get_whole`] for one of this node's blobs, but the caller says whether it is a directory.
+    pub(crate) fn get_declared(&self, blob: BlobRef, is_directory: bool) -> Result<Vec<Lease>, BlobError> {
+        let root = self.get(self.me, &blob).ok_or(BlobError::Missing(blob.hash))?;
+        let files = if is_directory { distinct_files(&self.listing(&root)?) } else { BTreeSet::new() };
+        self.get_all(self.me, std::iter::once(blob).chain(files))
+    }
+
     /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify them.
     pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
         let Some(root) = self.peek(owner, root) else { return Vec::new() };

@@ -172,7 +172,9 @@ impl Node {
         self.blobs.fetch(&owner.ticket(self, blob), blob, &[]).await
     }
 
-    fn pin(&self, blob: BlobRef, settings: PinSettings) {
+    /// Pins a listing as a directory, and anything else as a file.
+    fn pin(&self, blob: BlobRef, mut settings: PinSettings) {
+        settings.is_directory = self.blobs.tree(self.id, &blob).is_ok();
         self.blobs.pin(&blob.hash.to_string(), settings).unwrap();
     }
 }

@@ -76,3 +76,36 @@ async fn host_that_only_claims_to_store_a_replica_is_not_counted() {
         (vec![], 1)
     );
 }
+
+#[tokio::test]
+async fn file_that_looks_like_a_directory_shares_only_itself() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start_with(1, |parts| parts.delivery_node = Arc::new(|_, _| Some(id(3)))).await;
+    let host = mesh.start_with(2, opt_in).await;
+    let reader = mesh.start(3).await;
+    let secret = BlobRef::of(b"secret");
+    let bait = owner.put_tree(&[b"secret".to_vec()]);
+    let hash = bait.hash.to_string();
+    let listing = Hash([1; 32]);
+    let settings = PinSettings { copies: 1, is_public: true, listings: vec![listing], ..Default::default() };
+    owner.blobs.pin(&hash, settings.clone()).unwrap();
+    replicas(&owner, bait, |nodes| nodes == [id(2)]).await;
+    assert!(host.blobs.get(owner.id, &secret).is_none());
+
+    let purchase = Request::Purchase { listing, blob: bait, buyer: Some(record(3).account) };
+    for (source, request) in [(1, Request::Find(bait.hash)), (2, Request::Find(bait.hash)), (1, purchase)] {
+        let control = &mesh.running[&3].0;
+        let peer = mesh.running[&source].0.local_peer_id();
+        let body = control.request(peer, lanes::BLOB, encode(&request).into(), TIMEOUT).await.unwrap();
+        let Response::Found { ticket, .. } = borsh::from_slice(&body).unwrap() else { panic!("no ticket") };
+        assert!(ticket.names(reader.id, &bait.hash) && !ticket.covers_files_of(&bait.hash));
+    }
+    let obtained = reader.blobs.obtain(&hash, Some(owner.id)).await.unwrap();
+    assert!(obtained.is_complete && !obtained.is_directory);
+    assert!(reader.blobs.get(reader.id, &secret).is_none());
+
+    let as_directory = owner.blobs.pin(&hash, PinSettings { is_directory: true, ..settings });
+    assert!(matches!(as_directory, Err(BlobError::Invalid(_))));
+    owner.blobs.remove(&hash).await.unwrap();
+    assert!(owner.blobs.get(owner.id, &secret).is_some());
+}

@@ -145,6 +145,9 @@ impl Transfer {
         };
         fits(&BTreeSet::new())?;
         let root = self.fetch(Claim { ticket: ticket.clone(), tree: None, blob }, holders).await?;
+        if !ticket.covers_files_of(&blob.hash) {
+            return Ok(vec![root]);
+        }
         let listed = root.clone();
         let files = self.on_disk(move |store| store.files(&listed)).await?.unwrap_or_default();
         fits(&files)?;
