@@ -108,6 +108,46 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
+        name: "mesh30k_terminal",
+        home: "cli/terminal/",
+        signs: &[
+            ("io::stdout()", "io::copy(&mut answer, &mut io::stdout())?;"),
+            ("io::stderr()", "if io::stderr().is_terminal() { io::stderr().write_all(bytes)? }"),
+            ("use std::io::…stdout", "use std::io::{Write, stdout};"),
+            ("use std::io::…stderr", "use std::io::stderr;"),
+            ("print!(", r#"print!("{answer}");"#),
+            ("println!(", r#"eprintln!("{reason}");"#),
+            ("Stdio::inherit", "command.stderr(Stdio::inherit());"),
+        ],
+        exemptions: &[
+            ("consensus/src/storage/fatal.rs", "reports a local disk error, below the node's crates"),
+            ("node/config/src/running.rs", "reports a local file that it cannot remove"),
+            ("node/server/mcp/src/server/transport.rs", "speaks JSON-RPC on stdout"),
+            ("node/tasks/native/src/linux/channel.rs", "writes to a pipe that the node reads"),
+            ("node/tasks/native/src/linux/mod.rs", "escapes the warnings of a helper process, which has no logger"),
+            ("node/tasks/sandbox/src/worker/channel.rs", "writes to a pipe that the node reads"),
+            ("node/tasks/sandbox/src/bin/", "runs a local module for developers"),
+            ("testnet/bench/", "prints its own measurements"),
+            ("testnet/src/witness.rs", "prints a number"),
+        ],
+    },
+    Mechanism {
+        name: "mesh30k_ledger::types::{visible, plain_line, is_unprintable}",
+        home: "ledger/src/types/visible.rs",
+        signs: &[
+            ("is_control", r#"text.replace(char::is_control, " ")"#),
+            (r"'\u{202e}'", r"matches!(letter, '\u{202a}'..='\u{202e}')"),
+        ],
+        exemptions: &[
+            ("ledger/src/features/", "rejects titles by a consensus rule, which must not change with the display"),
+            ("node/membership/core/src/health/overrides.rs", "rejects an invalid reason"),
+            ("node/plans/src/folder.rs", "rejects an invalid path"),
+            ("node/tasks/core/src/models/name.rs", "rejects an invalid name"),
+            ("node/tasks/core/src/spec.rs", "rejects an invalid name"),
+            ("node/types/src/output.rs", "rejects an invalid archive"),
+        ],
+    },
+    Mechanism {
         name: "mesh30k_platform",
         home: "node/platform/",
         signs: &[
@@ -132,15 +172,20 @@ const MECHANISMS: &[Mechanism] = &[
     },
 ];
 
+/// Uses of stdout and stderr that write nothing, or that escape what they write. No sign matches within them.
+const HARMLESS: [&str; 4] = ["().is_terminal()", "tcgetwinsize(io::", "Lines::to(io::", "Lines::to(std::io::"];
+
 impl Mechanism {
     /// Returns the path and the number of each line outside the home that matches a sign.
     fn suspects<'a>(&self, tree: &'a Tree) -> Vec<(&'a str, usize)> {
         let signs: Vec<Vec<&str>> = self.signs.iter().map(|(pattern, _)| pattern.split('…').collect()).collect();
+        let has_sign = |line: &str| signs.iter().any(|pieces| contains_in_order(line, pieces));
+        let without_harmless = |line: &str| HARMLESS.iter().fold(line.to_owned(), |rest, it| rest.replace(*it, ""));
         let mut suspects = Vec::new();
         for (path, text) in tree.ending(".rs").filter(|(path, _)| is_product(path) && !path.starts_with(self.home)) {
             let before_tests = text.lines().take_while(|line| !line.ends_with("mod tests {"));
             for (number, line) in (1..).zip(before_tests) {
-                if !line.trim_start().starts_with("//") && signs.iter().any(|pieces| contains_in_order(line, pieces)) {
+                if !line.trim_start().starts_with("//") && has_sign(line) && has_sign(&without_harmless(line)) {
                     suspects.push((path, number));
                 }
             }

@@ -29,6 +29,7 @@ mod user;
 use std::io::{self, Write as _};
 use std::{fmt, fs};
 
+use mesh30k_ledger::types::visible;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, LogStream};
 use rustix::fs::Mode;
@@ -96,7 +97,8 @@ fn guard() -> io::Result<()> {
 
 /// Writes to the node's stderr, if that is still open.
 pub(crate) fn warn(text: fmt::Arguments<'_>) {
-    drop(writeln!(io::stderr(), "mesh30k: {text}"));
+    // This is the node's log, and the text may contain a name that a job has chosen.
+    drop(writeln!(io::stderr(), "{}", visible(&format!("mesh30k: {text}"))));
 }
 
 fn run(launch: &Launch, dir: &PartDir, channel: &Channel, secrets: &mut Secrets) -> Result<NativeExecution, Failure> {
