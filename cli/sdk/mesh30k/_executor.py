@@ -23,7 +23,7 @@ from ._client import PYTHON_VERSION, Client, Json
 from ._data import NotData, ScalarUnpickler, rebuild
 from ._dispatcher import Dispatcher, PendingFuture
 from ._mounts import Uploader, walk
-from ._output import JobFailed, Output, UnsafeResult
+from ._output import JobFailed, Output, UnsafeResult, for_terminal
 from ._worker import OUTCOME_FILE
 
 T = TypeVar("T")
@@ -156,8 +156,9 @@ class Executor(concurrent.futures.Executor):
 
     def _read(self, output: Output) -> object:
         for section, stream in ((output.stdout, sys.stdout), (output.stderr, sys.stderr)):
+            is_terminal = hasattr(stream, "isatty") and stream.isatty()
             for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
-                print(text, end="", file=stream)
+                print(for_terminal(text) if is_terminal else text, end="", file=stream)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
@@ -166,7 +167,7 @@ class Executor(concurrent.futures.Executor):
         try:
             outcome = ScalarUnpickler(io.BytesIO(output.files[OUTCOME_FILE].read())).load()
             if "traceback" in outcome:
-                remote_traceback = RemoteTraceback(f"in {output.origin}\n{outcome['traceback']}".rstrip())
+                remote_traceback = RemoteTraceback(for_terminal(f"in {output.origin}\n{outcome['traceback']}".rstrip()))
             value = self._decode(outcome)
         except NotData as error:
             raise UnsafeResult(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import IO, Any
@@ -12,6 +13,14 @@ CHUNK_BYTES = 1 << 20
 STDERR_TAIL_BYTES = 4096
 # The size in bytes of the fields of each variant of `Exit`. None stands for a string.
 EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None)
+# Control characters and bidirectional overrides, except for white space and the start of a colour sequence.
+UNPRINTABLE = re.compile(r"(?![\t\n\r]|\x1b\[[0-9:;]*m)[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+
+
+def for_terminal(text: str) -> str:
+    """Escapes a host's text. Its colours stay, and end with the text."""
+    shown = UNPRINTABLE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+    return shown + "\x1b[0m" if "\x1b" in shown else shown
 
 
 class JobFailed(Exception):
@@ -92,7 +101,7 @@ class Output:
             "invalid_output": "left an output that cannot be returned: {}",
         }
         stderr = self.stderr.tail(STDERR_TAIL_BYTES).read().decode(errors="replace")
-        return JobFailed(f"{self.origin} {templates[kind].format(value)}\n{stderr}".rstrip())
+        return JobFailed(for_terminal(f"{self.origin} {templates[kind].format(value)}\n{stderr}".rstrip()))
 
 
 def check_path(path: str) -> str:

@@ -38,6 +38,12 @@ class ExecutorTest(unittest.TestCase):
             self.assertEqual(run(lambda: print("hello") or value), value)
         self.assertEqual(printed.getvalue(), "hello\n")
 
+    def test_terminal_gets_only_colours(self):
+        with contextlib.redirect_stdout(io.StringIO()) as printed:
+            printed.isatty = lambda: True
+            run(lambda: print("\x1b[2J\x1b[31mred"))
+        self.assertEqual(printed.getvalue(), "\\u001b[2J\x1b[31mred\n\x1b[0m")
+
     def test_exception_keeps_type_attributes_and_traceback(self):
         for trust_hosts in (False, True):
             with self.assertRaisesRegex(Diverged, "loss 1.5 at step 3") as raised:
