@@ -201,7 +201,10 @@ test('council answers and earnings of an attached agent are shown', async () => 
 test('a plan is approved and run through the relay', async () => {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${url.split('=')[1]}` };
   const body = JSON.stringify({ name: 'relayed', source: 'ok = human.confirm(question="Go?");' });
-  assert.equal((await fetch(`${origin}/v1/plans`, { method: 'POST', headers, body })).status, 200);
+  assert.equal((await fetch(`${origin}/v1/plans`, { method: 'POST', headers, body })).status, 403);
+  const { token } = JSON.parse((await net.run('node', 'token', 'add', 'assistant')).stdout);
+  const proposal = { method: 'POST', headers: { ...headers, authorization: `Bearer ${token}` }, body };
+  assert.equal((await fetch(`${net.api}/v1/plans`, proposal)).status, 200);
   await visit('Plans');
   await page.getByRole('link', { name: 'relayed' }).click();
   for (const name of ['Approve', 'Run', 'yes']) await page.getByRole('button', { name, exact: true }).click();

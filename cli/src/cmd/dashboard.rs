@@ -62,8 +62,8 @@ impl Dashboard {
         let LoginAnswer { token, expires } = node.post("/v1/logins", &())?;
         let url = format!("{}#token={token}", self.url.clone().unwrap_or_else(|| format!("{}/", node.base())));
         let warning = format!(
-            "Anyone with this URL can act as the node's owner until {expires}. To revoke it, run `mesh30k dashboard \
-             --logout`."
+            "Anyone with this URL can run tasks and plans as you until {expires}. To revoke it, run `mesh30k \
+             dashboard --logout`."
         );
         Ok(self.show(&url, &warning))
     }
@@ -81,7 +81,7 @@ impl Dashboard {
             self.key.iter().map(|name| Ok((name.clone(), session.operator_wallet(name)?))).collect::<Result<_>>()?;
         let server = Server::new(listener, &session.client()?, wallets, &session.open_files()?)?;
         let warning = format!(
-            "Anyone with this URL can act as the node's owner and sign as {}. Press Ctrl-C to stop.",
+            "Anyone with this URL can run tasks and plans as you, and sign as {}. Press Ctrl-C to stop.",
             self.key.join(", ")
         );
         emit(self.show(server.url(), &warning))?;

@@ -42,6 +42,7 @@ pub mod mesh;
 pub mod models;
 pub mod nodes;
 pub mod parameters;
+pub mod permissions;
 pub mod pool;
 pub mod problem;
 pub mod proposals;

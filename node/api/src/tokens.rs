@@ -46,7 +46,7 @@ pub struct OwnerAnswer {
 /// Response of `POST /v1/logins`.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct LoginAnswer {
-    /// The login token. It acts for the owner, but cannot issue other tokens.
+    /// The login token. It can do only what the dashboard offers.
     pub token: String,
     pub expires: TimeMs,
 }

@@ -1,80 +1,35 @@
-//! Authorisation: one middleware decides which tokens may call which route.
+//! Authorisation: one middleware enforces the table in [`mesh30k_api::permissions`].
 //!
-//! A route that [`roles`] does not name needs the owner token or a login token, unless it is a GET route. The
-//! extractors in `bearer` tell a handler who is calling, and can narrow the access further.
+//! The extractors in `bearer` then tell a handler who is calling.
 
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::{Request, State};
-use axum::http::Method;
+use axum::http::HeaderMap;
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
-use mesh30k_ledger::types::TimeMs;
-use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::Tokens;
 
-use super::bearer::{AGENT, OWNER, SPENDER, Scheme, token};
+use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
 use super::body_budget::BodyBudgets;
 use super::hosts::{AllowedHosts, is_remote};
 use super::problem::ApiError;
 use super::state::Member;
 
-/// The ways in which a client can qualify for a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Role {
-    Anyone,
-    /// A request that shows no sign of a proxy.
-    Direct,
-    /// A request that shows no sign of a proxy, to a node that has none configured.
-    Local,
-    Owner,
-    /// A dashboard's login token.
-    Login,
-    Spender,
-    /// A spending token with job rights.
-    Submitter,
-    Agent,
+/// Returns the permission that `request` needs.
+pub(super) fn permission_of(request: &Request) -> Permission {
+    Permission::of(request.method().as_str(), request.uri().path())
 }
 
-/// Returns the roles that may send a request. Any one of them is enough.
-pub(super) fn roles(method: &Method, path: &str) -> &'static [Role] {
-    use Role::{Agent, Anyone, Direct, Local, Login, Owner, Spender, Submitter};
-    let is_read = method == Method::GET || method == Method::HEAD;
-    let segments: Vec<&str> = path.split('/').skip(1).collect();
-    match (is_read, segments.as_slice()) {
-        (true, [""] | ["page", ..] | ["healthz"]) => &[Anyone],
-        // Local clients find the owner token here, so the route must also work when a proxy is configured.
-        (true, ["v1", "owner"]) => &[Direct],
-        // These routes issue tokens, which would outlive a login.
-        (_, ["v1", "tokens" | "logins", ..]) | (false, ["v1", "agents" | "agent-groups"]) => &[Owner],
-        (_, ["v1", "work", ..]) => &[Agent],
-        (_, ["v1", "calls", ..]) => &[Owner, Login, Spender, Agent],
-        (_, ["mcp"] | ["openai", ..] | ["v1", "budget" | "conversations", ..])
-        | (true, ["v1", "tasks" | "councils", ..] | ["v1", "plans", "catalog"])
-        | (false, ["v1", "plans"] | ["v1", "plans", "check"] | ["v1", "tasks", "cancel"])
-        | (false, ["v1", "councils", "own"] | ["v1", "tasks", _, "cancel"]) => &[Owner, Login, Spender],
-        (false, ["v1", "tasks" | "blobs" | "blob-uploads" | "environments"])
-        | (false, ["v1", "tasks", _, "retry" | "acknowledge"])
-        | (true, ["v1", "blobs", _]) => &[Owner, Login, Submitter],
-        (true, ["v1", "agents" | "saved-agents" | "checkpoints" | "jobs" | "reviews", ..])
-        | (true, ["v1", "blobs" | "conflicts" | "events" | "plans" | "runs", ..] | ["signer"])
-        | (false, _) => &[Owner, Login],
-        (true, _) => &[Local, Owner, Login, Spender, Agent],
+/// Returns the kinds of token that have a permission. The list is empty if a local client needs none.
+pub(super) fn schemes(permission: Permission) -> Vec<Scheme> {
+    if permission == Permission::ReadMesh {
+        return Vec::new();
     }
-}
-
-/// Returns whether a dashboard may send this request to a node.
-#[must_use]
-pub fn is_open_to_dashboard(method: &Method, path: &str) -> bool {
-    roles(method, path).contains(&Role::Login)
-}
-
-/// Returns the kinds of token that a route needs. The list is empty if a local client needs none.
-pub(super) fn schemes(roles: &[Role]) -> Vec<Scheme> {
-    let all =
-        [(Role::Owner, OWNER), (Role::Spender, SPENDER), (Role::Submitter, SPENDER), (Role::Agent, AGENT)].into_iter();
-    all.filter(|(role, _)| roles.contains(role) && !roles.contains(&Role::Local)).map(|(_, scheme)| scheme).collect()
+    let all = [(Scope::Owner, OWNER), (Scope::Jobs, SPENDER), (Scope::Agent, AGENT)].into_iter();
+    all.filter(|(scope, _)| permission.is_granted_to(*scope)).map(|(_, scheme)| scheme).collect()
 }
 
 /// State of the [`authorize`] middleware.
@@ -87,52 +42,61 @@ pub(super) struct Auth {
 }
 
 impl Auth {
-    fn check(&self, request: &Request) -> Result<(), ApiError> {
-        let roles = roles(request.method(), request.uri().path());
-        let token = token(request.headers());
-        let has_role = |role: &Role| match role {
-            Role::Anyone => true,
-            Role::Direct => !is_remote(request),
-            Role::Local => !self.hosts.has_proxy() && !is_remote(request),
-            Role::Owner => self.tokens.is_owner(token),
-            Role::Login => self.tokens.is_login(token, TimeMs(clock::wall_ms())),
-            Role::Spender => self.tokens.spender(token).is_some(),
-            Role::Submitter => self.tokens.spender(token).is_some_and(|id| self.tokens.job_rights(id).is_some()),
-            Role::Agent => self.member.get().is_some_and(|member| member.attached.agent_of(token).is_some()),
+    /// Returns the scope of the request's token, if that is valid.
+    fn scope(&self, headers: &HeaderMap) -> Option<Scope> {
+        let of_agent = || self.member.get()?.attached.agent_of(token(headers)).map(|_| Scope::Agent);
+        scope_of(&self.tokens, headers).or_else(of_agent)
+    }
+
+    /// Checks that the caller has the route's permission, and returns the scope of its token.
+    fn check(&self, request: &Request) -> Result<Option<Scope>, ApiError> {
+        let permission = permission_of(request);
+        let scope = self.scope(request.headers());
+        let needs_no_token = match permission {
+            Permission::Public => true,
+            // Local clients find the owner token here, so the route must also work when a proxy is configured.
+            Permission::FindOwner => !is_remote(request),
+            Permission::ReadMesh => !self.hosts.has_proxy() && !is_remote(request),
+            _ => false,
         };
-        if roles.iter().any(has_role) {
-            return Ok(());
+        if needs_no_token || scope.is_some_and(|scope| permission.is_granted_to(scope)) {
+            return Ok(scope);
         }
         // Agent tokens are not loaded yet. Status 401 would make an attached program exit.
-        if roles == [Role::Agent] && self.member.get().is_none() {
+        if permission == Permission::Work && self.member.get().is_none() {
             return Err(ApiError::not_joined());
         }
-        let is_for_owner = roles.iter().all(|role| matches!(role, Role::Owner | Role::Login));
-        let is_for_jobs = roles.contains(&Role::Submitter) || request.uri().path().starts_with("/v1/tasks");
-        let problem = if token.is_empty() {
-            "a token is required"
-        } else if is_for_owner && has_role(&Role::Submitter) {
-            return Err(ApiError::unauthorized("only the node's owner can do this"));
-        } else if [Role::Owner, Role::Login, Role::Spender, Role::Agent].iter().any(has_role) {
-            "this token lacks the right to do this"
-        } else if is_for_jobs {
-            return Err(ApiError::unauthorized(
-                "your token is no longer valid (it is unknown, expired or revoked); ask the node's owner to run \
-                 `mesh30k node token add NAME --jobs`, and save the new token with `mesh30k node token use URL`",
-            ));
-        } else {
-            "the token is unknown, expired or revoked (the tasks of a revoked token continue, and the node's owner can \
-             read or cancel them)"
+        let problem = match scope {
+            None if token(request.headers()).is_empty() => "a token is required",
+            None if needs_job_rights(permission) || request.uri().path().starts_with("/v1/tasks") => {
+                return Err(ApiError::unauthorized(
+                    "your token is no longer valid (it is unknown, expired or revoked); ask the node's owner to run \
+                     `mesh30k node token add NAME --jobs`, and save the new token with `mesh30k node token use URL`",
+                ));
+            }
+            None => {
+                "the token is unknown, expired or revoked (the tasks of a revoked token continue, and the node's owner \
+                 can read or cancel them)"
+            }
+            Some(Scope::Jobs) if permission.is_granted_to(Scope::Owner) => {
+                return Err(ApiError::unauthorized("only the node's owner can do this"));
+            }
+            Some(Scope::Login) => "a dashboard login cannot do this",
+            Some(_) => "this token lacks the right to do this",
         };
-        Err(refusal(roles, problem))
+        Err(refusal(permission, problem))
     }
 }
 
-fn refusal(roles: &[Role], problem: &str) -> ApiError {
-    let wanted: Vec<&str> = schemes(roles).iter().map(|scheme| scheme.token).collect();
-    ApiError::unauthorized(match roles {
-        [Role::Direct] => "this route answers only on the node's machine, and not through a proxy".to_owned(),
-        _ if roles.contains(&Role::Submitter) => {
+fn needs_job_rights(permission: Permission) -> bool {
+    permission.is_granted_to(Scope::Jobs) && !permission.is_granted_to(Scope::Calls)
+}
+
+fn refusal(permission: Permission, problem: &str) -> ApiError {
+    let wanted: Vec<&str> = schemes(permission).iter().map(|scheme| scheme.token).collect();
+    ApiError::unauthorized(match permission {
+        Permission::FindOwner => "this route answers only on the node's machine, and not through a proxy".to_owned(),
+        _ if needs_job_rights(permission) => {
             format!("{problem}; {HOW_TO_GET_ACCESS}, or send `Authorization: Bearer TOKEN` with the owner token")
         }
         _ if wanted.is_empty() => format!(
@@ -162,20 +126,28 @@ pub(super) async fn authorize(State(auth): State<Arc<Auth>>, mut request: Reques
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use axum::body::Body;
+    use mesh30k_api::permissions::{AS_LOGIN_HEADER, ROUTES};
     use mesh30k_api::tokens::{JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
-    use mesh30k_ledger::types::Uftns;
+    use mesh30k_ledger::types::{TimeMs, Uftns};
+    use mesh30k_runtime::clock;
 
     use super::*;
     use crate::server::routes;
 
-    /// The routes that are not in the route table.
-    const OTHER_ROUTES: [(&str, &str); 5] = [
+    /// The routes that the OpenAPI description leaves out, except for the dashboard's files.
+    const OTHER_ROUTES: [(&str, &str); 9] = [
         ("post", "/mcp"),
         ("get", "/openai/v1/models"),
+        ("get", "/openai/v1/models/{*id}"),
         ("post", "/openai/v1/chat/completions"),
+        ("post", "/openai/v1/embeddings"),
+        ("post", "/openai/v1/responses"),
         ("get", "/signer"),
         ("post", "/signer/execute"),
+        ("post", "/signer/preview"),
     ];
     const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
@@ -261,6 +233,8 @@ mod tests {
         let wanted = [
             "/mcp",
             "/openai/v1/chat/completions",
+            "/openai/v1/embeddings",
+            "/openai/v1/responses",
             "/v1/calls",
             "/v1/councils/own",
             "/v1/tasks/cancel",
@@ -277,5 +251,40 @@ mod tests {
         {
             assert!(owner.contains(&route) && !login.contains(&route), "{route}");
         }
+    }
+
+    #[test]
+    fn every_route_has_a_permission() {
+        let described = routes().list.into_iter().map(|route| (route.method, route.path));
+        let served = described.chain(OTHER_ROUTES).chain([("get", "/"), ("get", "/page/{*file}")]);
+        let served: BTreeSet<String> =
+            served.map(|(method, path)| format!("{} {path}", method.to_uppercase())).collect();
+        let listed: BTreeSet<String> = ROUTES.iter().flat_map(|row| row.1).map(|route| (*route).to_owned()).collect();
+        let unmatched: Vec<_> = served.symmetric_difference(&listed).collect();
+        assert!(unmatched.is_empty(), "update node/api/src/permissions/table.rs: {unmatched:?}");
+    }
+
+    #[test]
+    fn login_and_relay_cannot_reach_files_or_change_the_node() {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = auth(&folder);
+        let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
+        let closed = [
+            "POST /v1/plans",
+            "POST /v1/plans/check",
+            "GET /v1/blobs/{hash}/content",
+            "POST /v1/blobs/{hash}/pin",
+            "POST /v1/agents/{name}/trial",
+            "POST /v1/agents/{name}/forget",
+            "POST /v1/environments",
+            "POST /v1/jobs/drain",
+            "POST /mcp",
+        ];
+        for route in closed {
+            assert!(!login.contains(&route.to_owned()), "{route}");
+        }
+        let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
+        let owner = format!("Bearer {}", serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
+        assert_eq!(admitted(&auth, &[PROXIED[0], ("authorization", owner.as_str()), (AS_LOGIN_HEADER, "1")]), login);
     }
 }

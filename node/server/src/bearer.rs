@@ -1,11 +1,11 @@
 //! Extractors that identify the caller by its bearer token. `auth` has already checked that the token may call the route.
 
 use aide::OperationInput;
-use aide::generate::GenContext;
 use aide::openapi::Operation;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
+use mesh30k_api::permissions::{AS_LOGIN_HEADER, Permission, Scope};
 use mesh30k_ledger::types::{AgentId, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::{TokenId, Tokens};
@@ -30,18 +30,20 @@ pub(super) struct PayerAuth {
 /// Extractor that requires the owner token, or a login token, which acts for the owner.
 pub(super) struct Owner;
 
-/// Extractor that requires either the owner token or a spending token.
+/// Extractor that requires the owner token, a login token or a spending token.
 #[derive(Clone, Copy)]
 pub(super) enum Caller {
     Owner,
+    /// A browser that sees the owner's tasks, but must not reach the owner's files.
+    Login,
     Spender(TokenId),
 }
 
 impl Caller {
-    /// Returns the caller's spending token, or `None` for the node's owner.
+    /// Returns the caller's spending token, or `None` if the node's owner pays.
     pub(super) const fn token(self) -> Option<TokenId> {
         match self {
-            Self::Owner => None,
+            Self::Owner | Self::Login => None,
             Self::Spender(token) => Some(token),
         }
     }
@@ -53,11 +55,22 @@ pub(super) fn token(headers: &HeaderMap) -> &str {
     value.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map_or("", |(_, token)| token.trim())
 }
 
-/// Returns whether the request carries the owner token or a login token.
-pub(super) fn acts_for_owner(state: &ApiState, headers: &HeaderMap) -> bool {
-    let tokens = state.tokens();
-    let token = token(headers);
-    tokens.is_owner(token) || tokens.is_login(token, TimeMs(clock::wall_ms()))
+/// Returns the scope of the request's token, if that is one of `tokens`. Agent tokens are stored elsewhere.
+pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
+    let secret = token(headers);
+    if tokens.is_owner(secret) {
+        return Some(if headers.contains_key(AS_LOGIN_HEADER) { Scope::Login } else { Scope::Owner });
+    }
+    if tokens.is_login(secret, TimeMs(clock::wall_ms())) {
+        return Some(Scope::Login);
+    }
+    let row = tokens.row(tokens.spender(secret)?)?;
+    Some(if row.jobs.is_some() { Scope::Jobs } else { Scope::Calls })
+}
+
+/// Returns whether the request's token has [`Permission::Operate`].
+pub(super) fn may_operate(state: &ApiState, headers: &HeaderMap) -> bool {
+    scope_of(state.tokens(), headers).is_some_and(|scope| Permission::Operate.is_granted_to(scope))
 }
 
 /// An OpenAPI security scheme: one kind of token.
@@ -120,7 +133,7 @@ impl FromRequestParts<ApiState> for Owner {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        acts_for_owner(state, &parts.headers).then_some(Self).ok_or_else(|| OWNER.missing())
+        may_operate(state, &parts.headers).then_some(Self).ok_or_else(|| OWNER.missing())
     }
 }
 
@@ -128,8 +141,10 @@ impl FromRequestParts<ApiState> for Caller {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        if acts_for_owner(state, &parts.headers) {
-            return Ok(Self::Owner);
+        match scope_of(state.tokens(), &parts.headers) {
+            Some(Scope::Owner) => return Ok(Self::Owner),
+            Some(Scope::Login) => return Ok(Self::Login),
+            _ => {}
         }
         state.tokens().spender(token(&parts.headers)).map(Self::Spender).ok_or_else(|| {
             ApiError::unauthorized(format!(
@@ -140,34 +155,9 @@ impl FromRequestParts<ApiState> for Caller {
     }
 }
 
-impl OperationInput for Caller {
-    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
-        OWNER.opens(operation);
-        SPENDER.opens(operation);
-    }
-}
-
-impl OperationInput for AgentAuth {
-    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
-        AGENT.opens(operation);
-    }
-}
-
-impl OperationInput for SpenderAuth {
-    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
-        SPENDER.opens(operation);
-    }
-}
-
-impl OperationInput for PayerAuth {
-    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
-        SPENDER.opens(operation);
-        AGENT.opens(operation);
-    }
-}
-
-impl OperationInput for Owner {
-    fn operation_input(_: &mut GenContext, operation: &mut Operation) {
-        OWNER.opens(operation);
-    }
-}
+// The OpenAPI description takes the tokens of a route from the table of permissions.
+impl OperationInput for Caller {}
+impl OperationInput for AgentAuth {}
+impl OperationInput for SpenderAuth {}
+impl OperationInput for PayerAuth {}
+impl OperationInput for Owner {}

@@ -8,10 +8,11 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
+use mesh30k_api::permissions::Permission;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::{Instrument as _, Span};
 
-use super::auth::{Role, roles};
+use super::auth::permission_of;
 use super::hosts::AllowedHosts;
 use super::problem::ApiError;
 use mesh30k_runtime::access::ROUTE_CLASSES;
@@ -36,7 +37,7 @@ impl Guard {
     /// load and show why its other requests are refused.
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         self.hosts.check_host(request.headers())?;
-        if roles(request.method(), request.uri().path()) == [Role::Anyone] {
+        if permission_of(request) == Permission::Public {
             return Ok(());
         }
         self.hosts.check_origin(request.headers())

@@ -7,7 +7,7 @@
 //!
 //! 1. `connections` limits the number of connections, and closes idle and stalled ones.
 //! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
-//! 3. `auth` requires a token for writes, for task data, and for everything that comes through a proxy.
+//! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`].
 //! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
 //! 5. A handler reads from, or calls into, the node's components through [`ApiState`].
 //! 6. `problem` turns any error into RFC 9457 problem details.
@@ -83,7 +83,6 @@ mod usage;
 mod why;
 mod work;
 
-pub use auth::is_open_to_dashboard;
 pub use hosts::AllowedHosts;
 pub use live::{LiveHub, compose_live};
 pub use openapi::description;

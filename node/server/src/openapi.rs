@@ -4,9 +4,10 @@ use aide::generate::{self, GenContext};
 use aide::openapi::{MediaType, Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, Response, StatusCode};
 use aide::{OperationOutput, UseApi};
 use axum::Json;
-use axum::http::{Method, header};
+use axum::http::header;
 use axum::response::IntoResponse as _;
 use mesh30k_api::live::LiveMessage;
+use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
 use schemars::Schema;
 use schemars::generate::SchemaSettings;
@@ -77,11 +78,8 @@ fn request(route: &Route, context: &mut GenContext) -> Operation {
         ..Operation::default()
     };
     (route.takes)(context, &mut operation);
-    if operation.security.is_empty() {
-        let method = if route.method == "get" { Method::GET } else { Method::POST };
-        for scheme in auth::schemes(auth::roles(&method, route.path)) {
-            scheme.opens(&mut operation);
-        }
+    for scheme in auth::schemes(Permission::of(&route.method.to_uppercase(), route.path)) {
+        scheme.opens(&mut operation);
     }
     for parameter in operation.parameters.iter_mut().filter_map(ReferenceOr::as_item_mut) {
         match parameter {

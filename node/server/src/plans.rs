@@ -64,7 +64,11 @@ async fn run(State(state): State<ApiState>, _: Owner, Segment(id): Segment<Strin
 }
 
 fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {
-    let Caller::Spender(token) = caller else { return Ok(None) };
+    let token = match caller {
+        Caller::Owner => return Ok(None),
+        Caller::Login => return Err(ApiError::unauthorized("a dashboard login cannot write plans; use the CLI")),
+        Caller::Spender(token) => token,
+    };
     let row = state.tokens().row(token).ok_or_else(|| ApiError::unauthorized("the token has been revoked"))?;
     Ok(Some(Proposer { token, name: row.name.to_string() }))
 }

@@ -1,4 +1,4 @@
-//! Passes the dashboard's API requests on to the node, with the node's token.
+//! Passes the dashboard's API requests on to the node, with the node's token but the scope of a login.
 //!
 //! The blocking API client is unsuitable here. It cannot propagate backpressure or a disconnect from the browser to the
 //! node.
@@ -11,6 +11,7 @@ use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use futures::{StreamExt as _, stream};
+use mesh30k_api::permissions::AS_LOGIN_HEADER;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -52,7 +53,7 @@ async fn send(node: &mut BufReader<TcpStream>, authority: &str, token: &str, req
     // In HTTP/1.0 the response body follows the headers without chunked encoding.
     let head = format!(
         "{} {path} HTTP/1.0\r\nHost: {authority}\r\nAuthorization: Bearer {token}\r\nContent-Type: {kind}\r\n\
-         Content-Length: {}\r\n\r\n",
+         {AS_LOGIN_HEADER}: 1\r\nContent-Length: {}\r\n\r\n",
         parts.method,
         body.size_hint().lower()
     );

@@ -11,6 +11,7 @@ use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, Step};
@@ -139,7 +140,7 @@ async fn order(State(dashboard): Shared, body: Body, step: Step) -> Response {
 }
 
 async fn forward(State(dashboard): Shared, request: Request) -> Response {
-    if !mesh30k_server::is_open_to_dashboard(request.method(), request.uri().path()) {
+    if !Permission::of(request.method().as_str(), request.uri().path()).is_granted_to(Scope::Login) {
         return problem(StatusCode::FORBIDDEN, "the dashboard may not use this route; use the CLI");
     }
     if request.body().size_hint().exact().is_none() {
@@ -175,6 +176,7 @@ mod tests {
     #[test]
     fn relay_checks_its_own_token_and_sends_the_nodes() {
         async fn echo(headers: HeaderMap, body: String) -> Json<Value> {
+            assert!(headers.contains_key(mesh30k_api::permissions::AS_LOGIN_HEADER));
             Json(json!([headers[header::AUTHORIZATION].to_str().unwrap(), body]))
         }
         let runtime = tokio::runtime::Runtime::new().unwrap();

@@ -28,7 +28,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use self::composer::Composer;
-use super::bearer::acts_for_owner;
+use super::bearer::may_operate;
 use super::earnings::EarningsCache;
 use super::openapi::EventStream;
 use super::problem::ApiError;
@@ -147,7 +147,7 @@ pub(super) async fn live(
         ))
     };
     let viewer = state.live().enter().ok_or_else(full)?;
-    let is_owner = acts_for_owner(&state, &headers);
+    let is_owner = may_operate(&state, &headers);
     let messages = stream::unfold(viewer, |mut viewer| async move { Some((viewer.next().await?, viewer)) })
         .filter(move |(name, _)| ready(is_owner || *name != "events"))
         .map(|(name, json)| Ok::<_, Infallible>(Event::default().event(name).data(json)));

@@ -12,7 +12,9 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::resources::Resources;
-use mesh30k_api::tasks::{CancelRequest, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry};
+use mesh30k_api::tasks::{
+    CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry,
+};
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::{History, NewTask, Task, TaskError};
 use schemars::JsonSchema;
@@ -86,12 +88,30 @@ async fn submit(
     caller: Caller,
     Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
-    if caller.token().is_some() && !spec.options.callers.is_empty() {
+    if !matches!(caller, Caller::Owner) && !spec.options.callers.is_empty() {
         return Err(ApiError::bad_request("only the node sets `callers`; remove it"));
+    }
+    if matches!(caller, Caller::Login) {
+        check_login_task(&spec)?;
     }
     let new = NewTask { token: caller.token(), ..NewTask::of_owner(spec) };
     let task = state.member()?.tasks.submit(new).await?;
     Ok(Json(task.status()))
+}
+
+/// Refuses what would give a login access to the owner's machine. The owner's CLI writes to a task's output directory,
+/// and reads the environment variables that its secrets name.
+fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
+    let action = if matches!(spec.program, Program::Native(_)) {
+        "run native programs"
+    } else if spec.options.output_dir.is_some() {
+        "set `output_dir`"
+    } else if !spec.options.secrets.is_empty() {
+        "set `secrets`"
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::refused(format!("a dashboard login cannot {action}; submit this task with the CLI")))
 }
 
 async fn show(
@@ -133,7 +153,9 @@ async fn retry(
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
     // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.
-    if task.token() != caller.token() && !request.secrets.is_empty() {
+    // A login could set variables such as `BASH_ENV` in the owner's job.
+    let is_submitter = task.token() == caller.token() && !matches!(caller, Caller::Login);
+    if !is_submitter && !request.secrets.is_empty() {
         return Err(ApiError::conflict("the task needs secrets, so only the person who submitted it can retry it"));
     }
     // A client that disconnects must not leave secrets behind for a task that never starts.

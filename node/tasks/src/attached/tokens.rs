@@ -1,6 +1,6 @@
 //! API tokens: the owner token, login tokens and spending tokens.
 //!
-//! A login token lets a browser act for the owner until it expires. A spending token can spend from the node's account,
+//! A login token lets a browser use the dashboard until it expires. A spending token can spend from the node's account,
 //! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
 //! A spending token with job rights stands for a person, who may also upload files and submit tasks.
 

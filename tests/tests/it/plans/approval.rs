@@ -36,6 +36,7 @@ fn only_approved_plans_run() {
     changed_tool_needs_a_new_approval(&scene);
     policy_denies_approves_and_fails_closed(&scene);
     tokens_can_only_propose(&scene);
+    login_cannot_reach_files(&scene);
     schedule_survives_restarts(&mut scene);
     resumed_run_does_not_overlap_its_schedule(&mut scene);
 }
@@ -150,6 +151,16 @@ fn tokens_can_only_propose(scene: &Scene) {
     (0..10).for_each(|number| drop(post(&spender, "/v1/plans", &proposal(&number.to_string()))));
     assert_eq!((count() - before, fs::read_dir(scene.plans.join("folders")).unwrap().count()), (8, 9));
     assert_eq!(scene.row(&plan)["may_run"], true);
+}
+
+fn login_cannot_reach_files(scene: &Scene) {
+    let made = post(&scene.owner, "/v1/logins", &json!({}));
+    let login = scene.owner.clone().with_token(made["token"].as_str().unwrap());
+    refused(&login, "/v1/plans", &scene.request(COPY), "a dashboard login cannot");
+    let program = json!({ "agent": { "name": "helper" } });
+    let options = json!({ "output_dir": scene.folder });
+    let task = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": [], "options": options });
+    refused(&login, "/v1/tasks", &task, "a dashboard login cannot set `output_dir`");
 }
 
 fn schedule_survives_restarts(scene: &mut Scene) {
