@@ -22,6 +22,8 @@ pub struct CouncilRequest {
     pub agents: Vec<AgentId>,
     /// Adds agents to `agents` by name.
     pub to: Vec<Recipient>,
+    /// Agents that are never asked. The node adds its own agents that do not allow the caller.
+    pub excluded: Vec<AgentId>,
     /// Includes human agents in the sample.
     pub include_humans: bool,
     /// Time until the answers are revealed (T), in microseconds. If absent, the node predicts it from the members' past

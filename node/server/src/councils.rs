@@ -25,11 +25,22 @@ pub(super) fn routes() -> Routes {
         .get("/v1/councils/{id}", report, "Get a council's report")
 }
 
+/// Resolves the members' names, and excludes the agents that the caller may not ask. Their host cannot do that, because
+/// a council is signed with the owner's key.
+async fn resolve(state: &ApiState, caller: Caller, request: CouncilRequest) -> Result<CouncilRequest, ApiError> {
+    let mut request = events(state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
+    if !matches!(caller, Caller::Owner) {
+        request.excluded.extend(state.member()?.attached.closed_to_delegates());
+    }
+    Ok(request)
+}
+
 async fn plan(
     State(state): State<ApiState>,
+    caller: Caller,
     Body(request): Body<CouncilRequest>,
 ) -> Result<Json<CouncilPlan>, ApiError> {
-    let request = events(&state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
+    let request = resolve(&state, caller, request).await?;
     Ok(Json(state.member()?.arrival.plan_council(&request).await.map_err(|error| problem(&error))?))
 }
 
@@ -38,8 +49,8 @@ async fn convene(State(state): State<ApiState>, Body(body): Body<HexBody>) -> Co
     Ok(AcceptedResponse(with_names(&state, report.map_err(|error| problem(&error))?)?))
 }
 
-async fn convene_own(State(state): State<ApiState>, _: Caller, Body(request): Body<CouncilRequest>) -> Convened {
-    let request = events(&state)?.resolve_council(request).await.map_err(|error| problem(&error))?;
+async fn convene_own(State(state): State<ApiState>, caller: Caller, Body(request): Body<CouncilRequest>) -> Convened {
+    let request = resolve(&state, caller, request).await?;
     let report = state.member()?.arrival.convene_own(&request).await;
     Ok(AcceptedResponse(with_names(&state, report.map_err(|error| problem(&error))?)?))
 }

@@ -65,6 +65,7 @@ impl Council {
             sample,
             agents: Vec::new(),
             to,
+            excluded: Vec::new(),
             include_humans: people,
             in_us: self.lead.map(Span::us),
         };

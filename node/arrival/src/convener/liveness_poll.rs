@@ -41,6 +41,7 @@ impl LivenessPoll {
     ) -> Result<Self, EventError> {
         request.agents.sort_unstable();
         request.agents.dedup();
+        request.excluded.sort_unstable();
         let members = request.sample.map_or(request.agents.len().max(1), |count| count as usize);
         if !(1..=MAX_MEMBERS).contains(&members) {
             return Err(InvalidCouncil::Members(members).into());
@@ -66,8 +67,11 @@ impl LivenessPoll {
                 || request.include_humans && capabilities.contains(Capabilities::REVIEW)
         };
         let matching = matching.filter(|agent| is_named || answers_questions(agent.capabilities));
+        let matching = matching.filter(|agent| request.excluded.binary_search(&agent.id).is_err());
         let free = matching.map(|agent| agent.id).filter(|agent| !context.quarantined.contains(agent));
         let called = sample(free, POLLED_MAX, seed);
+        // The plan lists every named agent, whether or not it was polled.
+        request.agents.retain(|agent| request.excluded.binary_search(agent).is_err());
         let mut awaited: BTreeMap<NodeId, Vec<AgentId>> = BTreeMap::new();
         for agent in called.iter().filter_map(|agent| topology.roster().agents.get(agent)) {
             if agent.node == context.me || !context.view.is_gone(agent.cluster.sector, agent.node, now) {

@@ -86,13 +86,14 @@ async fn quotes(State(state): State<ApiState>, _: Owner) -> Answer<QuotesAnswer>
 async fn submit(
     State(state): State<ApiState>,
     caller: Caller,
-    Body(spec): Body<TaskSpec, SPEC_BYTES_MAX>,
+    Body(mut spec): Body<TaskSpec, SPEC_BYTES_MAX>,
 ) -> Answer<TaskStatus> {
     if !matches!(caller, Caller::Owner) && !spec.options.callers.is_empty() {
         return Err(ApiError::bad_request("only the node sets `callers`; remove it"));
     }
     if matches!(caller, Caller::Login) {
         check_login_task(&spec)?;
+        spec.options.is_delegated = true;
     }
     let new = NewTask { token: caller.token(), ..NewTask::of_owner(spec) };
     let task = state.member()?.tasks.submit(new).await?;

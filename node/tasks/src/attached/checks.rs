@@ -13,6 +13,7 @@ use mesh30k_types::failure::Failure;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use super::delegates::check_delegate;
 use super::{Attached, Origin};
 
 /// Timeout of a checking agent for one answer, including the wait for a slot.
@@ -32,17 +33,22 @@ pub(crate) struct JobChecks {
 }
 
 impl Attached {
-    /// Validates a requester's checks.
+    /// Validates a requester's checks. `is_delegated` is false for the node's owner.
     ///
     /// # Errors
-    /// Explains which check is invalid, or which checking agent is not attached to this node.
-    pub async fn compile_checks(&self, checks: Vec<Check>) -> Result<Checks, Failure> {
+    /// Explains which check is invalid, or which checking agent is not attached to this node or refuses the requester.
+    pub async fn compile_checks(&self, checks: Vec<Check>, is_delegated: bool) -> Result<Checks, Failure> {
         let checks = off_thread(move || Checks::try_from(checks)).await?;
         let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
         if let Some(name) = checks.agents().find(|name| self.present(*name).is_none()) {
             return Err(Failure::invalid(format!(
                 "the checking agent {name} is not attached to this node; see `mesh30k agent list`"
             )));
+        }
+        if is_delegated {
+            for row in self.rows().iter().filter(|row| checks.agents().any(|name| name == row.name)) {
+                check_delegate(row, &row.owner)?;
+            }
         }
         Ok(checks)
     }

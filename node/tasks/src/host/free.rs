@@ -237,7 +237,7 @@ impl Host {
             }
             Work::Call(call) => {
                 self.check_accepting()?;
-                self.agree_on_call(call, order.rate, from.account).map(drop)
+                self.agree_on_call(call, request, from.account).map(drop)
             }
         }
     }

@@ -43,6 +43,7 @@ use self::free::FreeEntry;
 use self::run::{Outcome, Run, Terms};
 pub use self::runs::HostedPart;
 use self::runs::Runs;
+use crate::attached::check_delegate;
 use crate::executor::{Executor, Inputs, Origin, RunOptions};
 use crate::kill_switch::before_start;
 use crate::seal::output_key;
@@ -246,24 +247,29 @@ impl Host {
                 let agreed = terms.prepaid_rate.or(quoted).filter(|rate| *rate == offered);
                 agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
             }
-            Work::Call(call) => self.agree_on_call(call, offered, terms.payer),
+            Work::Call(call) => self.agree_on_call(call, request, terms.payer),
             Work::Native(_) => Err(Failure::declined("native jobs are free, but the order names an escrow")),
         }
     }
 
-    /// Checks that an attached agent takes a call at the rate `offered`. Returns the rate that it charges.
-    fn agree_on_call(&self, call: &AgentCall, offered: Uftns, caller: AccountId) -> Result<Uftns, Failure> {
+    /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it charges.
+    fn agree_on_call(&self, call: &AgentCall, request: &RunRequest, caller: AccountId) -> Result<Uftns, Failure> {
+        let offered = request.order.message.rate;
         let services = &self.services;
         // The requester's registry may be a few seconds old, and another program may now have this agent id.
         let row = services.attached.row(call.agent);
         let row = row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
         let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
-        let rate = row.ok_or_else(absent)?.price_uftns;
+        let row = row.ok_or_else(absent)?;
         self.check_caller(call.agent, call.name, caller)?;
+        if request.chain.is_delegated {
+            // A requester would send a forbidden order again.
+            check_delegate(&row, &caller).map_err(|refusal| Failure::declined(refusal.detail))?;
+        }
         if call.input.size > INPUT_BYTES_MAX as u64 {
             return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
         }
-        Ok(rate)
+        Ok(row.price_uftns)
     }
 
     /// Drives `work` until the run is cancelled or the kill switch ends it. Returns `None` if the node stops.

@@ -51,6 +51,8 @@ pub(super) struct Open {
     /// The host checks the name, because agent ids are reused.
     pub(super) name: AgentName,
     pub(super) endpoint: Endpoint,
+    /// True if a token made the call, and not the owner of the requester's node.
+    pub(super) is_delegated: bool,
     pub(super) body: Vec<u8>,
 }
 

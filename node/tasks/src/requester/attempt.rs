@@ -29,6 +29,7 @@ use super::context::CallError;
 use super::funding::{Funding, HeldSlot};
 use super::remote_run::{AttemptError, RemoteRun};
 use super::survey::Target;
+use crate::attached::check_delegate;
 use crate::executor::{Finished, Inputs, Origin, RunOptions};
 use crate::services::blocking;
 use crate::verifier::FUEL_MARGIN;
@@ -136,6 +137,12 @@ impl Attempt {
     async fn run_here(&self, inputs: &Inputs) -> Result<Obtained, AttemptError> {
         let services = &self.funding.context.services;
         let executor = &self.funding.context.executor;
+        // The agent may have been attached again with another allowlist since the survey.
+        if self.funding.task.submission.is_delegated()
+            && let Some(row) = self.target.agent.and_then(|agent| services.attached.row(agent))
+        {
+            check_delegate(&row, &row.owner).map_err(|refusal| Failure::declined(refusal.detail))?;
+        }
         self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
         self.state.own_run.get_or_init(|| executor.job_table.begin_own_run());
         let gate = StartGate::default();

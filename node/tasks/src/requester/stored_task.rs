@@ -97,7 +97,13 @@ impl StoredTask {
         let elapsed_ms = self.record().elapsed_ms(now());
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
         let at_most_once = options.at_most_once || options.is_group();
-        CallChain { remaining_ms, callers: options.callers.clone(), at_most_once, must_not_queue: options.at_most_once }
+        CallChain {
+            remaining_ms,
+            callers: options.callers.clone(),
+            at_most_once,
+            must_not_queue: options.at_most_once,
+            is_delegated: self.submission.is_delegated(),
+        }
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, TaskRecord> {

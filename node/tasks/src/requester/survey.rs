@@ -19,6 +19,7 @@ use mesh30k_types::failure::Failure;
 
 use super::context::Context;
 use super::hosts::Shortlist;
+use crate::attached::check_delegate;
 
 /// Maximum number of slots that a host on a public network is believed to have.
 pub(super) const SLOTS_MAX: u32 = 64;
@@ -285,8 +286,14 @@ impl Surveyor<'_> {
             if self.closes_cycle(survey, row.agent) {
                 continue;
             }
-            // A token that could call a tool would not need the owner's approval of a plan.
-            if row.tools > 0 && (self.submission.token.is_some() || agents.name.is_none()) {
+            if self.submission.is_delegated()
+                && let Err(refusal) = check_delegate(&row, &row.owner)
+            {
+                survey.obstacle = Some(refusal);
+                survey.is_forbidden = true;
+                continue;
+            }
+            if row.tools > 0 && agents.name.is_none() {
                 survey.obstacle = Some(Failure::forbidden(format!(
                     "only the node's owner may call the tools of {}, by name",
                     row.name

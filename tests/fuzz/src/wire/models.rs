@@ -36,6 +36,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         terms: Terms { agent: AgentId(5), rate: Uftns(1_000) },
         name: "m".parse().expect("the name is valid"),
         endpoint: Endpoint::Chat,
+        is_delegated: true,
         body: br#"{"model":"m","messages":[{"role":"user","content":[{"type":"text","text":"hi"}]}]}"#.to_vec(),
     };
     let event = r#"{"choices":[{"delta":{"content":"hi"}}],"usage":{"prompt_tokens":9,"completion_tokens":1}}"#;

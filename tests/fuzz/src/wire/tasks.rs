@@ -101,6 +101,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
             callers: vec![AgentId(4)],
             at_most_once: true,
             must_not_queue: true,
+            is_delegated: true,
         },
         purpose: Purpose::default(),
         token: "ben".parse().ok(),

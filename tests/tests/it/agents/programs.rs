@@ -11,6 +11,7 @@ use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::process::Signal;
+use serde_json::{Value, json};
 
 use super::shell_at;
 
@@ -133,10 +134,38 @@ fn stopped_program_gets_sigterm_then_sigkill(host: &Host, signal: Signal) {
     assert_eq!(host.file("signals"), "TERM\n");
 }
 
+fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
+    let issue = |path: &str, request: Value| {
+        let made: Value = host.owner.post(path, &request).unwrap();
+        host.owner.clone().with_token(made["token"].as_str().unwrap())
+    };
+    let guest = issue("/v1/tokens", json!({ "name": "guest", "limit_uftns": 100_000_000 }));
+    let login = issue("/v1/logins", json!({}));
+    let call: Value = guest.post("/v1/calls", &json!({ "agent": "private", "input": "?" })).unwrap();
+    let parts = json!([{ "name": "", "stdin": host.owner.put_blob_bytes(b"?").unwrap() }]);
+    let program = json!({ "agent": { "name": "private" } });
+    let spec = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": parts, "options": {} });
+    let task: Value = login.post("/v1/tasks", &spec).unwrap();
+    for submitted in [call, task] {
+        let path = format!("/v1/tasks/{}", submitted["id"].as_str().unwrap());
+        wait_until("the task is refused", OUTCOME_TIMEOUT, || {
+            let status = host.owner.text(&path).unwrap();
+            status.contains("does not allow calls from tokens").then_some(()).ok_or(status)
+        });
+    }
+    let request = CouncilRequest { question: "?".to_owned(), agents: vec![private.agent], ..CouncilRequest::default() };
+    assert!(councils::convene_own(&guest, &request).is_err());
+    let shared = host.row("shared").agent;
+    let mixed = CouncilRequest { agents: vec![private.agent, shared], ..request };
+    let plan = || councils::plan(&login, &mixed).map_err(|error| error.to_string());
+    assert_eq!(wait_until("the council is planned", OUTCOME_TIMEOUT, plan).agents, [shared]);
+}
+
 fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remote: &Shell) {
     let operator = mesh.wallet("operator", 1);
     let _private = host.attach("private", "--allow owner", "echo called >> calls; echo yes");
-    let _shared = host.attach("shared", &format!("--allow {}", operator.account()), "echo yes");
+    let accounts = format!("--allow {} --allow {}", operator.account(), host.row("private").owner);
+    let _shared = host.attach("shared", &accounts, "echo yes");
     let [private, shared] = ["private", "shared"].map(|name| host.row(name));
     let listed = host.shell.run_ok("agent list");
     assert!(listed.contains(&private.full_name()) && listed.contains(&format!("owner, {}", operator.account())));
@@ -153,6 +182,7 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
             == MemberState::Absent(MissReason::NotAllowed)
     };
     assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
+    delegates_are_not_the_owner(host, &private);
     assert_eq!(host.file("calls"), "");
     assert_eq!(host.shell.run_ok("run private --text ?"), "yes\n");
 

@@ -7,7 +7,7 @@ use mesh30k_ledger::types::{AccountId, AddressError};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The callers that an agent accepts. The account of the agent's node is always accepted, even by an empty list. The
+/// The callers that an agent accepts. The owner of the agent's node is always accepted, even by an empty list. The
 /// default accepts anyone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AllowList(pub Vec<Caller>);
@@ -18,7 +18,7 @@ pub struct AllowList(pub Vec<Caller>);
 #[schemars(extend("pattern" = "^(anyone|owner|ftns1[02-9ac-hj-np-z]{38})$"))]
 pub enum Caller {
     Anyone,
-    /// The account of the agent's node.
+    /// The owner of the agent's node, but not the node's tokens, logins and agents.
     Owner,
     Account(AccountId),
 }
@@ -32,7 +32,14 @@ impl AllowList {
     /// Returns whether `caller` may call an agent whose node has the account `owner`.
     #[must_use]
     pub fn allows(&self, owner: &AccountId, caller: &AccountId) -> bool {
-        caller == owner || self.0.contains(&Caller::Anyone) || self.0.contains(&Caller::Account(*caller))
+        caller == owner || self.allows_delegates_of(caller)
+    }
+
+    /// Returns whether the tokens, logins and agents that use the account `caller` may call the agent. They are not the
+    /// owner, so the list must name even the account of the agent's own node.
+    #[must_use]
+    pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
+        self.0.contains(&Caller::Anyone) || self.0.contains(&Caller::Account(*caller))
     }
 }
 
@@ -104,5 +111,12 @@ mod tests {
         assert_eq!(accepted(&[friend.to_string().as_str()]), [true, true, false]);
         assert_eq!(accepted(&["owner", "anyone"]), [true; 3]);
         assert!("everyone".parse::<Caller>().is_err());
+    }
+
+    #[test]
+    fn delegates_of_the_owner_need_an_entry() {
+        let owner = AccountId([1; 20]);
+        let entries = [Caller::Owner, Caller::Account(AccountId([2; 20])), Caller::Account(owner), Caller::Anyone];
+        assert_eq!(entries.map(|entry| AllowList(vec![entry]).allows_delegates_of(&owner)), [false, false, true, true]);
     }
 }

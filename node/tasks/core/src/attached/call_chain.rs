@@ -17,6 +17,8 @@ pub struct CallChain {
     pub at_most_once: bool,
     /// True if the requester takes an accepted order for a started one, so that a busy host must refuse it.
     pub must_not_queue: bool,
+    /// True if a token, a login or an agent made the call, and not the owner of the requester's node.
+    pub is_delegated: bool,
 }
 
 impl CallChain {

@@ -54,6 +54,12 @@ impl Submission {
         Person { node: self.requester, token: self.token_name }
     }
 
+    /// Returns whether a token, a login or an agent submitted the task, and not the node's owner.
+    #[must_use]
+    pub const fn is_delegated(&self) -> bool {
+        self.token.is_some() || self.spec.options.is_delegated
+    }
+
     /// Returns how the task is verified. The node fills this in when it accepts the task.
     #[must_use]
     pub fn verify(&self) -> Verify {

@@ -199,9 +199,12 @@ impl Session {
             self.logged.update(|record| record.footprint = footprint);
         }
         shared.router().on_ended(agent);
+        let is_own = server.host == shared.context.services.me();
         let has_failed = match &outcome {
             Ok(_) => false,
             Err(AttemptError::Error(error)) if error.code == FailureCode::Budget => attempt.unpaid_since.is_some(),
+            // A server that refuses a token still serves the owner.
+            Err(AttemptError::Error(error)) if error.code == FailureCode::Forbidden && is_own => false,
             Err(AttemptError::Error(error)) => error.code.retry() != Retry::Never,
             Err(AttemptError::Status(head, _)) => matches!(head.status, 401 | 403 | 429 | 502..=504),
             Err(AttemptError::Cancelled) => {
@@ -326,7 +329,8 @@ impl Attempt<'_> {
         let started = monotonic();
         loop {
             let (request, timeout) = if index == 0 {
-                let open = Open { terms, name, endpoint: call.endpoint, body: call.body.to_vec() };
+                let is_delegated = call.token.is_some();
+                let open = Open { terms, name, endpoint: call.endpoint, is_delegated, body: call.body.to_vec() };
                 (
                     Request::Open(open, read),
                     READ_TIMEOUT + Duration::from_millis(call.body.len() as u64 / BYTES_PER_MS_MIN),

@@ -34,6 +34,7 @@ use super::Prompt;
 use super::wire::{
     Batch, CallId, DESCRIBED_MAX, Described, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Subject, Terms,
 };
+use crate::attached::check_delegate;
 use crate::executor::{Executor, NewJob};
 use crate::host::Host;
 use crate::requester::{Context, FreeWork};
@@ -216,6 +217,9 @@ impl ModelHost {
         if !services.attached.allows(agent, &from.account) {
             let account = from.account;
             return Err(Failure::forbidden(format!("the owner of {name} does not allow calls from account {account}")));
+        }
+        if open.is_delegated {
+            check_delegate(&row, &from.account)?;
         }
         if services.mesh.sectors().quarantined().contains(&agent) {
             return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
