@@ -3,20 +3,34 @@
 //! The extractors in `bearer` then tell a handler who is calling.
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{Request, State};
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, Method};
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
+use futures::future::BoxFuture;
+use futures::{FutureExt as _, TryStreamExt as _, stream};
 use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
+use mesh30k_ledger::types::Hash;
+use mesh30k_runtime::access::ROUTE_CLASSES;
 use mesh30k_tasks::attached::Tokens;
 
 use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
-use super::body_budget::BodyBudgets;
 use super::hosts::{AllowedHosts, is_remote};
+use super::live::VIEWERS_MAX;
 use super::problem::ApiError;
+use super::shares::{Pool, Share, Shares};
 use super::state::Member;
+use super::tasks::DOWNLOADS_MAX;
+
+/// How often an open stream checks that its token is still valid. Polling also notices an expiry.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
+const REVOKED: &str = "the token has expired or was revoked during this request";
+/// The MCP server holds about this many copies of a message while it translates it into a request.
+const MCP_COPIES: u64 = 4;
 
 /// Returns the permission that `request` needs.
 pub(super) fn permission_of(request: &Request) -> Permission {
@@ -38,7 +52,7 @@ pub(super) struct Auth {
     pub(super) tokens: Tokens,
     pub(super) hosts: AllowedHosts,
     pub(super) member: Arc<OnceLock<Member>>,
-    pub(super) bodies: BodyBudgets,
+    pub(super) shares: Shares,
 }
 
 impl Auth {
@@ -86,6 +100,26 @@ impl Auth {
         };
         Err(refusal(permission, problem))
     }
+
+    /// Takes the request's share. The owner needs none. Neither do its agents for their jobs, nor the requests with
+    /// which the owner's client finds the node and its token.
+    fn share(&self, request: &Request, scope: Option<Scope>) -> Result<Option<Arc<Share>>, ApiError> {
+        if scope == Some(Scope::Owner)
+            || matches!(permission_of(request), Permission::Work | Permission::Public | Permission::FindOwner)
+        {
+            return Ok(None);
+        }
+        let holder = scope.map(|_| Hash::of(token(request.headers()).as_bytes()));
+        let pool = pool_of(request.uri().path()).ok_or_else(ApiError::broken)?;
+        self.shares.admit(holder, scope, pool).map(Some)
+    }
+
+    /// Waits until the token in `headers` no longer has `scope`.
+    async fn revoked(self: Arc<Self>, headers: HeaderMap, scope: Option<Scope>) {
+        while self.scope(&headers) == scope {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
+    }
 }
 
 fn needs_job_rights(permission: Permission) -> bool {
@@ -107,28 +141,66 @@ fn refusal(permission: Permission, problem: &str) -> ApiError {
     })
 }
 
-/// Refuses an unauthorised request before its body is read.
-pub(super) async fn authorize(State(auth): State<Arc<Auth>>, mut request: Request, next: Next) -> Response {
-    if let Err(error) = auth.check(&request) {
-        return error.into_response();
+/// Returns the tightest concurrency limit that applies to `path`.
+fn pool_of(path: &str) -> Option<Pool> {
+    if path == "/v1/live" {
+        return Some(Pool { paths: &["/v1/live"], places: VIEWERS_MAX });
     }
-    // The share lasts until the response, because the handler holds the parsed body.
-    let spender = auth.tokens.spender(token(request.headers()));
-    let share = match spender.map(|spender| auth.bodies.share(spender)).transpose() {
-        Ok(share) => share,
-        Err(error) => return error.into_response(),
-    };
-    if let Some(share) = &share {
-        request.extensions_mut().insert(Arc::clone(share));
+    if path.ends_with("/output") {
+        return Some(Pool { paths: &["/output"], places: DOWNLOADS_MAX });
     }
-    next.run(request).await
+    let class = ROUTE_CLASSES.into_iter().find(|class| class.has(path))?;
+    Some(Pool { paths: class.prefixes, places: class.at_once })
+}
+
+/// Refuses a request that is unauthorised or exceeds its caller's share, before its body is read. A long poll or a
+/// stream does not outlive its token.
+pub(super) async fn authorize(
+    State(auth): State<Arc<Auth>>,
+    mut request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let scope = auth.check(&request)?;
+    let Some(share) = auth.share(&request, scope)? else { return Ok(next.run(request).await) };
+    // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
+    if request.uri().path() == "/mcp" {
+        let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
+        let message_bytes = request.body().size_hint().upper().map_or(bytes_max, |bytes| bytes.min(bytes_max));
+        let held_bytes = message_bytes * MCP_COPIES;
+        let reserved = share.reserve(held_bytes).await?;
+        share.keep(reserved, held_bytes as usize);
+    }
+    request.extensions_mut().insert(Arc::clone(&share));
+    let headers = request.headers().clone();
+    let is_read = request.method() == Method::GET;
+    let response = next.run(request).await;
+    if is_read && scope.is_some() && auth.scope(&headers) != scope {
+        return Err(ApiError::unauthorized(REVOKED));
+    }
+    if response.body().size_hint().exact().is_some() {
+        return Ok(response);
+    }
+    let revoked = auth.revoked(headers, scope).boxed();
+    Ok(response.map(|body| guard_stream(body, revoked, share)))
+}
+
+/// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look complete.
+fn guard_stream(body: Body, revoked: BoxFuture<'static, ()>, share: Arc<Share>) -> Body {
+    let state = (body.into_data_stream(), revoked, share);
+    Body::from_stream(stream::try_unfold(state, |(mut chunks, mut revoked, share)| async move {
+        let chunk = tokio::select! {
+            biased;
+            () = &mut revoked => return Err(axum::Error::new(REVOKED)),
+            chunk = chunks.try_next() => chunk?,
+        };
+        Ok::<_, axum::Error>(chunk.map(|chunk| (chunk, (chunks, revoked, share))))
+    }))
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
 
-    use axum::body::Body;
     use mesh30k_api::permissions::{AS_LOGIN_HEADER, ROUTES};
     use mesh30k_api::tokens::{JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
     use mesh30k_ledger::types::{TimeMs, Uftns};
@@ -153,7 +225,7 @@ mod tests {
 
     fn auth(folder: &tempfile::TempDir) -> Auth {
         let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default(), bodies: BodyBudgets::default() }
+        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default(), shares: Shares::default() }
     }
 
     /// Returns every route that admits a request with `headers`, as `METHOD path`.
@@ -286,5 +358,26 @@ mod tests {
         let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
         let owner = format!("Bearer {}", serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
         assert_eq!(admitted(&auth, &[PROXIED[0], ("authorization", owner.as_str()), (AS_LOGIN_HEADER, "1")]), login);
+    }
+
+    #[tokio::test]
+    async fn stream_holds_its_share_and_ends_with_its_login() {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = Arc::new(auth(&folder));
+        let login = auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token;
+        let request = Request::get("/v1/live").header("authorization", format!("Bearer {login}"));
+        let request = request.body(Body::empty()).unwrap();
+        let scope = auth.check(&request).unwrap();
+        let open = || {
+            let share = auth.share(&request, scope).ok().flatten()?;
+            let revoked = Arc::clone(&auth).revoked(request.headers().clone(), scope).boxed();
+            let silent = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
+            Some(guard_stream(silent, revoked, share).into_data_stream())
+        };
+        let mut streams: Vec<_> = std::iter::from_fn(open).take(VIEWERS_MAX).collect();
+        assert_eq!(streams.len(), VIEWERS_MAX / 2);
+        assert!(streams[0].try_next().now_or_never().is_none());
+        auth.tokens.log_out(None).unwrap();
+        assert!(streams[0].try_next().await.is_err());
     }
 }

@@ -20,9 +20,9 @@ use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-use super::body_budget::BodyShare;
 use super::problem::ApiError;
 use super::server::BODY_BYTES_MAX;
+use super::shares::Share;
 
 /// Maximum duration of a long poll.
 const WAIT_MS_MAX: u64 = 60_000;
@@ -63,18 +63,19 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
         if !is_json(request.headers()) {
             return Err(ApiError::not_json("send the body with content-type: application/json"));
         }
+        let share = request.extensions_mut().remove::<Arc<Share>>();
+        let bytes_max = share.as_ref().map_or(BYTES_MAX, |share| share.bytes_max().min(BYTES_MAX));
         // Reject an oversized Content-Length without reading the body.
-        if request.body().size_hint().lower() > BYTES_MAX as u64 {
-            return Err(body_too_large(BYTES_MAX));
+        if request.body().size_hint().lower() > bytes_max as u64 {
+            return Err(body_too_large(bytes_max));
         }
-        DefaultBodyLimit::max(BYTES_MAX).apply(&mut request);
-        let share = request.extensions_mut().remove::<Arc<BodyShare>>();
-        let expected_bytes = request.body().size_hint().upper().unwrap_or(BYTES_MAX as u64);
+        DefaultBodyLimit::max(bytes_max).apply(&mut request);
+        let expected_bytes = request.body().size_hint().upper().unwrap_or(bytes_max as u64);
         let reserved = match &share {
             Some(share) => Some(share.reserve(expected_bytes).await?),
             None => None,
         };
-        let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, BYTES_MAX))?;
+        let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;
         if let Some((share, reserved)) = share.zip(reserved) {
             share.keep(reserved, bytes.len());
         }

@@ -7,7 +7,8 @@
 //!
 //! 1. `connections` limits the number of connections, and closes idle and stalled ones.
 //! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
-//! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`].
+//! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`]. `shares` bounds
+//!    each caller's requests and bytes.
 //! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
 //! 5. A handler reads from, or calls into, the node's components through [`ApiState`].
 //! 6. `problem` turns any error into RFC 9457 problem details.
@@ -25,7 +26,6 @@ mod alerts;
 mod auth;
 mod bearer;
 mod blobs;
-mod body_budget;
 mod calls;
 mod carbon;
 mod conflicts;
@@ -70,6 +70,7 @@ mod safety;
 mod sampler;
 mod search;
 mod server;
+mod shares;
 mod signer;
 mod stakes;
 mod starting;

@@ -11,12 +11,12 @@ use axum::middleware;
 use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize};
-use super::body_budget::BodyBudgets;
 use super::connections::{self, Limits};
 use super::guard::{Guard, guard};
 use super::hosts::AllowedHosts;
 use super::problem::ApiError;
 use super::routes::Routes;
+use super::shares::Shares;
 use super::state::ApiState;
 use super::{
     agents, calls, carbon, dashboard, dry_run, events, feeds, gov, harness, health, ledger, live, market, mesh, proofs,
@@ -44,7 +44,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
         tokens: access.tokens,
         hosts: access.hosts.clone(),
         member: state.member_cell(),
-        bodies: BodyBudgets::default(),
+        shares: Shares::default(),
     });
     let api = routes().router.merge(dashboard::files()).merge(signer::routes()).merge(super::openai::routes());
     let api: Router = api.with_state(state);

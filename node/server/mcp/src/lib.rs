@@ -21,7 +21,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::routing::post;
 
-pub use server::{Directories, serve_stdio};
+pub use server::{Directories, MESSAGE_BYTES_MAX, serve_stdio};
 pub use upstream::Machine;
 
 /// Returns the `/mcp` route, which calls the node's routes in `api` directly.

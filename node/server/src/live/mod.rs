@@ -36,7 +36,7 @@ use super::state::ApiState;
 
 /// Maximum number of concurrent streams. Streams need their own limit, because the request guard stops counting a
 /// request once its response starts.
-const VIEWERS_MAX: usize = 32;
+pub(super) const VIEWERS_MAX: usize = 32;
 /// Maximum number of blocks plus transactions to scan per earnings request.
 const REQUEST_BUDGET: usize = 20_000;
 /// Interval between updates of the stream.

@@ -21,7 +21,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-pub(super) use self::output::OutputResponse;
+pub(super) use self::output::{DOWNLOADS_MAX, OutputResponse};
 use super::bearer::{Caller, Owner};
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;

@@ -21,7 +21,7 @@ const OCTET_STREAM: &str = "application/octet-stream";
 const CHUNK_BYTES: u64 = 256 << 10;
 /// Maximum number of concurrent downloads. The request guard does not limit them, because it releases its permit before
 /// the body is sent. Further requests get status 503.
-const DOWNLOADS_MAX: usize = 256;
+pub(crate) const DOWNLOADS_MAX: usize = 256;
 static DOWNLOADS: Semaphore = Semaphore::const_new(DOWNLOADS_MAX);
 
 /// A part's output archive, or status 204 if the part has no result yet.

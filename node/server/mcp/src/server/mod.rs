@@ -46,6 +46,7 @@ pub use self::directories::Directories;
 pub(crate) use self::http::serve_http;
 pub(crate) use self::pending::PendingCalls;
 use self::tool::Entry;
+pub use self::transport::MESSAGE_BYTES_MAX;
 use self::transport::Stdio;
 use crate::error::ToolError;
 use crate::upstream::{Machine, Upstream};

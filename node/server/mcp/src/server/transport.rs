@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader, Empty};
 use tokio::task::JoinHandle;
 
 /// Maximum size of a client's message.
-pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 20;
+pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
 /// Parses a message. A tool call's `arguments` may be null, an empty string or list, or a string of JSON.
 pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Value> {

@@ -1,0 +1,194 @@
+//! Fair-share limits on the requests of all callers but the owner.
+//!
+//! Together, these callers get three quarters of each concurrency limit. One caller may hold at most twice as many
+//! places as remain free (a dynamic threshold), so a few greedy callers leave room for the next one.
+//!
+//! Request bodies are bounded in bytes, for each caller and in total. A request waits for room before its body is read.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+use mesh30k_api::permissions::Scope;
+use mesh30k_tasks::attached::TokenId;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+use super::problem::ApiError;
+
+/// Room for the largest call, and for smaller requests beside it.
+const CALLER_BYTES_MAX: usize = 80 << 20;
+/// The same for the largest task specification.
+const JOB_CALLER_BYTES_MAX: usize = 192 << 20;
+const TOTAL_BYTES_MAX: usize = 512 << 20;
+/// The number of requests bounds bodies up to this size, so they never wait behind large ones.
+const SMALL_BODY_BYTES: u64 = 16 << 10;
+
+/// One of the server's concurrency limits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pool {
+    /// Tells the pools apart.
+    pub(super) paths: &'static [&'static str],
+    pub(super) places: usize,
+}
+
+/// A valid token, or `None` for all callers without one.
+type Holder = Option<TokenId>;
+
+/// What each caller with a request in progress holds. Clones share the same state.
+#[derive(Clone)]
+pub(super) struct Shares {
+    holdings: Arc<Mutex<BTreeMap<Holder, Holding>>>,
+    total_bytes: Arc<Semaphore>,
+}
+
+struct Holding {
+    places: BTreeMap<Pool, usize>,
+    bytes: Arc<Semaphore>,
+}
+
+/// One request's place and bytes. Dropping it returns them.
+pub(super) struct Share {
+    shares: Shares,
+    holder: Holder,
+    pool: Pool,
+    bytes: Arc<Semaphore>,
+    bytes_max: usize,
+    kept: OnceLock<ReservedBytes>,
+}
+
+/// Bytes from the caller's budget and from the total. A small body has none.
+pub(super) struct ReservedBytes(Vec<OwnedSemaphorePermit>);
+
+impl Default for Shares {
+    fn default() -> Self {
+        Self { holdings: Arc::default(), total_bytes: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)) }
+    }
+}
+
+impl Shares {
+    /// Takes a place in `pool`, unless the caller has used up its share.
+    pub(super) fn admit(&self, holder: Holder, scope: Option<Scope>, pool: Pool) -> Result<Arc<Share>, ApiError> {
+        let mut holdings = self.holdings();
+        let places_of = |holding: &Holding| holding.places.get(&pool).copied().unwrap_or(0);
+        let held = holdings.get(&holder).map_or(0, places_of);
+        let used: usize = holdings.values().map(places_of).sum();
+        let shared = pool.places / 4 * 3;
+        if held >= 2 * shared.saturating_sub(used) {
+            if holder.is_none() {
+                // The owner's client reads without a token until it gets status 401, and then uses the owner's reserve.
+                return Err(ApiError::unauthorized(format!(
+                    "callers without a token have their share of {held} concurrent requests; send a token"
+                )));
+            }
+            return Err(ApiError::unavailable(format!(
+                "this caller has its share of {held} concurrent requests of this kind, and {used} of {shared} shared \
+                 places are in use; retry later"
+            )));
+        }
+        let bytes_max = if scope == Some(Scope::Jobs) { JOB_CALLER_BYTES_MAX } else { CALLER_BYTES_MAX };
+        let unused = || Holding { places: BTreeMap::new(), bytes: Arc::new(Semaphore::new(bytes_max)) };
+        let holding = holdings.entry(holder).or_insert_with(unused);
+        holding.places.insert(pool, held + 1);
+        let bytes = Arc::clone(&holding.bytes);
+        Ok(Arc::new(Share { shares: self.clone(), holder, pool, bytes, bytes_max, kept: OnceLock::new() }))
+    }
+
+    fn holdings(&self) -> MutexGuard<'_, BTreeMap<Holder, Holding>> {
+        self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Share {
+    /// Returns the size of the largest body that fits the caller's budget.
+    pub(super) const fn bytes_max(&self) -> usize {
+        self.bytes_max
+    }
+
+    /// Waits until there is room for a body of up to `bytes`.
+    pub(super) async fn reserve(&self, bytes: u64) -> Result<ReservedBytes, ApiError> {
+        if bytes <= SMALL_BODY_BYTES {
+            return Ok(ReservedBytes(Vec::new()));
+        }
+        let permits = bytes.min(self.bytes_max as u64) as u32;
+        // The caller's budget comes first, so that one caller cannot fill the queue for the total.
+        let own = Arc::clone(&self.bytes).acquire_many_owned(permits).await.map_err(|_| ApiError::broken())?;
+        let total_bytes = Arc::clone(&self.shares.total_bytes);
+        let total = total_bytes.acquire_many_owned(permits).await.map_err(|_| ApiError::broken())?;
+        Ok(ReservedBytes(vec![own, total]))
+    }
+
+    /// Keeps the `bytes` that the body really has, and returns the rest.
+    pub(super) fn keep(&self, mut reserved: ReservedBytes, bytes: usize) {
+        for permit in &mut reserved.0 {
+            let unused_bytes = permit.num_permits().saturating_sub(bytes);
+            drop(permit.split(unused_bytes));
+        }
+        self.kept.get_or_init(move || reserved);
+    }
+}
+
+impl Drop for Share {
+    fn drop(&mut self) {
+        let mut holdings = self.shares.holdings();
+        let Some(holding) = holdings.get_mut(&self.holder) else { return };
+        holding.places.entry(self.pool).and_modify(|held| *held = held.saturating_sub(1));
+        if holding.places.values().all(|held| *held == 0) {
+            holdings.remove(&self.holder);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use mesh30k_ledger::types::Hash;
+
+    use super::*;
+
+    const POOL: Pool = Pool { paths: &["/v1/tasks"], places: 1_024 };
+
+    fn admit(shares: &Shares, token: u8) -> Option<Arc<Share>> {
+        shares.admit(Some(Hash([token; 32])), Some(Scope::Calls), POOL).ok()
+    }
+
+    /// Returns a request with a body of `bytes`, unless it would have to wait.
+    fn send(shares: &Shares, token: u8, bytes: usize) -> Option<Arc<Share>> {
+        let share = admit(shares, token)?;
+        let reserved = share.reserve(bytes as u64).now_or_never()?.ok()?;
+        share.keep(reserved, bytes);
+        Some(share)
+    }
+
+    #[test]
+    fn greedy_tokens_leave_places_for_others_and_for_the_owner() {
+        let shares = Shares::default();
+        let fill = |token: u8| std::iter::from_fn(|| admit(&shares, token)).collect::<Vec<_>>();
+        let polls: Vec<_> = (0..100).map(fill).collect();
+        let counts: Vec<usize> = polls.iter().map(Vec::len).collect();
+        assert_eq!(counts[..3], [512, 171, 57]);
+        assert_eq!(counts.iter().sum::<usize>(), 768);
+        assert!(shares.admit(None, None, Pool { paths: &["/openai"], ..POOL }).is_ok());
+        assert_eq!(shares.admit(None, None, POOL).err().unwrap().0.status, 401);
+        drop(polls);
+        assert!(shares.holdings().is_empty());
+    }
+
+    #[test]
+    fn large_body_delays_only_its_own_token() {
+        let shares = Shares::default();
+        let large = admit(&shares, 0).unwrap();
+        large.keep(large.reserve(u64::MAX).now_or_never().unwrap().unwrap(), CALLER_BYTES_MAX - (1 << 20));
+        assert!(send(&shares, 0, 1 << 20).is_some());
+        assert!(send(&shares, 0, 2 << 20).is_none());
+        assert!(send(&shares, 1, 2 << 20).is_some());
+        drop(large);
+        assert!(send(&shares, 0, 2 << 20).is_some());
+    }
+
+    #[test]
+    fn bodies_of_all_tokens_are_bounded_together() {
+        let shares = Shares::default();
+        let calls: Vec<_> = (0..100).filter_map(|token| send(&shares, token, 64 << 20)).collect();
+        assert_eq!(calls.len(), 8);
+        assert!(send(&shares, 200, 1_000).is_some());
+    }
+}
