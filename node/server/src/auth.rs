@@ -184,6 +184,16 @@ pub(super) async fn authorize(
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
 
+/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers it.
+pub(super) async fn authorize_tool(
+    State(auth): State<Arc<Auth>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    auth.check(&request)?;
+    Ok(next.run(request).await)
+}
+
 /// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look complete.
 fn guard_stream(body: Body, revoked: BoxFuture<'static, ()>, share: Arc<Share>) -> Body {
     let state = (body.into_data_stream(), revoked, share);

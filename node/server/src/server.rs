@@ -10,7 +10,7 @@ use axum::http::{Method, Uri};
 use axum::middleware;
 use tokio_util::sync::CancellationToken;
 
-use super::auth::{Auth, authorize};
+use super::auth::{Auth, authorize, authorize_tool};
 use super::connections::{self, Limits};
 use super::guard::{Guard, guard};
 use super::hosts::AllowedHosts;
@@ -48,9 +48,8 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
     });
     let api = routes().router.merge(dashboard::files()).merge(signer::routes()).merge(super::openai::routes());
     let api: Router = api.with_state(state);
-    // The middleware checks an MCP request once, on arrival. The gateway's own calls to `api` bypass it, and are
-    // limited by the handlers' extractors.
-    let gateways = mesh30k_mcp::routes(api.clone());
+    let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));
+    let gateways = mesh30k_mcp::routes(for_tools);
     let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
     connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown).await;
     Ok(())

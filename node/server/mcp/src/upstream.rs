@@ -8,6 +8,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request, header};
+use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::supervise::spawn_blocking;
@@ -34,7 +35,7 @@ pub trait Machine: Send + Sync {
     fn directories(&self) -> Directories;
 }
 
-/// A way to call the node's API. Both ways reach the same handlers, which check the token.
+/// A way to call the node's API. In both ways, the node checks the token's permissions.
 #[derive(Clone)]
 pub(crate) enum Upstream {
     /// Function calls, for the server inside the node.
@@ -43,9 +44,17 @@ pub(crate) enum Upstream {
     Http(Arc<dyn Machine>),
 }
 
-impl Upstream {
+/// The part of the node's API that one tool may use, whatever its token allows.
+#[derive(Clone)]
+pub(crate) struct ToolApi {
+    upstream: Upstream,
+    permissions: &'static [Permission],
+}
+
+impl ToolApi {
     pub(crate) async fn get<T: DeserializeOwned + Send + 'static>(&self, path: String) -> Result<T, ToolError> {
-        self.send(path, None).await
+        self.check("GET", &path)?;
+        self.upstream.send(path, None).await
     }
 
     pub(crate) async fn post<T: DeserializeOwned + Send + 'static>(
@@ -53,20 +62,35 @@ impl Upstream {
         path: &str,
         body: Value,
     ) -> Result<T, ToolError> {
-        self.send(path.to_owned(), Some(body)).await
+        self.check("POST", path)?;
+        self.upstream.send(path.to_owned(), Some(body)).await
     }
 
     /// Returns the client's machine, or `None` inside the node.
     pub(crate) fn machine(&self) -> Option<&dyn Machine> {
-        match self {
-            Self::InProcess { .. } => None,
-            Self::Http(machine) => Some(machine.as_ref()),
+        match &self.upstream {
+            Upstream::InProcess { .. } => None,
+            Upstream::Http(machine) => Some(machine.as_ref()),
         }
     }
 
     /// Returns the local files that tools may use. Inside the node there are none. May block.
     pub(crate) fn directories(&self) -> Directories {
         self.machine().map(Machine::directories).unwrap_or_default()
+    }
+
+    fn check(&self, method: &str, path_and_query: &str) -> Result<(), ToolError> {
+        let path = path_and_query.split_once('?').map_or(path_and_query, |(path, _)| path);
+        if self.permissions.contains(&Permission::of(method, path)) {
+            return Ok(());
+        }
+        Err(ToolError::new(format!("this tool has no permission for {method} {path:.80}")))
+    }
+}
+
+impl Upstream {
+    pub(crate) const fn limited_to(self, permissions: &'static [Permission]) -> ToolApi {
+        ToolApi { upstream: self, permissions }
     }
 
     /// Sends a POST request if there is a body, and a GET request otherwise.
@@ -163,14 +187,26 @@ mod tests {
 
     #[tokio::test]
     async fn in_process_requests_carry_the_token_and_return_refusals() {
-        let node = |token: Option<&'static str>| Upstream::InProcess {
-            api: Router::new().route("/echo", post(echo)),
-            authorization: token.map(HeaderValue::from_static),
+        let node = |token: Option<&'static str>| {
+            Upstream::InProcess {
+                api: Router::new().route("/echo", post(echo)),
+                authorization: token.map(HeaderValue::from_static),
+            }
+            .limited_to(&[Permission::Administer])
         };
         assert_eq!(node(Some("Bearer secret")).post::<Value>("/echo", json!([1])).await.unwrap(), json!([1]));
         for token in [None, Some("Bearer guessed")] {
             let error = node(token).post::<Value>("/echo", json!([1])).await.unwrap_err();
             assert_eq!(error.to_string(), "wrong token");
         }
+    }
+
+    #[tokio::test]
+    async fn tool_cannot_use_a_route_outside_its_permissions() {
+        let api = Router::new().route("/v1/calls", post(echo)).route("/v1/tokens", post(echo));
+        let authorization = Some(HeaderValue::from_static("Bearer secret"));
+        let node = Upstream::InProcess { api, authorization }.limited_to(&[Permission::Call]);
+        node.post::<Value>("/v1/calls?wait_ms=1", json!(1)).await.unwrap();
+        node.post::<Value>("/v1/tokens", json!(1)).await.unwrap_err();
     }
 }

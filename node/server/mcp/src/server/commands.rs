@@ -99,7 +99,7 @@ mod tests {
     use crate::upstream::Upstream;
 
     async fn freeze(scope: &str, reason: &str) -> Result<Value, ToolError> {
-        let node = Upstream::InProcess { api: axum::Router::new(), authorization: None };
+        let node = Upstream::InProcess { api: axum::Router::new(), authorization: None }.limited_to(&[]);
         Freeze { scope: scope.into(), reason: reason.into() }.call(Context::new(node, CancellationToken::new())).await
     }
 

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::ToolError;
-use crate::upstream::Upstream;
+use crate::upstream::ToolApi;
 
 /// Maximum time that a tool waits for a result. It is shorter than the timeouts of the API client and of MCP clients.
 const WAIT: Duration = Duration::from_secs(25);
@@ -22,7 +22,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(super) struct Context {
-    pub(super) node: Upstream,
+    pub(super) node: ToolApi,
     cancelled: CancellationToken,
     task: Arc<OnceLock<Watched>>,
 }
@@ -34,7 +34,7 @@ struct Watched {
 }
 
 impl Context {
-    pub(super) fn new(node: Upstream, cancelled: CancellationToken) -> Self {
+    pub(super) fn new(node: ToolApi, cancelled: CancellationToken) -> Self {
         Self { node, cancelled, task: Arc::default() }
     }
 

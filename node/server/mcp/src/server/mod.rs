@@ -32,6 +32,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_api::permissions::Permission::{Ask, Call, FollowWork, ProposePlans, ReadBudget, ReadMesh};
 use mesh30k_ledger::types::Hash;
 use rmcp::model::{
     CacheScope, CallToolRequestParams, CallToolResponse, CallToolResult, ContentBlock, Implementation, JsonObject,
@@ -51,24 +52,25 @@ use self::transport::Stdio;
 use crate::error::ToolError;
 use crate::upstream::{Machine, Upstream};
 
+/// Each tool with the permissions of the routes that it may use. The node checks that the token has them.
 static TOOLS: [Entry; 17] = [
-    Entry::of::<queries::Find>("find"),
-    Entry::of::<queries::Resources>("resources"),
-    Entry::of::<work::Ask>("ask"),
-    Entry::of::<work::Council>("council"),
-    Entry::of::<work::Submit>("submit"),
-    Entry::of::<run::Run>("run"),
-    Entry::of::<work::Wait>("wait"),
-    Entry::of::<work::Save>("save"),
-    Entry::of::<work::Cancel>("cancel"),
-    Entry::of::<plans::Actions>("plan_actions"),
-    Entry::of::<plans::Check>("plan_check"),
-    Entry::of::<plans::Simulate>("plan_simulate"),
-    Entry::of::<queries::Balance>("balance"),
-    Entry::of::<queries::Carbon>("carbon"),
-    Entry::of::<commands::Pay>("pay_command"),
-    Entry::of::<commands::Vote>("vote_command"),
-    Entry::of::<commands::Freeze>("freeze_command"),
+    Entry::of::<queries::Find>("find", &[ReadMesh]),
+    Entry::of::<queries::Resources>("resources", &[ReadMesh]),
+    Entry::of::<work::Ask>("ask", &[Call, FollowWork]),
+    Entry::of::<work::Council>("council", &[Ask, FollowWork]),
+    Entry::of::<work::Submit>("submit", &[Call, FollowWork]),
+    Entry::of::<run::Run>("run", &[Call, FollowWork]),
+    Entry::of::<work::Wait>("wait", &[Call, FollowWork]),
+    Entry::of::<work::Save>("save", &[Call, FollowWork]),
+    Entry::of::<work::Cancel>("cancel", &[FollowWork]),
+    Entry::of::<plans::Actions>("plan_actions", &[ProposePlans]),
+    Entry::of::<plans::Check>("plan_check", &[ProposePlans]),
+    Entry::of::<plans::Simulate>("plan_simulate", &[ProposePlans]),
+    Entry::of::<queries::Balance>("balance", &[ReadMesh, ReadBudget]),
+    Entry::of::<queries::Carbon>("carbon", &[ReadMesh]),
+    Entry::of::<commands::Pay>("pay_command", &[]),
+    Entry::of::<commands::Vote>("vote_command", &[]),
+    Entry::of::<commands::Freeze>("freeze_command", &[]),
 ];
 /// Cache lifetime of the tool list, in ms. The list changes only with a new release.
 const TOOLS_TTL_MS: u64 = 3_600_000;
@@ -94,7 +96,7 @@ impl Server {
         request: RequestContext<RoleServer>,
     ) -> Result<Value, ToolError> {
         let _slot = self.calls.begin(self.key, &request.ct)?;
-        let context = Context::new(self.node.clone(), request.ct);
+        let context = Context::new(self.node.clone().limited_to(tool.permissions), request.ct);
         let mut call = (tool.call)(arguments, context.clone());
         let result = match request.meta.get_progress_token() {
             Some(token) => tokio::select! {
@@ -166,6 +168,8 @@ pub fn serve_stdio(machine: impl Machine + 'static) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_api::permissions::Scope;
+
     use super::*;
 
     /// Asserts that `schema` uses only what every client understands, and only types that `arguments` can coerce.
@@ -208,6 +212,13 @@ mod tests {
                 include_str!("../../../../../docs/guides/mcp.md").contains(&format!("`{}`", tool.name)),
                 "{tool:?}"
             );
+        }
+    }
+
+    #[test]
+    fn no_tool_can_do_more_than_a_spending_token() {
+        for tool in &TOOLS {
+            assert!(tool.permissions.iter().all(|permission| permission.is_granted_to(Scope::Calls)), "{}", tool.name);
         }
     }
 }

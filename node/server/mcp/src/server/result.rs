@@ -7,14 +7,14 @@ use serde_json::{Value, json};
 
 use super::directories::Directories;
 use crate::error::ToolError;
-use crate::upstream::Upstream;
+use crate::upstream::ToolApi;
 
 /// Maximum text shown of stdout, of stderr, and of all files together. The result must fit in a model's context.
 const SHOWN_BYTES_MAX: usize = 16 << 10;
 const FILES_SHOWN: usize = 100;
 
 /// Returns the tool result for `call`. If it is a finished program, saves its files in the directory `out`.
-pub(super) async fn of(call: CallRow, node: Upstream, out: Option<String>) -> Result<Value, ToolError> {
+pub(super) async fn of(call: CallRow, node: ToolApi, out: Option<String>) -> Result<Value, ToolError> {
     let id = call.id;
     let (program, bill) = match call.state {
         CallState::Failed { reason, .. } => return Err(ToolError::new(reason)),

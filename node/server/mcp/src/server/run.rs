@@ -15,7 +15,7 @@ use super::directories::Directories;
 use super::result;
 use super::tool::Tool;
 use crate::error::ToolError;
-use crate::upstream::Upstream;
+use crate::upstream::ToolApi;
 
 /// Maximum total size of the local files of one call. In Base64, they fit in a request to the node.
 const LOCAL_BYTES_MAX: usize = 40 << 20;
@@ -79,7 +79,7 @@ impl Tool for Run {
 }
 
 impl Run {
-    fn request(self, node: Upstream) -> Result<CallRequest, ToolError> {
+    fn request(self, node: ToolApi) -> Result<CallRequest, ToolError> {
         let mut input = Input { directories: node.directories(), files: BTreeMap::new(), bytes: 0, paths: 0 };
         // Refuse before anything is paid.
         self.out.iter().try_for_each(|out| input.directories.confine_directory(out.as_ref()).map(drop))?;

@@ -3,6 +3,7 @@
 
 use std::pin::Pin;
 
+use mesh30k_api::permissions::Permission;
 use rmcp::model::{self, JsonObject, ToolAnnotations};
 use rmcp::schemars::JsonSchema;
 use serde::de::DeserializeOwned;
@@ -26,14 +27,15 @@ pub(super) trait Tool: DeserializeOwned + JsonSchema + Send + 'static {
 /// A type-erased entry in the tool table.
 pub(super) struct Entry {
     pub(super) name: &'static str,
+    pub(super) permissions: &'static [Permission],
     pub(super) call: fn(JsonObject, Context) -> ToolFuture,
     schema: fn() -> JsonObject,
     is_read_only: bool,
 }
 
 impl Entry {
-    pub(super) const fn of<T: Tool>(name: &'static str) -> Self {
-        Self { name, call: start::<T>, schema: schema::of::<T>, is_read_only: T::IS_READ_ONLY }
+    pub(super) const fn of<T: Tool>(name: &'static str, permissions: &'static [Permission]) -> Self {
+        Self { name, permissions, call: start::<T>, schema: schema::of::<T>, is_read_only: T::IS_READ_ONLY }
     }
 
     pub(super) fn describe(&self) -> model::Tool {
