@@ -26,6 +26,8 @@ const NEEDED_MAX: Size = Size { tasks: 100_000, parts: 1_000_000, bytes: 2 << 30
 /// One token may have a quarter of them.
 const TOKEN_NEEDED_MAX: Size =
     Size { tasks: NEEDED_MAX.tasks / 4, parts: NEEDED_MAX.parts / 4, bytes: NEEDED_MAX.bytes / 4 };
+/// All tokens together leave a quarter to the owner.
+const ALL_TOKENS_NEEDED_MAX: Size = TOKEN_NEEDED_MAX.plus(TOKEN_NEEDED_MAX).plus(TOKEN_NEEDED_MAX);
 /// A sweep is due after this much was submitted, or after this time.
 const SWEEP_AFTER: Size = Size { tasks: 256, parts: 10_000, bytes: 64 << 20 };
 const SWEEP_AFTER_MS: u64 = 60_000;
@@ -181,6 +183,8 @@ impl Retention {
         };
         if let Some(token) = token {
             fits("token", self.needed_by_token.get(&token).copied().unwrap_or_default(), TOKEN_NEEDED_MAX)?;
+            let of_tokens = self.needed_by_token.values().copied().fold(Size::default(), Size::plus);
+            fits("node's tokens", of_tokens, ALL_TOKENS_NEEDED_MAX)?;
         }
         fits("node", self.needed, NEEDED_MAX)
     }
@@ -269,5 +273,13 @@ mod tests {
         assert!(retention.is_sweep_due(None, ONE, later));
         retention.sweep(vec![Retained { is_needed: false, ..large }], ONE, later);
         retention.admit(None, ONE).unwrap();
+    }
+
+    #[test]
+    fn many_tokens_leave_room_for_the_owner() {
+        let mut retention = Retention::default();
+        let admitted = [1, 2, 3, 4].map(|token| retention.admit(Some(Hash([token; 32])), TOKEN_NEEDED_MAX).is_ok());
+        assert_eq!(admitted, [true, true, true, false]);
+        retention.admit(None, TOKEN_NEEDED_MAX).unwrap();
     }
 }

@@ -20,7 +20,9 @@ const TASK_BYTES: usize = 4_096;
 const PART_BYTES: usize = 256;
 const STRING_BYTES: usize = 40;
 /// One token may use a quarter of each limit.
-const TOKEN_DIVISOR: u64 = 4;
+const TOKEN_QUARTERS: u64 = 1;
+/// All tokens together leave a quarter to the owner.
+const ALL_TOKENS_QUARTERS: u64 = 3;
 
 /// How a task waits. Each kind has its own limits, so a full backlog cannot refuse the calls that running jobs make.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +50,7 @@ pub struct Weight {
 /// A task would exceed a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the queue is full: this {holder} would have {value}{unit} {kind}, but the limit is {limit}; wait for some to end, \
+    "the queue is full: {holder} would have {value}{unit} {kind}, but the limit is {limit}; wait for some to end, \
      or cancel some with `mesh30k task cancel`"
 )]
 pub struct QueueFull {
@@ -78,19 +80,32 @@ impl Occupancy {
     pub fn check(&self, weight: Weight) -> Result<(), QueueFull> {
         let kind = weight.kind;
         let tasks_max = if kind == TaskKind::Queued { QUEUED_MAX } else { UNQUEUED_MAX };
-        for token in weight.holders() {
-            let total = self.0.get(&(kind, token)).copied().unwrap_or_default();
+        let fits = |holder: &'static str, total: Total, quarters: u64| {
             let tasks = total.tasks.saturating_add(1);
             let mib = total.bytes.saturating_add(weight.bytes).div_ceil(1 << 20);
             for (unit, value, node_limit) in [("", tasks, tasks_max), (" MiB of", mib, MIB_MAX)] {
-                let holder = if token.is_some() { "token" } else { "node" };
-                let limit = if token.is_some() { node_limit / TOKEN_DIVISOR } else { node_limit };
+                let limit = node_limit.saturating_mul(quarters) / 4;
                 if value > limit {
                     return Err(QueueFull { holder, kind, unit, value, limit });
                 }
             }
+            Ok(())
+        };
+        let total_of = |token: Option<Hash>| self.0.get(&(kind, token)).copied().unwrap_or_default();
+        if weight.token.is_some() {
+            fits("this token", total_of(weight.token), TOKEN_QUARTERS)?;
+            fits("all tokens", self.total_of_tokens(kind), ALL_TOKENS_QUARTERS)?;
         }
-        Ok(())
+        fits("this node", total_of(None), 4)
+    }
+
+    fn total_of_tokens(&self, kind: TaskKind) -> Total {
+        let of_tokens = self.0.iter().filter(|((other, token), _)| *other == kind && token.is_some());
+        of_tokens.fold(Total::default(), |sum, (_, total)| Total {
+            tasks: sum.tasks.saturating_add(total.tasks),
+            programs: sum.programs.saturating_add(total.programs),
+            bytes: sum.bytes.saturating_add(total.bytes),
+        })
     }
 
     /// Returns the number of a token's unfinished WASI programs.

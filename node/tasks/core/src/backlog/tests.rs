@@ -236,6 +236,19 @@ fn commands_with_equal_resources_share_a_demand() {
 }
 
 #[test]
+fn many_tokens_leave_room_for_the_owner() {
+    let own = Weight { kind: TaskKind::Queued, token: None, bytes: 256 << 20, is_sandboxed: false };
+    let mut occupancy = Occupancy::default();
+    for token in 0..8 {
+        let weight = Weight { token: Some(Hash([token; 32])), ..own };
+        if occupancy.check(weight).is_ok() {
+            occupancy.add(weight);
+        }
+    }
+    occupancy.check(own).unwrap();
+}
+
+#[test]
 fn full_token_leaves_room_for_the_owner_and_for_nested_calls() {
     let weight = Weight { kind: TaskKind::Queued, token: Some(Hash::ZERO), bytes: 100, is_sandboxed: true };
     let mut occupancy = Occupancy::default();
