@@ -37,6 +37,8 @@ pub struct UploadQuota {
     counted: BTreeMap<BlobRef, u64>,
     /// The bytes of `counted` and of all reservations.
     used_bytes: u64,
+    /// The limit that the token had when it was last seen.
+    last_limit_bytes: Option<u64>,
 }
 
 impl UploadQuota {
@@ -80,6 +82,17 @@ impl UploadQuota {
     pub fn check_hard_limit(&mut self, limit_bytes: u64, storage: &impl Storage) -> Result<(), QuotaExceeded> {
         let room = self.make_room(|_| 0, limit_bytes.saturating_mul(HARD_LIMIT_FACTOR), storage);
         room.map_err(|exceeded| QuotaExceeded { limit_bytes, ..exceeded })
+    }
+
+    /// Returns the token's limit. `current_bytes` is `None` for a revoked token, whose tasks keep the last known limit.
+    pub fn remember_limit(&mut self, current_bytes: Option<u64>) -> Option<u64> {
+        self.last_limit_bytes = current_bytes.or(self.last_limit_bytes);
+        self.last_limit_bytes
+    }
+
+    #[must_use]
+    pub const fn is_unused(&self) -> bool {
+        self.used_bytes == 0
     }
 
     /// Counts a blob for as long as it is protected.
@@ -134,6 +147,13 @@ mod tests {
         fn is_protected(&self, blob: &BlobRef) -> bool {
             self.0.contains(blob)
         }
+    }
+
+    #[test]
+    fn revoked_token_keeps_its_limit() {
+        let mut quota = UploadQuota::default();
+        let limits = [None, Some(LIMIT_BYTES), None].map(|current| quota.remember_limit(current));
+        assert_eq!(limits, [None, Some(LIMIT_BYTES), Some(LIMIT_BYTES)]);
     }
 
     #[test]

@@ -151,22 +151,26 @@ impl Uploads {
         let mut state = self.state();
         let quota = state.quota(token);
         quota.check(inputs, limit_bytes, self)?;
+        // The token may be revoked before its task starts.
+        quota.remember_limit(Some(limit_bytes));
         inputs.iter().for_each(|blob| quota.count(*blob, self));
         Ok(())
     }
 
     /// Counts an output for as long as it is unread.
     pub(super) fn count_output(&self, token: TokenId, output: BlobRef) {
-        if self.tokens.row(token).is_some() {
-            self.state().quota(token).count(output, self);
-        }
+        self.state().quota(token).count(output, self);
     }
 
-    /// Checks that a token's unread outputs leave room for another run. The tasks of a revoked token continue.
+    /// Checks that a token's unread outputs leave room for another run. The tasks of a revoked token continue within
+    /// its limit, or after a restart within the default one.
     pub(super) fn check_outputs(&self, token: TokenId) -> Result<(), UploadError> {
-        let Some(row) = self.tokens.row(token) else { return Ok(()) };
-        let limit_bytes = row.jobs.and_then(|jobs| jobs.storage_bytes).unwrap_or_else(|| self.default_limit_bytes());
-        Ok(self.state().quota(token).check_hard_limit(limit_bytes, self)?)
+        let own_bytes = self.tokens.job_rights(token).and_then(|rights| rights.storage_bytes);
+        let default_bytes = self.default_limit_bytes();
+        let mut state = self.state();
+        let quota = state.quota(token);
+        let limit_bytes = quota.remember_limit(own_bytes).unwrap_or(default_bytes);
+        Ok(quota.check_hard_limit(limit_bytes, self)?)
     }
 
     fn check_room(&self, token: TokenId, blobs: &BTreeSet<BlobRef>) -> Result<(), UploadError> {
@@ -205,9 +209,10 @@ impl Uploads {
     /// Forgets evicted blobs and revoked tokens, and writes a new journal. The store's size thus bounds the proofs.
     fn compact(&self, state: &mut State) -> Result<(), JournalError> {
         let State { proofs, journal, compacted, quotas } = state;
-        quotas.retain(|token, _| self.tokens.row(*token).is_some());
+        let is_valid = |token: &TokenId| self.tokens.row(*token).is_some();
         quotas.values_mut().for_each(|quota| quota.refresh(self));
-        proofs.retain(|(token, blob)| quotas.contains_key(token) && self.blobs.retention(blob) != Retention::Absent);
+        quotas.retain(|token, quota| is_valid(token) || !quota.is_unused());
+        proofs.retain(|(token, blob)| is_valid(token) && self.blobs.retention(blob) != Retention::Absent);
         *compacted = proofs.len();
         *journal = None;
         let path = self.path();
