@@ -35,12 +35,13 @@ class Node:
     def connect(self, connection: http.client.HTTPConnection) -> None:
         """Connects, unless another user has taken the port of a stopped node."""
         connection.connect()
-        if self.uid is None:
+        uid = issuer_uid(self.token) if self.uid is None else self.uid
+        if uid is None:
             return
         host, port = connection.sock.getpeername()[:2]
-        if strangers := serving_uids(host, port) - {self.uid, 0}:
+        if strangers := serving_uids(host, port) - {uid, 0, os.geteuid()}:
             raise OSError(f"user {min(strangers)} listens on the port,"
-                          f" but the node belongs to user {self.uid}")
+                          f" but the node belongs to user {uid}")
 
     def get(self, path: str) -> Any:
         return self._request("GET", path, None, 30)
@@ -72,6 +73,12 @@ class Node:
         if response.status >= 400:
             raise Refused(response.status, answer.get("detail"))
         return answer
+
+
+def issuer_uid(token: str) -> int | None:
+    """Returns the user who runs the token's node. A token ends with that user's id."""
+    _, separator, uid = token.rpartition("_u")
+    return int(uid) if separator and uid.isdecimal() else None
 
 
 def is_transient(error: Exception) -> bool:

@@ -19,6 +19,15 @@ pub const API_TOKEN_VARIABLE: &str = "MESH30K_API_TOKEN";
 pub const HOW_TO_GET_ACCESS: &str =
     "to run jobs on another user's node, ask its owner to run `mesh30k node token add NAME --jobs`";
 
+/// A token ends with this separator and the id of the user who runs its node.
+pub const ISSUER_SEPARATOR: &str = "_u";
+
+/// Returns the user who runs the node of `token`. Clients use it to recognise another user's server on the node's port.
+#[must_use]
+pub fn issuer_uid(token: &str) -> Option<u32> {
+    token.rsplit_once(ISSUER_SEPARATOR)?.1.parse().ok()
+}
+
 /// Contents of the owner token file.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 pub struct OwnerToken {

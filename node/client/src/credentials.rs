@@ -33,10 +33,11 @@ impl fmt::Debug for Credentials {
 }
 
 impl ApiClient {
-    /// Returns a client that sends `token` as a bearer token with every request, and never the owner token.
+    /// Returns a client that sends `token` as a bearer token with every request, and never the owner token. It refuses
+    /// a local server unless that belongs to the user who issued the token, to this user or to root.
     #[must_use]
     pub fn with_token(self, token: &str) -> Self {
-        Self { credentials: Credentials::Fixed(Some(token.to_owned())), ..self }
+        Self { credentials: Credentials::Fixed(Some(token.to_owned())), ..self.expecting_issuer_of(token) }
     }
 
     /// Returns a client that never sends a token.

@@ -61,6 +61,7 @@ use ureq::unversioned::transport::{Connector as _, DefaultConnector};
 
 use self::credentials::Credentials;
 use self::server_user::ServerUser;
+pub use self::server_user::check_token_recipient;
 
 /// Default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -131,6 +132,7 @@ pub fn in_parallel<N: Sync, T: Send>(nodes: &[N], request: impl Fn(&N) -> T + Sy
 pub struct ApiClient {
     base: String,
     agent: ureq::Agent,
+    timeout: Duration,
     credentials: Credentials,
     server_user: ServerUser,
 }
@@ -156,7 +158,7 @@ impl ApiClient {
         let config = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build();
         let connector = DefaultConnector::default().chain(server_user.clone());
         let agent = ureq::Agent::with_parts(config, connector, resolver::LiteralFirst);
-        Self { agent, base, credentials: Credentials::Owner(Arc::default()), server_user }
+        Self { agent, base, timeout, credentials: Credentials::Owner(Arc::default()), server_user }
     }
 
     /// Returns a client with the same address and token, and another request timeout.

@@ -5,6 +5,8 @@ use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use mesh30k_api::tokens::issuer_uid;
+use mesh30k_platform::process::own_uid;
 use mesh30k_platform::sockets::tcp_tables;
 use ureq::unversioned::transport::{ConnectionDetails, Connector, Transport};
 
@@ -27,7 +29,7 @@ impl ApiClient {
         Ok(uids.map_err(|error| self.unchecked(&error))?.first().copied())
     }
 
-    /// Makes this client and its clones refuse a local server of any other user but root.
+    /// Makes this client and its clones refuse a local server of any other user but root and this process's own.
     ///
     /// # Errors
     /// Fails if another user serves the address now.
@@ -35,6 +37,16 @@ impl ApiClient {
         self.addresses().and_then(|addresses| check(&addresses, uid)).map_err(|error| self.unchecked(&error))?;
         *self.server_user.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(uid);
         Ok(())
+    }
+
+    /// Returns a client that expects the user whom `token` names, unless it already expects one.
+    pub(crate) fn expecting_issuer_of(self, token: &str) -> Self {
+        let is_known = self.server_user.0.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_remote = || self.addresses().is_ok_and(|all| !all.iter().any(|address| address.ip().is_loopback()));
+        let Some(uid) = issuer_uid(token).filter(|_| !is_known && !is_remote()) else { return self };
+        // The pooled connections have not been checked, so the client needs a new pool.
+        let checked = Self::build(&self.base, self.timeout, ServerUser(Arc::new(Mutex::new(Some(uid)))));
+        Self { credentials: self.credentials, ..checked }
     }
 
     /// Returns the addresses of a URL that has the form of a node's own: `http://IP:PORT` or `http://localhost:PORT`.
@@ -63,8 +75,18 @@ impl<In: Transport> Connector<In> for ServerUser {
     }
 }
 
+/// Checks that `token` may be sent on an open connection to `server`. An [`ApiClient`] does this by itself.
+///
+/// # Errors
+/// Fails if another user of this machine serves the address, or if the socket table cannot be read.
+pub fn check_token_recipient(server: SocketAddr, token: &str) -> io::Result<()> {
+    issuer_uid(token).map_or(Ok(()), |uid| check(&[server], uid))
+}
+
 fn check(addresses: &[SocketAddr], uid: u32) -> io::Result<()> {
-    let stranger = serving_uids(addresses)?.into_iter().find(|found| ![uid, ROOT_UID].contains(found));
+    // This user's own listener may be an SSH tunnel.
+    let trusted = [uid, ROOT_UID, own_uid()];
+    let stranger = serving_uids(addresses)?.into_iter().find(|found| !trusted.contains(found));
     stranger.map_or(Ok(()), |found| {
         Err(io::Error::other(format!("user {found} listens on the port, but the node belongs to user {uid}")))
     })

@@ -136,6 +136,12 @@ pub fn is_hangup_ignored() -> io::Result<bool> {
     Ok(mask & 1 == 1)
 }
 
+/// Returns the effective user id of this process.
+#[must_use]
+pub fn own_uid() -> u32 {
+    rustix::process::geteuid().as_raw()
+}
+
 /// Returns a path that starts this program again. On Linux, it stays valid after an update has replaced the file.
 ///
 /// # Errors

@@ -27,6 +27,7 @@ pub(super) async fn forward(authority: &str, token: &str, request: Request) -> i
     let kind = if request.uri().path() == "/v1/live" { "text/event-stream" } else { "application/json" };
     let mut node = BufReader::new(TcpStream::connect(authority).await?);
     node.get_ref().set_nodelay(true)?;
+    mesh30k_client::check_token_recipient(node.get_ref().peer_addr()?, token)?;
     send(&mut node, authority, token, request).await?;
     let (status, length) = timeout(ANSWER_TIMEOUT, read_head(&mut node)).await??;
     let chunks = stream::unfold(node, |mut node| async move {

@@ -9,13 +9,16 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_api::tokens::{JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow};
+use mesh30k_api::tokens::{
+    ISSUER_SEPARATOR, JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow,
+};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
+use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
 use serde::{Deserialize, Serialize};
 
-/// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal.
+/// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's user id.
 const PREFIX: &str = "m30k_";
 const SECRET_BYTES: usize = 24;
 const FILE: &str = "tokens.json";
@@ -90,7 +93,7 @@ pub struct Tokens {
 pub(super) fn fresh() -> Result<String, TokenError> {
     let mut bytes = [0; SECRET_BYTES];
     getrandom::fill(&mut bytes).map_err(TokenError::Randomness)?;
-    Ok(format!("{PREFIX}{}", hex::encode(bytes)))
+    Ok(format!("{PREFIX}{}{ISSUER_SEPARATOR}{}", hex::encode(bytes), own_uid()))
 }
 
 /// Returns whether `text` contains something that has the format of an API token.
@@ -438,5 +441,12 @@ mod tests {
         assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
         tokens.revoke(name).unwrap();
         assert_eq!(tokens.spender(&token), None);
+    }
+
+    #[test]
+    fn token_names_the_user_of_its_node() {
+        let token = fresh().unwrap();
+        assert!(contains_token(&token));
+        assert_eq!(mesh30k_api::tokens::issuer_uid(&token), Some(own_uid()));
     }
 }

@@ -195,8 +195,9 @@ fn squatter_gets_no_token(bob: &User, api: &str) {
     let mut squatter = server.env("PATH", "/usr/local/bin:/usr/bin").stdout(Stdio::piped()).spawn().unwrap();
     squatter.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     let sdk = r#"python3 -c 'from mesh30k._client import find_access; find_access().get("/v1/tasks")'"#;
-    let errors = bob.ok(&format!("mesh30k task list 2>&1 || true; {sdk} 2>&1 || true"));
+    let clients = format!("mesh30k task list 2>&1 || true; {sdk} 2>&1 || true");
+    let errors = bob.ok(&format!("{clients}; export MESH30K_API={api} MESH30K_API_TOKEN=$(cat token); {clients}"));
     squatter.kill().unwrap();
     squatter.wait().unwrap();
-    assert_eq!(errors.matches("user 61002 listens on the port").count(), 2, "{errors}");
+    assert_eq!(errors.matches("user 61002 listens on the port").count(), 4, "{errors}");
 }
