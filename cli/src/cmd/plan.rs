@@ -124,7 +124,7 @@ pub(crate) enum Plan {
         after_help = "Examples:\n  mesh30k plan approve 5f0c9a1e --expires 7d\n  mesh30k plan approve 5f0c9a1e --max-cost 2"
     )]
     Approve(Approve),
-    /// Withdraw a plan's approval and stop its schedule, or reject a proposal. Runs that have started continue.
+    /// Withdraw a plan's approval, stop its schedule and cancel its runs, or reject a proposal.
     #[command(after_help = "Example: mesh30k plan revoke delays")]
     Revoke {
         /// A plan's hash, name or file. A name or a file means all of its versions.

@@ -102,7 +102,7 @@ form.addEventListener('submit', (event) => {
   act(approve, (hash) => post('/v1/plans/{id}/approve', terms, hash).then(() => notice('You approved the plan. It has not started yet.', 'none')));
 });
 at('plan-revoke').addEventListener('click', ({ target }) =>
-  act(target, (hash) => post('/v1/plans/{id}/revoke', {}, hash).then(() => notice('The plan starts no further runs. Runs in progress continue.', 'none'))));
+  act(target, (hash) => post('/v1/plans/{id}/revoke', {}, hash).then(() => notice('The plan starts no further runs. Runs in progress are cancelled.', 'none'))));
 at('plan-reject').addEventListener('click', ({ target }) => act(target, async (hash) => {
   await post('/v1/plans/{id}/revoke', {}, hash);
   notice('You rejected the plan, and the node has deleted it.', 'none');

@@ -22,7 +22,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/plans", list, "List the stored plans, newest first")
         .get("/v1/plans/{id}", show, "Get a plan with its steps, inputs and latest simulation")
         .post("/v1/plans/{id}/approve", approve, "Approve a plan with a budget and an expiry")
-        .post("/v1/plans/{id}/revoke", revoke, "Revoke a plan's approval and stop its schedule, or delete a proposal")
+        .post("/v1/plans/{id}/revoke", revoke, "Revoke an approval, stop its schedule and runs, or delete a proposal")
         .post("/v1/plans/{id}/run", run, "Start a run of an approved plan, or activate its schedule")
 }
 

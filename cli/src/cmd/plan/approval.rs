@@ -239,7 +239,7 @@ pub(super) fn revoke(session: &Session, target: &str) -> Result<Output> {
     Ok(out)
 }
 
-/// Withdraws the approvals of plans, and stops their schedules.
+/// Withdraws the approvals of plans, and stops their schedules and runs.
 pub(super) fn revoke_all<'a>(client: &ApiClient, plans: impl Iterator<Item = &'a PlanRow>) -> Result<Vec<PlanRow>> {
     plans.map(|plan| Ok(client.post(&format!("/v1/plans/{}/revoke", plan.hash), &serde_json::json!({}))?)).collect()
 }

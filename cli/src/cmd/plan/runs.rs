@@ -74,11 +74,13 @@ pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl
 pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
     let client = session.home_node()?;
     // The schedules stop first, and the runs are listed afterwards, so that none starts in between.
-    let plans = Selection::find(&client, Some(target))?.plans;
-    let stopped = revoke_all(&client, plans.iter().filter(|plan| is_scheduled(plan)))?;
+    let before = Selection::find(&client, Some(target))?;
+    let stopped = revoke_all(&client, before.plans.iter().filter(|plan| is_scheduled(plan)))?;
     let mut cancelled: Vec<RunRow> = Vec::new();
     for run in Selection::find(&client, Some(target))?.runs {
-        if !matches!(run.state, RunState::Done | RunState::Cancelled) {
+        // The output also lists the runs that the revocation has cancelled.
+        let was_cancelled = before.runs.iter().any(|old| old.id == run.id && old.state == RunState::Cancelled);
+        if run.state != RunState::Done && !was_cancelled {
             cancelled.push(client.post(&format!("/v1/runs/{}/cancel", run.id), &json!({}))?);
         }
     }

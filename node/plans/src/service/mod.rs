@@ -47,6 +47,9 @@ struct Shared {
     token_slot: Arc<Semaphore>,
     /// Held from checking that a schedule has no active run until a run of it has started or resumed.
     scheduling: Mutex<()>,
+    /// Held from checking an approval until its run has started or resumed, and during a revocation. Lock it after
+    /// `scheduling`.
+    approvals: Mutex<()>,
 }
 
 impl Plans {
@@ -59,8 +62,15 @@ impl Plans {
         let store = Store::open(&services.data_dir)?;
         let runs = Runs::open(Arc::clone(&services))?;
         let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
-        let plans =
-            Self(Arc::new(Shared { services, store, runs, owner_slots, token_slot, scheduling: Mutex::default() }));
+        let plans = Self(Arc::new(Shared {
+            services,
+            store,
+            runs,
+            owner_slots,
+            token_slot,
+            scheduling: Mutex::default(),
+            approvals: Mutex::default(),
+        }));
         spawn_restarted("plan-schedules", plans.clone(), |plans| {
             Box::pin(async {
                 plans.0.services.shutdown.run_until_cancelled(plans.schedule()).await.unwrap_or_default()
@@ -121,13 +131,31 @@ impl Plans {
         .await
     }
 
-    /// Removes a plan's approval and stops its schedule, or deletes a proposal. Runs that have started continue.
+    /// Removes a plan's approval, stops its schedule and cancels its active runs, or deletes a proposal.
     ///
     /// # Errors
     /// Fails if the plan is unknown or the change cannot be stored.
     pub async fn revoke(&self, id: String) -> Result<PlanRow, PlanError> {
-        self.blocking(move |shared| Ok(shared.row(&*shared.store.revoke(shared.store.find(&id)?.definition.hash)?)))
-            .await
+        let hash = self.blocking(move |shared| shared.store.find(&id)).await?.definition.hash;
+        let _approvals = self.0.approvals.lock().await;
+        // The runs end first, so that a crash cannot leave a revoked plan with a run that resumes.
+        let mut cancelled = Ok(());
+        for row in self.0.runs.list() {
+            if row.plan == hash && is_active(&row) {
+                let outcome = self.cancel_unless_ended(&row).await;
+                cancelled = cancelled.and(outcome);
+            }
+        }
+        let revoked = self.blocking(move |shared| shared.store.revoke(hash).map(|record| shared.row(&record))).await;
+        cancelled.and(revoked)
+    }
+
+    async fn cancel_unless_ended(&self, row: &RunRow) -> Result<(), PlanError> {
+        let run = self.0.runs.find(&row.id.to_string())?;
+        match run.cancel().await {
+            Err(error) if is_active(&run.row()) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     async fn blocking<T: Send + 'static>(&self, work: impl FnOnce(&Shared) -> T + Send + 'static) -> T {

@@ -40,13 +40,18 @@ impl Plans {
     ///
     /// # Errors
     /// As for [`Run::pause`]. Also fails if the budget is already spent, if the run waits for something else, or if it has
-    /// failed and another run of its schedule is active.
+    /// failed and its approval is revoked or another run of its schedule is active.
     pub async fn resume(&self, run: &Run, request: ResumeRequest) -> Result<RunRow, PlanError> {
         let row = run.row();
         if is_active(&row) {
             return run.resume(request).await;
         }
         let _turn = self.0.scheduling.lock().await;
+        let _approvals = self.0.approvals.lock().await;
+        if row.state == RunState::Failed {
+            let plan = row.plan;
+            self.blocking(move |shared| shared.check_not_revoked(plan)).await?;
+        }
         if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
             let id = other.id.short();
             let state = other.state;

@@ -44,6 +44,7 @@ impl Plans {
         self.blocking(move |shared| {
             let _slot = slot;
             shared.admit(hash)?;
+            shared.current_permission(hash)?;
             let timetable = Timetable::new(Schedule::parse(&schedule)?, now());
             Ok(StartAnswer { plan: shared.row(&*shared.store.activate(hash, timetable)?), run: None })
         })
@@ -53,7 +54,9 @@ impl Plans {
     pub(super) async fn start_run(&self, hash: Hash, id: Hash) -> Result<RunRow, PlanError> {
         let slot = self.slot(true).await?;
         let admitted = self.blocking(move |shared| (shared.admit(hash), drop(slot)).0);
-        let (plan, Permission { budget, why }) = admitted.await?;
+        let plan = admitted.await?;
+        let _approvals = self.0.approvals.lock().await;
+        let Permission { budget, why } = self.blocking(move |shared| shared.current_permission(hash)).await?;
         Ok(self.0.runs.start(id, plan, budget, why).await?.row())
     }
 }
@@ -77,12 +80,22 @@ impl Shared {
     }
 
     /// Takes a new snapshot of a plan's inputs, and checks that the plan may run with them. Blocks.
-    fn admit(&self, hash: Hash) -> Result<(Prepared, Permission), PlanError> {
+    fn admit(&self, hash: Hash) -> Result<Prepared, PlanError> {
         let record = self.store.get(hash)?;
         self.permission(&self.policy()?, &record)?;
-        let plan = self.refresh(&record).map_err(|failure| PlanError::Conflict(failure.to_string()))?;
-        // A snapshot can take minutes, and the owner may have revoked the approval in the meantime.
-        Ok((plan, self.permission(&self.policy()?, &*self.store.get(hash)?)?))
+        self.refresh(&record).map_err(|failure| PlanError::Conflict(failure.to_string()))
+    }
+
+    /// Call this after [`Self::admit`], because the owner may revoke the approval during a long snapshot. Blocks.
+    fn current_permission(&self, hash: Hash) -> Result<Permission, PlanError> {
+        self.permission(&self.policy()?, &*self.store.get(hash)?)
+    }
+
+    /// Fails if the plan's approval was revoked, unless the policy covers the plan. Blocks.
+    pub(super) fn check_not_revoked(&self, hash: Hash) -> Result<(), PlanError> {
+        // A run has its own copy of its plan, and stays usable after the store has evicted the original.
+        let is_revoked = self.store.get(hash).is_ok_and(|record| record.was_approved && record.approval.is_none());
+        if is_revoked { self.current_permission(hash).map(drop) } else { Ok(()) }
     }
 
     fn refresh(&self, record: &Record) -> Result<Prepared, Failure> {

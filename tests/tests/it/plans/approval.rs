@@ -32,6 +32,7 @@ fn only_approved_plans_run() {
     fs::write(home.path().join("secret"), "secret").unwrap();
     let mut scene = Scene { owner: ApiClient::new(&mesh.node(1).api_url()).as_owner().unwrap(), mesh, folder, plans };
     approval_binds_inputs_and_expires(&scene);
+    revocation_stops_runs(&scene);
     paths_stay_in_the_folder(&scene);
     changed_tool_needs_a_new_approval(&scene);
     policy_denies_approves_and_fails_closed(&scene);
@@ -66,6 +67,20 @@ fn approval_binds_inputs_and_expires(scene: &Scene) {
     assert_eq!(scene.output(), "a");
     post(&scene.owner, &format!("{plan}/revoke"), &json!({}));
     scene.cannot_run(&plan, "is not approved");
+}
+
+fn revocation_stops_runs(scene: &Scene) {
+    let sources = [r#"human.confirm(question="Revoked?");"#, r#"file.join(from=["revoked"], check=false);"#];
+    let [waiting, failed] = sources.map(|source| {
+        let plan = scene.submit(source);
+        scene.approve(&plan);
+        let run = scene.run(&plan);
+        post(&scene.owner, &format!("{plan}/revoke"), &json!({}));
+        scene.ended(&run)
+    });
+    assert_eq!(waiting["state"], "cancelled");
+    let resume = format!("/v1/runs/{}/resume", failed["id"].as_str().unwrap());
+    refused(&scene.owner, &resume, &json!({}), "is not approved");
 }
 
 fn paths_stay_in_the_folder(scene: &Scene) {
