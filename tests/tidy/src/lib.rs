@@ -26,6 +26,7 @@ mod metrics;
 mod modules;
 mod names;
 mod parameters;
+mod peer_rules;
 mod prefixes;
 mod settings;
 mod size;
@@ -138,6 +139,11 @@ fn state_key_prefixes_are_unique() {
 #[test]
 fn every_parameter_is_read() {
     enforce(parameters::unread);
+}
+
+#[test]
+fn every_peer_rule_is_enforced() {
+    enforce(peer_rules::unenforced);
 }
 
 #[test]
