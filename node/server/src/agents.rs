@@ -16,7 +16,6 @@ use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::bearer::Owner;
 use super::extract::{Body, Params, Segment};
 use super::problem::{ApiError, sentence};
 use super::routes::Routes;
@@ -59,7 +58,7 @@ pub(super) fn routes() -> Routes {
         .merge(super::reviews::routes())
 }
 
-async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
+async fn attach(State(state): State<ApiState>, Body(declared): Body<Declaration>) -> Answer<AttachAnswer> {
     let service = &state.member()?.attach_service;
     let name = declared.name;
     let limit = declared.spend_uftns;
@@ -72,11 +71,7 @@ async fn attach(State(state): State<ApiState>, _: Owner, Body(declared): Body<De
     Ok(Json(attached))
 }
 
-async fn attach_group(
-    State(state): State<ApiState>,
-    _: Owner,
-    Body(group): Body<GroupDeclaration>,
-) -> Answer<GroupAnswer> {
+async fn attach_group(State(state): State<ApiState>, Body(group): Body<GroupDeclaration>) -> Answer<GroupAnswer> {
     let service = &state.member()?.attach_service;
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
     let attached = service.attach_group(group.agents).await.map_err(refusal)?;
@@ -100,7 +95,6 @@ async fn publish_or_detach(state: &ApiState, agents: &[AgentId], token: &str) ->
 
 async fn set_tools(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(name): Segment<AgentName>,
     Body(tools): Body<Vec<Tool>>,
 ) -> Answer<Accepted> {
@@ -124,29 +118,25 @@ fn refusal(error: AttachError) -> ApiError {
     }
 }
 
-async fn contexts(
-    State(state): State<ApiState>,
-    _: Owner,
-    Params(params): Params<ContextParams>,
-) -> Answer<Vec<ContextRow>> {
+async fn contexts(State(state): State<ApiState>, Params(params): Params<ContextParams>) -> Answer<Vec<ContextRow>> {
     let rows = state.member()?.tasks.contexts(params.node).await;
     rows.map(Json).map_err(|failure| ApiError::refused(format!("cannot ask the node for its contexts: {failure}")))
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<AttachedRow>> {
+async fn list(State(state): State<ApiState>) -> Answer<Vec<AttachedRow>> {
     Ok(Json(state.member()?.attached.rows()))
 }
 
-async fn show(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<AttachedRow> {
+async fn show(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<AttachedRow> {
     named(&state, name).map(Json)
 }
 
-async fn saved(State(state): State<ApiState>, _: Owner) -> Answer<Vec<SavedRow>> {
+async fn saved(State(state): State<ApiState>) -> Answer<Vec<SavedRow>> {
     saved_rows(&state).map(Json)
 }
 
 /// Returns the log of an attached, detached or saved agent. Every agent id is also a valid name; the name wins.
-async fn log(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
+async fn log(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Vec<LogRow>> {
     let attached = &state.member()?.attached;
     let current = attached.rows();
     let kept = attached.checkpoints().rows();
@@ -168,13 +158,12 @@ async fn log(State(state): State<ApiState>, _: Owner, Segment(name): Segment<Age
     Ok(Json(lines))
 }
 
-async fn earnings(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<AgentEarnings> {
+async fn earnings(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<AgentEarnings> {
     super::live::agent_earnings(&state, named(&state, name)?.agent).await.map(Json)
 }
 
 async fn trial(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(name): Segment<AgentName>,
     Params(params): Params<TrialParams>,
     Body(TrialRequest { input }): Body<TrialRequest>,
@@ -189,7 +178,7 @@ async fn trial(
     Ok(Json(TrialAnswer { output: done.output, wall_us: done.wall_us, price_uftns }))
 }
 
-async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+async fn detach(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
     if !state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))? {
         named(&state, name)?;
     }
@@ -197,7 +186,7 @@ async fn detach(State(state): State<ApiState>, _: Owner, Segment(name): Segment<
     Ok(Json(Accepted {}))
 }
 
-async fn forget(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
+async fn forget(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
     let was_saved = state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))?;
     let was_known = state.member()?.attach_service.forget(name).await.map_err(|error| ApiError::internal(&error))?;
     let unknown = || {
@@ -206,7 +195,7 @@ async fn forget(State(state): State<ApiState>, _: Owner, Segment(name): Segment<
     (was_known || was_saved).then_some(Json(Accepted {})).ok_or_else(unknown)
 }
 
-async fn checkpoints(State(state): State<ApiState>, _: Owner) -> Answer<Vec<CheckpointRow>> {
+async fn checkpoints(State(state): State<ApiState>) -> Answer<Vec<CheckpointRow>> {
     Ok(Json(state.member()?.attached.checkpoints().rows()))
 }
 

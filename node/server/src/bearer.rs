@@ -32,9 +32,6 @@ pub(super) struct PayerAuth {
     pub(super) share: Option<Arc<Share>>,
 }
 
-/// Extractor that requires the owner token, or a login token, which acts for the owner.
-pub(super) struct Owner;
-
 /// Extractor that requires the owner token, a login token or a spending token.
 #[derive(Clone, Copy)]
 pub(super) enum Caller {
@@ -135,14 +132,6 @@ impl FromRequestParts<ApiState> for PayerAuth {
     }
 }
 
-impl FromRequestParts<ApiState> for Owner {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
-        may_operate(state, &parts.headers).then_some(Self).ok_or_else(|| OWNER.missing())
-    }
-}
-
 impl FromRequestParts<ApiState> for Caller {
     type Rejection = ApiError;
 
@@ -166,4 +155,3 @@ impl OperationInput for Caller {}
 impl OperationInput for AgentAuth {}
 impl OperationInput for SpenderAuth {}
 impl OperationInput for PayerAuth {}
-impl OperationInput for Owner {}

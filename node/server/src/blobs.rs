@@ -18,7 +18,7 @@ use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings
 use mesh30k_tasks::UploadError;
 use mesh30k_types::blob::BlobRef;
 
-use super::bearer::{Caller, Owner};
+use super::bearer::Caller;
 use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
@@ -52,7 +52,7 @@ fn blobs(state: &ApiState) -> Result<Blobs, ApiError> {
     Ok(state.member()?.blobs.clone())
 }
 
-async fn list(State(state): State<ApiState>, _: Owner, Params(query): Params<BlobQuery>) -> Answer<BlobList> {
+async fn list(State(state): State<ApiState>, Params(query): Params<BlobQuery>) -> Answer<BlobList> {
     let blobs = blobs(&state)?;
     let (used_bytes, quota_bytes) = blobs.usage();
     let other_nodes = if query.all { other_nodes(blobs.clone()).await? } else { Vec::new() };
@@ -66,7 +66,7 @@ async fn other_nodes(blobs: Blobs) -> Result<Vec<NodeBlobs>, ApiError> {
     Ok(usage.into_iter().map(row).collect())
 }
 
-async fn evict(State(state): State<ApiState>, _: Owner, Body(request): Body<BlobEviction>) -> Answer<EvictedBlobs> {
+async fn evict(State(state): State<ApiState>, Body(request): Body<BlobEviction>) -> Answer<EvictedBlobs> {
     if request.node == state.member()?.mesh.me() {
         return Err(ApiError::bad_request("that is this node; remove its own blobs by their hashes".to_owned()));
     }
@@ -109,14 +109,13 @@ async fn show(State(state): State<ApiState>, caller: Caller, Segment(hash): Segm
     Ok(Json(row(BlobInfo { pin: None, replicas: Vec::new(), ..info })))
 }
 
-async fn content(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
+async fn content(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
     let blobs = blobs(&state)?;
     Ok(blocking(move || blobs.open(&hash).map(|lease| Content::new(&blobs, lease))).await??)
 }
 
 async fn fetch(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(hash): Segment<String>,
     Body(request): Body<BlobFetch>,
 ) -> Answer<BlobRow> {
@@ -126,7 +125,6 @@ async fn fetch(
 
 async fn pin(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(hash): Segment<String>,
     Body(pin): Body<BlobPin>,
 ) -> Answer<BlobRow> {
@@ -136,12 +134,12 @@ async fn pin(
     Ok(Json(row(blocking(move || blobs.pin(&hash, settings)).await??)))
 }
 
-async fn unpin(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRef> {
+async fn unpin(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Answer<BlobRef> {
     let blobs = blobs(&state)?;
     Ok(Json(blobs.unpin(&hash).await?))
 }
 
-async fn remove(State(state): State<ApiState>, _: Owner, Segment(hash): Segment<String>) -> Answer<BlobRef> {
+async fn remove(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Answer<BlobRef> {
     let blobs = blobs(&state)?;
     Ok(Json(blobs.remove(&hash).await?))
 }

@@ -4,7 +4,6 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::jobs::{JobList, StopJobs, StoppedJobs};
 
-use super::bearer::Owner;
 use super::extract::Body;
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -20,19 +19,19 @@ pub(super) fn routes() -> Routes {
         .post("/v1/jobs/resume", resume, "Take jobs again, including those that were stopped")
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Answer<JobList> {
+async fn list(State(state): State<ApiState>) -> Answer<JobList> {
     Ok(Json(state.member()?.tasks.machine().jobs()))
 }
 
-async fn stop(State(state): State<ApiState>, _: Owner, Body(request): Body<StopJobs>) -> Answer<StoppedJobs> {
+async fn stop(State(state): State<ApiState>, Body(request): Body<StopJobs>) -> Answer<StoppedJobs> {
     Ok(Json(state.member()?.tasks.machine().stop(&request.ids)))
 }
 
-async fn drain(State(state): State<ApiState>, _: Owner) -> Answer<JobList> {
+async fn drain(State(state): State<ApiState>) -> Answer<JobList> {
     set_draining(&state, true).await
 }
 
-async fn resume(State(state): State<ApiState>, _: Owner) -> Answer<JobList> {
+async fn resume(State(state): State<ApiState>) -> Answer<JobList> {
     set_draining(&state, false).await
 }
 

@@ -6,7 +6,7 @@ use mesh30k_plans::{PlanError, Proposer};
 use mesh30k_plans_core::api::{ApproveRequest, CheckAnswer, PlanDetail, PlanRequest, PlanRow, StartAnswer};
 use mesh30k_plans_core::catalog::Catalog;
 
-use super::bearer::{Caller, Owner};
+use super::bearer::Caller;
 use super::extract::{Body, Segment};
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -38,28 +38,27 @@ async fn submit(State(state): State<ApiState>, caller: Caller, Body(request): Bo
     Ok(Json(state.member()?.plans.submit(request, proposer(&state, caller)?).await?))
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<PlanRow>> {
+async fn list(State(state): State<ApiState>) -> Answer<Vec<PlanRow>> {
     Ok(Json(state.member()?.plans.list().await))
 }
 
-async fn show(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<PlanDetail> {
+async fn show(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<PlanDetail> {
     Ok(Json(state.member()?.plans.detail(id).await?))
 }
 
 async fn approve(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Body(request): Body<ApproveRequest>,
 ) -> Answer<PlanRow> {
     Ok(Json(state.member()?.plans.approve(id, request).await?))
 }
 
-async fn revoke(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<PlanRow> {
+async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<PlanRow> {
     Ok(Json(state.member()?.plans.revoke(id).await?))
 }
 
-async fn run(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<StartAnswer> {
+async fn run(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<StartAnswer> {
     Ok(Json(state.member()?.plans.start(id).await?))
 }
 

@@ -6,7 +6,6 @@ use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewAnswer, ReviewRow};
 use mesh30k_api::work::Accepted;
 use mesh30k_tasks_core::attached::{LeaseId, WorkError};
 
-use super::bearer::Owner;
 use super::extract::{Body, Segment};
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -20,13 +19,12 @@ pub(super) fn routes() -> Routes {
     )
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Result<Json<Vec<ReviewRow>>, ApiError> {
+async fn list(State(state): State<ApiState>) -> Result<Json<Vec<ReviewRow>>, ApiError> {
     Ok(Json(state.member()?.attached.reviews()))
 }
 
 async fn answer(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<LeaseId>,
     Body(body): Body<ReviewAnswer>,
 ) -> Result<Json<Accepted>, ApiError> {

@@ -12,7 +12,6 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::bearer::Owner;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::{Answers, Routes};
@@ -64,13 +63,12 @@ pub(super) fn routes() -> Routes {
         .post("/v1/runs/{id}/answer", answer, "Answer a run's question")
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<RunRow>> {
+async fn list(State(state): State<ApiState>) -> Answer<Vec<RunRow>> {
     Ok(Json(state.member()?.plans.runs().list()))
 }
 
 async fn show(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Params(RunChangeParams { after, wait_ms }): Params<RunChangeParams>,
 ) -> Answer<RunDetail> {
@@ -83,7 +81,6 @@ async fn show(
 
 async fn log(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Params(AuditParams { after }): Params<AuditParams>,
 ) -> Answer<Vec<AuditEntry>> {
@@ -92,33 +89,30 @@ async fn log(
 
 async fn output(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Params(StepParams { step }): Params<StepParams>,
 ) -> Result<StepOutput, ApiError> {
     OutputResponse::open(find(&state, &id)?.output(step).await?).await.map(StepOutput)
 }
 
-async fn pause(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<RunRow> {
+async fn pause(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {
     Ok(Json(find(&state, &id)?.pause().await?))
 }
 
 async fn resume(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Body(request): Body<ResumeRequest>,
 ) -> Answer<RunRow> {
     Ok(Json(state.member()?.plans.resume(&find(&state, &id)?, request).await?))
 }
 
-async fn cancel(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<RunRow> {
+async fn cancel(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {
     Ok(Json(find(&state, &id)?.cancel().await?))
 }
 
 async fn answer(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<String>,
     Body(request): Body<AnswerRequest>,
 ) -> Answer<RunRow> {

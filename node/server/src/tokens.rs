@@ -10,7 +10,7 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::TokenError;
 use mesh30k_types::agent_name::AgentName;
 
-use super::bearer::{Owner, token};
+use super::bearer::token;
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, sentence};
 use super::routes::Routes;
@@ -33,18 +33,18 @@ async fn owner(State(state): State<ApiState>) -> Answer<OwnerAnswer> {
     Ok(Json(OwnerAnswer { directory: state.tokens().folder().to_owned() }))
 }
 
-async fn list(State(state): State<ApiState>, _: Owner) -> Answer<Vec<TokenRow>> {
+async fn list(State(state): State<ApiState>) -> Answer<Vec<TokenRow>> {
     Ok(Json(state.tokens().rows()))
 }
 
-async fn create(State(state): State<ApiState>, _: Owner, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
+async fn create(State(state): State<ApiState>, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
     let token = state.tokens().create(request)?;
     let earlier_tasks = unfinished_tasks(&state, request.name).filter(|count| *count > 0);
     Ok(Json(TokenAnswer { token, earlier_tasks }))
 }
 
 /// The token's tasks continue, because replacing a lost token must not destroy days of work.
-async fn revoke(State(state): State<ApiState>, _: Owner, Segment(name): Segment<AgentName>) -> Answer<RevokeAnswer> {
+async fn revoke(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<RevokeAnswer> {
     state.tokens().revoke(name)?;
     Ok(Json(RevokeAnswer { unfinished_tasks: unfinished_tasks(&state, name) }))
 }

@@ -20,7 +20,6 @@ use serde::Deserialize;
 
 use self::records::{by_prefix, read, visit};
 use self::search::{AgentPrices, Search};
-use super::bearer::Owner;
 use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
@@ -87,14 +86,13 @@ async fn agent_prices(state: &ApiState) -> AgentPrices {
     rows.filter_map(|row| Some(((row.owner, row.name?.to_string()), row.price_uftns))).collect()
 }
 
-async fn check(State(state): State<ApiState>, _: Owner, Segment(id): Segment<Hash>) -> Answer<Deliverable> {
+async fn check(State(state): State<ApiState>, Segment(id): Segment<Hash>) -> Answer<Deliverable> {
     let sale = sale(&state, id)?;
     Ok(Json(Deliverable { total_bytes: state.member()?.blobs.check_sale(sale).await? }))
 }
 
 async fn download(
     State(state): State<ApiState>,
-    _: Owner,
     Segment(id): Segment<Hash>,
     Body(Download { buyer }): Body<Download>,
 ) -> Answer<BlobRow> {

@@ -22,7 +22,7 @@ use serde::Deserialize;
 use tokio::time::timeout;
 
 pub(super) use self::output::{DOWNLOADS_MAX, OutputResponse};
-use super::bearer::{Caller, Owner};
+use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::Routes;
@@ -79,7 +79,7 @@ async fn resources(State(state): State<ApiState>) -> Answer<Resources> {
     Ok(Json(state.member()?.tasks.resources()))
 }
 
-async fn quotes(State(state): State<ApiState>, _: Owner) -> Answer<QuotesAnswer> {
+async fn quotes(State(state): State<ApiState>) -> Answer<QuotesAnswer> {
     Ok(Json(state.member()?.tasks.quotes().await?))
 }
 
@@ -166,7 +166,7 @@ async fn retry(
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }
 
-async fn prove(State(state): State<ApiState>, _: Owner, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {
+async fn prove(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<Vec<ProofRow>> {
     let task = find(&state, Caller::Owner, &id)?;
     let rows = timeout(PROVE_WAIT, detached(async move { task.prove().await })).await.map_err(|_| {
         ApiError::unavailable(format!(
