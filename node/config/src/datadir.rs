@@ -12,6 +12,7 @@
 //! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
 //! DIR/tasks/        one journal per task, the trust in hosts and the pinned agent names
+//! DIR/conflicts/    a voter's copy of each sector's conflict log, for the sector's next voters
 //! DIR/compiled/     cache of compiled WebAssembly modules
 //! ```
 
@@ -185,6 +186,12 @@ impl DataDir {
     #[must_use]
     pub fn figures(&self) -> PathBuf {
         self.path.join("figures.json")
+    }
+
+    /// Returns the directory that stores a voter's copies of conflict logs.
+    #[must_use]
+    pub fn conflicts(&self) -> PathBuf {
+        self.path.join("conflicts")
     }
 
     /// Returns the directory that stores the journals of this node's tasks.

@@ -114,7 +114,7 @@ pub(super) fn start_member(
         shutdown: stop.clone(),
     };
     let (tasks, gateway, plans) = start_work(services, data)?;
-    let conflicts = mesh30k_repair::conflicts::start(ledger, groups, &mesh, &arrival, &tasks, stop)?;
+    let conflicts = mesh30k_repair::conflicts::start(data.conflicts(), ledger, groups, &mesh, &arrival, &tasks, stop)?;
     mesh30k_membership::ledger_log::start(ledger, mesh.journal(), stop);
     let member = Member {
         mesh,

@@ -19,7 +19,7 @@
 //!
 //! On a public network, a sector keeps one Raft group and changes its voters by joint consensus. In a private mesh the
 //! old voters may be gone, so each change starts a new *generation*: a new group with an empty state. Hosts then resend
-//! their full heartbeats and the coordinator grants new leases. The conflict log and the quarantines are not kept.
+//! their full heartbeats and the coordinator grants new leases. The conflict service hands over the conflict log.
 //!
 //! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
 //! moves back to an older version, and claims from an older term are ignored. A claim to be the coordinator needs the

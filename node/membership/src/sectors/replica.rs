@@ -192,7 +192,7 @@ impl Replica {
         taken.is_new = delta.to > before;
         self.registry.follow(delta.sector, (delta.from, delta.to), batches)?;
         if delta.to.generation() > before.generation() {
-            // The new group has an empty conflict log, so it could never release the agents that the old one held.
+            // The new group can release only the agents whose cases it inherits, and it will name those again.
             let since = FencingToken::new(sector_term(delta.to.generation(), 0), 0);
             self.registry.set_quarantine(Quarantine { since, ..Quarantine::default() });
         }

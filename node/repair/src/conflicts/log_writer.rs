@@ -6,7 +6,7 @@ use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival_core::event::ConflictKind;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId};
-use mesh30k_membership::sectors::{SharedVoterState, group_of};
+use mesh30k_membership::sectors::{SharedVoterState, group_of, voters};
 use mesh30k_membership_core::conflict::{
     Case, Conflict, ConflictDecision, ConflictId, ConflictLog, Decider, Intake, IntakeRefusal, Resolution,
     ResolveCommand, Rule, Suspicion, URGENT,
@@ -53,6 +53,10 @@ impl LogWriter<'_> {
                 Answer::Chain(self.read(|log| log.chain(after).take(PAGE_MAX).cloned().collect()))
             }
             SectorRequest::Resolve(signed) => Answer::Case(Box::new(self.resolve(signed).await?)),
+            SectorRequest::Inherit { generation, history } => {
+                self.inherit(from, generation, history).await?;
+                Answer::Taken
+            }
             SectorRequest::Reload(agent) => {
                 self.reload(Some(agent)).await?;
                 Answer::Reloaded { is_free: self.read(|log| !log.quarantine().agents.contains(&agent)) }
@@ -93,6 +97,19 @@ impl LogWriter<'_> {
             None => journal.info(ChangeKind::Conflict, subject, "open", reason),
         }
         Ok(())
+    }
+
+    /// Old findings cannot be checked again, so only the sector's own voters may supply them.
+    async fn inherit(&self, from: NodeId, generation: u32, history: Vec<Case>) -> Result<(), ConflictError> {
+        let roster = self.hub.mesh.roster();
+        let sector = self.sector;
+        let is_successor = generation > 0 && generation == group_of(&roster, sector).generation;
+        if !is_successor || !voters(&roster, sector).contains(&from) {
+            let reason = format!("node {from} cannot hand a log to generation {generation} of sector {sector}");
+            return Err(ConflictError::Refused(reason));
+        }
+        let _turn = self.voter_state.turn().await;
+        self.commit(SectorEntry::Inherited(history)).await
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {

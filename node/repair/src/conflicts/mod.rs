@@ -12,6 +12,7 @@
 //! answer is not a conflict. Re-execution is rate limited per reporter.
 
 mod handle;
+mod handover;
 mod host;
 mod log_writer;
 mod reporter;

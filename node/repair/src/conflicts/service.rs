@@ -1,6 +1,7 @@
 //! Background jobs of the conflict service: request handling, reporting, context review and quarantine tracking.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,16 +21,18 @@ use mesh30k_tasks::TaskHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::handle::ConflictHandle;
+use super::handover;
 use super::wire::{Request, SectorRequest};
 
 const REVIEW_EVERY: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the conflict service.
+/// Starts the conflict service. It keeps its copies of conflict logs in `dir`.
 ///
 /// # Errors
 /// Fails if the "conflict" lane already has a handler.
 pub fn start(
+    dir: PathBuf,
     ledger: &LedgerHandle,
     groups: &GroupSet<RaftRuntime>,
     mesh: &MeshHandle,
@@ -46,13 +49,13 @@ pub fn start(
         tasks: tasks.clone(),
         cooldowns: Arc::default(),
     };
-    spawn_restarted("conflicts", (hub.clone(), inbox, stop.clone()), |(hub, inbox, stop)| {
-        Box::pin(run(hub, inbox, stop))
+    spawn_restarted("conflicts", (hub.clone(), dir, inbox, stop.clone()), |(hub, dir, inbox, stop)| {
+        Box::pin(run(hub, dir, inbox, stop))
     });
     Ok(hub)
 }
 
-async fn run(hub: &ConflictHandle, inbox: &mut Inbox, stop: &CancellationToken) {
+async fn run(hub: &ConflictHandle, dir: &Path, inbox: &mut Inbox, stop: &CancellationToken) {
     tokio::select! {
         () = stop.cancelled() => {}
         () = serve(hub, inbox) => {}
@@ -60,6 +63,7 @@ async fn run(hub: &ConflictHandle, inbox: &mut Inbox, stop: &CancellationToken) 
         () = every(POLL_INTERVAL, || hub.report(ReportKind::Task)) => {}
         () = review(hub) => {}
         () = follow(hub) => {}
+        () = handover::run(hub, dir) => {}
     }
 }
 

@@ -41,6 +41,11 @@ pub(super) enum SectorRequest {
     },
     Resolve(SignedCommand<ResolveCommand>),
     Reload(AgentId),
+    /// A voter hands over a part of an earlier generation's log. The response is sent after it is committed.
+    Inherit {
+        generation: u32,
+        history: Vec<Case>,
+    },
 }
 
 /// A filter for listing cases.

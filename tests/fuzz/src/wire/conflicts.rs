@@ -50,7 +50,7 @@ pub fn conflict_wire(bytes: &[u8]) {
 fn apply(entries: Vec<SectorEntry>) -> SectorState {
     let mut state = SectorState::new(SECTOR);
     for (index, entry) in (1..).zip(entries) {
-        if matches!(entry, SectorEntry::Conflicts(_) | SectorEntry::Resolutions(_)) {
+        if matches!(entry, SectorEntry::Conflicts(_) | SectorEntry::Resolutions(_) | SectorEntry::Inherited(_)) {
             state.apply(FencingToken::new(1, index), &entry.encode());
         }
     }

@@ -9,7 +9,7 @@ use mesh30k_ledger::types::{AgentId, Hash};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Case, Conflict, Finding, Observation, Resolution, URGENT};
+use super::{Case, Conflict, Finding, Observation, Resolution, ResolveError, URGENT};
 use crate::fencing::FencingToken;
 
 /// Number of recent records to retain. An older record is retained only until its case is closed.
@@ -64,9 +64,9 @@ pub struct ConflictLog {
     records: BTreeMap<u64, ConflictRecord>,
     /// Maps each case number to the number of its newest record.
     newest: BTreeMap<u64, u64>,
-    /// Hashes of the stored conflicts, for deduplication. A conflict can arrive twice, because the coordinator retries
-    /// a Raft proposal if its result is unknown.
-    known: BTreeSet<Hash>,
+    /// The case numbers by conflict hash, for deduplication. A conflict can arrive twice, because the coordinator
+    /// retries a Raft proposal if its result is unknown.
+    known: BTreeMap<Hash, u64>,
     quarantine: Quarantine,
     counts: ConflictCounts,
 }
@@ -121,15 +121,8 @@ impl ConflictLog {
     /// it is a duplicate, is too large, or the log is full.
     pub fn append(&mut self, position: FencingToken, conflicts: Vec<Conflict>) {
         let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
-        for conflict in conflicts.into_iter().filter(|conflict| !conflict.observation.is_too_large()) {
-            let case = Case::new(self.last().saturating_add(1), conflict);
-            let is_full = unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
-            if (case.is_closed() || !is_full) && self.known.insert(Hash::of(&encode(&case.conflict))) {
-                self.counts.logged = self.counts.logged.saturating_add(1);
-                self.counts.open = self.counts.open.saturating_add(u32::from(case.is_open()));
-                unclosed = unclosed.saturating_add(usize::from(!case.is_closed()));
-                self.push(case);
-            }
+        for conflict in conflicts {
+            self.add_case(Case::new(self.last().saturating_add(1), conflict), &mut unclosed);
         }
         self.settle(position);
     }
@@ -137,11 +130,35 @@ impl ConflictLog {
     /// Appends resolutions, each given with its case number. Ignores any that is not a valid transition for its case.
     pub fn resolve(&mut self, position: FencingToken, resolutions: Vec<(u64, Resolution)>) {
         for (number, resolution) in resolutions {
-            if let Some(case) = self.case(number).filter(|case| case.admits(&resolution).is_ok()) {
-                self.push(Case { resolution: Some(resolution), ..case.clone() });
+            self.advance_case(number, resolution);
+        }
+        self.settle(position);
+    }
+
+    /// Merges a part of the [`Self::history`] of an earlier generation's log.
+    ///
+    /// A case only moves forward, so a repeated or outdated history changes nothing. An empty log that inherits a
+    /// complete history gets the same numbers and hashes as the original.
+    pub fn inherit(&mut self, position: FencingToken, history: Vec<Case>) {
+        let mut unclosed = self.cases().filter(|case| !case.is_closed()).count();
+        for case in history {
+            if let Some(Err(ResolveError::Reason(_))) = case.resolution.as_ref().map(|it| case.admits(it)) {
+                continue;
+            }
+            let Some(&number) = self.known.get(&Hash::of(&encode(&case.conflict))) else {
+                self.add_case(Case { number: self.last().saturating_add(1), ..case }, &mut unclosed);
+                continue;
+            };
+            if let Some(resolution) = case.resolution {
+                self.advance_case(number, resolution);
             }
         }
         self.settle(position);
+    }
+
+    /// Returns each retained state of each case, oldest first.
+    pub fn history(&self) -> impl Iterator<Item = &Case> {
+        self.records.values().map(|record| &record.case)
     }
 
     /// Returns the current state of a case, unless it has been pruned.
@@ -186,13 +203,33 @@ impl ConflictLog {
         self.counts
     }
 
-    fn last(&self) -> u64 {
+    pub(super) fn last(&self) -> u64 {
         self.records.last_key_value().map_or(0, |(number, _)| *number)
     }
 
     /// Returns the number of the newest record that may be pruned.
     fn horizon(&self) -> u64 {
         self.last().saturating_sub(RECORDS_KEPT)
+    }
+
+    /// Adds a new case and counts it in `unclosed`, unless it is a duplicate, is too large, or the log is full.
+    fn add_case(&mut self, case: Case, unclosed: &mut usize) {
+        let hash = Hash::of(&encode(&case.conflict));
+        let is_full = *unclosed >= MAX_UNCLOSED || case.is_open() && self.counts.open >= MAX_OPEN;
+        if self.known.contains_key(&hash) || case.conflict.observation.is_too_large() || is_full && !case.is_closed() {
+            return;
+        }
+        self.known.insert(hash, case.number);
+        self.counts.logged = self.counts.logged.saturating_add(1);
+        self.counts.open = self.counts.open.saturating_add(u32::from(case.is_open()));
+        *unclosed = unclosed.saturating_add(usize::from(!case.is_closed()));
+        self.push(case);
+    }
+
+    fn advance_case(&mut self, number: u64, resolution: Resolution) {
+        if let Some(case) = self.case(number).filter(|case| case.admits(&resolution).is_ok()) {
+            self.push(Case { resolution: Some(resolution), ..case.clone() });
+        }
     }
 
     fn push(&mut self, case: Case) {

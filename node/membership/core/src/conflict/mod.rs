@@ -19,6 +19,7 @@ mod context_poll;
 mod id;
 mod intake;
 mod log;
+mod log_copy;
 mod observation;
 mod outbox;
 mod rules;
@@ -33,6 +34,7 @@ pub use intake::{Intake, IntakeRefusal, MAX_RELOADS, REPORTER_BUDGET, SECTOR_BUD
 pub use log::{
     BrokenChain, ConflictCounts, ConflictLog, ConflictRecord, MAX_OPEN, Quarantine, RECORDS_KEPT, verify_chain,
 };
+pub use log_copy::LogCopy;
 pub use observation::{MAX_STORED_ANSWER_BYTES, Observation, URGENT};
 pub use outbox::{Outbox, ReportKind, Suspicion, Work};
 pub use rules::{Conflict, Finding, Rule};

@@ -326,3 +326,46 @@ proptest! {
         prop_assert_eq!(verify_chain(log.chain(0)), Ok(log.head()));
     }
 }
+
+#[test]
+fn inherited_log_equals_the_original_and_ignores_an_outdated_copy() {
+    let mut old = ConflictLog::default();
+    old.append(AT, vec![accused(1, Some(true)), accused(2, Some(true)), accused(3, None)]);
+    let outdated: Vec<Case> = old.history().cloned().collect();
+    old.resolve(AT, decided(1, ConflictDecision::Released));
+    let complete: Vec<Case> = old.history().cloned().collect();
+    for copies in [[&outdated, &complete], [&complete, &outdated], [&complete, &complete]] {
+        let mut new = ConflictLog::default();
+        copies.iter().flat_map(|copy| copy.chunks(2)).for_each(|page| new.inherit(AT, page.to_vec()));
+        assert_eq!(new, old);
+    }
+
+    let mut used = ConflictLog::default();
+    used.append(AT, vec![accused(9, Some(true))]);
+    used.inherit(AT, complete);
+    assert_eq!(used.quarantine().agents, [AgentId(2), AgentId(9)].into());
+    assert_eq!(verify_chain(used.chain(0)), Ok(used.head()));
+}
+
+#[test]
+fn copy_is_kept_until_the_next_generation_has_inherited_it() {
+    let mut log = ConflictLog::default();
+    let mut copy = LogCopy::default();
+    assert!(!copy.follow(1, &log) && copy.pending(2).is_none());
+    log.append(AT, vec![accused(1, Some(true))]);
+    assert!(copy.follow(1, &log) && copy.pending(1).is_none());
+    assert!(!copy.follow(1, &ConflictLog::default()), "a restarted voter has not replayed its log yet");
+
+    let mut next = ConflictLog::default();
+    next.append(AT, vec![accused(2, None), accused(3, None)]);
+    assert!(!copy.follow(2, &next));
+    next.inherit(AT, copy.pending(2).unwrap().to_vec());
+    copy.on_inherited(2);
+    assert!(copy.follow(2, &next) && copy.pending(2).is_none());
+    assert_eq!(copy.pending(3).unwrap().len(), 3);
+
+    let mut bytes = copy.to_bytes();
+    assert_eq!(LogCopy::from_bytes(&bytes), Some(copy));
+    bytes[32] ^= 1;
+    assert_eq!(LogCopy::from_bytes(&bytes), None);
+}

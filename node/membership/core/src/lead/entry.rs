@@ -1,7 +1,7 @@
 //! Entries of a sector's Raft log, and the effects of applying them.
 
 use super::{Lease, LeaseError, LeaseGrant};
-use crate::conflict::{Conflict, Resolution};
+use crate::conflict::{Case, Conflict, Resolution};
 use crate::heartbeat::{CommittedBatch, SignedHostBatch, StoreError};
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{self, CodecError};
@@ -22,6 +22,8 @@ pub enum SectorEntry {
     Conflicts(Vec<Conflict>),
     /// Conflict resolutions, each with its case number.
     Resolutions(Vec<(u64, Resolution)>),
+    /// A part of the history of an earlier generation's conflict log.
+    Inherited(Vec<Case>),
 }
 
 /// A change made by applying an entry, or the reason why part of the entry had no effect.

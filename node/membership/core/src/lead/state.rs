@@ -99,6 +99,10 @@ impl SectorState {
                 self.conflicts.resolve(position, resolutions);
                 Vec::new()
             }
+            Ok(SectorEntry::Inherited(history)) => {
+                self.conflicts.inherit(position, history);
+                Vec::new()
+            }
             Err(_) => vec![SectorEffect::Unreadable],
         }
     }

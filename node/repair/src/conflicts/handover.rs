@@ -1,0 +1,108 @@
+//! Hands a sector's conflict log over to the next generation of its Raft group, which starts with an empty state.
+//!
+//! Each voter keeps a [`LogCopy`] on disk. If it also votes in a later generation, it sends the copy to that
+//! generation's coordinator. A sector without conflicts causes no files and no messages.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use mesh30k_ledger::types::SectorId;
+use mesh30k_membership::sectors::{SharedVoterState, group_of};
+use mesh30k_membership_core::conflict::LogCopy;
+use mesh30k_runtime::supervise::spawn_blocking;
+use mesh30k_runtime::{private_file, shared_tick};
+
+use super::handle::ConflictHandle;
+use super::wire::{ConflictError, PAGE_MAX, SectorRequest};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of records per request. They must also fit in one Raft entry.
+const RECORDS_PER_REQUEST: usize = PAGE_MAX / 2;
+
+/// The handover of one sector's log.
+struct Handover {
+    file: PathBuf,
+    copy: LogCopy,
+    is_saved: bool,
+    /// The state of the last iteration. If its group has ended since then, it has that group's final records.
+    voter_state: Option<SharedVoterState>,
+}
+
+/// Keeps a copy in `dir` for each sector in which this node votes. Never returns.
+pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
+    let mut handovers: BTreeMap<SectorId, Handover> = BTreeMap::new();
+    loop {
+        let voted_in: Vec<SectorId> = hub.mesh.roster().sectors_voted_in_by(hub.mesh.me()).collect();
+        for &sector in &voted_in {
+            let Entry::Vacant(vacant) = handovers.entry(sector) else { continue };
+            match Handover::open(dir.join(sector.0.to_string())).await {
+                Ok(handover) => _ = vacant.insert(handover),
+                Err(error) => {
+                    tracing::warn!(rate_limited = true, %error, %sector, "cannot read the conflict log's copy")
+                }
+            }
+        }
+        for (&sector, handover) in &mut handovers {
+            handover.follow(hub.mesh.sectors().voter_state(sector));
+            if let Err(error) = handover.save().await {
+                tracing::warn!(rate_limited = true, %error, %sector, "cannot save the conflict log's copy");
+            }
+            if let Err(error) = handover.send(hub, sector).await {
+                tracing::debug!(%error, %sector, "cannot hand over the conflict log; will retry");
+            }
+        }
+        handovers.retain(|sector, _| voted_in.contains(sector));
+        shared_tick::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Handover {
+    async fn open(file: PathBuf) -> io::Result<Self> {
+        let path = file.clone();
+        let copy = match spawn_blocking("conflict-copy", move || fs::read(path)).await? {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => LogCopy::default(),
+            bytes => LogCopy::from_bytes(&bytes?).unwrap_or_else(|| {
+                tracing::warn!(file = %file.display(), "the conflict log's copy is damaged; copying the log again");
+                LogCopy::default()
+            }),
+        };
+        Ok(Self { file, copy, is_saved: true, voter_state: None })
+    }
+
+    fn follow(&mut self, current: Option<SharedVoterState>) {
+        let previous = std::mem::replace(&mut self.voter_state, current);
+        for shared in previous.iter().chain(&self.voter_state) {
+            let voter = shared.lock();
+            let has_changed = self.copy.follow(voter.state.applied().generation(), voter.state.conflicts());
+            self.is_saved &= !has_changed;
+        }
+    }
+
+    async fn save(&mut self) -> io::Result<()> {
+        if !self.is_saved {
+            let file = self.file.clone();
+            let copy = self.copy.clone();
+            let saved = spawn_blocking("conflict-copy", move || private_file::replace(&file, &copy.to_bytes())).await?;
+            saved.map_err(io::Error::other)?;
+            self.is_saved = true;
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, hub: &ConflictHandle, sector: SectorId) -> Result<(), ConflictError> {
+        let generation = group_of(&hub.mesh.roster(), sector).generation;
+        // Wait until the new group runs here. Before that, the old group may still add records.
+        let running = self.voter_state.as_ref().map(|shared| shared.lock().state.applied().generation());
+        let Some(history) = self.copy.pending(generation).filter(|_| running == Some(generation)) else {
+            return Ok(());
+        };
+        for page in history.chunks(RECORDS_PER_REQUEST) {
+            hub.ask_sector(sector, SectorRequest::Inherit { generation, history: page.to_vec() }).await?;
+        }
+        self.copy.on_inherited(generation);
+        Ok(())
+    }
+}
