@@ -327,7 +327,7 @@ fn network_seed(store_id: &Hash) -> u64 {
     u64::from_le_bytes(*store_id.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]))
 }
 
-/// Registers this node on the ledger and starts the job that keeps its record up to date.
+/// Registers this node on the ledger, lets it catch up, and starts the job that keeps its record up to date.
 async fn register(
     profile: HostProfile,
     base: &BaseServices,
@@ -341,6 +341,7 @@ async fn register(
     let control = base.control.clone();
     let mut registrar = Registrar::new(ledger, control, Arc::clone(identity), profile);
     let Joined { node, agents } = registrar.join(|reason| api.registration_failed(reason)).await;
+    private::catch_up(&base.ledger, &base.control).await;
     progress(&format!("registered as node {node} with {agents} agents"));
     if agents < wanted {
         progress(&format!(

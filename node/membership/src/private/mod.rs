@@ -14,6 +14,7 @@
 //! See docs/guides/private-mesh.md and docs/adr/0069-private-meshes.md.
 
 mod applicant;
+mod catch_up;
 mod removal;
 mod seating;
 mod server;
@@ -29,6 +30,7 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use tokio_util::sync::CancellationToken;
 
 pub use self::applicant::{Admission, Applicant};
+pub use self::catch_up::catch_up;
 pub use self::removal::RemovalWatch;
 pub use self::seating::candidates;
 pub use self::temporary::{LeaveError, leave_if_temporary};

@@ -102,3 +102,19 @@ fn restarted_host_runs_nothing_until_the_thaw(ana: &Member, ben: &mut Member) {
     ben.prints("node jobs", "ana running");
     ben.prints("node jobs", "ben running");
 }
+
+#[test]
+fn member_learns_of_a_missed_freeze_before_it_starts_its_services() {
+    let ana = started("ana", "init", "lab");
+    let mut ben = joined(&ana, "ben", "");
+    ben.node = None;
+    ok(&ana, "mesh30k freeze --reason missed");
+    let frozen_at = ana.api().status().unwrap().final_height;
+
+    ben.resume();
+    wait_until("the node runs tasks", OUTCOME_TIMEOUT, || {
+        let owner = ben.api().as_owner().map_err(|error| error.to_string())?;
+        owner.get::<serde_json::Value>("/v1/saved-agents").map_err(|error| error.to_string())
+    });
+    assert!(ben.api().status().unwrap().final_height >= frozen_at);
+}

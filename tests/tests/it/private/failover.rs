@@ -45,7 +45,7 @@ fn any_one_of_three_can_leave_and_all_can_restart() {
     let [ana, ben, cleo] = &mut members;
     cleo.resume();
     cleo.wait_members("it is alone", |members| members.iter().filter(|member| member.is_online).count() == 1);
-    assert!(cleo.shell.run_ok("status").contains("ana or ben"));
+    cleo.prints("status", "ana or ben");
     ben.resume();
     [&*ben, &*cleo].iter().for_each(|member| member.wait_ready());
     cleo.run_remote_task("morning");

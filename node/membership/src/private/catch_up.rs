@@ -1,0 +1,81 @@
+//! Delays a member's start until it has the blocks that it has missed.
+//!
+//! Otherwise it would resume its jobs despite a freeze, and serve machines that were removed in the meantime. The wait
+//! is bounded, because a member must also work while the others are away.
+
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use mesh30k_chain::{FinalBlockTip, LedgerHandle};
+use mesh30k_ledger::types::Height;
+use mesh30k_p2p::Control;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::wire::{Request, Response};
+
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering first.
+const ANSWERS_WANTED: usize = 2;
+/// The wait ends if no block arrives for this long.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds the delay that a false height can cause.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Waits until this node has the final blocks of the members that it can reach. Does nothing on a public network.
+pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
+    let can_store_blocks = ledger.halted().is_none() && !ledger.disk().is_read_only();
+    if !control.is_private() || !can_store_blocks {
+        return;
+    }
+    let Some(target) = height_of_others(ledger, control).await else { return };
+    if timeout(CATCH_UP_TIMEOUT, reach(ledger.finals(), target)).await != Ok(true) {
+        tracing::warn!(%target, "starting before this node has caught up; it may not know of a freeze or a removal");
+    }
+}
+
+/// Returns the greatest height that another member reports, or `None` if none answers.
+async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<Height> {
+    let request = Request::Check;
+    let mut checks = FuturesUnordered::new();
+    for node in ledger.roster().nodes.values().filter(|node| node.peer != control.local_peer_id()) {
+        checks.push(request.send(control, node.peer, CHECK_TIMEOUT));
+    }
+    let mut heights = Vec::new();
+    while heights.len() < ANSWERS_WANTED
+        && let Some(answer) = checks.next().await
+    {
+        if let Ok(Response::Member { height, .. }) = answer {
+            heights.push(height);
+        }
+    }
+    heights.into_iter().max()
+}
+
+/// Returns whether the ledger reaches `target` without stalling.
+async fn reach(mut finals: watch::Receiver<FinalBlockTip>, target: Height) -> bool {
+    while finals.borrow_and_update().height < target {
+        if !matches!(timeout(STALL_TIMEOUT, finals.changed()).await, Ok(Ok(()))) {
+            return false;
+        }
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn start_waits_for_the_last_missed_block() {
+        let finals = watch::Sender::new(FinalBlockTip::default());
+        let mut reached = std::pin::pin!(reach(finals.subscribe(), Height(2)));
+        for (height, outcome) in [(1, None), (2, Some(true))] {
+            finals.send_modify(|tip| tip.height = Height(height));
+            assert_eq!(reached.as_mut().now_or_never(), outcome);
+        }
+    }
+}
