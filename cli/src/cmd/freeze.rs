@@ -7,7 +7,7 @@ use mesh30k_ledger::operation::{Freeze as FreezeOperation, Operation, Thaw as Th
 use mesh30k_ledger::types::{Scope, SpanMs};
 
 use crate::exit::RefusedError;
-use crate::output::or_dash;
+use crate::output::{note, or_dash};
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
 use crate::when::{HOUR_MS, MINUTE_MS, Span};
@@ -61,7 +61,11 @@ impl Freeze {
 impl Thaw {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let FreezeArgs { scope, reason, key } = self.order;
-        submit(session, &key, Operation::Thaw(ThawOperation { scope, reason }))
+        submit(session, &key, Operation::Thaw(ThawOperation { scope, reason })).inspect_err(|error| {
+            if matches!(error.downcast_ref(), Some(WalletError::NotFinal { .. })) {
+                note("In a private mesh, connected members apply the thaw without the ledger; see `mesh30k status`.");
+            }
+        })
     }
 }
 

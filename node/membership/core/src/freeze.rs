@@ -1,7 +1,8 @@
 //! Tracks active freezes. An operators' freeze takes effect on receipt, but the ledger is authoritative.
 //!
 //! A command that the ledger has not recorded can only add a freeze. It never lifts or shortens a recorded one, so a
-//! node never treats a scope as thawed while the ledger has it frozen.
+//! node never treats a scope as thawed while the ledger has it frozen. The one exception is a private mesh whose ledger
+//! has halted; see [`ActiveFreezes::is_provisionally_thawed`].
 //!
 //! Freezes are enforced for agents in `node/arrival/src/host.rs` and for tasks in `node/tasks/src/executor.rs`.
 
@@ -23,6 +24,8 @@ pub const MAX_PENDING_COMMANDS: usize = 256;
 /// Maximum size of the deduplication cache for commands that are no longer pending. The cache prevents a late gossip
 /// duplicate from being applied again.
 pub const MAX_SETTLED_COMMANDS: usize = 4_096;
+/// A ledger counts as halted if its last block is this old. An idle ledger makes three blocks in this time.
+const HALTED_AFTER_MS: u64 = 15_000;
 
 /// The effect of applying a command or a ledger update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +53,8 @@ pub struct ActiveFreezes {
     height: Height,
     /// At most one per scope, oldest first.
     pending: VecDeque<Pending>,
+    /// The frozen scopes whose last command since the block at `height` was a thaw.
+    thawed: BTreeSet<Scope>,
     settled: LinkedHashSet<TxId>,
     dropped: u64,
 }
@@ -80,9 +85,13 @@ impl ActiveFreezes {
         }
         self.settle_where(|pending| pending.order.scope == order.scope || end_us(pending.until) <= now);
         let Some(until) = order.until else {
+            if self.recorded.contains_key(&order.scope) {
+                self.thawed.insert(order.scope);
+            }
             self.settle(order.id);
             return Merged::New;
         };
+        self.thawed.remove(&order.scope);
         if self.pending.len() >= MAX_PENDING_COMMANDS {
             self.pending.pop_front();
             self.dropped = self.dropped.saturating_add(1);
@@ -106,12 +115,31 @@ impl ActiveFreezes {
         if height < self.height {
             return Merged::Known;
         }
+        if height > self.height {
+            self.thawed.clear();
+        }
         self.height = height;
         let mut active: Vec<_> = active.into_iter().collect();
         active.sort_by_key(|freeze| freeze.until);
         self.recorded.clear();
         self.recorded.extend(active.into_iter().map(|freeze| (freeze.scope, freeze)));
         Merged::New
+    }
+
+    /// Returns whether the operators have thawed their own recorded `freeze`, but the ledger has halted at the block
+    /// with this `height` and `block_time`. The next block ends a provisional thaw.
+    ///
+    /// A private mesh runs free tasks without its ledger, so it withholds such a freeze from [`Self::on_ledger`].
+    #[must_use]
+    pub fn is_provisionally_thawed(
+        &self,
+        freeze: &FreezeRecord,
+        height: Height,
+        block_time: TimeMs,
+        now: MeshTimeUs,
+    ) -> bool {
+        let is_halted = height == self.height && now.to_ms().since_ms(block_time) >= HALTED_AFTER_MS;
+        is_halted && freeze.by == Freezer::Operators && self.thawed.contains(&freeze.scope)
     }
 
     /// Drops the pending freezes that a vote has overruled: their signers were replaced, or they were received before

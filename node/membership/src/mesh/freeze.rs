@@ -184,7 +184,7 @@ impl FreezeHandle {
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
         let pending: Vec<TxId> = self.orders().active.pending_ids().collect();
-        let height = ledger.finals().borrow().height;
+        let tip = *ledger.finals().borrow();
         let mut recorded = Vec::new();
         for id in &pending {
             if ledger.is_recorded(id)? {
@@ -193,7 +193,7 @@ impl FreezeHandle {
         }
         // The order of reads matters. Reading the freezes last ensures that they reflect every command in `recorded`.
         // Otherwise a freeze could be lost when its pending entry is dropped.
-        let active = ledger.freezes()?;
+        let mut active = ledger.freezes()?;
         let policy = ledger.policy()?;
         let now = self.0.post.now();
         let mut orders = self.orders();
@@ -201,7 +201,10 @@ impl FreezeHandle {
             // Read under the lock, so that no command is judged by operators older than those who admitted it.
             orders.active.drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
         }
-        orders.active.on_ledger(height, active, recorded);
+        if self.0.post.control().is_private() {
+            active.retain(|freeze| !orders.active.is_provisionally_thawed(freeze, tip.height, tip.time, now));
+        }
+        orders.active.on_ledger(tip.height, active, recorded);
         let has_new_policy = *orders.policy != policy;
         if has_new_policy {
             log_policy(self.0.post.journal(), &orders.policy, &policy);

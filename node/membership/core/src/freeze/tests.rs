@@ -63,6 +63,30 @@ fn g2_unrecorded_commands_never_lift_or_shorten_a_recorded_freeze() {
 }
 
 #[test]
+fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
+    let own = frozen(Scope::Global);
+    let voted = FreezeRecord { by: Freezer::Vote(ProposalId(1)), ..frozen(Scope::Global) };
+    let block_time = NOW.to_ms();
+    let halted = end_us(block_time.plus_ms(HALTED_AFTER_MS));
+    let mut active = ActiveFreezes::new();
+    active.on_ledger(Height(1), [own.clone()], []);
+    assert!(!active.is_provisionally_thawed(&own, Height(1), block_time, halted));
+
+    active.on_freeze_command(order(1, Scope::Global, None), NOW);
+    assert!(!active.is_provisionally_thawed(&own, Height(1), block_time, NOW), "the ledger may still record it");
+    active.on_ledger(Height(1), [], []);
+    assert!(active.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    assert!(!active.is_provisionally_thawed(&voted, Height(1), block_time, halted));
+
+    let mut refrozen = active.clone();
+    refrozen.on_freeze_command(order(2, Scope::Global, Some(UNTIL)), halted);
+    assert!(!refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
+    active.on_ledger(Height(2), [own.clone()], []);
+    assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
+}
+
+#[test]
 fn thaw_cancels_unrecorded_freeze_on_receipt() {
     let mut active = ActiveFreezes::new();
     let freeze = order(1, Scope::Global, Some(UNTIL));
