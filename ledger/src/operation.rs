@@ -148,13 +148,14 @@ impl Operation {
     }
 
     /// Returns whether the operation is allowed during a global freeze. Only governance operations, version signals,
-    /// evidence of equivocation, the cancellation of scheduled payments,
+    /// evidence of equivocation, the cancellation of scheduled payments, reports of lost sectors, address changes,
     /// freezes, thaws and the membership operations of a private mesh are allowed.
     #[must_use]
     pub const fn passes_global_freeze(&self) -> bool {
         matches!(self, Self::Propose(_) | Self::Vote(_) | Self::SignalVersion(_) | Self::Freeze(_) | Self::Thaw(_))
             || matches!(self, Self::ReportCanary(_) | Self::ProveEquivocation(_) | Self::Unschedule(_))
             || matches!(self, Self::WithdrawProposal(_) | Self::DelegateVotes(_) | Self::AttachFinding(_))
+            || matches!(self, Self::ReportLostSector(_) | Self::ChangeAddresses(_))
             || matches!(self, Self::CancelProposal(_) | Self::EnactProposal(_))
             || matches!(self, Self::CreateInvitation(_) | Self::RevokeInvitation(_))
             || matches!(self, Self::AdmitMember(_) | Self::RemoveMember(_) | Self::SeatValidators(_))

@@ -2,18 +2,20 @@
 
 use crate::common::economy::attested;
 use crate::common::mesh::mesh;
-use crate::common::{World, agents, genesis, id_of, key, node_registration, register};
+use crate::common::{World, agents, genesis, id_of, key, node_registration, operator, register};
 use crate::hosts::day;
 use mesh30k_ledger::features::topology::{
     DEMOTION_DAYS, LOSS_REPORT_LIFETIME_MS, MAX_HUB_SEATS, NodeRecord, NodeRegistration, SectorDigests,
 };
 use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode};
 use mesh30k_ledger::key_policy::KeyPolicy;
-use mesh30k_ledger::operation::{AttestSector, ChangeAddresses, Operation, ReportLostSector, Transfer, Volunteer};
+use mesh30k_ledger::operation::{
+    AttestSector, ChangeAddresses, Freeze, Operation, ReportLostSector, Transfer, Volunteer,
+};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Done, Missing, Rejection};
-use mesh30k_ledger::types::{Declaration, Hash, NodeId, PERIOD_MS, SectorId, Uftns};
+use mesh30k_ledger::types::{Declaration, Hash, NodeId, PERIOD_MS, Scope, SectorId, Uftns};
 use std::collections::BTreeSet;
 
 /// Returns a genesis with the validators 1 to 4 and the proven nodes 5 to 12. The nodes 9 to 12 have no attested region.
@@ -145,6 +147,18 @@ fn attested_hub_is_paid_once_a_day_for_matching_attestations() {
         assert_eq!((paid(&world, 5), paid(&world, 9)), (Uftns::ftns(total), Uftns::ZERO));
     }
     assert_eq!(query::totals(&world.state).unwrap().treasury, Uftns::ftns(98));
+}
+
+#[test]
+fn topology_is_repaired_during_a_global_freeze() {
+    let mut world = world(&[5, 6, 7, 8], &[12]);
+    let until = world.now().plus_ms(60_000);
+    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+    for validator in 1..=3 {
+        world.must(&key(validator), report(0, &[5, 6]));
+    }
+    assert_eq!(voters(&world, 0), [7, 1, 2]);
+    go_behind_nat(&mut world, 8);
 }
 
 #[test]
