@@ -165,7 +165,7 @@ impl Operation {
     /// Returns whether a sponsor may pay this operation's fee. Sponsorship is for new nodes without funds.
     #[must_use]
     pub const fn is_sponsorable(&self) -> bool {
-        matches!(self, Self::RegisterHost(_) | Self::ChangeAddresses(_))
+        matches!(self, Self::RegisterHost(_) | Self::ChangeAddresses(_) | Self::UpdateAgents(_))
     }
 
     /// Returns whether the operation also needs operator signatures.

@@ -52,7 +52,7 @@ rejections! {
             => "account {account} requires {threshold} signatures but has {found}; add the missing signatures";
         /// The operation cannot be sponsored, or there are sponsor signatures without a sponsor.
         7 "sponsor_not_allowed" SponsorNotAllowed
-            => "only a host registration or an address change can have a sponsor, and it must name the sponsor; \
+            => "only a host registration or an update of it can have a sponsor, and it must name the sponsor; \
                 remove the sponsor and its signatures";
         /// A signature does not match the transaction.
         8 "bad_signature" BadSignature(key: PublicKey)

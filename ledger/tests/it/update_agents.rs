@@ -1,6 +1,6 @@
 //! A host updates the class and the subscription of its attached agents.
 
-use crate::common::{World, agents, alice, key, register};
+use crate::common::{World, agents, alice, id_of, key, register};
 use mesh30k_ledger::features::policy::{Denial, Policy};
 use mesh30k_ledger::features::topology::{AgentRecord, TopologyChanges};
 use mesh30k_ledger::operation::{AgentUpdate, MAX_AGENTS_PER_BATCH, Operation, UpdateAgents};
@@ -37,6 +37,15 @@ fn update_changes_only_class_and_subscription() {
     assert_eq!(Skill::of(capabilities), Some(Skill::Run), "the safety policy denies by skill");
     world.must(&key(1), update(&[1], false));
     assert_eq!(record(&world), unsubscribed);
+}
+
+#[test]
+fn sponsor_can_pay_for_an_update() {
+    let mut world = world();
+    let before = world.balance(&id_of(&key(2)));
+    assert!(world.sponsored(&key(1), update(&[1], true), 2).is_executed());
+    assert!(world.balance(&id_of(&key(2))) < before);
+    assert!(record(&world).capabilities.contains(Capabilities::ACTUATE));
 }
 
 #[test]

@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::AgentRecord;
 use super::register_host::MAX_AGENTS_PER_BATCH;
+use super::{AgentRecord, sponsorship};
 use crate::rejection::{Field, Rejection, within};
 use crate::types::{AgentClass, AgentId, Capabilities, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
@@ -44,6 +44,9 @@ impl UpdateAgents {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<AgentsUpdated, ExecError> {
         let agents = self.agents.len() as u64;
         within(Field::Agents, agents, 1, MAX_AGENTS_PER_BATCH as u64)?;
+        if let Some(sponsor) = call.sponsor {
+            sponsorship::count(working, &sponsor)?;
+        }
         let node = working.own_node(&call.account)?.id;
         for &AgentUpdate { agent, class, is_subscriber } in &self.agents {
             let key = AgentRecord::key(agent);

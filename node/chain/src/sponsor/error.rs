@@ -16,7 +16,7 @@ pub(super) enum SponsorError {
     QueueFull,
     #[error("this node is not a validator")]
     NotValidator,
-    #[error("only registrations are sponsored, not {operation}")]
+    #[error("only registrations and their updates are sponsored, not {operation}")]
     NotSponsorable { operation: &'static str },
     #[error("the transaction names a different sponsor")]
     OtherSponsor,

@@ -30,7 +30,8 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::{AgentRegistration, MAX_ADDRESSES, NodeRegistration, PROVEN_DAYS};
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::operation::{
-    ChangeAddresses, Declare, MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST, Operation, RegisterHost, Volunteer,
+    ChangeAddresses, Declare, MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST, Operation, RegisterHost, UpdateAgents,
+    Volunteer,
 };
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -217,6 +218,14 @@ impl Registrar {
         };
         let agents = (hosted..total).take(MAX_AGENTS_PER_BATCH).map(registration).collect();
         self.submit_operation(known, Operation::RegisterHost(RegisterHost { node: None, agents })).await
+    }
+
+    /// Updates attached agents. As for a registration, a validator pays the fee.
+    ///
+    /// Another transaction of this node may displace the update, so compare the ledger's records again afterwards.
+    pub async fn update_agents(&mut self, update: UpdateAgents) -> Result<(), RegistrationError> {
+        let known = self.registration()?;
+        self.submit_operation(known, Operation::UpdateAgents(update)).await
     }
 
     async fn reconcile(&mut self) -> Result<(), RegistrationError> {

@@ -50,7 +50,7 @@ impl AttachService {
     /// If the ledger or the registry is down, the agents stay attached, and their logs say that events may miss them.
     ///
     /// # Errors
-    /// Fails if the node cannot pay for a subscription. The caller must then detach the agents.
+    /// Fails if neither the node nor a sponsor pays for a subscription. The caller must then detach the agents.
     pub async fn await_selectable(&self, mesh: &MeshHandle, agents: &[AgentId]) -> Result<(), AttachError> {
         let attached = self.attached();
         if agents.iter().all(|agent| attached.subscription(*agent).is_none()) {
@@ -131,7 +131,10 @@ impl AttachService {
             };
             if let Err(error) = self.reconcile(compare).await {
                 tracing::warn!(rate_limited = true, %error, "cannot update attached agents on the ledger; will retry");
-                if matches!(error, RegistrationError::Wallet(WalletError::CannotPay { .. })) {
+                if matches!(
+                    error,
+                    RegistrationError::Wallet(WalletError::CannotPay { .. }) | RegistrationError::SponsorRefused { .. }
+                ) {
                     self.unpaid.send_replace(error.to_string());
                 }
                 tokio::time::sleep(backoff.next_delay()).await;
@@ -154,12 +157,25 @@ impl AttachService {
             updates
         };
         for batch in updates.chunks(MAX_AGENTS_PER_BATCH) {
-            let operation = Operation::UpdateAgents(UpdateAgents { agents: batch.to_vec() });
-            let executed = self.ledger.wallet().execute(operation, |_| {}).await?;
-            if let Some(rejection) = executed.outcome.rejection() {
-                return Err((*rejection).into());
-            }
+            self.submit(UpdateAgents { agents: batch.to_vec() }).await?;
         }
         Ok(())
+    }
+
+    /// Pays the fee if the node can, because the validators sponsor only a few transactions per minute.
+    async fn submit(&self, update: UpdateAgents) -> Result<(), RegistrationError> {
+        let executed = match self.ledger.wallet().execute(Operation::UpdateAgents(update.clone()), |_| {}).await {
+            Err(WalletError::CannotPay { .. }) if self.may_get_sponsor() => {
+                return self.registrar.lock().await.update_agents(update).await;
+            }
+            executed => executed?,
+        };
+        executed.outcome.rejection().map_or(Ok(()), |rejection| Err((*rejection).into()))
+    }
+
+    /// Detaching needs the registrar's lock too, so it must not be held for a ledger that has stalled.
+    fn may_get_sponsor(&self) -> bool {
+        let pays_itself = self.ledger.genesis().kind().is_private() || self.ledger.chain_status().is_validator;
+        !pays_itself && self.ledger.stalled().is_none()
     }
 }

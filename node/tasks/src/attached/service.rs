@@ -92,7 +92,7 @@ pub struct AttachService {
     pub(super) registrar: Arc<Mutex<Registrar>>,
     /// Whether the ledger agrees with the registrations. It changes only under the registrar's lock.
     pub(super) is_reconciled: watch::Sender<bool>,
-    /// Announces each update that failed because the node cannot pay its fee, with the wallet's message.
+    /// Announces each update that failed because nobody pays its fee, with the error's message.
     pub(super) unpaid: watch::Sender<String>,
 }
 
