@@ -8,6 +8,7 @@ mod handle;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::TimeMs;
 
 pub use self::handle::ProbationHandle;
@@ -23,6 +24,8 @@ const STREAK: u32 = 3;
 const OPINIONS_MAX: usize = 3;
 /// A queue may outlast a repair, so a broken host gets one more of its tasks after this time.
 const PAROLE_MS: u64 = 600_000;
+/// That time doubles with each trial, up to this limit, because a trial on the only host fails its task.
+const PAROLE_MS_MAX: u64 = 8 * PAROLE_MS;
 
 /// What one task, or one class of queued tasks, has learned about its hosts.
 #[derive(Clone, Debug, Default)]
@@ -44,6 +47,8 @@ struct Evidence {
     longest_run_ms: u64,
     slowest_failure_ms: u64,
     broken_since: Option<TimeMs>,
+    /// How often the host was given another trial after it was found broken.
+    paroles: u32,
 }
 
 /// How much a host's opinion is worth, in ascending order.
@@ -101,6 +106,10 @@ impl Probation {
         let evidence = self.hosts.entry(on).or_default();
         evidence.failures = evidence.failures.saturating_add(1);
         evidence.slowest_failure_ms = evidence.slowest_failure_ms.max(run_ms);
+        // There may be no other host to refute the failure, and this one has been refuted often enough.
+        if evidence.paroles > 0 {
+            evidence.refuted = evidence.refuted.max(TRIAL_PARTS);
+        }
         self.suspects.entry(part).or_default().insert(on);
     }
 
@@ -122,7 +131,9 @@ impl Probation {
 
     fn grant_parole(&mut self, now: TimeMs) {
         for evidence in self.hosts.values_mut().filter(|it| it.refuted >= TRIAL_PARTS) {
-            if now.since_ms(*evidence.broken_since.get_or_insert(now)) >= PAROLE_MS {
+            let delay_ms = Backoff::from_millis(PAROLE_MS, PAROLE_MS_MAX).delay_ms(evidence.paroles);
+            if now.since_ms(*evidence.broken_since.get_or_insert(now)) >= delay_ms {
+                evidence.paroles = evidence.paroles.saturating_add(1);
                 evidence.broken_since = None;
                 evidence.refuted = TRIAL_PARTS.saturating_sub(1);
             }

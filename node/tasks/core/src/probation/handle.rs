@@ -134,9 +134,8 @@ impl ProbationHandle {
 impl State {
     fn admitted(&self, sequence: u64, ranked: &[CandidateId]) -> Vec<CandidateId> {
         let mut hosts: Vec<_> = ranked.iter().copied().filter(|on| !self.probation.is_broken(*on)).collect();
-        if hosts.len() > 1 {
-            hosts.retain(|on| self.admits(sequence, *on));
-        }
+        let is_only_host = hosts.len() == 1;
+        hosts.retain(|on| is_only_host && self.probation.evidence(*on).paroles == 0 || self.admits(sequence, *on));
         hosts.sort_by_key(|on| self.probation.evidence(*on).failures);
         hosts
     }
@@ -148,5 +147,41 @@ impl State {
         // A host may break while an earlier task still runs there and makes it seem healthy.
         probation.is_trusted(on)
             || probation.suspected(on) < TRIAL_PARTS as usize && probation.admits(sequence, on, placed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::NodeId;
+
+    use super::*;
+
+    const BROKEN: CandidateId = CandidateId { host: NodeId(1), agent: None };
+    const HEALTHY: CandidateId = CandidateId { host: NodeId(2), agent: None };
+
+    #[test]
+    fn broken_host_gets_one_task_per_trial_even_if_it_is_alone() {
+        let class = ProbationHandle::default();
+        for part in 0..TRIAL_PARTS {
+            class.on_failure(part, BROKEN, 1);
+            class.on_success(part, HEALTHY);
+        }
+        let mut trials = Vec::new();
+        for minute in 0..240 {
+            class.grant_parole(TimeMs(minute * 60_000));
+            if class.admitted(minute, &[BROKEN]).is_empty() {
+                continue;
+            }
+            trials.push(minute);
+            class.on_granted(minute, BROKEN);
+            assert!(class.admitted(minute + 1, &[BROKEN]).is_empty());
+            class.for_task(minute).on_failure(0, BROKEN, 1);
+            class.leave(minute);
+        }
+        assert_eq!(trials, [10, 31, 72, 153, 234]);
+
+        class.on_success(0, BROKEN);
+        class.on_granted(1, BROKEN);
+        assert_eq!(class.admitted(2, &[BROKEN]), [BROKEN], "the host is repaired");
     }
 }
