@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::agents::{AttachAnswer, Declaration, GroupAnswer};
+use mesh30k_api::agents::{AttachAnswer, Declaration, GroupAnswer, definition_file};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::operation::MAX_AGENTS_PER_HOST;
@@ -29,7 +29,7 @@ use tokio::sync::{Mutex, watch};
 use super::attachment::AttachedRegistration;
 use super::contexts::Contexts;
 use super::handle::Attached;
-use super::tokens::{self, TokenError};
+use super::tokens::{self, TokenError, TokenId};
 use crate::checkpoints::Checkpoints;
 
 const FILE: &str = "agents.json";
@@ -88,6 +88,9 @@ pub struct AttachService {
     path: PathBuf,
     pub(super) ledger: LedgerHandle,
     attached: Attached,
+    /// The tokens that saved agents had before the node started. Their processes are exiting, but a last poll can make
+    /// them look connected.
+    orphans: Arc<BTreeSet<TokenId>>,
     /// Submits agent registrations to the ledger. Its lock also serialises attach and detach operations.
     pub(super) registrar: Arc<Mutex<Registrar>>,
     /// Whether the ledger agrees with the registrations. It changes only under the registrar's lock.
@@ -97,7 +100,7 @@ pub struct AttachService {
 }
 
 impl AttachService {
-    /// Loads the agents that were attached when the node last ran.
+    /// Loads the agents that were attached when the node last ran. `folder` is directly in the data directory.
     ///
     /// # Errors
     /// Returns [`FileError`] if the registration file cannot be read.
@@ -111,11 +114,16 @@ impl AttachService {
         let path = folder.join(FILE);
         let contexts = Contexts::open(folder)?;
         let attached = Attached::new(ledger.wallet().account(), private_file::load(&path)?, checkpoints, contexts);
+        let is_saved = |it: &AttachedRegistration| {
+            folder.parent().is_some_and(|data_dir| definition_file(data_dir, it.declared.name).is_file())
+        };
+        let orphans = attached.registrations().into_iter().filter(is_saved).map(|it| it.token).collect();
         Ok(Self {
             me,
             path,
             ledger,
             attached,
+            orphans: Arc::new(orphans),
             registrar: Arc::new(Mutex::new(registrar)),
             is_reconciled: watch::Sender::new(false),
             unpaid: watch::Sender::new(String::new()),
@@ -358,10 +366,13 @@ impl AttachService {
         if let Some(repeated) = group.iter().find(|declared| !names.insert(declared.name)) {
             return Err(AttachError::Duplicate(repeated.name));
         }
-        if let Some(row) = self.attached.rows().iter().find(|row| row.is_present && names.contains(&row.name)) {
+        let mut registrations = self.attached.registrations();
+        let is_orphan = |agent| registrations.iter().any(|it| it.agent == agent && self.orphans.contains(&it.token));
+        let rows = self.attached.rows();
+        if let Some(row) = rows.iter().find(|row| row.is_present && names.contains(&row.name) && !is_orphan(row.agent))
+        {
             return Err(AttachError::Taken(row.name));
         }
-        let mut registrations = self.attached.registrations();
         registrations.retain(|registration| !names.contains(&registration.declared.name));
         Ok(registrations)
     }

@@ -31,7 +31,11 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
     fs::write(folder.join("bad.toml"), "comand = []").unwrap();
 
     let pid = fs::read_to_string(shell.home().join("agent.pid")).unwrap();
+    // This process stands for a saved agent's old process that still polls when the node is back.
+    let orphan = shell.paste("orphan", "exec mesh30k agent attach twin --no-trial -- echo old");
+    orphan.wait_for("until Ctrl-C");
     mesh.kill(number);
+    fs::write(folder.join("twin.toml"), r#"command = ["/bin/echo", "new"]"#).unwrap();
     wait_until("the agent's process ends with its node", OUTCOME_TIMEOUT, || {
         match fs::read_to_string(format!("/proc/{}/stat", pid.trim())) {
             Ok(stat) if !stat.contains(") Z ") => Err(stat),
@@ -42,7 +46,8 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
     wait_shown(shell, "agent list", "unknown field `comand`");
     wait_shown(shell, "run tally --text ?", "II");
     assert!(shell.run_ok("agent logs tally").contains("counting"));
-    for name in ["tally", "bad"] {
+    wait_shown(shell, "run twin --text ?", "new");
+    for name in ["tally", "twin", "bad"] {
         shell.run_ok(&format!("agent detach {name}"));
     }
     assert_eq!(folder.read_dir().unwrap().count(), 0);
