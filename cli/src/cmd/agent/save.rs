@@ -1,6 +1,7 @@
 //! `mesh30k agent attach --save`: writes an agent's definition to the data directory, where the node finds it.
 
 use std::path::Path;
+use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 use std::{fs, thread};
 
@@ -17,16 +18,17 @@ use mesh30k_types::agent_name::AgentName;
 use super::definition::Definition;
 use super::runner::{REGISTER_TIMEOUT, patient_owner};
 use super::trial;
-use crate::exit::RefusedError;
+use crate::exit::{ExitCode, ProgramExit, RefusedError};
 use crate::files::read_if_present;
 use crate::output::note;
 use crate::render::{Output, announce};
 use crate::session::Session;
+use crate::signal::on_signal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Saves the agent and waits until the node runs it. If it cannot start or its trial fails, the previous definition is
-/// restored.
+/// Saves the agent and waits until the node runs it. If it cannot start, its trial fails or a signal ends the wait, the
+/// previous definition is restored.
 pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<Output> {
     let text = definition.to_file_text()?;
     let owner = patient_owner(session, definition)?;
@@ -54,12 +56,23 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
     let tokens = owner.get::<OwnerAnswer>("/v1/owner")?.directory;
     let file = definition_file(tokens.parent().context("the node did not name its data directory")?, name);
     let previous = read_if_present(&file)?;
+    let (end, ends) = sync_channel(2);
+    on_signal(end.clone(), Err(anyhow::Error::new(ProgramExit(ExitCode::Interrupted as u8))))?;
     private_file::replace(&file, text.as_bytes())?;
     let revision = Hash::of(text.as_bytes());
-    let started = wait_until_attached(&owner, name, revision)
-        .and_then(|row| trial::introduce(session, &owner, &row, definition, input))
-        .and_then(|readiness| Ok((readiness.word(), wait_until_attached(&owner, name, revision)?)));
-    let (state, row) = started.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
+    thread::spawn({
+        let session = session.clone();
+        let owner = owner.clone();
+        let definition = definition.clone();
+        let input = input.map(str::to_owned);
+        move || {
+            let started = wait_until_attached(&owner, name, revision)
+                .and_then(|row| trial::introduce(&session, &owner, &row, &definition, input.as_deref()))
+                .and_then(|readiness| Ok((readiness.word(), wait_until_attached(&owner, name, revision)?)));
+            drop(end.send(started));
+        }
+    });
+    let (state, row) = ends.recv()?.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
     let mut out = Output::new(&row);
     out.line(format!("{name} is {state} and starts with the node. It is saved in {}.", file.display()));
     out.line(format!("  {}", definition.example_call(name)));

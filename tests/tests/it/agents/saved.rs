@@ -28,6 +28,9 @@ pub(super) fn saved_agents_follow_their_node(mesh: &mut TestMesh, number: u32, s
     assert_eq!(shell.run_ok("run tally --text ?"), "I", "the trial must not change the state");
     let refused = shell.run(&["agent", "attach", "--save", "wrong", "--", "false"]);
     assert!(refused.code != Some(0) && !folder.join("wrong.toml").exists(), "{refused:?}");
+    let interrupted =
+        shell.paste("slow", r#"exec mesh30k agent attach --save slow -- sh -c "kill $$; sleep 60""#).ended();
+    assert!(interrupted.code == Some(130) && !folder.join("slow.toml").exists(), "{interrupted:?}");
     fs::write(folder.join("bad.toml"), "comand = []").unwrap();
 
     let pid = fs::read_to_string(shell.home().join("agent.pid")).unwrap();
