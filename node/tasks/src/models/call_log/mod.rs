@@ -1,7 +1,8 @@
 //! The log of this node's recent model calls.
 //!
-//! It is a write-behind cache: a call changes only memory, and a [`Writer`] copies the changes to a journal. So no call
-//! waits for the disk, and a crash loses the latest changes. Nothing is resumed or paid from this log.
+//! It is a write-behind cache: a call changes only memory, and a [`Writer`] copies the changes to a journal. Only the
+//! end of a call waits for the disk, in a group commit, so a crash loses only the progress of running calls. Nothing is
+//! resumed or paid from this log.
 
 #[cfg(test)]
 mod tests;
@@ -10,6 +11,7 @@ mod writer;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::models::CallRecord;
@@ -21,6 +23,8 @@ use crate::attached::TokenId;
 
 /// Maximum number of calls in the log.
 const CALLS_MAX: usize = 1_000;
+/// The longest that a slow disk may delay the end of a call.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call's sequence number and its record.
 type Numbered = (u64, CallRecord);
@@ -37,6 +41,10 @@ struct Calls {
     by_token: BTreeMap<Option<TokenId>, BTreeSet<u64>>,
     /// The version of the latest change to any record.
     version: u64,
+    /// The latest version for which a call waits.
+    awaited: u64,
+    /// The version that the journal has, or `None` while writes fail.
+    stored: Option<u64>,
 }
 
 /// One running call's access to its record. Dropping it before the call has ended marks the call as incomplete.
@@ -54,7 +62,13 @@ impl CallLog {
     fn restore(stored: Vec<Numbered>, now: TimeMs) -> Self {
         // Starting from the time makes the version increase across restarts, too.
         let version = now.0.saturating_mul(1_000);
-        let mut calls = Calls { records: BTreeMap::new(), by_token: BTreeMap::new(), version };
+        let mut calls = Calls {
+            records: BTreeMap::new(),
+            by_token: BTreeMap::new(),
+            version,
+            awaited: version,
+            stored: Some(version),
+        };
         for (number, record) in stored {
             calls.insert(number, record);
         }
@@ -79,6 +93,17 @@ impl CallLog {
             calls.insert(number, record);
         });
         LoggedCall(CallEntry { log: self.clone(), number })
+    }
+
+    /// Waits until all changes so far are on disk, unless the disk fails or is too slow.
+    pub(super) async fn flush(&self) {
+        let version = self.0.borrow().version;
+        self.0.send_modify(|calls| calls.awaited = calls.version);
+        let mut changes = self.0.subscribe();
+        let stored = changes.wait_for(|calls| calls.stored.is_none_or(|stored| stored >= version));
+        if tokio::time::timeout(FLUSH_TIMEOUT, stored).await.is_err() {
+            tracing::warn!(rate_limited = true, "a model call ends before its history is on disk");
+        }
     }
 
     /// Returns the calls with these ids, newest first.

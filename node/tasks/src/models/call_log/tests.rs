@@ -163,3 +163,19 @@ async fn writer_stores_changes_in_the_background() {
         }
     }
 }
+
+#[tokio::test]
+async fn flush_waits_until_the_call_is_on_disk() {
+    let dir = tempfile::tempdir().unwrap();
+    let (writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    complete(&log, "answered");
+    let mut flushed = pin!(log.flush());
+    assert!(flushed.as_mut().now_or_never().is_none());
+    let mut changes = log.0.subscribe();
+    tokio::select! {
+        () = writer.run(CancellationToken::new()) => {}
+        _ = changes.wait_for(|calls| calls.stored == Some(calls.awaited)) => {}
+    }
+    assert!(flushed.now_or_never().is_some());
+    assert_eq!(listed(&restarted(dir.path())), listed(&log));
+}

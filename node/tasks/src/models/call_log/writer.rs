@@ -7,7 +7,7 @@ use std::{fs, io};
 use mesh30k_files::journal::{Format, Journal, JournalError};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::private_file::FileError;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{CallLog, Numbered};
@@ -18,7 +18,7 @@ pub(super) const FILE: &str = "model-calls";
 const FORMAT: Format = Format { name: "model-calls", version: 1 };
 /// A journal of this size is compacted. One write adds at most 2 MiB, so the file stays below 6 MiB.
 const COMPACT_BYTES: u64 = 4 << 20;
-/// Changes are collected for this long, and then written together.
+/// Changes are collected for this long, and then written together, unless a call waits for them.
 const BATCH_DELAY: Duration = Duration::from_millis(250);
 /// The pause after a failed write.
 const FAILURE_PAUSE: Duration = Duration::from_secs(10);
@@ -57,9 +57,12 @@ impl Writer {
         let mut changes = self.log.0.subscribe();
         loop {
             drop(changes.wait_for(|calls| calls.version > self.written).await);
-            shutdown.run_until_cancelled(sleep(BATCH_DELAY)).await;
+            let written = self.written;
+            let awaited = async { drop(changes.wait_for(|calls| calls.awaited > written).await) };
+            shutdown.run_until_cancelled(timeout(BATCH_DELAY, awaited)).await;
             let outcome;
             (outcome, self) = blocking(move || (self.write(), self)).await;
+            self.log.0.send_modify(|calls| calls.stored = outcome.is_ok().then_some(self.written));
             if let Err(error) = outcome {
                 tracing::warn!(%error, "cannot write the history of model calls");
                 sleep(FAILURE_PAUSE).await;

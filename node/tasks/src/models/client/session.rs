@@ -120,6 +120,7 @@ impl Session {
             Ok(Ending::Cancelled) => return,
             Err(failure) => Err(failure),
         };
+        self.shared.log.flush().await;
         let _ = self.updates.send(Update::End(flags)).await;
     }
 
