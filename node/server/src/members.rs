@@ -6,7 +6,7 @@ use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_membership::private::candidates;
+use mesh30k_membership::private::{candidates, only_relay};
 use mesh30k_membership_core::seating::must_stay;
 
 use super::problem::ApiError;
@@ -33,6 +33,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let roster = ledger.roster();
     seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
     let needed = must_stay(&seen);
+    let relay = only_relay(&seen, &roster, state.control());
     ledger.read(|state| {
         let operators = query::operators(state)?;
         let mut rows = Vec::new();
@@ -53,7 +54,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 is_leaving: member.is_leaving,
                 is_temporary: member.is_temporary,
                 is_reachable: seen.is_reachable,
-                must_stay: needed.contains(&member.node),
+                must_stay: needed.contains(&member.node) || relay == Some(member.node),
                 joined: member.joined,
                 region: node.record.region,
                 agents: roster.hosted_by(member.node).count(),

@@ -15,6 +15,7 @@
 
 mod applicant;
 mod catch_up;
+mod relay;
 mod removal;
 mod seating;
 mod server;
@@ -31,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::applicant::{Admission, Applicant};
 pub use self::catch_up::catch_up;
+pub use self::relay::only_relay;
 pub use self::removal::RemovalWatch;
 pub use self::seating::candidates;
 pub use self::temporary::{LeaveError, leave_if_temporary};

@@ -74,11 +74,11 @@ pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow
     rows
 }
 
-pub(super) fn scope_of_text(address: &str) -> AddressScope {
+pub(crate) fn scope_of_text(address: &str) -> AddressScope {
     address.parse().map_or(AddressScope::Internet, |address| scope_of_address(&address))
 }
 
-pub(super) fn scope_of_address(address: &Multiaddr) -> AddressScope {
+pub(crate) fn scope_of_address(address: &Multiaddr) -> AddressScope {
     ip_of(address).map_or(AddressScope::Internet, scope_of)
 }
 

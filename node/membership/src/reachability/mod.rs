@@ -41,8 +41,8 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::finding::Reachability;
-use self::interfaces::scope_of_address;
 pub use self::interfaces::{LocalAddress, address_rows, local_addresses};
+pub(crate) use self::interfaces::{scope_of_address, scope_of_text};
 use self::port_mapping::PortMapping;
 pub use self::wire::DialBackRequest;
 use self::wire::DialBackResponse;
