@@ -8,6 +8,7 @@ use hashlink::LruCache;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{access, clock, lanes, supervise};
 use mesh30k_types::blob::BlobRef;
@@ -46,6 +47,8 @@ pub(crate) struct Server {
     roster: SharedRoster,
     delivery_node: DeliveryNode,
     readers: Semaphore,
+    /// Each peer's places in the queue of `readers`. One request may have to decode a large listing.
+    places: PeerBudget,
     /// The nodes that have fetched each of this node's blobs, in the order in which they started.
     downloaders: Mutex<LruCache<Hash, Vec<NodeId>>>,
     trees: Mutex<TreeCache>,
@@ -65,10 +68,11 @@ impl Server {
         let pins = Arc::clone(pins);
         let hosted = Arc::clone(hosted);
         let readers = Semaphore::new(READERS_MAX);
+        let places = PeerBudget::new(READERS_MAX as u32);
         let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
         let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
         let providers = Arc::new(Providers::new());
-        Self { store, tickets, pins, hosted, providers, roster, delivery_node, readers, downloaders, trees }
+        Self { store, tickets, pins, hosted, providers, roster, delivery_node, readers, places, downloaders, trees }
     }
 
     /// Answers requests until the network stops.
@@ -94,6 +98,7 @@ impl Server {
         };
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
+            let _place = server.places.acquire(sender, 1).await;
             let _turn = server.readers.acquire().await;
             let worker = Arc::clone(&server);
             let response = on_pool(move || Ok(encode(&worker.answer(sender, request)))).await;

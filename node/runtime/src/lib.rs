@@ -10,6 +10,7 @@
 //! | [`roster`] | an in-memory snapshot of the topology on the ledger |
 //! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
+//! | [`peer_budget`] | backpressure on the work that one peer causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
 //! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so that its logic can
@@ -24,6 +25,7 @@ pub mod hubs;
 pub mod lanes;
 pub mod open_files;
 pub mod output;
+pub mod peer_budget;
 pub mod priority;
 pub mod private_file;
 pub mod raft;

@@ -19,6 +19,7 @@ use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Purpose};
 use mesh30k_native::Logs;
+use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{FuelMeter, Reserved, Run, StartGate};
@@ -43,6 +44,10 @@ use crate::wire::{LOG_BYTES_MAX, RunKey};
 
 /// Delay before a check tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
+/// Maximum size of the listings that one requester's runs hold in memory. Further runs wait.
+const REQUESTER_LISTING_BYTES_MAX: u32 = 64 << 20;
+/// A run with smaller listings never waits, because the limit on the number of runs bounds them.
+const SMALL_LISTING_BYTES: u64 = 256 << 10;
 
 /// The scheduling priority of checks, and of this node's own WASI jobs.
 pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
@@ -102,6 +107,8 @@ pub(crate) struct Inputs {
     /// One tree per mount.
     trees: Vec<Tree>,
     leases: BTreeMap<Hash, Lease>,
+    /// Counts `trees` against the requester's budget.
+    _listings: Option<Arc<BudgetPermit>>,
 }
 
 /// A finished run.
@@ -130,6 +137,7 @@ pub(crate) struct Executor {
     live: LiveLogs,
     calls: WaitingCalls,
     holds: Holds,
+    listings: PeerBudget,
     reservations: Mutex<Reservations<Reserved>>,
 }
 
@@ -158,6 +166,7 @@ impl Executor {
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),
             holds: Holds::default(),
+            listings: PeerBudget::new(REQUESTER_LISTING_BYTES_MAX),
             reservations: Mutex::default(),
         }
     }
@@ -166,10 +175,15 @@ impl Executor {
     pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
         let blobs = &self.services.blobs;
         let holders = [ticket.owner];
+        let listings = match listing_bytes(work.mounts()) {
+            0..=SMALL_LISTING_BYTES => None,
+            bytes => Some(Arc::new(self.listings.acquire(ticket.owner, bytes).await)),
+        };
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
         let trees = try_join_all(work.mounts().iter().map(|mount| blobs.fetch_tree(ticket, mount.tree, &holders)));
         let (_files, _trees) = tokio::try_join!(files, trees)?;
-        self.stored(work, ticket.owner).await
+        let inputs = self.stored(work, ticket.owner).await?;
+        Ok(Inputs { _listings: listings, ..inputs })
     }
 
     /// Returns the work's blobs if the store has all of them from `owner`.
@@ -188,7 +202,7 @@ impl Executor {
                 leases.extend(files);
             }
             let leases = leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect();
-            Ok(Inputs { requester: owner, trees, leases })
+            Ok(Inputs { requester: owner, trees, leases, _listings: None })
         })
         .await
     }
@@ -340,9 +354,13 @@ impl Executor {
     }
 }
 
+fn listing_bytes(mounts: &[Mount]) -> u64 {
+    mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size))
+}
+
 /// Limits the memory that the listings of another node's mounts take.
 fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
-    let listing_bytes = mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size));
+    let listing_bytes = listing_bytes(mounts);
     if listing_bytes > TREE_BYTES_MAX as u64 {
         return Err(Failure::declined(format!(
             "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"

@@ -171,6 +171,12 @@ impl Blobs {
         Ok((tree, leases))
     }
 
+    /// Returns whether this node holds a complete blob for `owner`. Reads nothing, so the blob may be damaged.
+    #[must_use]
+    pub fn contains(&self, owner: NodeId, blob: &BlobRef) -> bool {
+        self.store.peek(owner, blob).is_some_and(|lease| lease.is_complete())
+    }
+
     /// Returns how many bytes this node would have to fetch. The files of a directory count once its listing is present.
     #[must_use]
     pub fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {

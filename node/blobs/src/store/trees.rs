@@ -96,10 +96,20 @@ impl Store {
     }
 
     /// Returns the total size of the blobs, and of the files in those directories, that are not complete.
+    ///
+    /// A peer chooses `blobs`, so this reads at most [`TREE_BYTES_MAX`] of listings, and ignores the files of the rest.
     pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
-        let files = blobs.iter().filter_map(|blob| self.reported(self.files(&complete(blob)?))?).flatten();
-        let all: BTreeSet<BlobRef> = files.chain(blobs.iter().copied()).collect();
+        let mut all: BTreeSet<BlobRef> = blobs.iter().copied().collect();
+        let roots: Vec<Lease> = all.iter().filter_map(complete).collect();
+        let mut budget_bytes = TREE_BYTES_MAX as u64;
+        for root in roots {
+            let Some(left_bytes) = budget_bytes.checked_sub(root.blob().size) else { continue };
+            budget_bytes = left_bytes;
+            if let Some(files) = self.reported(self.files(&root)).flatten() {
+                all.extend(files);
+            }
+        }
         all.iter().filter(|blob| complete(blob).is_none()).fold(0, |sum, blob| sum.saturating_add(blob.size))
     }
 }

@@ -118,3 +118,17 @@ fn protection_after_a_restart_keeps_files_without_hashing_them() {
     drop(protection);
     assert_eq!(retentions(), [crate::Retention::Evictable; 3]);
 }
+
+#[tokio::test]
+async fn one_question_reads_a_bounded_amount_of_listings() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    // Each listing has more than half of the maximum size, and names one absent file of one byte.
+    let [first, second] = [b"a", b"b"].map(|absent| {
+        let file = TreeEntry::File(BlobRef::of(absent));
+        let entries = (0..40_000).map(|number| (format!("{number:0200}"), file));
+        node.put(&Tree::new(entries.collect()).unwrap().to_bytes())
+    });
+    assert_eq!(node.blobs.missing_bytes(node.id, &[first; 16]), 1);
+    assert_eq!(node.blobs.missing_bytes(node.id, &[first, second]), 1);
+}

@@ -13,6 +13,8 @@ use crate::executor::NativeOffer;
 use crate::services::{blocking, now};
 use crate::wire::{HostOffer, OfferFor};
 
+/// Maximum number of offers that read directory listings at a time.
+pub(super) const LISTING_READERS_MAX: usize = 2;
 const QUOTE_VALID_MS: u64 = 120_000;
 /// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
 const SATURATED_QUEUE: u32 = 16;
@@ -32,7 +34,7 @@ impl Host {
         &self,
         from: NodeId,
         program: OfferFor,
-        mut blobs: Vec<BlobRef>,
+        blobs: Vec<BlobRef>,
     ) -> Result<HostOffer, Failure> {
         let services = &self.services;
         if !matches!(program, OfferFor::Agent(_)) {
@@ -44,13 +46,11 @@ impl Host {
             OfferFor::Agent(agent) => self.agent_availability(*agent, from)?,
         };
         let module = if let OfferFor::Wasm(module) = program { Some(module) } else { None };
-        blobs.truncate(MOUNTS_MAX);
-        blobs.extend(module);
-        let store = services.blobs.clone();
+        let missing_module = module.filter(|module| !services.blobs.contains(from, module));
+        let module_bytes = missing_module.map_or(0, |module| module.size);
+        let missing_bytes = self.missing_bytes(from, blobs).await.saturating_add(module_bytes);
         // Whether a module is compiled must not tell a requester what others run here.
-        let (missing_bytes, has_module) =
-            blocking(move || (store.missing_bytes(from, &blobs), store.missing_bytes(from, module.as_slice()) == 0))
-                .await;
+        let has_module = missing_module.is_none();
         let is_compiled = module.is_none_or(|module| has_module && services.sandbox.is_compiled(&module.hash));
         let quote = match rate {
             Some(rate) => Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) },
@@ -59,6 +59,18 @@ impl Host {
         let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
         let intensity_mg_per_kwh = services.live_mg_per_kwh();
         Ok(HostOffer { quote, slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh, fingerprint })
+    }
+
+    /// Returns how much of the mounts this host lacks. Offers are free, so each requester's offers take turns.
+    async fn missing_bytes(&self, from: NodeId, mut mounts: Vec<BlobRef>) -> u64 {
+        if mounts.is_empty() {
+            return 0;
+        }
+        mounts.truncate(MOUNTS_MAX);
+        let _turn = self.offer_turns.acquire(from, 1).await;
+        let _reader = self.listing_readers.acquire().await;
+        let blobs = self.services.blobs.clone();
+        blocking(move || blobs.missing_bytes(from, &mounts)).await
     }
 
     fn wasm_availability(&self) -> Result<Availability, Failure> {
