@@ -11,6 +11,8 @@ use crate::shares::{Pool, Shares};
 
 /// The limit for all unregistered peers of one address prefix, as a multiple of the per-peer limit.
 const PREFIX_MULTIPLIER: usize = 4;
+/// Maximum size of one peer's requests of one kind that are in progress.
+const IN_WORK_MIB_MAX: usize = 64;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The rate and concurrency limit for one kind of message.
@@ -48,17 +50,25 @@ pub enum RateLimitError {
          wait for a response"
     )]
     Concurrency { name: &'static str, at_once: usize },
+    /// The peer's requests in progress are too large together.
+    #[error("{name}: the requests in progress exceed {IN_WORK_MIB_MAX} MiB per peer; wait for a response")]
+    Bytes { name: &'static str },
 }
 
 #[derive(Debug)]
 struct Use {
     in_work: Pool,
+    bytes_in_work: Pool,
     of_minute: Pool,
 }
 
 impl Use {
     fn new(rate_limit: &RateLimit) -> Self {
-        Self { in_work: pool(rate_limit.at_once), of_minute: pool(rate_limit.per_minute) }
+        Self {
+            in_work: pool(rate_limit.at_once),
+            bytes_in_work: pool(IN_WORK_MIB_MAX << 20),
+            of_minute: pool(rate_limit.per_minute),
+        }
     }
 }
 
@@ -96,8 +106,9 @@ impl Uses {
         Ok(())
     }
 
-    fn done(&mut self, name: &'static str, remote: &Remote) {
+    fn done(&mut self, name: &'static str, remote: &Remote, bytes: usize) {
         if let Some(one) = self.by_name.get_mut(name) {
+            one.bytes_in_work.give_back(remote, bytes);
             one.in_work.give_back(remote, 1);
         }
     }
@@ -110,7 +121,7 @@ pub(crate) struct RateLimits(Arc<Mutex<Uses>>);
 impl RateLimits {
     pub(crate) fn admit(&self, rate_limit: &RateLimit, remote: Remote) -> Result<Permit, RateLimitError> {
         locked(&self.0).admit(clock::now(), rate_limit, &remote)?;
-        Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote })
+        Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote, bytes: 0 })
     }
 }
 
@@ -121,11 +132,26 @@ pub struct Permit {
     rate_limits: RateLimits,
     name: &'static str,
     remote: Remote,
+    bytes: usize,
+}
+
+impl Permit {
+    /// Also counts the size of the request until the permit is dropped.
+    pub(crate) fn with_bytes(mut self, bytes: usize) -> Result<Self, RateLimitError> {
+        let mut uses = locked(&self.rate_limits.0);
+        let fits = uses.by_name.get_mut(self.name).is_some_and(|one| one.bytes_in_work.take(&self.remote, bytes));
+        drop(uses);
+        if !fits {
+            return Err(RateLimitError::Bytes { name: self.name });
+        }
+        self.bytes = bytes;
+        Ok(self)
+    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        locked(&self.rate_limits.0).done(self.name, &self.remote);
+        locked(&self.rate_limits.0).done(self.name, &self.remote, self.bytes);
     }
 }
 
@@ -149,7 +175,7 @@ mod tests {
         let mut ask = |at: Duration, remote: &Remote, is_done: bool| {
             let asked = uses.admit(t + at, &RATE_LIMIT, remote);
             if asked.is_ok() && is_done {
-                uses.done("test", remote);
+                uses.done("test", remote, 0);
             }
             asked
         };
@@ -180,5 +206,21 @@ mod tests {
         assert!(rate_limits.admit(&rate_limit, member).is_err());
         drop(passes);
         assert!(rate_limits.admit(&rate_limit, member).is_ok());
+    }
+
+    #[test]
+    fn requests_in_progress_are_limited_in_bytes() {
+        let limit = RateLimit { name: "large", from: PeerClass::Member, per_minute: usize::MAX, at_once: 256 };
+        let limits = RateLimits::default();
+        let admit = |peer| {
+            let remote = Remote { peer, prefix: crate::AddressPrefix::Other, class: PeerClass::Member };
+            limits.admit(&limit, remote).and_then(|permit| permit.with_bytes(1 << 20))
+        };
+        let flooder = crate::PeerId::random();
+        let mut held: Vec<Permit> = (0..256).filter_map(|_| admit(flooder).ok()).collect();
+        assert_eq!(held.len(), IN_WORK_MIB_MAX);
+        assert!(admit(crate::PeerId::random()).is_ok());
+        held.pop();
+        assert!(admit(flooder).is_ok());
     }
 }

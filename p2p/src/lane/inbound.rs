@@ -59,6 +59,7 @@ impl Inbound {
             .hub
             .rate_limits
             .admit(rate_limit, self.remote)
+            .and_then(|permit| permit.with_bytes(self.body.len()))
             .inspect_err(|_| self.source.counters.rate_limited.one())
     }
 
