@@ -211,6 +211,7 @@ fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Resul
         extra_paths: config.native.paths.iter().map(Into::into).collect(),
         allows_unconfined: config.native.unconfined,
         helper: mesh30k_native::own_helper()?,
+        disk_reserve_bytes: config.node.disk_resume_mib << 20,
     })?;
     runner.block_port(api_port);
     let quota_bytes = config.native.environments_mib << 20;

@@ -22,7 +22,7 @@ use mesh30k_native::Logs;
 use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
-use mesh30k_sandbox::{FuelMeter, Reserved, Run, StartGate};
+use mesh30k_sandbox::{DiskGuard, FuelMeter, Reserved, Run, SandboxError, StartGate};
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
 use mesh30k_tasks_core::reservations::Reservations;
@@ -310,6 +310,15 @@ impl Executor {
         &self.energy
     }
 
+    fn disk_guard(&self) -> DiskGuard {
+        let blobs = self.services.blobs.clone();
+        DiskGuard::new(move |bytes| {
+            let mib = bytes.div_ceil(1 << 20);
+            let no_room = |error: BlobError| SandboxError::Host(format!("cannot write {mib} MiB for the job: {error}"));
+            blobs.make_disk_room(bytes).map_err(no_room)
+        })
+    }
+
     async fn run_job(
         &self,
         job: &Job,
@@ -327,6 +336,7 @@ impl Executor {
             mounts: inputs.trees.clone(),
             files: inputs.paths(),
             output: output.path().to_owned(),
+            disk: self.disk_guard(),
             person: self.shareholder(inputs.requester, origin.token),
             reserved: self.reserved_ticket(inputs.requester, origin.reservation),
             priority: origin.foreign_priority.unwrap_or(DEFAULT_PRIORITY),

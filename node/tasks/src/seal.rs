@@ -40,6 +40,7 @@ pub(crate) fn apply_keystream(key: &Hash, mut input: impl Read, mut output: impl
 
 /// Encrypts or decrypts a blob, and stores the result for the node `me`. This function blocks.
 pub(crate) fn apply_to_blob(key: &Hash, blobs: &Blobs, me: NodeId, input: &Lease) -> Result<Lease, Failure> {
+    blobs.make_disk_room(input.blob().size)?;
     let output = blobs.temp_file();
     apply_keystream(key, File::open(input.path())?, File::create(output.path())?)?;
     Ok(blobs.import(me, output.path())?)

@@ -160,6 +160,15 @@ impl Blobs {
         self.store.temp_file()
     }
 
+    /// Makes room on the disk for `bytes` that the caller is about to write. An eviction blocks the caller, but no
+    /// other async task.
+    ///
+    /// # Errors
+    /// Fails if the bytes would not leave the disk's reserve free, even after evicting blobs.
+    pub fn make_disk_room(&self, bytes: u64) -> Result<(), BlobError> {
+        self.store.make_disk_room(bytes)
+    }
+
     /// Returns a directory, and the leases of its listing and its distinct files, in that order. Blocks.
     ///
     /// # Errors

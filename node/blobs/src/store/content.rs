@@ -23,6 +23,7 @@ impl Store {
         if let Some(lease) = self.get(owner, &BlobRef::of(bytes)) {
             return Ok(lease);
         }
+        self.make_disk_room(bytes.len() as u64)?;
         let file = self.temp_file();
         fs::write(file.path(), bytes)?;
         self.import(owner, file.path())

@@ -22,6 +22,7 @@ mod partial;
 mod temp_file;
 mod trees;
 
+use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -44,7 +45,7 @@ pub(crate) use self::partial::Partial;
 pub use self::temp_file::TempFile;
 pub use self::trees::Protection;
 pub(crate) use self::trees::distinct_files;
-use crate::blocking::locked;
+use crate::blocking::{in_place, locked};
 use crate::error::BlobError;
 
 const TEMP_DIR: &str = "tmp";
@@ -169,6 +170,23 @@ impl Store {
         trash.map(drop)
     }
 
+    /// Evicts blobs until the disk can take `unwritten_bytes` and keep its reserve. Evicts none if that is impossible.
+    pub(crate) fn make_disk_room(&self, unwritten_bytes: u64) -> Result<(), BlobError> {
+        let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
+        if disk_deficit_bytes == 0 {
+            return Ok(());
+        }
+        in_place(|| {
+            let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
+            let mut index = locked(&self.index);
+            let (victims, result) = index.victims(clock::monotonic().0, demand);
+            result.inspect_err(|_| self.metrics.count_drop("full"))?;
+            let trash = self.unlink_victims(&mut index, &victims);
+            drop((index, trash));
+            Ok(())
+        })
+    }
+
     /// Evicts as much as possible of what exceeds the quota or the disk.
     pub(crate) fn trim(&self) -> Result<(), BlobError> {
         self.make_room(0, 0)
@@ -217,8 +235,12 @@ impl Store {
         if bytes > 0 {
             result.inspect_err(|_| self.metrics.count_drop("full"))?;
         }
+        Ok(self.unlink_victims(index, &victims))
+    }
+
+    fn unlink_victims(&self, index: &mut Index<Stored>, victims: &BTreeSet<Key>) -> Vec<TempFile> {
         victims.iter().for_each(|_| self.metrics.count_drop("evicted"));
-        Ok(victims.iter().flat_map(|key| self.unlink(index, key)).collect())
+        victims.iter().flat_map(|key| self.unlink(index, key)).collect()
     }
 
     /// Removes an entry and moves its files aside. Deleting a large file is slow, so the caller drops them after it has

@@ -41,6 +41,13 @@ impl DiskHandle {
         self.seen().0 == DiskState::ReadOnly
     }
 
+    /// Returns whether `bytes` more would leave the high watermark free. Returns true until the first reading.
+    #[must_use]
+    pub fn has_room_for(&self, bytes: u64) -> bool {
+        let (_, reading) = self.seen();
+        reading == DiskReading::default() || reading.free_bytes >= self.0.limits.resume_bytes.saturating_add(bytes)
+    }
+
     /// Returns an error message with advice if the node is read-only, and `None` otherwise.
     #[must_use]
     pub fn refusal(&self) -> Option<String> {
@@ -112,5 +119,13 @@ mod tests {
         assert!(!waiter.is_finished());
         shown.show(DiskState::Low, DiskReading { free_bytes: 390 << 20, total_bytes: 1 << 30 });
         waiter.await.unwrap();
+    }
+
+    #[test]
+    fn room_ends_at_the_high_watermark() {
+        let disk = DiskHandle::new(PathBuf::new(), DiskLimits { read_only_bytes: 256, resume_bytes: 384 });
+        assert!(disk.has_room_for(17));
+        disk.show(DiskState::Writable, DiskReading { free_bytes: 400, total_bytes: 1_000 });
+        assert!(disk.has_room_for(16) && !disk.has_room_for(17));
     }
 }

@@ -115,6 +115,8 @@ pub(crate) struct Limits {
     pub(crate) time_ms: Option<u64>,
     /// Stdout, stderr and the growth of the writable directories.
     pub(crate) written_bytes: Option<u64>,
+    /// The disk space that the program must leave free for the node.
+    pub(crate) disk_reserve_bytes: u64,
 }
 
 /// A path that borsh can encode. It need not be UTF-8.

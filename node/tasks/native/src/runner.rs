@@ -65,6 +65,8 @@ pub struct RunnerSettings {
     pub allows_unconfined: bool,
     /// The command line of a process that calls [`helper_main`](crate::helper_main).
     pub helper: Vec<OsString>,
+    /// The disk space that jobs must leave free for the node.
+    pub disk_reserve_bytes: u64,
 }
 
 /// One part to run.
@@ -127,6 +129,7 @@ struct Shared {
     machine: OnceCell<Machine>,
     helpers: HelperPool,
     gpus: GpuPool,
+    disk_reserve_bytes: u64,
     /// The hashes of commands, by path and by the seconds and nanoseconds of the file's last change.
     fingerprints: Mutex<BTreeMap<(PathBuf, i64, i64), Hash>>,
 }
@@ -179,6 +182,7 @@ impl Runner {
             machine: OnceCell::new(),
             helpers: HelperPool::new(settings.helper),
             gpus: GpuPool::detect(Path::new("/"), |name| std::env::var(name).ok()),
+            disk_reserve_bytes: settings.disk_reserve_bytes,
             fingerprints: Mutex::default(),
         })))
     }
@@ -269,6 +273,7 @@ impl Runner {
             memory_bytes: Some(run.grant.memory_bytes),
             time_ms: run.job.resources.time_ms,
             written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
+            ..launch.limits
         };
         let dir = PartDir(launch.dir.to_path_buf());
         run.logs.follow(dir, self.0.helpers.run(launch, run.suspended, run.hold)).await
@@ -308,7 +313,7 @@ impl Runner {
             stdin: None,
             inputs: BTreeMap::new(),
             access: Access { has_network, ..self.0.access.borrow().clone() },
-            limits: Limits::default(),
+            limits: Limits { disk_reserve_bytes: self.0.disk_reserve_bytes, ..Limits::default() },
             is_foreign: false,
             is_held: false,
         })

@@ -12,6 +12,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::cache::{Cache, Code};
+use crate::disk_guard::DiskGuard;
 use crate::error::SandboxError;
 use crate::launcher::Launcher;
 use crate::process::{Priority, Process, violation};
@@ -78,6 +79,7 @@ impl Compiler {
         module: BlobRef,
         path: &Path,
         priority: Priority,
+        disk: &DiskGuard,
     ) -> Result<(Code, Duration), SandboxError> {
         if let Some(known) = self.lookup(module) {
             return known;
@@ -96,7 +98,7 @@ impl Compiler {
             return known;
         }
         let started = Instant::now();
-        let result = self.compile(launcher, module, path, priority).await;
+        let result = self.compile(launcher, module, path, priority, disk).await;
         self.compiled.notify_waiters();
         Ok((result?, started.elapsed()))
     }
@@ -130,6 +132,7 @@ impl Compiler {
         module: BlobRef,
         path: &Path,
         priority: Priority,
+        disk: &DiskGuard,
     ) -> Result<Code, SandboxError> {
         let limits = limits(module.size);
         let request = Request::Compile(CompileRequest { module, path: HostPath::new(path), limits });
@@ -145,7 +148,7 @@ impl Compiler {
             has_crashed = process.has_died();
             match reply? {
                 Reply::Compiled(length @ ..=CODE_BYTES_MAX) => {
-                    timer.limit(process.save(Vec::new(), length, &partial.0)).await
+                    timer.limit(process.save(Vec::new(), length, &partial.0, disk)).await
                 }
                 Reply::Compiled(length) => Err(SandboxError::Stopped(format!(
                     "the code has {length} bytes, but the limit is {CODE_BYTES_MAX}"

@@ -28,6 +28,7 @@
 mod autogroup;
 mod cache;
 mod compiler;
+mod disk_guard;
 pub mod energy;
 mod error;
 mod gate;
@@ -47,6 +48,7 @@ mod wasi;
 mod watchdog;
 pub mod worker;
 
+pub use disk_guard::DiskGuard;
 pub use error::SandboxError;
 pub use gate::StartGate;
 pub use header::check_module_header;

@@ -7,6 +7,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Limits;
 use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
 
+use crate::disk_guard::DiskGuard;
 use crate::error::{SandboxError, printable};
 use crate::process::{Process, violation};
 
@@ -21,6 +22,7 @@ pub(crate) async fn receive(
     process: &mut Process,
     limits: &Limits,
     path: &Path,
+    disk: &DiskGuard,
 ) -> Result<(Exit, BlobRef), SandboxError> {
     let head = encode(&process.read_frame(INDEX_BYTES_MAX).await?);
     let index = OutputIndex::read(&mut head.as_slice()).map_err(violation)?;
@@ -39,5 +41,5 @@ pub(crate) async fn receive(
     if !is_wasi_exit || !index.executables.is_empty() {
         return Err(violation("only a native program can have this output"));
     }
-    Ok((index.exit, process.save(head, content_bytes, path).await?))
+    Ok((index.exit, process.save(head, content_bytes, path, disk).await?))
 }

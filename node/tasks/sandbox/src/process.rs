@@ -13,6 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
 use crate::autogroup::Autogroup;
+use crate::disk_guard::DiskGuard;
 use crate::error::{SandboxError, printable};
 use crate::launcher::Launcher;
 use crate::protocol::{REPLY_BYTES_MAX, Reply, Request, frame};
@@ -111,7 +112,13 @@ impl Process {
     }
 
     /// Creates a file that holds `prefix` and the next `length` bytes from the worker.
-    pub(crate) async fn save(&mut self, prefix: Vec<u8>, length: u64, path: &Path) -> Result<BlobRef, SandboxError> {
+    pub(crate) async fn save(
+        &mut self,
+        prefix: Vec<u8>,
+        length: u64,
+        path: &Path,
+        disk: &DiskGuard,
+    ) -> Result<BlobRef, SandboxError> {
         let failed = |error| SandboxError::Host(format!("cannot write {}: {error}", path.display()));
         let mut file = File::create(path).await.map_err(failed)?;
         let mut hasher = blake3::Hasher::new();
@@ -119,6 +126,7 @@ impl Process {
         let mut left = length;
         while left > 0 || !chunk.is_empty() {
             let start = chunk.len();
+            disk.make_room(left.saturating_add(start as u64))?;
             let count = left.min(CHUNK_BYTES);
             chunk.resize(start + count as usize, 0);
             self.read(&mut chunk[start..]).await?;

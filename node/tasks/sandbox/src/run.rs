@@ -12,6 +12,7 @@ use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::job::Job;
 use mesh30k_types::output::Exit;
 
+use crate::disk_guard::DiskGuard;
 use crate::gate::StartGate;
 use crate::meter::FuelMeter;
 
@@ -27,6 +28,8 @@ pub struct Run {
     pub files: BTreeMap<Hash, PathBuf>,
     /// The file to create for the output archive. After an error it may be incomplete, and the caller removes it.
     pub output: PathBuf,
+    /// Applies to the output archive and to the compiled module.
+    pub disk: DiskGuard,
     pub person: Person,
     /// The reservation whose resources the run takes over.
     pub reserved: Option<Ticket>,

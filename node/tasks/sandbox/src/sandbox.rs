@@ -162,7 +162,8 @@ impl Sandbox {
         let mut load_error = String::new();
         // The second attempt compiles the module again.
         for _ in 0..2 {
-            let (code, compile_time) = self.compiler.code(&self.launcher, module, &run.module, priority).await?;
+            let (code, compile_time) =
+                self.compiler.code(&self.launcher, module, &run.module, priority, &run.disk).await?;
             match Box::pin(self.execute(&run, &code)).await? {
                 Ok(execution) => {
                     self.compiler.cache().confirm(&module.hash, &code);
@@ -221,7 +222,8 @@ impl Sandbox {
                 }
                 Reply::Finished { fuel, peak_memory_bytes } if fuel <= limits.fuel => {
                     run.meter.record(fuel);
-                    let (exit, output) = timer.limit(output::receive(&mut process, &limits, &run.output)).await?;
+                    let (exit, output) =
+                        timer.limit(output::receive(&mut process, &limits, &run.output, &run.disk)).await?;
                     let wall_us = micros(timer.used());
                     let peak_memory_bytes = peak_memory_bytes.min(limits.memory_bytes);
                     return Ok(Ok(Execution { exit, fuel, output, wall_us, compile_us: 0, peak_memory_bytes }));

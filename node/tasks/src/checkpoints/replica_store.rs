@@ -101,6 +101,11 @@ impl ReplicaStore {
             return Err(Refusal::Disk);
         }
         let stored = files(&self.folder).map_err(disk_failure)?;
+        let replaced_bytes = stored.iter().find(|(other, _)| *other == agent).map_or(0, |(_, size)| *size);
+        let growth_bytes = (bytes.len() as u64).saturating_sub(replaced_bytes);
+        if growth_bytes > 0 && !self.disk.has_room_for(growth_bytes) {
+            return Err(Refusal::Disk);
+        }
         let others = stored.iter().copied().filter(|(other, _)| *other != agent);
         if !has_capacity(others.map(|(other, bytes)| (host_of(roster, other) == Some(host), bytes)), bytes.len() as u64)
         {

@@ -17,6 +17,9 @@ use tokio::sync::watch;
 use super::{Executor, Finished, Inputs, RunOptions, check_listings};
 use crate::services::blocking;
 
+/// The disk space that cached blobs give up before a part starts. The helper that runs it cannot evict them.
+const DISK_HEADROOM_BYTES: u64 = 1 << 30;
+
 /// This host's room for the parts of a native task.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NativeOffer {
@@ -111,6 +114,8 @@ impl Executor {
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
         options.gate.thawed().await;
         options.gate.start()?;
+        // The part may need less. If not, its helper reports the full disk.
+        drop(services.blobs.make_disk_room(DISK_HEADROOM_BYTES));
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
         let run = NativeRun {

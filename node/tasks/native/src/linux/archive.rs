@@ -42,7 +42,7 @@ pub(super) fn write(launch: &Launch, dir: &PartDir, exit: Exit) -> Result<Exit, 
     let index = &selection.index;
 
     let file_bytes: u64 = index.files.values().sum();
-    disk::check_last_room(&launch.output, stdout_bytes + stderr_bytes + file_bytes)?;
+    disk::check_last_room(launch, &launch.output, stdout_bytes + stderr_bytes + file_bytes)?;
     let mut archive = File::options().write(true).open(&*launch.output)?;
     archive.write_all(&index.to_bytes())?;
     for (log, bytes) in [(stdout, stdout_bytes), (stderr, stderr_bytes)].into_iter().filter(|(_, bytes)| *bytes > 0) {

@@ -13,26 +13,27 @@ use super::sys;
 use crate::part_dir::PartDir;
 use crate::protocol::Launch;
 
-/// The reserve is this large, or [`RESERVE_PERCENT`] of a small disk.
+/// The reserve is this large, or [`RESERVE_PERCENT`] of a small disk. The node's own reserve always stays free.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const RESERVE_PERCENT: u64 = 5;
 const RESERVE_INODES: u64 = 4_096;
 
 /// Fails unless the disk of `path` can take `bytes` more and keep its reserve.
-pub(super) fn check_room(path: &Path, bytes: u64) -> Result<(), Failure> {
-    check(path, bytes, 100)
+pub(super) fn check_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(), Failure> {
+    check(launch, path, bytes, 100)
 }
 
 /// Like [`check_room`], but for work that is not the cause of a full disk. It may use half of the reserve.
-pub(super) fn check_last_room(path: &Path, bytes: u64) -> Result<(), Failure> {
-    check(path, bytes, 50)
+pub(super) fn check_last_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(), Failure> {
+    check(launch, path, bytes, 50)
 }
 
-fn check(path: &Path, bytes: u64, kept_percent: u64) -> Result<(), Failure> {
+fn check(launch: &Launch, path: &Path, bytes: u64, kept_percent: u64) -> Result<(), Failure> {
     let disk = rustix::fs::statvfs(path).map_err(io::Error::from)?;
     let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
     let reserve_bytes = RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
-    let needed_bytes = bytes.saturating_add(reserve_bytes * kept_percent / 100);
+    let kept_bytes = launch.limits.disk_reserve_bytes.max(reserve_bytes * kept_percent / 100);
+    let needed_bytes = bytes.saturating_add(kept_bytes);
     if free_bytes < needed_bytes {
         return Err(Failure::failed(format!(
             "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} MiB; \

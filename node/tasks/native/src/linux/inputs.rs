@@ -28,9 +28,10 @@ pub(super) struct SharedFile<'a> {
 
 pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<SharedFile<'a>>, Failure> {
     [dir.0.clone(), dir.work(), dir.out(), dir.temp(), dir.shared_memory()].iter().try_for_each(fs::create_dir)?;
-    disk::check_room(&dir.0, 0)?;
+    // The part has written nothing yet, so it may wait for space.
+    disk::check_room(launch, &dir.0, 0).map_err(|full| Failure::unavailable(full.detail))?;
     if let Some(stdin) = &launch.stdin {
-        copy(stdin, File::create_new(dir.stdin())?, dir)?;
+        copy(launch, stdin, File::create_new(dir.stdin())?, dir)?;
     }
     let work = open_work_dir(dir)?;
     let mut shared = Vec::new();
@@ -51,7 +52,7 @@ pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<Share
         if !is_executable && shared.len() < SHARED_FILES_MAX && can_share(launch, source)? {
             shared.push(SharedFile { source, name });
         } else {
-            copy(source, file, dir)?;
+            copy(launch, source, file, dir)?;
         }
     }
     Ok(shared)
@@ -69,9 +70,9 @@ fn can_share(launch: &Launch, source: &Path) -> io::Result<bool> {
         && (metadata.mode() & libc::S_IROTH != 0 || user::separate_id(launch).is_none()))
 }
 
-fn copy(source: &Path, mut target: File, dir: &PartDir) -> Result<(), Failure> {
+fn copy(launch: &Launch, source: &Path, mut target: File, dir: &PartDir) -> Result<(), Failure> {
     let mut source = File::open(source)?;
-    disk::check_room(&dir.0, source.metadata()?.len())?;
+    disk::check_room(launch, &dir.0, source.metadata()?.len())?;
     io::copy(&mut source, &mut target)?;
     Ok(())
 }

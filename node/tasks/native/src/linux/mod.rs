@@ -116,7 +116,7 @@ fn run(launch: &Launch, dir: &PartDir, channel: &Channel, secrets: &mut Secrets)
         Ok(program) => {
             let outcome = supervisor::supervise(launch, dir, channel, program, disk);
             // On a full disk, the program's exit and its files say nothing about the job.
-            disk::check_last_room(&dir.0, 0)?;
+            disk::check_last_room(launch, &dir.0, 0)?;
             outcome?
         }
         Err(SpawnError::Command { code, explanation }) => {

@@ -278,7 +278,7 @@ impl Supervisor<'_> {
             processes::signal_all(Signal::STOP);
             self.state.process_pace = Pace::default();
         }
-        disk::check_last_room(&self.dir.0, 0)?;
+        disk::check_last_room(self.launch, &self.dir.0, 0)?;
         let Some(processes) = self.state.process_pace.run_if_due(now, PROCESS_PAUSE_MAX, processes::list) else {
             return Ok(None);
         };
@@ -329,7 +329,7 @@ impl Supervisor<'_> {
         // The parts that are filling the disk end first, which may save the others.
         let written_bytes = state.log_bytes + state.disk_file_bytes;
         if written_bytes > std::mem::replace(&mut state.previous_written_bytes, written_bytes) {
-            disk::check_room(&self.dir.0, 0)?;
+            disk::check_room(self.launch, &self.dir.0, 0)?;
         }
         Ok(())
     }

@@ -43,6 +43,7 @@ impl Host {
             private_dirs: vec![dir.path().to_owned()],
             extra_paths: Vec::new(),
             allows_unconfined: false,
+            disk_reserve_bytes: 0,
             helper: vec![env!("CARGO_BIN_EXE_native-helper").into()],
         };
         let runner = Runner::with_candidates(settings, confinements).unwrap();

@@ -89,6 +89,7 @@ impl Host {
             private_dirs: vec![dir.path().join("opt/node")],
             extra_paths: vec![dir.path().join("opt")],
             allows_unconfined: false,
+            disk_reserve_bytes: 0,
             helper: switch.iter().flat_map(|line| line.split(' ')).chain([HELPER]).map(Into::into).collect(),
         };
         let runner = Runner::with_candidates(settings.clone(), &[confinement]).unwrap();

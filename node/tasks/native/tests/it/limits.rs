@@ -168,3 +168,12 @@ async fn foreign_job_keeps_its_cores_and_the_lowest_priority() {
         assert_eq!(host.succeed(run).await.stdout, format!("1\n1\n19 {}\n", libc::SCHED_IDLE));
     }
 }
+
+#[tokio::test]
+async fn part_leaves_the_reserve_of_the_node_free() {
+    let mut host = Host::new(Confinement::Landlock, None);
+    host.settings.disk_reserve_bytes = u64::MAX;
+    host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+    let failure = host.runner.run(host.shell("true")).await.unwrap_err();
+    assert_eq!(failure.code, FailureCode::Unavailable, "{failure}");
+}

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
-use mesh30k_sandbox::{FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
+use mesh30k_sandbox::{DiskGuard, FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
@@ -107,6 +107,7 @@ fn new_run(dir: &Path, args: &[String], env: BTreeMap<String, String>) -> Result
         mounts,
         files,
         output,
+        disk: DiskGuard::default(),
         person,
         reserved: None,
         priority,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{NodeId, Purpose};
 use mesh30k_sandbox::programs::TOOLBOX;
-use mesh30k_sandbox::{Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate};
+use mesh30k_sandbox::{DiskGuard, Execution, FuelMeter, Run, Sandbox, SandboxError, SandboxSettings, StartGate};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::Capacity;
@@ -88,6 +88,7 @@ impl Host {
                 waited_ms: 0,
             },
             person: NodeId(0).into(),
+            disk: DiskGuard::default(),
             reserved: None,
             gate: StartGate::default(),
             is_foreign: false,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use mesh30k_sandbox::SandboxError;
+use mesh30k_sandbox::{DiskGuard, SandboxError};
 use mesh30k_types::output::Exit;
 
 use crate::host::{Host, import};
@@ -130,4 +130,18 @@ async fn io_errors_are_the_hosts_fault() {
     for run in [truncated, missing, wrong_module, full_disk] {
         assert!(matches!(host.error(run).await, SandboxError::Host(_)));
     }
+}
+
+#[tokio::test]
+async fn nothing_is_written_without_room_on_the_disk() {
+    let host = Host::new();
+    let full = || SandboxError::Host("no room".to_owned());
+    let mut run = host.wat("", "");
+    run.disk = DiskGuard::new(move |_| Err(full()));
+    assert_eq!(host.error(run.clone()).await, full());
+    assert!(!host.sandbox.is_compiled(&run.job.module.hash));
+
+    assert_eq!(host.exit(host.wat("", "")).await, Exit::Code(0));
+    assert_eq!(host.error(run.clone()).await, full());
+    assert_eq!(fs::metadata(&run.output).unwrap().len(), 0);
 }
