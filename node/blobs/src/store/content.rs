@@ -34,7 +34,7 @@ impl Store {
         let file = File::open(path)?;
         let outboard = self.temp_file();
         let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
-        self.install(&self.reserve(owner, blob, 0)?, path, Some(outboard.path()))
+        self.install(&self.reserve(owner, blob)?, path, Some(outboard.path()))
     }
 
     /// Makes another owner's verified blob one of this node's own. The two share their disk space.
@@ -44,7 +44,7 @@ impl Store {
         let link = |from: &Path, to: &Path| fs::hard_link(from, to).or_else(|_| fs::copy(from, to).map(drop));
         link(lease.path(), content.path())?;
         let has_outboard = link(&lease.path().with_extension(OUTBOARD), outboard.path()).is_ok();
-        self.install(&self.reserve(self.me, lease.blob(), 0)?, content.path(), has_outboard.then(|| outboard.path()))
+        self.install(&self.reserve(self.me, lease.blob())?, content.path(), has_outboard.then(|| outboard.path()))
     }
 
     /// Starts or resumes the download of an incomplete blob.
@@ -57,6 +57,8 @@ impl Store {
 
     /// Completes a download that has written every block.
     pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
+        // After a restart, the count of the earlier blocks was an estimate.
+        locked(&self.index).count(&(lease.owner(), lease.blob()), lease.blob().size);
         self.install(lease, &lease.path().with_extension(PARTIAL), None)
     }
 

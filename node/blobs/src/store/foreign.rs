@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::NodeId;
 
-use super::{Store, quota_bytes};
+use super::Store;
 use crate::blocking::locked;
 
 /// How much of the quota another node's blobs use.
@@ -20,10 +20,10 @@ impl Store {
     pub(crate) fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
         let index = locked(&self.index);
         let mut owners: BTreeMap<NodeId, ForeignUsage> = BTreeMap::new();
-        for key @ (owner, blob) in index.foreign() {
+        for key @ (owner, _) in index.foreign() {
             let usage = owners.entry(*owner).or_default();
             let total_bytes = if index.is_leased(key) { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
-            *total_bytes += quota_bytes(blob.size);
+            *total_bytes += index.counted_bytes(key);
         }
         owners
     }
@@ -33,9 +33,10 @@ impl Store {
         let mut usage = ForeignUsage::default();
         // Each removal takes the lock again, so that a long list does not hold up running jobs.
         for (_, blob) in keys {
+            let bytes = locked(&self.index).counted_bytes(&(owner, blob));
             let is_leased = self.remove(owner, &blob).is_err();
             let total_bytes = if is_leased { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
-            *total_bytes += quota_bytes(blob.size);
+            *total_bytes += bytes;
         }
         usage
     }

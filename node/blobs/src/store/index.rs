@@ -2,6 +2,8 @@
 //!
 //! The limits are nested. One foreign owner may use half of the quota, and all foreign owners together three quarters.
 //! An owner that exceeds a limit evicts only blobs that count towards that limit.
+//!
+//! A download counts only with what has arrived, so that naming a large blob evicts nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +28,8 @@ pub fn quota_bytes(size: u64) -> u64 {
 struct Entry<T> {
     /// Any other reference to the value is a lease.
     value: Arc<T>,
+    /// How much of the quota the entry uses.
+    bytes: u64,
     last_use: u64,
     held_until_ms: u64,
 }
@@ -47,6 +51,8 @@ pub(super) struct Index<T> {
     me: NodeId,
     entries: BTreeMap<Key, Entry<T>>,
     by_use: BTreeMap<u64, Key>,
+    /// The entries that are being downloaded, and do not count with their whole size yet.
+    downloads: BTreeSet<Key>,
     uses: u64,
     bytes_by_owner: BTreeMap<NodeId, u64>,
     bytes: u64,
@@ -58,6 +64,7 @@ impl<T> Index<T> {
             me,
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
+            downloads: BTreeSet::new(),
             uses: 0,
             bytes_by_owner: BTreeMap::new(),
             bytes: 0,
@@ -77,17 +84,58 @@ impl<T> Index<T> {
         Some(Arc::clone(&entry.value))
     }
 
-    /// Adds an entry without checking the quota. Keeps an existing entry.
+    /// Adds an entry that uses none of the quota yet. Keeps an existing entry.
     pub(super) fn insert(&mut self, key: Key, value: T) -> Arc<T> {
         self.touch(&key).unwrap_or_else(|| {
             let value = Arc::new(value);
             self.uses += 1;
-            self.entries.insert(key, Entry { value: Arc::clone(&value), last_use: self.uses, held_until_ms: 0 });
+            self.entries
+                .insert(key, Entry { value: Arc::clone(&value), bytes: 0, last_use: self.uses, held_until_ms: 0 });
             self.by_use.insert(self.uses, key);
-            *self.bytes_by_owner.entry(key.0).or_default() += quota_bytes(key.1.size);
-            self.bytes += quota_bytes(key.1.size);
             value
         })
+    }
+
+    /// Returns how much of the quota an entry uses.
+    pub(super) fn counted_bytes(&self, key: &Key) -> u64 {
+        self.entries.get(key).map_or(0, |entry| entry.bytes)
+    }
+
+    /// Returns how much more of the quota a blob will use when it is complete.
+    pub(super) fn uncounted_bytes(&self, key: &Key) -> u64 {
+        quota_bytes(key.1.size) - self.counted_bytes(key)
+    }
+
+    /// Counts `size` more bytes of an entry's content, up to its whole size. Does not check the quota.
+    pub(super) fn count(&mut self, key: &Key, size: u64) {
+        let uncounted_bytes = self.uncounted_bytes(key);
+        let added_bytes = quota_bytes(size).min(uncounted_bytes);
+        let Some(entry) = self.entries.get_mut(key) else { return };
+        entry.bytes += added_bytes;
+        *self.bytes_by_owner.entry(key.0).or_default() += added_bytes;
+        self.bytes += added_bytes;
+        if added_bytes == uncounted_bytes {
+            self.downloads.remove(key);
+        }
+    }
+
+    pub(super) fn begin_download(&mut self, key: Key) {
+        self.downloads.insert(key);
+    }
+
+    /// Forgets the downloads that have lost their lease. Returns those that received nothing, which no quota bounds.
+    pub(super) fn end_abandoned_downloads(&mut self) -> Vec<Key> {
+        let downloads = std::mem::take(&mut self.downloads);
+        let (running, abandoned): (BTreeSet<Key>, BTreeSet<Key>) =
+            downloads.into_iter().partition(|key| self.is_leased(key));
+        self.downloads = running;
+        abandoned.into_iter().filter(|key| self.counted_bytes(key) == 0).collect()
+    }
+
+    /// Returns how much more of the quota this blob and its owner's other downloads will use.
+    pub(super) fn awaited_bytes(&self, key: &Key) -> u64 {
+        let others = self.downloads.iter().filter(|other| other.0 == key.0 && *other != key);
+        others.map(|other| self.uncounted_bytes(other)).fold(self.uncounted_bytes(key), u64::saturating_add)
     }
 
     /// Protects an entry from eviction until the given time, replacing any earlier hold.
@@ -109,8 +157,9 @@ impl<T> Index<T> {
     pub(super) fn remove(&mut self, key: &Key) -> Option<Arc<T>> {
         let entry = self.entries.remove(key)?;
         self.by_use.remove(&entry.last_use);
-        *self.bytes_by_owner.entry(key.0).or_default() -= quota_bytes(key.1.size);
-        self.bytes -= quota_bytes(key.1.size);
+        *self.bytes_by_owner.entry(key.0).or_default() -= entry.bytes;
+        self.bytes -= entry.bytes;
+        self.downloads.remove(key);
         Some(entry.value)
     }
 
@@ -156,7 +205,7 @@ impl<T> Index<T> {
                 if self.is_leased(key) {
                     leased.push(*key);
                 } else if self.entries.get(key).is_some_and(|it| it.held_until_ms <= now_ms) && victims.insert(*key) {
-                    freed += quota_bytes(key.1.size);
+                    freed += self.counted_bytes(key);
                 }
             }
             if freed < excess {
@@ -188,7 +237,9 @@ mod tests {
         let (victims, result) = index.victims(now_ms, demand);
         result?;
         victims.iter().for_each(|victim| drop(index.remove(victim)));
-        Ok(index.insert(key, key))
+        let lease = index.insert(key, key);
+        index.count(&key, key.1.size);
+        Ok(lease)
     }
 
     #[test]

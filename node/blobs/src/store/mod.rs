@@ -25,7 +25,7 @@ mod trees;
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -100,10 +100,11 @@ impl Store {
             index: Mutex::new(Index::new(me)),
         };
         let mut index = locked(&store.index);
-        for key in scan(dir)? {
+        for (key, written_bytes) in scan(dir)? {
             let path = store.path(&key);
             let is_complete = path.exists();
             index.insert(key, Stored::new(key.0, key.1, path, is_complete));
+            index.count(&key, if is_complete { key.1.size } else { written_bytes });
             index.hold(&key, store.startup_ends_ms);
         }
         store.report(&index);
@@ -147,20 +148,55 @@ impl Store {
         if is_held || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
     }
 
-    /// Leases an entry, adding an incomplete one if necessary. `unwritten_bytes` of it are not on the disk yet.
-    pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef, unwritten_bytes: u64) -> Result<Lease, BlobError> {
+    /// Leases the entry of a blob whose content is on the disk already. Adds an incomplete one if necessary.
+    pub(crate) fn reserve(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
         let key = (owner, blob);
-        let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
+        let disk_deficit_bytes = self.disk_deficit_bytes(0)?;
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
         let mut index = locked(&self.index);
-        if let Some(stored) = index.touch(&key) {
-            return Ok(Lease::new(stored));
-        }
-        let trash = self.evict(&mut index, owner, quota_bytes(blob.size), disk_deficit_bytes)?;
-        let stored = index.insert(key, Stored::new(owner, blob, self.path(&key), false));
+        let existing = index.touch(&key);
+        let trash = match index.uncounted_bytes(&key) {
+            0 => Vec::new(),
+            bytes => self.evict(&mut index, owner, bytes, disk_deficit_bytes)?,
+        };
+        let stored = existing.unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
+        index.count(&key, blob.size);
         self.report(&index);
         drop((index, trash));
         Ok(Lease::new(stored))
+    }
+
+    /// Leases the entry of a blob to download. Fails if it cannot fit beside the owner's other downloads.
+    ///
+    /// The size is only a peer's claim, so nothing is evicted until [`Self::reserve_received`].
+    pub(crate) fn admit_download(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
+        let key = (owner, blob);
+        fs::create_dir_all(self.dir.join(owner.to_string()))?;
+        let mut index = locked(&self.index);
+        let existing = index.touch(&key);
+        for empty in index.end_abandoned_downloads() {
+            drop(self.unlink(&mut index, &empty));
+        }
+        if index.uncounted_bytes(&key) > 0 {
+            let bytes = index.awaited_bytes(&key);
+            self.select_victims(&mut index, owner, bytes, self.disk_deficit_bytes(bytes)?)?;
+            index.begin_download(key);
+        }
+        let stored = existing.unwrap_or_else(|| index.insert(key, Stored::new(owner, blob, self.path(&key), false)));
+        Ok(Lease::new(stored))
+    }
+
+    /// Makes room for `size` verified bytes of a download, before they are written.
+    pub(crate) fn reserve_received(&self, lease: &Lease, size: u64) -> Result<(), BlobError> {
+        self.make_disk_room(size)?;
+        let key = (lease.owner(), lease.blob());
+        let mut index = locked(&self.index);
+        let bytes = quota_bytes(size).min(index.uncounted_bytes(&key));
+        let trash = self.evict(&mut index, lease.owner(), bytes, 0)?;
+        index.count(&key, size);
+        self.report(&index);
+        drop((index, trash));
+        Ok(())
     }
 
     /// Evicts blobs until `bytes` of the quota are free for this node, and the disk can take `unwritten_bytes`.
@@ -221,6 +257,17 @@ impl Store {
         bytes: u64,
         disk_deficit_bytes: u64,
     ) -> Result<Vec<TempFile>, BlobError> {
+        let victims = self.select_victims(index, owner, bytes, disk_deficit_bytes)?;
+        Ok(self.unlink_victims(index, &victims))
+    }
+
+    fn select_victims(
+        &self,
+        index: &mut Index<Stored>,
+        owner: NodeId,
+        bytes: u64,
+        disk_deficit_bytes: u64,
+    ) -> Result<BTreeSet<Key>, BlobError> {
         let now_ms = clock::monotonic().0;
         let mut quota_bytes = self.capacity.quota_bytes;
         let mut select = |quota_bytes| index.victims(now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
@@ -235,7 +282,7 @@ impl Store {
         if bytes > 0 {
             result.inspect_err(|_| self.metrics.count_drop("full"))?;
         }
-        Ok(self.unlink_victims(index, &victims))
+        Ok(victims)
     }
 
     fn unlink_victims(&self, index: &mut Index<Stored>, victims: &BTreeSet<Key>) -> Vec<TempFile> {
@@ -279,8 +326,8 @@ fn complete<'a>(entries: impl Iterator<Item = &'a Stored>, limit: usize) -> Vec<
     entries.filter(|stored| stored.is_complete.load(Ordering::Acquire)).map(|stored| stored.blob).take(limit).collect()
 }
 
-/// Returns the key of each file in the owners' directories, oldest first.
-fn scan(dir: &Path) -> io::Result<Vec<Key>> {
+/// Returns the key and the size of each file in the owners' directories, oldest first.
+fn scan(dir: &Path) -> io::Result<Vec<(Key, u64)>> {
     let parse = |path: &Path| {
         let (hash, size) = path.file_stem()?.to_str()?.split_once('-')?;
         Some(BlobRef { hash: hash.parse().ok()?, size: size.parse().ok()? })
@@ -292,10 +339,13 @@ fn scan(dir: &Path) -> io::Result<Vec<Key>> {
         for file in fs::read_dir(folder.path())? {
             let file = file?;
             if let Some(blob) = parse(&file.path()) {
-                found.push((file.metadata()?.modified()?, (owner, blob)));
+                let metadata = file.metadata()?;
+                // A partial file may have holes.
+                let written_bytes = metadata.blocks().saturating_mul(512);
+                found.push((metadata.modified()?, (owner, blob), written_bytes));
             }
         }
     }
     found.sort_unstable();
-    Ok(found.into_iter().map(|(_, key)| key).collect())
+    Ok(found.into_iter().map(|(_, key, written_bytes)| (key, written_bytes)).collect())
 }

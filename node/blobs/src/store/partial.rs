@@ -11,8 +11,6 @@ use std::sync::Mutex;
 
 use bao_tree::ByteRanges;
 use mesh30k_types::blob::BlobRef;
-use rustix::fs::{FallocateFlags, fallocate};
-use rustix::io::Errno;
 
 use super::bao::{BLOCK_BYTES, BaoFile, Verified};
 use crate::blocking::locked;
@@ -40,13 +38,6 @@ impl Partial {
             if file.encode(&range).is_ok() {
                 present |= ByteRanges::from(range);
             }
-        }
-        // Allocate the space now, so that other downloads see it as used. Not every file system supports this.
-        if blob.size > SCAN_BYTES
-            && fallocate(&file.content, FallocateFlags::empty(), 0, blob.size) == Err(Errno::NOSPC)
-        {
-            file.content.set_len(written)?;
-            return Err(Errno::NOSPC.into());
         }
         Ok(Self { file, present: Mutex::new(present) })
     }

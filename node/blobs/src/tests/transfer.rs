@@ -129,3 +129,24 @@ async fn download_continues_across_relay_circuits() {
     assert_eq!(on_disk(&nodes[1].fetch(&nodes[0], blob).await.unwrap()), blob);
     assert!(mesh.running[&3].0.peer(&mesh.running[&2].0.local_peer_id()).is_none_or(|peer| peer.is_relayed()));
 }
+
+#[tokio::test]
+async fn download_evicts_only_for_the_bytes_that_arrive() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let host = mesh.start_with(2, |parts| parts.quota_bytes = 9 * MIB as u64).await;
+    let cached = [1, 2, 3, 4].map(|seed| host.put(&content(seed, 2 * MIB)));
+    let count_cached = || cached.iter().filter(|blob| host.blobs.contains(host.id, blob)).count();
+    for name in 0..3 {
+        let never_sent = BlobRef { hash: Hash([name; 32]), size: 4 * MIB as u64 };
+        assert!(matches!(host.fetch(&owner, never_sent).await, Err(BlobError::Unavailable { .. })));
+    }
+    assert_eq!(count_cached(), 4);
+    let too_large = BlobRef { hash: Hash::ZERO, size: u64::MAX };
+    assert!(matches!(host.fetch(&owner, too_large).await, Err(BlobError::Full { .. })));
+
+    host.fetch(&owner, owner.put(&content(5, 4 * MIB))).await.unwrap();
+    assert_eq!(count_cached(), 2);
+    assert_eq!(host.blobs.store.used_bytes(), crate::quota_bytes(8 * MIB as u64));
+    assert_eq!(std::fs::read_dir(host.dir.join("1")).unwrap().count(), 2, "one blob and its outboard");
+}

@@ -16,7 +16,7 @@ use super::ask_error::AskError;
 use super::link::{Grant, Link};
 use super::plan::{Outcome, POLL_MS, Plan};
 use crate::error::BlobError;
-use crate::store::{Partial, Verified};
+use crate::store::{Lease, Partial, Verified};
 use crate::wire::{Claim, Request, Response};
 
 const LOCATE_RETRY: Duration = Duration::from_millis(100);
@@ -31,6 +31,7 @@ enum Event {
 pub(super) struct Download<'a> {
     pub(super) transfer: &'a Transfer,
     pub(super) claim: &'a Claim,
+    pub(super) lease: &'a Lease,
     pub(super) partial: &'a Arc<Partial>,
 }
 
@@ -115,10 +116,12 @@ impl Download<'_> {
         grant.on_response(bytes, clock::monotonic_us() - sent_us);
         let blob = self.claim.blob;
         let partial = Arc::clone(self.partial);
+        let lease = self.lease.clone();
         let written = self.transfer.on_disk(move |store| {
             let Some(verified) = Verified::decode(blob, range, &encoded) else {
                 return Ok(Outcome::Rejected("it sent data that does not match the hash"));
             };
+            store.reserve_received(&lease, bytes)?;
             partial.write(&verified)?;
             store.metrics.received_bytes.inc_by(bytes);
             Ok(Outcome::Written { available })

@@ -81,7 +81,7 @@ impl Transfer {
         if blob.size == 0 || holders.iter().chain([&owner]).all(|node| *node == self.store.me) {
             return Err(BlobError::Missing(blob.hash));
         }
-        let lease = self.on_disk(move |store| store.reserve(owner, blob, blob.size)).await?;
+        let lease = self.on_disk(move |store| store.admit_download(owner, blob)).await?;
         let mut last_failure = lease.download().lock().await;
         if lease.is_complete() {
             return Ok(lease.renewed());
@@ -98,7 +98,7 @@ impl Transfer {
         let begun = lease.clone();
         let finished = lease.clone();
         let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
-        Download { transfer: self, claim, partial: &partial }.run(holders).await?;
+        Download { transfer: self, claim, lease, partial: &partial }.run(holders).await?;
         self.on_disk(move |store| store.finish(&finished)).await
     }
 
