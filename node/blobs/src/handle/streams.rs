@@ -30,6 +30,13 @@ impl Blobs {
         self.store.protect(files, directories)
     }
 
+    /// Keeps this node's files and directories for a time, or until it stops. Blocks.
+    ///
+    /// A full disk does not evict them. A full quota evicts them last, so that they never block new work.
+    pub fn keep(&self, files: &[BlobRef], directories: &[BlobRef], for_ms: u64) {
+        self.store.keep(files, directories, for_ms);
+    }
+
     /// Returns those of `blobs` that a client must upload. Makes room for them, and protects the others like uploads.
     ///
     /// # Errors

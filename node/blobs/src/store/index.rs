@@ -32,6 +32,7 @@ struct Entry<T> {
     bytes: u64,
     last_use: u64,
     held_until_ms: u64,
+    kept_until_ms: u64,
 }
 
 /// A request for space.
@@ -89,8 +90,10 @@ impl<T> Index<T> {
         self.touch(&key).unwrap_or_else(|| {
             let value = Arc::new(value);
             self.uses += 1;
-            self.entries
-                .insert(key, Entry { value: Arc::clone(&value), bytes: 0, last_use: self.uses, held_until_ms: 0 });
+            self.entries.insert(
+                key,
+                Entry { value: Arc::clone(&value), bytes: 0, last_use: self.uses, held_until_ms: 0, kept_until_ms: 0 },
+            );
             self.by_use.insert(self.uses, key);
             value
         })
@@ -145,6 +148,13 @@ impl<T> Index<T> {
         }
     }
 
+    /// Until the given time, evicts an entry only as the last resort of a full quota, and never for a full disk.
+    pub(super) fn keep(&mut self, key: &Key, until_ms: u64) {
+        if let Some(entry) = self.entries.get_mut(key) {
+            entry.kept_until_ms = until_ms;
+        }
+    }
+
     /// Returns the end of an entry's hold, or `None` if there is no such entry.
     pub(super) fn held_until_ms(&self, key: &Key) -> Option<u64> {
         self.entries.get(key).map(|entry| entry.held_until_ms)
@@ -194,26 +204,38 @@ impl<T> Index<T> {
             ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
         ];
         let mut victims = BTreeSet::new();
-        let mut leased = Vec::new();
+        let mut skipped = Vec::new();
         let mut freed = 0;
         let mut result = Ok(());
         for ((excess, error), applies_to) in limits.into_iter().skip(if owner == me { 2 } else { 0 }) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
+            let mut kept = Vec::new();
             while freed < excess
                 && let Some(key) = candidates.next()
             {
                 if self.is_leased(key) {
-                    leased.push(*key);
-                } else if self.entries.get(key).is_some_and(|it| it.held_until_ms <= now_ms) && victims.insert(*key) {
-                    freed += self.counted_bytes(key);
+                    skipped.push(*key);
+                } else if let Some(entry) = self.entries.get(key).filter(|entry| entry.held_until_ms <= now_ms) {
+                    if entry.kept_until_ms > now_ms {
+                        kept.push(*key);
+                    } else if victims.insert(*key) {
+                        freed += entry.bytes;
+                    }
+                }
+            }
+            for key in kept {
+                if freed < excess && error != BlobError::DiskFull && victims.insert(key) {
+                    freed += self.counted_bytes(&key);
+                } else {
+                    skipped.push(key);
                 }
             }
             if freed < excess {
                 result = result.and(Err(error));
             }
         }
-        // A leased entry is in use now. Moving it to the end also saves the next search from visiting it.
-        leased.iter().for_each(|key| drop(self.touch(key)));
+        // These entries are in use. Moving them to the end also saves the next search from visiting them.
+        skipped.iter().for_each(|key| drop(self.touch(key)));
         (victims, result)
     }
 }
@@ -261,6 +283,21 @@ mod tests {
         let flood = (0..100).map(|name| key(3, name, 1));
         others.into_iter().chain(flood).for_each(|key| drop(add(&mut index, 0, key).unwrap()));
         assert!(others.iter().all(|key| index.touch(key).is_some()));
+    }
+
+    #[test]
+    fn kept_entry_survives_a_full_disk_and_yields_last_to_the_quota() {
+        let mut index = Index::new(ME);
+        let [kept, cached] = [0, 1].map(|name| *add(&mut index, 0, key(1, name, 1)).unwrap());
+        index.keep(&kept, 10);
+        let mut victims = |now_ms, bytes, disk_deficit_bytes| {
+            let demand = Demand { owner: ME, bytes, quota_bytes: QUOTA, disk_deficit_bytes };
+            Vec::from_iter(index.victims(now_ms, demand).0)
+        };
+        assert_eq!(victims(9, QUOTA - BLOB_BYTES_MIN, 0), [cached]);
+        assert_eq!(victims(9, QUOTA, 0), [kept, cached]);
+        assert_eq!(victims(9, 0, u64::MAX), [cached]);
+        assert_eq!(victims(10, 0, u64::MAX), [kept, cached]);
     }
 
     proptest! {

@@ -6,15 +6,17 @@ use std::io::Read as _;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::clock;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 
 use super::{Lease, Store};
+use crate::blocking::locked;
 use crate::error::BlobError;
 
 /// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no access to them.
 #[derive(Clone, Debug)]
 pub struct Protection {
-    _leases: Arc<[Lease]>,
+    leases: Arc<[Lease]>,
 }
 
 /// Returns the files of a directory, with identical files listed once.
@@ -84,7 +86,15 @@ impl Store {
         let files = files.iter().filter_map(|file| self.peek(self.me, file));
         let roots: BTreeSet<&BlobRef> = directories.iter().collect();
         let contents = roots.into_iter().flat_map(|root| self.peek_all(self.me, root));
-        Protection { _leases: files.chain(contents).collect() }
+        Protection { leases: files.chain(contents).collect() }
+    }
+
+    /// Makes those of this node's files and directories that exist the last to be evicted.
+    pub(crate) fn keep(&self, files: &[BlobRef], directories: &[BlobRef], for_ms: u64) {
+        let until_ms = clock::monotonic().0.saturating_add(for_ms);
+        let protection = self.protect(files, directories);
+        let mut index = locked(&self.index);
+        protection.leases.iter().for_each(|lease| index.keep(&(self.me, lease.blob()), until_ms));
     }
 
     /// Deletes a blob and, if it is a directory, those of its files that are not leased.

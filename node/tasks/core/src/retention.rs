@@ -34,7 +34,7 @@ const SWEEP_AFTER_MS: u64 = 60_000;
 /// A full node sweeps at most this often, however many submissions it refuses.
 const FULL_SWEEP_AFTER_MS: u64 = 1_000;
 /// Unread outputs and failures are protected for this long after their task has ended.
-const RECENT_MS: u64 = 7 * 24 * 3_600 * 1_000;
+pub const RECENT_MS: u64 = 7 * 24 * 3_600 * 1_000;
 
 /// The size of one or more tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -85,6 +85,13 @@ pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
     !record.is_settled() || is_recent(record, now) && record.has_unread_outputs()
 }
 
+/// Returns whether a task has failed so recently that its user may retry it. `now` is the wall-clock time.
+#[must_use]
+pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
+    let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0;
+    has_failed && is_recent(record, now)
+}
+
 fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {
     record.ended().is_none_or(|ended| now.since_ms(ended) <= RECENT_MS)
 }
@@ -93,14 +100,13 @@ impl Retained {
     /// Describes a task. `now` is the wall-clock time.
     #[must_use]
     pub fn of(submission: &Submission, size: Size, record: &TaskRecord, now: TimeMs) -> Self {
-        let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0;
         Self {
             id: submission.spec.id,
             token: submission.token.map(|(token, _)| token),
             size,
             ended: record.ended(),
             is_needed: is_needed(record, now),
-            is_recent_failure: has_failed && is_recent(record, now),
+            is_recent_failure: is_recent_failure(record, now),
         }
     }
 }

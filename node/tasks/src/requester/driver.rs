@@ -16,6 +16,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Verdict};
 use mesh30k_tasks_core::group::Barrier;
 use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
+use mesh30k_tasks_core::retention::is_recent_failure;
 use mesh30k_tasks_core::retries::Penalty;
 use mesh30k_tasks_core::schedule::{CandidateId, Placement};
 use mesh30k_tasks_core::secrets::Secrets;
@@ -32,6 +33,7 @@ use super::funding::Funding;
 use super::payment::Payment;
 use super::remote_run::AttemptError;
 use super::resume::take_cached_results;
+use super::retention::keep_inputs_for_retry;
 use super::stored_task::StoredTask;
 use super::survey::{Survey, Target};
 use super::unsynced::UnsyncedResults;
@@ -101,6 +103,10 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         turn = turn.and_then(HeldTurn::keep_if_paid);
         tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
         funding.task.log(Event::Ended { state, failure });
+    }
+    if is_recent_failure(&funding.task.record(), now()) {
+        let Funding { context, task } = funding.clone();
+        blocking(move || keep_inputs_for_retry(&context.services.blobs, [&*task])).await;
     }
     admission.inputs.clear();
     funding.settle().await;

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::retention::{Retained, Retention, Size, is_needed};
+use mesh30k_tasks_core::retention::{RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
 
 use super::error::TaskError;
 use super::stored_task::StoredTask;
+use super::submission::inputs_of;
 use super::task::Task;
 use crate::attached::TokenId;
 use crate::services::{blocking, now};
@@ -53,6 +55,18 @@ impl RetainedTasks {
             }
         }
     }
+}
+
+/// Keeps the inputs of those tasks that have failed recently, because a retry needs them. This function blocks.
+pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<Item = &'a StoredTask>) {
+    let mut files = Vec::new();
+    let mut directories = Vec::new();
+    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), now())) {
+        let (module, inputs, trees) = inputs_of(&task.submission.spec);
+        files.extend(inputs.into_iter().chain(module));
+        directories.extend(trees);
+    }
+    blobs.keep(&files, &directories, RECENT_MS);
 }
 
 /// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task for a sweep.

@@ -28,7 +28,7 @@ use super::journal::EXTENSION;
 use super::memory::Memory;
 use super::new_task::NewTask;
 use super::resume::{protect_blobs, resume, start_backlog};
-use super::retention::RetainedTasks;
+use super::retention::{RetainedTasks, keep_inputs_for_retry};
 use super::secret_file::SecretFile;
 use super::stored_task::StoredTask;
 use super::submission::{AgentSearch, find_agents, prepare, store_inputs};
@@ -100,6 +100,7 @@ impl Tasks {
                 }
             }
         }
+        keep_inputs_for_retry(&context.services.blobs, tasks.values().map(|task| &*task.0.task));
         let protection = protect_blobs(&context, tasks.values());
         tasks.values().for_each(|task| resume(task, &mut idle, protection.clone()));
         if let Err(error) =
