@@ -217,6 +217,10 @@ impl Executor {
         options: RunOptions,
     ) -> Result<Finished, Failure> {
         let _claimed = self.claim(inputs.requester, options.origin.reservation);
+        // An at-most-once run cannot wait, and its effects may matter more than its output.
+        if !options.chain.at_most_once {
+            self.check_disk()?;
+        }
         let registration = self.live.register((inputs.requester, id));
         let logs = Logs::clone(&registration.logs);
         let held_gate = options.origin.is_held.then(|| options.gate.clone());
@@ -299,6 +303,17 @@ impl Executor {
             }
         }
         Ok(())
+    }
+
+    /// Fails while the disk has no room for any output. The requester may try again as often as it likes.
+    pub(crate) fn check_disk(&self) -> Result<(), Failure> {
+        self.services.blobs.make_disk_room(0).map_err(|error| match error {
+            BlobError::DiskFull => Failure::unavailable(format!(
+                "the disk has less than {} MiB free (node.disk_resume_mib); free up disk space",
+                self.services.ledger.disk().limits().resume_bytes >> 20
+            )),
+            other => other.into(),
+        })
     }
 
     /// Returns whether a freeze keeps this node from running any job.

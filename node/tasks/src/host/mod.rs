@@ -464,12 +464,13 @@ impl Host {
         self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::unavailable(full)))
     }
 
-    /// Fails while the owner's settings allow no new jobs.
+    /// Fails while the owner's settings or a full disk allow no new jobs.
     fn check_offering(&self) -> Result<OfferState, Failure> {
         let offer = self.services.resources.latest().offer;
         if offer.slots == 0 {
             return Err(Failure::unavailable(format!("paused by its owner's settings: {}", offer.reason)));
         }
+        self.executor.check_disk()?;
         Ok(offer.state)
     }
 

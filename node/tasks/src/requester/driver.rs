@@ -220,6 +220,9 @@ impl<'a> Driver<'a> {
     }
 
     fn act(&mut self) -> Result<(), Failure> {
+        if self.disk_obstacle().is_some() {
+            return Ok(());
+        }
         loop {
             let context = &self.funding.context;
             let next = self.dispatcher.next_action(&self.task.record(), &context.recent_failures(), monotonic());

@@ -108,11 +108,16 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     };
     cleo.resume();
     cleo.wait_ready();
+    ok(&cleo, "mesh30k node drain");
+    let own = ok(&cleo, "mesh30k run builtin:toolbox --local --text kept --detach -- cat");
     disk.fill();
     cleo.prints("status --json", "read-only");
+    ok(&cleo, "mesh30k node resume");
     let id = ok(&ana, "mesh30k run ../toolbox.wasm --host cleo --text 0 --detach -- cat");
     ana.prints(&format!("task show {id}"), "read-only");
+    cleo.prints(&format!("task show {own}"), "free up disk space");
     disk.make_room();
+    assert_eq!(ok(&cleo, &format!("mesh30k task wait {own}")), "kept");
     ok(&ana, &format!("mesh30k task wait {id}"));
 }
 

@@ -13,11 +13,28 @@ use crate::requester::stored_task::QUIET_MS;
 use crate::services::now;
 
 impl Driver<'_> {
+    /// Returns why the task must not start parts now: this node could not store their results.
+    ///
+    /// In a private mesh, parts start anyway, because their hosts keep the results until there is room.
+    pub(super) fn disk_obstacle(&self) -> Option<Failure> {
+        let context = &self.funding.context;
+        let may_wait = !context.services.is_private() && self.task.submission.spec.is_patient() && !self.is_group();
+        if !may_wait || context.services.ledger.disk().has_room_for(0) {
+            return None;
+        }
+        context.executor.check_disk().err()
+    }
+
     /// Fails if the task has timed out or cannot continue. Otherwise tells clients what it is waiting for.
     pub(super) fn check_progress(&mut self) -> Result<(), Failure> {
         // The timeout of a group ends only its unfinished parts.
         if !self.is_group() {
             self.task.check_timeout()?;
+        }
+        if let Some(obstacle) = self.disk_obstacle() {
+            self.dispatcher.on_wake(monotonic());
+            self.task.set_reason(Some(format!("waiting for space on this node: {obstacle}")));
+            return Ok(());
         }
         let names = |hosts: BTreeSet<NodeId>| {
             hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
