@@ -146,7 +146,12 @@ impl<'a> Launch<'a> {
         let settings = self.settings(&folder, network)?;
         let config = self.config(&folder, settings.clone())?;
         let disk = Disk::inspect(&config)?;
-        screen.pass(&checks::disk(&disk, None))?;
+        let mut space = checks::disk(&disk, None);
+        // An existing node starts read-only, and resumes by itself once there is room.
+        if space.severity == Severity::Fail && folder.config_file().exists() {
+            space.severity = Severity::Warn;
+        }
+        screen.pass(&space)?;
         if let Some(warning) = checks::network_file_system(&disk) {
             let remedy = "next time, set TMPDIR or --dir to a directory on a local disk";
             screen.finding(&if self.is_temporary { warning.with_remedy(remedy) } else { warning });

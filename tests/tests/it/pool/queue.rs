@@ -116,7 +116,11 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     let id = ok(&ana, "mesh30k run ../toolbox.wasm --host cleo --text 0 --detach -- cat");
     ana.prints(&format!("task show {id}"), "read-only");
     cleo.prints(&format!("task show {own}"), "free up disk space");
+    cleo.node = None;
+    cleo.resume();
+    cleo.prints("status --json", "read-only");
     disk.make_room();
+    cleo.wait_ready();
     assert_eq!(ok(&cleo, &format!("mesh30k task wait {own}")), "kept");
     ok(&ana, &format!("mesh30k task wait {id}"));
 }
