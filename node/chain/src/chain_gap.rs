@@ -1,8 +1,8 @@
 //! Detects that block sync is stuck, so that the node can use a snapshot instead.
 //!
 //! A member that started from a snapshot cannot serve the earlier blocks. The members of a private mesh are few and are
-//! often switched off, so none of the running ones may have the blocks that a returning member needs. On a
-//! public network, a node's hubs may have pruned them.
+//! often switched off, so none of the running ones may have the blocks that a returning member needs. On any
+//! network, a node's peers may have pruned them.
 
 use std::time::Duration;
 
@@ -101,11 +101,15 @@ async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) 
     decode(&answer, ANSWER_BYTES_MAX).ok()
 }
 
-/// Returns whether `peer` has a later block. For a validator, the block must belong to a later epoch, because a
-/// snapshot would not advance its Raft log.
+/// Returns whether `peer` has a later block. For a validator, the block must belong to a later epoch, or a member
+/// must have pruned the next one. Otherwise its Raft log or block sync will deliver it.
 async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     if ledger.validator().is_none() {
         return ask_tip(ledger.control(), peer).await > Some(own);
+    }
+    let is_member = ledger.roster().node_of(&peer).is_some();
+    if is_member && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned) {
+        return true;
     }
     let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
     let Ok(known) = place.and_then(|place| ledger.authority(place)) else { return false };

@@ -258,9 +258,12 @@ impl Application for LedgerApp {
         let (height, block): (Height, BlockId) = decode(bytes, 128)
             .map_err(|error| refused(format!("the snapshot is not a valid block reference: {error}")))?;
         let own = self.store.block(height).map_err(|error| refused(error.to_string()))?;
+        let tip = self.store.final_tip().map_err(|error| refused(error.to_string()))?;
         match own {
             Some(stored) if stored.block.id() == block => Ok(()),
             Some(_) => Err(refused(format!("a different block is final on this node at height {height}"))),
+            // The block was pruned or skipped, but the certified state includes it.
+            None if tip.is_some_and(|tip| height < tip.height || (height, block) == (tip.height, tip.block)) => Ok(()),
             None => Err(refused(format!(
                 "block {height} is not final on this node yet; an uncertified Raft snapshot cannot replace \
                  certified state"

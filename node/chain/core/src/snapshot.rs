@@ -140,7 +140,15 @@ impl LedgerStore {
         if is_last_of_epoch && let Ok(Some(validators)) = next_validators(&restored.changes) {
             self.store_set_changes(&[ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators })])?;
         }
-        self.replace_state(&restored.changes, Some(&tip))?;
+        // A validator that stays in its Raft group continues its log, in which the skipped blocks are no-ops.
+        let position = match self.final_position()? {
+            Some(position) if !is_last_of_epoch => {
+                let own_group = (query::epoch(self)?, query::tip(self)?.round);
+                (own_group == (header.epoch, header.round)).then_some(position)
+            }
+            _ => None,
+        };
+        self.replace_state_at(&restored.changes, Some(&tip), position)?;
         Ok(tip)
     }
 }

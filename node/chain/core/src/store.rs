@@ -121,13 +121,27 @@ impl LedgerStore {
     /// # Errors
     /// Fails on a storage error.
     pub fn replace_state(&self, changes: &ChangeSet, tip: Option<&FinalTip>) -> Result<(), StoreError> {
+        self.replace_state_at(changes, tip, None)
+    }
+
+    /// Like [`Self::replace_state`], but the Raft log continues after `position`.
+    pub(crate) fn replace_state_at(
+        &self,
+        changes: &ChangeSet,
+        tip: Option<&FinalTip>,
+        position: Option<LogPosition>,
+    ) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         if let Some(tip) = tip {
             put_tip(&mut batch, tip);
-            // A former validator's log position belongs to the Raft group of an earlier epoch.
-            batch.delete(Table::Misc, POSITION_KEY.to_vec());
+            if let Some(position) = position {
+                put_position(&mut batch, position);
+            } else {
+                // A former validator's log position belongs to the Raft group of an earlier epoch.
+                batch.delete(Table::Misc, POSITION_KEY.to_vec());
+            }
         }
         let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.cache.replace(changes, || self.kv.write(&batch))

@@ -4,6 +4,7 @@
 use std::sync::{Arc, LazyLock};
 
 use mesh30k_chain_core::{ArchiveError, FinalBlock, History, LedgerStore, StoredBlock};
+use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_consensus::storage::{FlushMode, KvStore as _, MemDisk, ScanLimit, Table};
 use mesh30k_ledger::block::Block;
@@ -167,6 +168,8 @@ fn snapshot_is_isolated_from_new_blocks() {
     let new = newcomer(&genesis);
     old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
     (0..3).for_each(|_| step(&old, &genesis));
+    let position = LogPosition { term: 1, index: 7 };
+    new.advance_position(position).unwrap();
     let shown = old.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();
         (0..2).for_each(|_| step(&old, &genesis));
@@ -181,6 +184,7 @@ fn snapshot_is_isolated_from_new_blocks() {
         assert_eq!(new.install_snapshot(assembler, pairs).unwrap().height, Height(3));
     });
     shown.unwrap();
+    assert_eq!(new.final_position().unwrap(), Some(position), "the Raft group is the same");
     assert_eq!(query::tip(&old).unwrap().height, Height(5));
 }
 
