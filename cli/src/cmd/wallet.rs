@@ -214,8 +214,8 @@ fn history(session: &Session, account: &str, limit: usize) -> Result<Output> {
         && status.final_time.since_ms(client.genesis()?.time) > retention_ms
     {
         note(format_args!(
-            "This node has pruned blocks older than {}, so older transactions may be missing. To list them, query a \
-             validator or an archive node with --api.",
+            "This node has pruned blocks older than {}, so older transactions may be missing. To list them, use \
+             --api with an archive node, or a validator of a public network.",
             SpanMs(retention_ms)
         ));
     }

@@ -180,7 +180,9 @@ impl Epochs {
         match seat {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
-                self.ledger.store().keep_all_blocks()?;
+                if !self.ledger.genesis().kind().is_private() {
+                    self.ledger.store().keep_all_blocks()?;
+                }
                 self.vote(me, epochal, groups).await
             }
             None => {

@@ -16,12 +16,15 @@ const PASS_INTERVAL: Duration = Duration::from_secs(60);
 const BATCH_PAUSE: Duration = Duration::from_millis(20);
 
 impl LedgerHandle {
-    /// Returns the age at which this node prunes a block, in ms. Returns `None` on an archive node, in a private
-    /// mesh, and on a node that is or has been a validator.
+    /// Returns the age at which this node prunes a block, in ms. Returns `None` on an archive node, and on a
+    /// node that is or has been a validator of a public network.
     #[must_use]
     pub fn retention_ms(&self) -> Option<u64> {
         let retention_ms =
             self.store().retention_ms().filter(|_| matches!(self.store().keeps_all_blocks(), Ok(false)))?;
+        if self.genesis().kind().is_private() {
+            return Some(retention_ms);
+        }
         // Use the state, because a validator keeps its seat while it is outdated or between two epochs.
         let validators = self.read(|state| query::validator_set(state)).ok()?;
         self.own_node().is_none_or(|node| validators.get(node).is_none()).then_some(retention_ms)

@@ -130,8 +130,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         genesis, kv, settings, identity, store_id, dir, sign_log, control, roster, metrics, disk, ..
     } = parts;
     let context = genesis.context();
-    let retention_ms = settings.retention_ms().filter(|_| !genesis.kind().is_private());
-    let store = LedgerStore::with_records(kv, settings.records_bytes()).with_retention(retention_ms);
+    let store = open_store(kv, &settings, &genesis);
     if store.roll_back_import()? {
         tracing::warn!("rolled back an interrupted ledger import; starting from the genesis");
     }
@@ -186,6 +185,12 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         votes: None,
     };
     Ok(LedgerService { handle, validator, sync, requests, epochs, sponsor: identity.account() })
+}
+
+fn open_store(kv: Arc<dyn KvStore>, settings: &LedgerSettings, genesis: &Genesis) -> LedgerStore {
+    let store = LedgerStore::with_records(kv, settings.records_bytes()).with_retention(settings.retention_ms());
+    // All members prune, so each keeps the blocks that follow the snapshot that it serves.
+    if genesis.kind().is_private() { store.with_retained_blocks(settings.snapshot_after_blocks) } else { store }
 }
 
 /// Returns the id of the node's own account.

@@ -85,6 +85,7 @@ pub struct LedgerStore {
     commit: Arc<RwLock<()>>,
     cache: Arc<StateCache>,
     retention_ms: Option<u64>,
+    retained_blocks_min: u64,
     growth_bytes: Arc<AtomicI64>,
 }
 
@@ -93,7 +94,14 @@ impl LedgerStore {
     #[must_use]
     pub fn with_records(kv: Arc<dyn KvStore>, records_bytes: usize) -> Self {
         let cache = Arc::new(StateCache::new(records_bytes));
-        Self { kv, commit: Arc::default(), cache, retention_ms: None, growth_bytes: Arc::default() }
+        Self {
+            kv,
+            commit: Arc::default(),
+            cache,
+            retention_ms: None,
+            retained_blocks_min: 0,
+            growth_bytes: Arc::default(),
+        }
     }
 
     /// Opens the state in `kv` with a small record cache.

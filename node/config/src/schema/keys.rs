@@ -288,14 +288,14 @@ pub(crate) const KEYS: &[Key] = &[
         Kind::Bool,
         "false",
         "",
-        "Download and keep every block: never prune or sync from a snapshot. Ignored in a private mesh.",
+        "Download and keep every block: never prune or sync from a snapshot. A private member only stops pruning.",
     ),
     key(
         "ledger.retention_s",
         Kind::Integer(1, 315_360_000),
         "604800",
         "s",
-        "Age at which blocks are pruned, except for this node's own history. Validators and private meshes never \
+        "Age at which blocks are pruned, except for this node's own history. Public validators never \
          prune.",
     ),
     key(

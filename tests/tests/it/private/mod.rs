@@ -5,6 +5,7 @@ mod failover;
 mod invitations;
 mod models;
 mod nat;
+mod pruning;
 mod quarantine;
 mod recovery;
 mod strangers;

@@ -16,7 +16,7 @@ use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, bloc
 
 /// The height at which pruning continues.
 const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
-/// Present once this node has been a validator.
+/// Present once this node has been a validator of a public network.
 const KEEPS_ALL_KEY: &[u8] = b"ledger/keeps-all-blocks";
 /// The time up to which a snapshot may have skipped blocks.
 const SKIPPED_UNTIL_KEY: &[u8] = b"ledger/skipped-until";
@@ -30,6 +30,12 @@ impl LedgerStore {
     #[must_use]
     pub fn with_retention(self, retention_ms: Option<u64>) -> Self {
         Self { retention_ms, ..self }
+    }
+
+    /// Makes [`Self::prune`] keep this many of the latest blocks, whatever their age.
+    #[must_use]
+    pub fn with_retained_blocks(self, retained_blocks_min: u64) -> Self {
+        Self { retained_blocks_min, ..self }
     }
 
     /// Returns the value set by [`Self::with_retention`].
@@ -123,7 +129,8 @@ impl LedgerStore {
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
             let stored: StoredBlock =
                 decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
-            if tip.time.since_ms(stored.block.header.time) <= retention_ms {
+            let depth = tip.height.0.saturating_sub(stored.block.header.height.0);
+            if depth < self.retained_blocks_min || tip.time.since_ms(stored.block.header.time) <= retention_ms {
                 break;
             }
             next = Some(stored.block.header.height.next());
@@ -162,7 +169,9 @@ impl LedgerStore {
 
     fn is_own_history(&self, stored: &StoredBlock, own: Option<NodeId>) -> Result<bool, StoreError> {
         let transactions = &stored.block.transactions;
-        for account in transactions.iter().flat_map(touched) {
+        // A busy member records free work every second, so it would keep almost every block.
+        let lasting = transactions.iter().filter(|signed| !matches!(signed.tx.op, Operation::RecordFreeWork(_)));
+        for account in lasting.flat_map(touched) {
             if self.keeps_history_of(&account)? {
                 return Ok(true);
             }

@@ -51,6 +51,17 @@ fn whole_database_levels_off() {
 }
 
 #[test]
+fn latest_blocks_are_kept_whatever_their_age() {
+    let (genesis, _disk, store) = start(0);
+    let store = store.with_retained_blocks(4);
+    for _ in 0..9 {
+        pay(&store, &genesis, &key(9), (1, 2));
+    }
+    prune_all(&store);
+    assert_eq!(store.pruned_below().unwrap(), Height(6));
+}
+
+#[test]
 fn archive_node_prunes_nothing() {
     let (genesis, _disk, store) = start(1);
     for _ in 0..5 {

@@ -1,0 +1,59 @@
+//! A private mesh prunes its blocks. Members still join, return and recover it.
+
+use mesh30k_ledger::types::Height;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+
+use super::{MESH, Member};
+
+#[test]
+fn new_member_joins_a_pruned_mesh() {
+    let ana = started("ana", "init", MESH);
+    prune_a_block_after(&ana, Height(0));
+    let ben = started("ben", "join", &ana.invite(""));
+    ben.run_remote_task("joined");
+}
+
+#[test]
+#[ignore = "waits for two stall timeouts: make soak"]
+fn absent_validator_returns_to_a_pruned_mesh_and_recovers_it() {
+    let mut ana = started("ana", "init", MESH);
+    let ben = started("ben", "join", &ana.invite(""));
+    let cleo = started("cleo", "join", &ana.invite(""));
+    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    ana.node = None;
+    let left_at = height(&ben).next();
+    for member in [&ben, &cleo] {
+        prune_a_block_after(member, left_at);
+    }
+    ana.resume();
+    ana.wait_ready();
+
+    // From here on, a block needs the vote of the validator that has returned.
+    drop(cleo);
+    prune_a_block_after(&ana, height(&ben));
+    drop(ben);
+    ana.shell.run_ok("node recover --yes");
+    started("dan", "join", &ana.invite("")).run_remote_task("recovered");
+}
+
+fn started(name: &'static str, command: &str, argument: &str) -> Member {
+    let mut member = Member::new(name);
+    member.start(command, &format!("{argument} --set ledger.retention_s=1 --set ledger.snapshot_after_blocks=4"));
+    member.wait_ready();
+    member
+}
+
+fn height(member: &Member) -> Height {
+    member.api().status().unwrap().final_height
+}
+
+/// Waits until `member` has pruned a block above `after`.
+fn prune_a_block_after(member: &Member, after: Height) {
+    let is_pruned = |at| member.api().block(Height(at)).is_err_and(|error| error.to_string().contains("was pruned"));
+    wait_until("a block is pruned", OUTCOME_TIMEOUT, || {
+        // Free work makes blocks that no member keeps as its own history.
+        member.shell.run_ok("run toolbox.wasm --no-cache --text block -- cat");
+        let tip = height(member);
+        if (after.next().0..tip.0).any(is_pruned) { Ok(()) } else { Err(format!("the last block is {tip}")) }
+    });
+}
