@@ -84,7 +84,8 @@ impl Server {
 
     fn admit(self: &Arc<Self>, mut inbound: Inbound) {
         let request = decode::<Request>(&inbound.body, lanes::BLOB.max_request_bytes());
-        let (Ok(request), Some(reply)) = (request, inbound.reply.take()) else { return inbound.blame() };
+        let Ok(request) = request else { return inbound.refuse_unsupported() };
+        let Some(reply) = inbound.reply.take() else { return inbound.blame() };
         let Some(sender) = self.roster.load().node_of(&inbound.peer) else { return };
         let quota = match request {
             Request::Read { .. } | Request::Locate(_) => &access::BLOB_READ.quota,

@@ -170,8 +170,7 @@ const fn rule_of(message: &TxMessage) -> &'static Rule {
 pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: SponsorQueue) {
     while let Some(inbound) = inbox.recv().await {
         let Ok(message) = decode::<TxMessage>(&inbound.body, MESSAGE_BYTES_MAX) else {
-            tracing::debug!(peer = %inbound.peer, "dropping malformed transaction message");
-            inbound.blame();
+            inbound.refuse_unsupported();
             continue;
         };
         let pass = match inbound.admit(&rule_of(&message).quota) {

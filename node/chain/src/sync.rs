@@ -52,12 +52,11 @@ impl SyncServer {
     pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
         let places = Arc::new(Semaphore::new(READ_AT_ONCE));
         while let Some(mut inbound) = inbox.recv().await {
-            let Some(reply) = inbound.reply.take() else { continue };
             let Ok(request) = decode::<SyncRequest>(&inbound.body, inbound.body.len()) else {
-                inbound.blame();
-                reply.refuse("malformed sync request");
+                inbound.refuse_unsupported();
                 continue;
             };
+            let Some(reply) = inbound.reply.take() else { continue };
             let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {
                 Ok(pass) => self.begin(request, PendingRequest { peer: inbound.peer, reply, pass }, &places),

@@ -313,7 +313,7 @@ impl TaskHandle {
 
     async fn answer(&self, peer: PeerId, body: &[u8]) -> Result<TaskAnswer, Failure> {
         let call = decode(body, MESSAGE_BYTES_MAX)
-            .map_err(|error| Failure::declined(format!("malformed request: {error}")))?;
+            .map_err(|error| Failure::declined(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
         let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         match call {

@@ -19,7 +19,7 @@ use super::frame::{Frame, Kind};
 use super::hub::Hub;
 use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
-use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
+use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER, UNSUPPORTED};
 use crate::activity::InFlight;
 use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
@@ -61,6 +61,15 @@ impl Inbound {
             .admit(rate_limit, self.remote)
             .and_then(|permit| permit.with_bytes(self.body.len()))
             .inspect_err(|_| self.source.counters.rate_limited.one())
+    }
+
+    /// Refuses a request, or drops a notice, that this node cannot decode. A later version may have added its type, so
+    /// this is no violation.
+    pub fn refuse_unsupported(self) {
+        tracing::debug!(peer = %self.peer, lane = %self.source.lane, "unsupported message");
+        if let Some(reply) = self.reply {
+            reply.refuse(UNSUPPORTED);
+        }
     }
 
     /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would never send. Three

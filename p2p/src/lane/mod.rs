@@ -49,6 +49,8 @@ pub const MAX_REASON_BYTES: usize = 512;
 
 /// The reason with which a member of a private mesh refuses a guest's request.
 pub const NOT_A_MEMBER: &str = "the sender is not a member of this private mesh";
+/// The reason with which a node refuses a request that it cannot decode.
+pub const UNSUPPORTED: &str = "unsupported request; check that both nodes run the same version";
 
 const MIB: usize = 1 << 20;
 

@@ -130,3 +130,15 @@ async fn public_blob_is_found_in_another_sector_of_a_large_mesh() {
     let unannounced = reader.blobs.obtain(&private.hash.to_string(), None).await;
     assert!(matches!(unannounced, Err(BlobError::NotFound(_))), "only public blobs are announced");
 }
+
+#[tokio::test]
+async fn unknown_request_type_is_unsupported_and_no_strike() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start(1).await;
+    let peer = mesh.roster.load().peer_of(node.id).unwrap();
+    let newer = mesh.connect(2, |_| {}).await;
+    for _ in 0..3 * mesh30k_p2p::MAX_STRIKES {
+        let answer = newer.request(peer, lanes::BLOB, vec![u8::MAX].into(), TIMEOUT).await;
+        assert_eq!(answer, Err(mesh30k_p2p::RequestError::Refused { reason: mesh30k_p2p::UNSUPPORTED.to_owned() }));
+    }
+}

@@ -64,7 +64,7 @@ pub enum DecodeError {
     /// The envelope was rejected.
     #[error("invalid envelope")]
     Wire(#[from] WireError),
-    #[error("message body is not canonically encoded")]
+    #[error("unsupported message; check that both nodes run the same version")]
     Body(#[from] CodecError),
     /// The message type is not valid in this context.
     #[error("unexpected message type")]

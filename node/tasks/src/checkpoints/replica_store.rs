@@ -25,6 +25,8 @@ const ALL_MIB_MAX: u64 = 512;
 enum Refusal {
     #[error("the request is malformed or corrupt")]
     Damaged,
+    #[error("{}", mesh30k_p2p::UNSUPPORTED)]
+    Unsupported,
     #[error("the requesting node does not host agent {0}")]
     NotHost(AgentId),
     #[error("this node is not a replica holder for agent {0}")]
@@ -77,7 +79,7 @@ impl ReplicaStore {
 
     fn answer(&self, inbound: &Inbound) -> Result<Vec<u8>, Refusal> {
         let request = decode(&inbound.body, lanes::CHECKPOINT.max_body_bytes());
-        let request: Request = request.inspect_err(|_| inbound.blame()).map_err(|_| Refusal::Damaged)?;
+        let request: Request = request.map_err(|_| Refusal::Unsupported)?;
         let (Request::Verify(agent) | Request::Get(agent) | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(&inbound.peer) == Some(*host));

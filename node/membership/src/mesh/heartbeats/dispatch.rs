@@ -78,11 +78,7 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
 /// Returns whether an error proves that the peer misbehaved. Errors that delay, clock skew or a version mismatch could
 /// cause do not count.
 const fn is_garbage(error: &DecodeError) -> bool {
-    matches!(
-        error,
-        DecodeError::Body(_)
-            | DecodeError::Wire(WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_))
-    )
+    matches!(error, DecodeError::Wire(WireError::TooLarge { .. } | WireError::NoVersion { .. } | WireError::Codec(_)))
 }
 
 impl Dispatcher {
@@ -123,7 +119,12 @@ impl Dispatcher {
                 tracing::debug!(%error, %peer, "rejected invalid control message");
                 self.post.metrics().count_drops("control-refused", 1);
                 if let Some(reply) = reply {
-                    reply.refuse("invalid message for the control lane");
+                    let is_unknown = matches!(error, DecodeError::Body(_));
+                    reply.refuse(if is_unknown {
+                        mesh30k_p2p::UNSUPPORTED
+                    } else {
+                        "invalid message for the control lane"
+                    });
                 }
             }
             (Ok(_), reply) => {

@@ -95,7 +95,7 @@ impl ModelHost {
                 let response = async {
                     let _permit = permit?;
                     let request = decode(&body, MESSAGE_BYTES_MAX)
-                        .map_err(|error| Failure::unavailable(format!("malformed request: {error}")))?;
+                        .map_err(|error| Failure::unavailable(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
                     host.answer(host.services.ledger.roster().node_of(&peer), request).await
                 };
                 reply.send(encode(&Box::pin(response).await).into());
