@@ -11,7 +11,7 @@ use bytes::Bytes;
 use mesh30k_chain_core::{PER_SOURCE_MAX, SnapshotView};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
-use mesh30k_p2p::{PeerId, Permit, Reply};
+use mesh30k_p2p::{AddressPrefix, PeerId, Permit, Reply};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise;
 
@@ -30,9 +30,12 @@ const AGE_DIVISOR: u64 = 4;
 /// snapshot.
 const WAITING_MAX: usize = 64;
 /// Maximum total size of the chunks that are being sent, in bytes. It is below the network's buffer budget for
-/// unregistered peers (24 MiB), so that the server answers "busy" before it reads a chunk. It is above the budget for
-/// the unregistered peers of one address prefix (16 MiB), so that they cannot hold all of it.
+/// unregistered peers (24 MiB), so that the server answers "busy" before it reads a chunk.
 const SENDING_BYTES_MAX: usize = 20 << 20;
+/// Above this total, only a peer's first chunk is sent, so that slow readers leave room for other peers.
+const SERVED_PEER_BYTES_MAX: usize = 8 << 20;
+/// Above this total, only the first chunk for an address prefix is sent, because peer ids cost nothing.
+const SERVED_PREFIX_BYTES_MAX: usize = 12 << 20;
 /// A snapshot counts as being downloaded for this many ms after a chunk request.
 const IN_USE_MS: u64 = 10_000;
 /// Maximum time that downloads may postpone a new snapshot, in ms.
@@ -99,23 +102,37 @@ impl ServedSnapshots {
     }
 }
 
-/// Fair-share limit on the chunks that are being sent. Each entry has the peer, the size in bytes and the permit.
+/// Fair-share limit on the chunks that are being sent.
 #[derive(Default)]
-struct SendingBudget(Mutex<Vec<(PeerId, usize, Weak<()>)>>);
+struct SendingBudget(Mutex<Vec<SentChunk>>);
+
+struct SentChunk {
+    peer: PeerId,
+    prefix: AddressPrefix,
+    bytes: usize,
+    permit: Weak<()>,
+}
 
 impl SendingBudget {
-    /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would exceed
-    /// [`SENDING_BYTES_MAX`], or if `peer` already holds as many chunks as an honest node requests at once.
-    fn reserve(&self, peer: PeerId, bytes: usize) -> Option<Arc<()>> {
+    /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would exceed the limit that
+    /// applies to `peer`, or if it already holds as many chunks as an honest node requests at once.
+    fn reserve(&self, peer: PeerId, prefix: AddressPrefix, bytes: usize) -> Option<Arc<()>> {
         let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        held.retain(|(.., permit)| permit.strong_count() > 0);
-        let total_bytes = held.iter().map(|(_, size, _)| *size).fold(bytes, usize::saturating_add);
-        let of_peer = held.iter().filter(|(holder, ..)| *holder == peer).count();
-        if total_bytes > SENDING_BYTES_MAX || of_peer >= PER_SOURCE_MAX {
+        held.retain(|chunk| chunk.permit.strong_count() > 0);
+        let total_bytes = held.iter().map(|chunk| chunk.bytes).fold(bytes, usize::saturating_add);
+        let of_peer = held.iter().filter(|chunk| chunk.peer == peer).count();
+        let limit_bytes = if of_peer > 0 {
+            SERVED_PEER_BYTES_MAX
+        } else if held.iter().any(|chunk| chunk.prefix == prefix) {
+            SERVED_PREFIX_BYTES_MAX
+        } else {
+            SENDING_BYTES_MAX
+        };
+        if total_bytes > limit_bytes || of_peer >= PER_SOURCE_MAX {
             return None;
         }
         let permit = Arc::new(());
-        held.push((peer, bytes, Arc::downgrade(&permit)));
+        held.push(SentChunk { peer, prefix, bytes, permit: Arc::downgrade(&permit) });
         Some(permit)
     }
 }
@@ -253,7 +270,8 @@ fn send_chunk(
 ) {
     // Check before reading, so that a request that cannot be served costs no disk read.
     let bytes = view.manifest.chunks.get(index).map_or(0, |chunk| chunk.bytes as usize);
-    let Some(permit) = sending.reserve(asked.peer, bytes) else { return asked.reply.busy() };
+    let prefix = ledger.control().peer(&asked.peer).map_or(AddressPrefix::Other, |it| AddressPrefix::of(&it.address));
+    let Some(permit) = sending.reserve(asked.peer, prefix, bytes) else { return asked.reply.busy() };
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();
@@ -316,11 +334,16 @@ mod tests {
     #[test]
     fn slow_readers_hold_only_their_share_of_the_sending_budget() {
         let budget = SendingBudget::default();
-        let hold_all = |peer| (0..99).filter_map(|_| budget.reserve(peer, 1 << 20)).collect::<Vec<_>>();
-        let mut held: Vec<_> = (0..6).map(|_| hold_all(PeerId::random())).collect();
-        assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 4, 4, 4, 0]);
+        let hold_all = |network: u8| {
+            let peer = PeerId::random();
+            (0..99).filter_map(|_| budget.reserve(peer, AddressPrefix::V4([network; 3]), 1 << 20)).collect::<Vec<_>>()
+        };
+        let mut held: Vec<_> = (0..7).map(|_| hold_all(0)).collect();
+        assert_eq!(held.iter().map(Vec::len).collect::<Vec<_>>(), [4, 4, 1, 1, 1, 1, 0]);
+        let of_other_networks: Vec<_> = (1..99).flat_map(hold_all).collect();
+        assert_eq!(of_other_networks.len(), 8);
         held[0].pop();
-        assert_eq!(hold_all(PeerId::random()).len(), 1);
+        assert_eq!(hold_all(99).len(), 1);
     }
 
     #[test]
