@@ -12,8 +12,8 @@ use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, ListenFailure};
 use libp2p::swarm::{
-    ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent, THandlerOutEvent, ToSwarm,
-    dummy,
+    CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
+    THandlerOutEvent, ToSwarm, dummy,
 };
 use libp2p::{Multiaddr, PeerId};
 
@@ -21,6 +21,7 @@ use crate::address::ip_of;
 use crate::address_prefix::AddressPrefix;
 use crate::clock::{self, Instant};
 use crate::config::{Config, Limits};
+use crate::guest_eviction::{self, Guest};
 use crate::known_hosts::KnownHosts;
 use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
@@ -64,6 +65,10 @@ struct InboundSlots {
     minute: Option<Instant>,
     of_minute: HashMap<(PeerClass, AddressPrefix), usize>,
     connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
+    /// When each of `connections` was established. Only a private mesh records this.
+    established: HashMap<ConnectionId, Instant>,
+    /// The guests' connections that have lost their place, and must be closed.
+    evicted: Vec<(PeerId, ConnectionId)>,
     /// The connections of assigned ordinary nodes, and their pool.
     assigned: HashMap<ConnectionId, Remote>,
     assigned_pool: Pool,
@@ -87,6 +92,8 @@ impl InboundSlots {
             minute: None,
             of_minute: HashMap::new(),
             connections: HashMap::new(),
+            established: HashMap::new(),
+            evicted: Vec::new(),
             assigned: HashMap::new(),
             assigned_pool: Pool::new(ASSIGNED_SHARES),
         }
@@ -149,6 +156,28 @@ impl InboundSlots {
         Ok(())
     }
 
+    /// Admits an established connection in a private mesh. If there is no room, it may evict a guest.
+    fn on_private_connection(
+        &mut self,
+        now: Instant,
+        id: ConnectionId,
+        peer: PeerId,
+        prefix: AddressPrefix,
+        classifier: &PeerClassifier,
+    ) -> Result<(), NoSlot> {
+        if self.on_connection(id, peer, prefix, classifier).is_err() {
+            let guests = self.connections.iter().filter_map(|(&id, &(peer, prefix))| {
+                let age = now.saturating_duration_since(*self.established.get(&id)?);
+                (classifier.of(&peer) == PeerClass::Unregistered).then_some(Guest { id, prefix, age })
+            });
+            let victim = guest_eviction::victim(&guests.collect::<Vec<_>>(), prefix).ok_or(NoSlot::Connections)?;
+            self.evicted.extend(self.connections.remove(&victim).map(|(guest, _)| (guest, victim)));
+            self.on_connection(id, peer, prefix, classifier)?;
+        }
+        self.established.insert(id, now);
+        Ok(())
+    }
+
     /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary and its pool is full.
     fn on_assigned(
         &mut self,
@@ -169,6 +198,7 @@ impl InboundSlots {
     fn on_end(&mut self, id: &ConnectionId) {
         self.handshakes.remove(id);
         self.connections.remove(id);
+        self.established.remove(id);
         if let Some(remote) = self.assigned.remove(id) {
             self.assigned_pool.give_back(&remote, 1);
         }
@@ -190,6 +220,7 @@ pub(crate) struct Behaviour {
     /// The connections in both directions that count towards `connections_max`.
     counted: HashMap<ConnectionId, PeerId>,
     connections_max: usize,
+    is_private: bool,
 }
 
 impl Behaviour {
@@ -209,6 +240,7 @@ impl Behaviour {
             reserved: HashSet::new(),
             counted: HashMap::new(),
             connections_max,
+            is_private: config.is_private,
         }
     }
 
@@ -266,9 +298,13 @@ impl NetworkBehaviour for Behaviour {
             return Ok(dummy::ConnectionHandler);
         }
         self.check_total(&peer)?;
-        self.inbound_slots
-            .on_connection(id, peer, AddressPrefix::of(remote), &self.classifier)
-            .map_err(ConnectionDenied::new)?;
+        let prefix = AddressPrefix::of(remote);
+        let admitted = if self.is_private {
+            self.inbound_slots.on_private_connection(clock::now(), id, peer, prefix, &self.classifier)
+        } else {
+            self.inbound_slots.on_connection(id, peer, prefix, &self.classifier)
+        };
+        admitted.map_err(ConnectionDenied::new)?;
         Ok(dummy::ConnectionHandler)
     }
 
@@ -313,7 +349,9 @@ impl NetworkBehaviour for Behaviour {
     }
 
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
-        Poll::Pending
+        // The swarm polls its behaviours after each new connection, so no waker is needed.
+        let Some((peer_id, id)) = self.inbound_slots.evicted.pop() else { return Poll::Pending };
+        Poll::Ready(ToSwarm::CloseConnection { peer_id, connection: CloseConnection::One(id) })
     }
 }
 
@@ -411,5 +449,24 @@ mod tests {
         assert_eq!((flood(0..8, PeerClass::Unregistered), flood(8..200, PeerClass::Unregistered)), (64, 0));
         assert_eq!((flood(0..8, PeerClass::Member), flood(8..200, PeerClass::Member)), (8, 56));
         assert_eq!(flood(0..1, PeerClass::Validator), 8, "even from the attackers' range");
+    }
+
+    #[test]
+    fn guests_cannot_lock_an_applicant_out() {
+        let (_, classifier) = registered();
+        let mut slots = InboundSlots { shares: PRIVATE_SHARES, ..InboundSlots::new(&Limits::default()) };
+        let start = clock::now();
+        let mut connect = |id, network: u8, at_s| {
+            let now = start + Duration::from_secs(at_s);
+            let id = ConnectionId::new_unchecked(id);
+            slots.on_private_connection(now, id, PeerId::random(), AddressPrefix::V4([network; 3]), &classifier).is_ok()
+        };
+        assert!((0..16).all(|id| connect(id, 1, 0)) && (16..32).all(|id| connect(id, 2, 0)));
+        assert!(!connect(32, 1, 4), "a neighbour has time to apply");
+        assert!(connect(33, 1, 5), "but cannot stay");
+        assert!(connect(34, 3, 5), "another network never waits");
+        assert!((35..99).all(|id| connect(id, 1, 10 * id as u64)));
+        assert!(slots.connections.contains_key(&ConnectionId::new_unchecked(34)), "a flood evicts itself");
+        assert_eq!((slots.connections.len(), slots.evicted.len()), (32, 66));
     }
 }

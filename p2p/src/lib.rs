@@ -102,6 +102,7 @@ mod directory;
 mod error;
 mod events;
 mod gossip;
+mod guest_eviction;
 mod identity;
 mod inbound_limits;
 mod known_hosts;
