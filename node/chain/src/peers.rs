@@ -62,7 +62,14 @@ impl Peers {
     /// Returns all connected peers. The guests of a private mesh come last: they may be members that joined while this
     /// node was offline, and their answers are verified like any other.
     pub(crate) fn connected(&self) -> impl Iterator<Item = PeerInfo> {
-        self.control.peers().into_iter().chain(self.control.guests())
+        let mut guests = self.control.guests();
+        guests.sort_by_key(|guest| guest.direction == Direction::Inbound);
+        self.control.peers().into_iter().chain(guests)
+    }
+
+    /// Returns whether `peer` is a guest that has dialled this node, which anyone can do.
+    pub(crate) fn is_inbound_guest(&self, peer: &PeerId) -> bool {
+        self.control.guests().iter().any(|guest| guest.peer == *peer && guest.direction == Direction::Inbound)
     }
 
     pub(crate) fn peer_of(&self, node: NodeId) -> Option<PeerId> {
@@ -100,7 +107,7 @@ impl Peers {
     /// validator, and continues with other hubs and its other peers. After a chain restart, only those may know of it.
     ///
     /// In a private mesh, the other peers follow them in the rotation. The validators that this node knows may have
-    /// been replaced since, and may be as far behind as this node.
+    /// been replaced since, and may be as far behind as this node. The guests that dialled it share one turn.
     pub(crate) fn to_ask(&self, attempt: usize) -> Option<(NodeId, PeerId)> {
         let hubs = self.hubs().connected();
         if self.hubs().is_searching()
@@ -124,7 +131,13 @@ impl Peers {
             candidates.extend(others);
             return self.rotate(candidates, |_| true, attempt);
         }
-        if candidates.is_empty() || self.control.is_private() {
+        if self.control.is_private() {
+            let members = self.control.peers().into_iter().filter_map(|it| Some((self.node_of(&it.peer)?, it.peer)));
+            let members: Vec<_> = members.filter(|member| !candidates.contains(member)).collect();
+            candidates.extend(members);
+            return self.rotate(candidates, |_| true, attempt);
+        }
+        if candidates.is_empty() {
             let others = self.connected().map(|info| (self.node_of(&info.peer).unwrap_or(NodeId(0)), info.peer));
             let others: Vec<_> = others.filter(|other| !candidates.contains(other)).collect();
             candidates.extend(others);

@@ -263,6 +263,8 @@ impl<'a> SnapshotSync<'a> {
 
     fn on_result(&mut self, heard: RequestResult) {
         match heard {
+            // A stranger's unverified claim must not end the search.
+            RequestResult::Near(peer) if self.peers.is_inbound_guest(&peer) => self.offers.exclude(peer),
             RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
             RequestResult::Offer(peer, Ok(offer)) => self.offers.on_offer(monotonic(), peer, *offer),
             RequestResult::Offer(peer, Err(SnapshotSyncError::Busy)) => self.offers.on_busy(monotonic(), peer),
