@@ -11,6 +11,7 @@ use mesh30k_ledger::operation::{Operation, RetireCredits, TransferCredits};
 use mesh30k_ledger::types::{CarbonMass, TimeMs};
 
 use self::report::Grouping;
+use crate::output::note;
 use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units;
@@ -137,6 +138,12 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
 
 fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let whole = load(session, args)?;
+    if whole.is_pruned_private_mesh() {
+        note(format_args!(
+            "The report leaves out {} old blocks that this node lacks. To keep all blocks, set ledger.archive.",
+            whole.missing_blocks
+        ));
+    }
     // Reconcile the fund balances against the full report, before rows are filtered.
     let failures = whole.failures();
     let account = args.account.as_deref().map(|text| session.account(text)).transpose()?;

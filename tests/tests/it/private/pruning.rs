@@ -9,6 +9,8 @@ use super::{MESH, Member};
 fn new_member_joins_a_pruned_mesh() {
     let ana = started("ana", "init", MESH);
     prune_a_block_after(&ana, Height(0));
+    let report = ana.shell.run(&["market", "carbon", "report"]);
+    assert_eq!((report.code, report.stderr.contains("ledger.archive")), (Some(0), true), "{report:?}");
     let ben = started("ben", "join", &ana.invite(""));
     ben.run_remote_task("joined");
 }
