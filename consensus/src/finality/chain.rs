@@ -68,6 +68,8 @@ pub struct ChainTracker {
     refusals: Refusals,
     retry: Retry,
     voting: bool,
+    /// A vote waits while its block's time is further ahead of the local clock than this.
+    ahead_max_ms: u64,
     halt: HaltLatch,
     applied: u64,
     /// Headers of ordered blocks that have the right parent but failed local execution, by height. If one of them is
@@ -95,10 +97,16 @@ impl ChainTracker {
             refusals: Refusals::default(),
             retry: Retry::votes(),
             voting,
+            ahead_max_ms: MAX_AHEAD_MS,
             halt: HaltLatch::default(),
             applied: 0,
             refused: BTreeMap::new(),
         }
+    }
+
+    /// Votes for each ordered block at once. This suits a chain on which a later block can correct a wrong time.
+    pub const fn ignore_block_times(&mut self) {
+        self.ahead_max_ms = u64::MAX;
     }
 
     /// Injects a protocol bug, so that tests can verify that their invariant checks detect it.
@@ -267,7 +275,7 @@ impl ChainTracker {
         }
         let retry = (!self.unfinal.is_empty()).then(|| self.retry.next());
         let delayed = self.unfinal.iter().find(|block| self.voting && !block.asked);
-        let delayed = delayed.map(|block| TimeMs(block.header.time.0.saturating_sub(MAX_AHEAD_MS)));
+        let delayed = delayed.map(|block| TimeMs(block.header.time.0.saturating_sub(self.ahead_max_ms)));
         retry.into_iter().chain(delayed).min()
     }
 
@@ -411,7 +419,7 @@ impl ChainTracker {
             if block.asked {
                 continue;
             }
-            if block.header.time > now.plus_ms(MAX_AHEAD_MS) {
+            if block.header.time.since_ms(now) > self.ahead_max_ms {
                 break;
             }
             actions.extend(self.vote_for(block).map(|vote| ChainAction::SignAndSendVote { vote }));

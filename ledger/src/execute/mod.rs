@@ -29,7 +29,7 @@ pub use preflight::{
 use crate::block::{Block, MAX_BLOCK_WEIGHT, MAX_TRANSACTIONS};
 use crate::features::dividends::DividendRecord;
 use crate::features::emission::RewardIntervalRecord;
-use crate::features::governance::{TermRecord, lifecycle, terms};
+use crate::features::governance::{TermRecord, equal_votes, lifecycle, terms};
 use crate::features::members::{self, MemberRecord};
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
@@ -211,6 +211,9 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
 
 /// Runs everything that precedes a block's transactions, and returns its events.
 fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateError> {
+    if working.now <= working.tip.time && working.kind().is_private() {
+        equal_votes::on_rewind(working)?;
+    }
     let epoch_begins = epochs::note(working)?;
     let mut due = Vec::new();
     let turned = emission::advance(working, epoch_begins, &mut due);
@@ -276,7 +279,8 @@ fn check_header(
     if header.reset.is_some() {
         return Err(BlockError::UnexpectedReset);
     }
-    if header.time <= tip.time {
+    // A public network pays and limits by the day, so it must never repeat one.
+    if header.time <= tip.time && !working.kind().is_private() {
         return Err(BlockError::TimeNotIncreasing { found: header.time, parent: tip.time });
     }
     let validators = chain.next_validators.as_ref().unwrap_or(&chain.validators).hash();

@@ -26,7 +26,7 @@ pub struct Header {
     pub parent_state_root: Hash,
     /// Hash of the validator set that will certify the next block.
     pub next_validators_hash: Hash,
-    /// Block time, later than the parent's.
+    /// Block time. It is later than the parent's, unless a private mesh corrects a wrong clock.
     pub time: TimeMs,
     /// Raft term in which the block was proposed.
     pub term: u64,

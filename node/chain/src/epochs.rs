@@ -230,7 +230,8 @@ impl Epochs {
             tracker.resume_halt(report);
         }
         let proposer = Proposer::new(TimeMs(clock::wall_ms()));
-        let core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
+        let mut core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
+        core.set_network_kind(self.ledger.genesis().kind());
         let (shared, woken) = shared_in_process(core.supporting(self.ledger.supported_version()));
         let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
         let votes = match self.votes.take() {

@@ -61,7 +61,8 @@ impl Progress {
         }
         // Block timestamps reveal a wrong local clock only while new blocks are arriving.
         let do_blocks_arrive = has_advanced && still_ms <= NO_PROGRESS_MS;
-        if ahead_ms > CLOCKS_APART_MS {
+        // The next block of a private mesh corrects a wrong time, so a stall there has another cause.
+        if ahead_ms > CLOCKS_APART_MS && (do_blocks_arrive || !kind.is_private()) {
             let apart = SpanMs(ahead_ms);
             return Some(if !do_blocks_arrive {
                 format!(

@@ -2,14 +2,17 @@
 //!
 //! The electorate is the members at the end of the block that opens the proposal, minus those removed since.
 
+use std::collections::BTreeMap;
+
 use super::count::Count;
 use super::{Choice, Proposal, VoteRecord, lifecycle};
 use crate::features::members::MemberRecord;
 use crate::records::Due;
 use crate::state::StateError;
+use crate::types::TimeMs;
 use crate::working::WorkingState;
 
-/// Maximum number of unsettled proposals whose electorate is updated when a member is removed.
+/// Maximum number of unsettled proposals whose electorate is updated when a member is removed or time goes back.
 const MAX_UPDATED: usize = 1_000;
 
 /// Returns the number of members that may vote on a new proposal.
@@ -53,5 +56,29 @@ pub(crate) fn withdraw(working: &mut WorkingState<'_>, member: &MemberRecord) ->
             end_if_certain(working, &mut proposal)?;
         }
     }
+    Ok(())
+}
+
+/// Moves all admissions and openings before a block whose time has gone back. Their order decides who may vote, so it
+/// is preserved. Deadlines stay, because the new time may be the wrong one.
+pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
+    let mut members = working.members()?;
+    let mut proposals: Vec<Proposal> = Vec::new();
+    for (id, _) in lifecycle::unsettled(working, MAX_UPDATED)? {
+        proposals.push(working.must_read(&Proposal::key(id))?);
+    }
+    let admissions = members.iter_mut().map(|member| &mut member.joined);
+    let openings = proposals.iter_mut().map(|proposal| &mut proposal.opened_at);
+    let mut by_time: BTreeMap<TimeMs, Vec<&mut TimeMs>> = BTreeMap::new();
+    for stamp in admissions.chain(openings) {
+        by_time.entry(*stamp).or_default().push(stamp);
+    }
+    let mut moved = working.now;
+    for (time, stamps) in by_time.into_iter().rev() {
+        moved = time.min(TimeMs(moved.0.saturating_sub(1)));
+        stamps.into_iter().for_each(|stamp| *stamp = moved);
+    }
+    members.iter().for_each(|member| working.write(MemberRecord::key(member.node), member));
+    proposals.iter().for_each(|proposal| working.store_proposal(proposal));
     Ok(())
 }

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::invite::latest_plausible_expiry;
 use super::{InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator};
 use crate::codec::encode;
 use crate::features::topology::register_host::create_node;
@@ -170,6 +171,10 @@ impl AdmitMember {
         }
         if working.now > invitation.expires {
             return Err(Rejection::InvitationExpired(invitation.expires).into());
+        }
+        let latest = latest_plausible_expiry(working.now);
+        if invitation.expires > latest {
+            return Err(Rejection::DeadlineTooFar { deadline: invitation.expires, latest }.into());
         }
         Ok(invitation)
     }

@@ -94,9 +94,16 @@ impl RevokeInvitation {
     }
 }
 
-/// If the table is full, prunes the unusable invitation with the earliest expiry.
+/// Returns the latest expiry that is plausible at `now`. A later one was set by a clock that was far ahead.
+pub(super) fn latest_plausible_expiry(now: TimeMs) -> TimeMs {
+    now.plus_ms(MAX_INVITATION_MS).plus_ms(PERIOD_MS)
+}
+
+/// Prunes postdated invitations. If the table is still full, prunes the unusable invitation with the earliest expiry.
 fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
-    let all = working.invitations()?;
+    let latest = latest_plausible_expiry(working.now);
+    let (postdated, all): (Vec<_>, Vec<_>) = working.invitations()?.into_iter().partition(|old| old.expires > latest);
+    postdated.iter().for_each(|old| working.remove(InvitationRecord::key(&old.key)));
     if all.len() < MAX_INVITATIONS {
         return Ok(());
     }

@@ -2,6 +2,7 @@
 
 mod faucet;
 mod model;
+mod rewind;
 mod temporary;
 mod usage;
 mod votes;

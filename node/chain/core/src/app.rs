@@ -1,7 +1,6 @@
 //! Raft state machine adapter: applies the entries of the global Raft group to the ledger.
 
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use borsh::BorshDeserialize as _;
@@ -12,38 +11,9 @@ use mesh30k_ledger::execute::execute_with;
 use mesh30k_ledger::finality::{Certificate, Header};
 use mesh30k_ledger::types::{BlockId, Height, NodeId, TimeMs};
 
+use crate::block_time::{TimeGate, WrongBlockTime};
 use crate::core::{Applied, Core, StorageFailed};
 use crate::store::LedgerStore;
-
-/// Maximum time by which a leader's block timestamp may be ahead of this validator's clock, in ms.
-///
-/// If the last final block has a future timestamp, the limit is measured from that timestamp instead. A validator
-/// rejects a leader that exceeds the limit. The value is twice the idle block interval, so each new block stays within
-/// the limit even if the local clock is slow.
-///
-/// A validator delays its vote until its clock is close to the block's timestamp. The delay is at most this value minus
-/// [`MAX_AHEAD_MS`](mesh30k_consensus::finality::chain::MAX_AHEAD_MS).
-pub const MAX_ORDER_AHEAD_MS: u64 = 10_000;
-
-/// Error returned when a block's timestamp is more than [`MAX_ORDER_AHEAD_MS`] ahead of this validator's clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "block {height} from validator {proposer} has timestamp {time:#}, more than {MAX_ORDER_AHEAD_MS} ms ahead of this \
-     validator's clock; check the clock of validator {proposer}"
-)]
-pub struct BlockAhead {
-    height: Height,
-    proposer: NodeId,
-    time: TimeMs,
-}
-
-/// Returns the latest acceptable block timestamp, given the local time and the timestamp of the last final block.
-///
-/// Every block that is known to be certified is within the limit. Blocks that are only executed do not raise it, or a
-/// leader could advance the limit with each block.
-pub(crate) fn latest_block_time(now: TimeMs, last_final: TimeMs) -> TimeMs {
-    now.max(last_final).plus_ms(MAX_ORDER_AHEAD_MS)
-}
 
 /// Runs a closure to completion, on any thread, before returning.
 pub type Worker = Box<dyn Fn(&mut dyn FnMut()) + Send + Sync>;
@@ -65,16 +35,17 @@ pub struct SharedCore {
     /// Serialises block execution. The core itself stays unlocked while a block executes.
     executing: Mutex<()>,
     hooks: Hooks,
-    /// Timestamp of the last final block in ms, readable without locking the core.
-    final_ms: AtomicU64,
+    /// Has its own lock, so that Raft never waits for the core.
+    time_gate: Mutex<TimeGate>,
 }
 
 impl SharedCore {
     /// Wraps `core` for shared use.
     #[must_use]
     pub fn new(core: Core, hooks: Hooks) -> Self {
-        let final_ms = AtomicU64::new(core.tracker.tip().time.0);
-        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, final_ms }
+        let tip = core.tracker.tip();
+        let time_gate = Mutex::new(TimeGate::new(core.kind, tip.height, tip.time));
+        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, time_gate }
     }
 
     /// Locks the core. Do not hold the guard across an `await`.
@@ -145,24 +116,18 @@ impl SharedCore {
 
     /// Checks whether this validator accepts `entry` from a Raft leader.
     ///
-    /// Blocks with a timestamp too far in the future are refused. Validators would not vote for such a block until
-    /// their clocks approached its timestamp, which would also delay all later blocks.
-    ///
     /// # Errors
-    /// Fails if the block's timestamp is too far ahead.
-    pub fn admits(&self, entry: &[u8]) -> Result<(), BlockAhead> {
+    /// Fails if the block's timestamp is too far from this validator's clock.
+    pub fn admits(&self, entry: &[u8]) -> Result<(), WrongBlockTime> {
         // An entry that is not a block is harmless: it is applied as a no-op.
         let Ok(header) = Header::deserialize(&mut &*entry) else { return Ok(()) };
-        if header.time <= latest_block_time(self.now(), TimeMs(self.final_ms.load(Ordering::Relaxed))) {
-            return Ok(());
-        }
         let Header { height, proposer, time, .. } = header;
-        Err(BlockAhead { height, proposer, time })
+        let is_admitted = self.time_gate().admits(self.now(), height, time);
+        if is_admitted { Ok(()) } else { Err(WrongBlockTime { height, proposer, time }) }
     }
 
-    /// Records the timestamp of a block that has become final.
-    pub(crate) fn note_final(&self, time: TimeMs) {
-        self.final_ms.store(time.0, Ordering::Relaxed);
+    pub(crate) fn time_gate(&self) -> MutexGuard<'_, TimeGate> {
+        self.time_gate.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes the validator's event loop.

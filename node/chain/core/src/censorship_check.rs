@@ -17,7 +17,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use openraft::type_config::AsyncRuntime;
 
-use crate::app::MAX_ORDER_AHEAD_MS;
+use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::{LeaderView, WATCHED_MAX};
 use crate::core::{Core, StorageFailed};
 use crate::mempool::Mempool;
@@ -80,6 +80,8 @@ impl<F: SignFile> Validator<F> {
         unserved.retain(|node| *node != self.me && Some(*node) != followed);
         let withheld = followed.and_then(|leader| withheld_height(&core, self.me, leader, &unserved));
         let view = LeaderView { leader: leader.map(NodeId), heard, height, is_free, withheld };
+        // In a private mesh, a wrong clock costs an election. A suspension would outlast its correction.
+        let refused = refused.filter(|_| !core.kind.is_private());
         let refused = refused.map(|refused| (NodeId(refused.leader), OffenceKind::InvalidEntry));
         // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per suspension is enough.
         let mut accused: BTreeMap<NodeId, OffenceKind> = protocol_violations(&offences).chain(refused).collect();

@@ -26,7 +26,7 @@ const TIMEOUT_BACKOFF: Backoff = Backoff::from_millis(CENSORSHIP_TIMEOUT_MS, 16 
 const BACKOFF_RESET_MS: u64 = 300_000;
 /// A newly committed block is stale if its timestamp is more than this many ms behind the local clock. Equals the limit
 /// for future timestamps.
-const BLOCK_AGE_MAX_MS: u64 = crate::app::MAX_ORDER_AHEAD_MS;
+const BLOCK_AGE_MAX_MS: u64 = crate::block_time::MAX_ORDER_AHEAD_MS;
 /// This validator is catching up if the age of stale blocks falls by this many ms. Block time then gains on the clock,
 /// which a backdating leader cannot keep up.
 const CATCH_UP_MS: u64 = 500;

@@ -6,7 +6,7 @@ use mesh30k_consensus::finality::TrackerConfig;
 use mesh30k_consensus::finality::complaint::{Complaint, SignedComplaint, complaints_needed};
 use mesh30k_ledger::types::{NodeId, TimeMs};
 
-use crate::app::MAX_ORDER_AHEAD_MS;
+use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::CHECK_INTERVAL_MS;
 
 /// Time to live of a complaint, in ms. Complaints are repeated at every check, so this tolerates two lost messages.

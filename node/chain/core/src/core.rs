@@ -19,7 +19,7 @@ use mesh30k_ledger::invariants::InvariantViolation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::Overlay;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT};
-use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
+use mesh30k_ledger::types::{Height, NetworkKind, NodeId, TimeMs, TxId};
 
 use crate::censorship_detector::{BlockConduct, CensorshipDetector};
 use crate::complaint_tally::ComplaintTally;
@@ -79,6 +79,7 @@ pub struct Core {
     /// Tracks each block from Raft commit to finality.
     pub tracker: ChainTracker,
     pub proposer: Proposer,
+    pub(crate) kind: NetworkKind,
     /// Whether this validator's last block was at least half full by weight or size. A backlog of heavy transactions
     /// may be short, so the proposer's count does not detect it.
     pub(crate) proposed_heavy_block: bool,
@@ -107,6 +108,7 @@ impl Core {
         Self {
             tracker,
             proposer,
+            kind: NetworkKind::Public,
             proposed_heavy_block: false,
             censorship: CensorshipDetector::default(),
             complaints: ComplaintTally::default(),
@@ -130,6 +132,14 @@ impl Core {
     #[must_use]
     pub fn supporting(self, supported_version: u64) -> Self {
         Self { supported_version, ..self }
+    }
+
+    /// Applies the rules for block time of this kind of network. The default is a public one.
+    pub const fn set_network_kind(&mut self, kind: NetworkKind) {
+        self.kind = kind;
+        if kind.is_private() {
+            self.tracker.ignore_block_times();
+        }
     }
 
     /// Injects a bug, to test that the invariant checks detect it.
@@ -200,7 +210,8 @@ impl Core {
 
     /// Assesses a block of `bytes` bytes that is about to be executed.
     pub(crate) fn conduct(&self, now: TimeMs, block: &Block, bytes: usize) -> BlockConduct {
-        let time = block.header.time;
+        // In a private mesh, a wrong clock is not an offence.
+        let time = if self.kind.is_private() { now } else { block.header.time };
         let after_parent = self.tip_header().1.plus_ms(1);
         BlockConduct {
             proposer: block.header.proposer,

@@ -27,6 +27,7 @@
 
 mod app;
 mod archive;
+mod block_time;
 mod catch_up;
 mod censorship_check;
 mod censorship_detector;
@@ -52,8 +53,9 @@ mod store;
 mod validator;
 mod watchdog;
 
-pub use app::{BlockAhead, Hooks, LedgerApp, MAX_ORDER_AHEAD_MS, SharedCore, Worker};
+pub use app::{Hooks, LedgerApp, SharedCore, Worker};
 pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
+pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
 pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;
 pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};

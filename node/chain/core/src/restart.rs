@@ -26,7 +26,7 @@ use mesh30k_ledger::validator_set_change::{BlockResult, RestartTerms, SignedRest
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::app::latest_block_time;
+use crate::block_time::latest_block_time;
 
 pub use statement::{SignedStatement, Statement, TailBlock};
 

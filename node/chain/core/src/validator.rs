@@ -18,6 +18,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 use crate::app::SharedCore;
+use crate::block_time::proposed_time;
 use crate::core::{Finalized, StorageFailed, Timing};
 use crate::mempool::Mempool;
 use crate::next_nonces::with_next_nonces;
@@ -108,7 +109,7 @@ impl<F: SignFile> Validator<F> {
                 let now = self.shared.now();
                 let mut core = self.shared.core();
                 core.proposer.on_final(now);
-                self.shared.note_final(core.tracker.tip().time);
+                self.shared.time_gate().on_final(core.tracker.tip().height, core.tracker.tip().time);
                 Some(Effect::Finalized(Box::new(core.finalize(height, certificate)?)))
             }
             ChainAction::RequestVotes { height, attempt } => Some(Effect::AskForVotes { height, attempt }),
@@ -210,7 +211,7 @@ impl<F: SignFile> Validator<F> {
         });
         let candidates = candidates.map_err(failed)?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
-            Decision::Propose { time, .. } => time,
+            Decision::Propose { time, .. } => proposed_time(core.kind, now, time),
             Decision::Wait { until, .. } => return pause(until),
             // Not expected: the first decision was made under the same lock.
             Decision::StepDown => return pause(None),

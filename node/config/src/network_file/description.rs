@@ -84,7 +84,8 @@ impl NetworkDescription {
         if let Some(at) = self.expires.filter(|at| now >= *at) {
             return Err(NetworkFileError::Expired { at, now });
         }
-        if now.plus_ms(CLOCK_SKEW_MS) < self.starts {
+        // A private mesh starts when it is founded, even if the founder's clock or this one is wrong.
+        if now.plus_ms(CLOCK_SKEW_MS) < self.starts && !self.genesis.kind().is_private() {
             return Err(NetworkFileError::NotStarted { at: self.starts, now });
         }
         if self.protocol > NEWEST_VERSION {

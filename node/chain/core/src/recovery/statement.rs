@@ -15,7 +15,7 @@ use mesh30k_ledger::state::{Overlay, StateError};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use std::sync::Arc;
 
-use crate::app::latest_block_time;
+use crate::block_time::latest_block_time;
 use crate::restart::{SignedStatement, Statement, TailBlock};
 use crate::store::LedgerStore;
 

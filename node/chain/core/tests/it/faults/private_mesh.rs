@@ -282,3 +282,34 @@ fn member_without_seat_recovers() {
         replay(genesis, &store, query::tip(&store).unwrap().height);
     });
 }
+
+/// Gives the `wrong` members a clock error for 12 s. The ledger must then return to the true time.
+async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
+    let clock_of = |member: &u64| mesh.scene.world.common.process(NodeId(*member)).unwrap().clock;
+    let clocks: Vec<_> = wrong.iter().map(clock_of).collect();
+    clocks.iter().for_each(|clock| clock.set_error_ms(error_ms));
+    SimRuntime::sleep(Duration::from_secs(12)).await;
+    clocks.iter().for_each(|clock| clock.set_error_ms(0));
+    let corrected = clocks[0].now();
+    let store = mesh.store(1);
+    kept_running(&mut mesh.scene, STEP_MS, |_| (corrected..EXPIRES).contains(&query::tip(&store).unwrap().time)).await;
+    let invitation = key("invitation", corrected.0).public();
+    let invite = CreateInvitation { key: invitation, expires: EXPIRES, uses: 1, role: InvitedRole::Member };
+    mesh.execute(1, Operation::CreateInvitation(invite)).await;
+}
+
+#[test]
+fn ledger_returns_to_true_time_after_clocks_were_a_year_off() {
+    const YEAR_MS: i64 = 365 * 86_400_000;
+    each_seed(|seed| async move {
+        let error_ms = if seed.is_multiple_of(2) { YEAR_MS } else { -YEAR_MS };
+        let mut mesh = Mesh::start(seed).await;
+        survive_clock_error(&mut mesh, &[1], error_ms).await;
+        mesh.seat(1, &[1, 2, 3]).await;
+        let (leader, _) = mesh.scene.leads();
+        survive_clock_error(&mut mesh, &[leader.0], error_ms).await;
+        survive_clock_error(&mut mesh, &[1, 2, 3], error_ms).await;
+        assert_eq!(mesh.scene.recalls(), 0, "a wrong clock suspends nobody");
+        mesh.scene.check();
+    });
+}

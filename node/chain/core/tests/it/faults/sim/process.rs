@@ -469,6 +469,7 @@ fn open(
         tracker.stop_voting();
     }
     let mut core = Core::new(tracker, Proposer::new(clock.now()), store.clone(), Arc::clone(&common.signatures));
+    core.set_network_kind(common.genesis.kind());
     if let Some(mistake) = common.mistake {
         core.plant(mistake);
     }

@@ -1,0 +1,63 @@
+//! Block time goes back after a wrong clock was corrected.
+
+use super::rejection;
+use crate::common::mesh::{admit, invite, mesh};
+use crate::common::{World, key};
+use crate::governance::set;
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::features::governance::Choice;
+use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::operation::{Operation, Propose, Vote};
+use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::types::{PERIOD_MS, ProposalId, TimeMs};
+
+const YEAR_MS: u64 = 365 * PERIOD_MS;
+
+fn rewind(world: &mut World, time: TimeMs) {
+    let block = Block::sign(Header { time, ..world.header(0) }, Vec::new(), &world.context, &key(51));
+    let execution = execute(&world.state, &block).unwrap();
+    world.state.apply(execution.changes);
+}
+
+fn join(world: &mut World, member: u8) {
+    world.must(&key(1), invite(world, member.into(), 1, false));
+    world.must(&key(1), admit(world, member, member.into()));
+}
+
+#[test]
+fn rewind_keeps_each_electorate() {
+    let fees = || set(&[(Parameter::BaseFee, 1), (Parameter::BaseFeeMax, 100)]);
+    let yes = |id| Operation::Vote(Vote::new(ProposalId(id), Choice::Yes));
+    let mut world = mesh(2);
+    let today = world.now();
+    world.run(YEAR_MS, vec![]);
+    join(&mut world, 3);
+    world.must(&key(1), Operation::Propose(Propose::new("before", fees())));
+    join(&mut world, 4);
+    rewind(&mut world, today);
+    join(&mut world, 5);
+
+    world.must(&key(3), yes(1));
+    for later in [4, 5] {
+        assert_eq!(rejection(&mut world, &key(later), yes(1)).code(), "no_voting_power");
+    }
+    world.must(&key(2), Operation::Propose(Propose::new("after", fees())));
+    world.must(&key(4), yes(2));
+}
+
+#[test]
+fn rewind_restores_earlier_invitations_and_voids_postdated_ones() {
+    let mut world = mesh(1);
+    world.must(&key(1), invite(&world, 2, 1, false));
+    let today = world.now();
+    world.run(YEAR_MS, vec![]);
+    world.must(&key(1), invite(&world, 3, 1, false));
+    rewind(&mut world, today);
+
+    world.must(&key(1), admit(&world, 2, 2));
+    let postdated = admit(&world, 3, 3);
+    assert_eq!(rejection(&mut world, &key(1), postdated.clone()).code(), "deadline_too_far");
+    world.must(&key(1), invite(&world, 4, 1, false));
+    assert_eq!(rejection(&mut world, &key(1), postdated).code(), "unknown_invitation");
+}
