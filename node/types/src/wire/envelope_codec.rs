@@ -1,5 +1,6 @@
 //! Envelope codec: wraps a node's outgoing messages, and decodes and validates incoming ones.
 
+use super::hlc::MAX_AHEAD_US;
 use super::{Envelope, Frame, Hlc, HlcClock, MessageIdSource, WireError, context_digest};
 use crate::time::MeshTimeUs;
 use mesh30k_ledger::signing::ChainContext;
@@ -22,13 +23,17 @@ impl EnvelopeCodec {
 
     /// Returns a timestamp for a local event.
     pub fn stamp(&mut self, now: MeshTimeUs) -> Hlc {
+        // No peer can move the clock this far ahead, so mesh time has gone back. Peers would ignore the old time.
+        if self.clock.last().wall.since_us(now) > 2 * MAX_AHEAD_US {
+            self.clock = HlcClock::new();
+        }
         self.clock.tick(now)
     }
 
     /// Wraps `body` in an unsigned envelope that expires at `expires`.
     pub fn seal(&mut self, now: MeshTimeUs, expires: MeshTimeUs, body: Vec<u8>) -> Envelope {
         let id = self.ids.next_id(u64::try_from(now.0 / 1_000).unwrap_or(0));
-        Envelope::new(self.chain, id, self.clock.tick(now), expires, body)
+        Envelope::new(self.chain, id, self.stamp(now), expires, body)
     }
 
     /// Decodes an envelope and checks its chain and expiry. The caller must check the signature, duplicates and the
@@ -46,5 +51,18 @@ impl EnvelopeCodec {
             }
             Frame::VersionsKnown(versions) => Err(WireError::OldPeer { versions }),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_support::context;
+
+    #[test]
+    fn stamps_follow_a_corrected_clock() {
+        let mut codec = EnvelopeCodec::new(&context(), NodeId(1), 0);
+        codec.stamp(MeshTimeUs(3_600_000_000));
+        assert_eq!(codec.stamp(MeshTimeUs(5)).wall, MeshTimeUs(5));
     }
 }

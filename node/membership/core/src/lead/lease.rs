@@ -16,6 +16,8 @@ pub const MAX_LEASE_US: i64 = 60_000_000;
 /// Delay between the end of a lease and the deputy's takeover. It allows for clock skew between the cluster lead and
 /// the deputy.
 pub const DEPUTY_MARGIN_US: i64 = 100_000;
+/// A lease that starts further in the future than this was granted by a wrong clock.
+const POSTDATED_US: i64 = 20_000_000;
 
 /// A coordinator's proposal to appoint a cluster lead and its deputy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
@@ -119,6 +121,11 @@ impl LeaseGrant {
 }
 
 impl Lease {
+    /// Returns whether this lease keeps other nodes from becoming the lead at `now`. A postdated lease is void.
+    pub(super) fn excludes_others(&self, now: MeshTimeUs) -> bool {
+        now < self.until && self.from.since_us(now) <= POSTDATED_US
+    }
+
     /// Returns the node that may act for the cluster at `now` under this lease, if any.
     ///
     /// This is the cluster lead until the lease ends. After a short margin, it is the deputy for one more lease

@@ -114,7 +114,8 @@ impl LeaseManager {
             let old = leases.get(*cluster);
             let after = leases.fencing(*cluster);
             let waits = self.proposed.get(cluster);
-            if waits.is_some_and(|(at, when)| *at == after && now < when.plus_us(REPROPOSE_AFTER_US)) {
+            if waits.is_some_and(|(at, when)| *at == after && now.since_us(*when).saturating_abs() < REPROPOSE_AFTER_US)
+            {
                 continue;
             }
             let Some((lead, from)) = self.next_lead(*cluster, old, &loads, (now, renew_us)) else { continue };
@@ -139,6 +140,8 @@ impl LeaseManager {
             });
             retry.max(wanted).unwrap_or(now)
         });
+        // The times of a postdated lease are no guide.
+        let due = due.map(|due| due.min(now.plus_us(LEASE_US)));
         // Retry periodically for a cluster that has no live candidate.
         due.min().map(|due| if due <= now { now.plus_us(REPROPOSE_AFTER_US / 4) } else { due })
     }
@@ -168,11 +171,12 @@ impl LeaseManager {
         };
         let belongs = self.may_lead(cluster, old.lead);
         if belongs && self.is_live(old.lead, now, LEAD_SILENT_AFTER_US) {
-            let due = since_granted_us(old, now) >= renew_us;
+            // A negative age shows that mesh time has gone back.
+            let due = !(-LEASE_US..renew_us).contains(&since_granted_us(old, now));
             // Backdate the renewal, so that a node with a slightly slow clock sees no gap between the leases.
             return due.then(|| (old.lead, old.from.max(now.plus_us(-LEASE_US)).min(now)));
         }
-        if old.until > now {
+        if old.excludes_others(now) {
             return None;
         }
         let deputy = old

@@ -36,7 +36,7 @@ impl LeaseTable {
         if grant.after != newest || position <= newest {
             return Err(LeaseError::Stale { cluster, found: grant.after, newest });
         }
-        if let Some(old) = old.filter(|old| old.lead != grant.lead && old.until > grant.from) {
+        if let Some(old) = old.filter(|old| old.lead != grant.lead && old.excludes_others(grant.from)) {
             let left_us = old.until.since_us(grant.from);
             return Err(LeaseError::Held { cluster, lead: old.lead, left_us });
         }

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::fencing::FencingToken;
 use crate::heartbeat::{BatchKind, VerifiedBatch};
-use crate::registry::Registry;
+use crate::registry::{HostHeartbeat, Registry};
 use crate::test_support::{batch, context, key, registration, report};
 
 const T0: MeshTimeUs = MeshTimeUs(1_000_000_000);
@@ -304,4 +304,22 @@ fn mesh_sends_at_most_one_summary_per_second() {
         let per_second = sectors as f64 * 1e6 / summary_period_us(sectors) as f64;
         assert!((0.9..=1.0).contains(&per_second), "{sectors}: {per_second}");
     }
+}
+
+#[test]
+fn postdated_lease_is_replaced_at_once() {
+    let next_hour = T0.plus_us(3_600_000_000);
+    for live in [1, 2] {
+        let mut table = LeaseTable::new();
+        table.grant(FencingToken::new(1, 1), grant(1, 0, next_hour, FencingToken::NONE)).unwrap();
+        let grants = manager(&[live], &[]).decide(&table, T0);
+        table.grant(FencingToken::new(1, 2), grants[0]).unwrap();
+        assert_eq!(table.holder(CLUSTER, T0).unwrap().0, NodeId(live));
+    }
+}
+
+#[test]
+fn postdated_heartbeat_does_not_keep_a_host_live() {
+    let last_heartbeat = Hlc { wall: T0.plus_us(3_600_000_000), logical: 0 };
+    assert!(!HostHeartbeat { sequence: 1, last_heartbeat, left: false }.is_live(T0));
 }

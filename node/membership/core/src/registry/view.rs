@@ -32,10 +32,10 @@ pub struct HostHeartbeat {
 }
 
 impl HostHeartbeat {
-    /// Returns `true` if the host has neither left nor timed out at `now`.
+    /// Returns `true` if the host has neither left nor timed out at `now`. A postdated heartbeat does not count.
     #[must_use]
     pub const fn is_live(&self, now: MeshTimeUs) -> bool {
-        !self.left && now.since_us(self.last_heartbeat.wall) < AGENT_OFFLINE_AFTER_US
+        !self.left && now.since_us(self.last_heartbeat.wall).saturating_abs() < AGENT_OFFLINE_AFTER_US
     }
 }
 
