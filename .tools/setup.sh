@@ -2,7 +2,7 @@
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
 #   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
-#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, iproute2 and nftables
+#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, faketime, iproute2 and nftables
 #
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
@@ -44,7 +44,7 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
-if [ "${SOAK:-}" = 1 ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
 if [ "${SOAK:-}" = 1 ] && [ ! -x /usr/sbin/sshd ]; then lacks "sshd (to compare --together with ssh)" openssh-server; fi
 
 # One test checks the exported journal with hledger. Without hledger, only that test cannot run.

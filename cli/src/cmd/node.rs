@@ -11,6 +11,7 @@ mod recover;
 mod resources;
 mod rotate;
 mod service;
+mod timekeeping;
 mod token;
 mod update;
 
@@ -353,6 +354,7 @@ fn emulation(agents: &AgentSettings) -> Result<Emulation> {
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
 pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
+    timekeeping::start()?;
     let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -365,12 +367,14 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         // Handle shutdown signals during startup too. Startup can block until the validators register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),
+            error = timekeeping::keep() => return Err(error),
             () = shutdown_signal(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };
         let ended = tokio::select! {
             () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
+            error = timekeeping::keep() => Err(error),
         };
         jobs::warn_of_interruption(&node.machine().jobs());
         tokio::select! {

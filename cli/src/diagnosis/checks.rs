@@ -289,7 +289,9 @@ fn fails(status: &Status, kind: Kind) -> bool {
 }
 
 fn ledger(status: &Status, ahead_ms: i64) -> Finding {
-    let age = SpanMs(status.clock.0.saturating_sub_signed(ahead_ms).saturating_sub(status.final_time.0));
+    let corrected_age_ms = status.clock.0.saturating_sub_signed(ahead_ms).saturating_sub(status.final_time.0);
+    // The node may already have corrected its clock.
+    let age = SpanMs(corrected_age_ms.min(status.clock.0.abs_diff(status.final_time.0)));
     let height = grouped(status.final_height.0);
     let ProtocolRow { version: needed, since, supported, .. } = status.protocol;
     match &status.halted {

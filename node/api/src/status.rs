@@ -58,7 +58,7 @@ pub struct Status {
     pub final_height: Height,
     /// Block time of the block at `final_height`.
     pub final_time: TimeMs,
-    /// Current time on the node's system clock.
+    /// Current time on the node's clock, which follows mesh time in a private mesh.
     pub clock: TimeMs,
     /// Height of the last block ordered by the validators, as far as this node knows.
     pub ordered_height: Height,

@@ -32,6 +32,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const MANDATE_VALIDITY_MS: u64 = 7 * 24 * 3_600 * 1_000;
 /// Maximum clock skew correction. It limits how far a node with a false clock can extend a signature's validity.
 const BEHIND_MS_MAX: u64 = 24 * 3_600 * 1_000;
+/// A smaller lead over the node's clock may be the delay of its answer.
+const AHEAD_MS_MIN: u64 = 10_000;
 /// Default fee limit of a transaction.
 pub const FEE_LIMIT_DEFAULT: Uftns = Uftns::ftns(1);
 
@@ -65,6 +67,7 @@ pub struct Wallet {
     context: ChainContext,
     account: AccountId,
     behind_ms: u64,
+    ahead_ms: u64,
 }
 
 impl Wallet {
@@ -88,7 +91,9 @@ impl Wallet {
         let chain = ChainId::new(&status.chain).map_err(|_| WalletError::Chain(status.chain.clone()))?;
         let context = ChainContext { chain, genesis: status.genesis };
         let behind_ms = status.clock.since_ms(TimeMs(wall_ms())).min(BEHIND_MS_MAX);
-        Ok(Self { client, key: key.into(), context, account, behind_ms })
+        let lead_ms = TimeMs(wall_ms()).since_ms(status.clock);
+        let ahead_ms = if lead_ms < AHEAD_MS_MIN { 0 } else { lead_ms };
+        Ok(Self { client, key: key.into(), context, account, behind_ms, ahead_ms })
     }
 
     /// Signs an operator command and returns it as a request body.
@@ -116,11 +121,11 @@ impl Wallet {
         self.behind_ms
     }
 
-    /// Returns the current time, corrected if the local clock is behind the node's. This matters because nodes check
+    /// Returns the current time, corrected by the node's clock. This matters because nodes check
     /// expiry against their own clocks.
     #[must_use]
     pub fn now(&self) -> TimeMs {
-        TimeMs(wall_ms()).plus_ms(self.behind_ms)
+        TimeMs(wall_ms().saturating_sub(self.ahead_ms)).plus_ms(self.behind_ms)
     }
 
     #[must_use]

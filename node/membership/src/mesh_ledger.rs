@@ -15,6 +15,9 @@ use tokio::sync::watch;
 pub trait MeshLedger: Send + Sync + 'static {
     fn context(&self) -> ChainContext;
 
+    /// Returns whether this is a private mesh.
+    fn is_private(&self) -> bool;
+
     /// Subscribes to final blocks. The roster is updated before each notification.
     fn finals(&self) -> watch::Receiver<FinalBlockTip>;
 
@@ -71,6 +74,10 @@ pub trait MeshLedger: Send + Sync + 'static {
 impl MeshLedger for LedgerHandle {
     fn context(&self) -> ChainContext {
         Self::context(self)
+    }
+
+    fn is_private(&self) -> bool {
+        self.genesis().kind().is_private()
     }
 
     fn finals(&self) -> watch::Receiver<FinalBlockTip> {

@@ -125,6 +125,7 @@ impl ApiState {
             not_ready: self.not_ready(),
             warnings: self.warnings(),
             clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
+            system_ahead_us: clock::system_ahead_us(),
             clock_bound_us: clock.map(|clock| round_us(clock.bound_us).unsigned_abs()),
             account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
             network_ends: self.network_ends(),

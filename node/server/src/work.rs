@@ -14,6 +14,7 @@ use mesh30k_api::work::{
     StateRequest, SuperviseAnswer, SuperviseRequest,
 };
 use mesh30k_ledger::types::{Scope, is_unprintable};
+use mesh30k_runtime::clock::system_ahead_us;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks::attached::{Chunk, one_line};
 use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError, payload};
@@ -49,7 +50,12 @@ async fn next(
     Params(wait): Params<Wait>,
     _body: aide::NoApi<axum::body::Bytes>,
 ) -> Result<Json<Option<Job>>, ApiError> {
-    Ok(Json(state.member()?.attached.next(token(&headers), wait.duration()).await?))
+    let mut job = state.member()?.attached.next(token(&headers), wait.duration()).await?;
+    // Programs read the system clock.
+    if let Some(deadline) = job.as_mut().and_then(|job| job.offer.deadline.as_mut()) {
+        deadline.0 = deadline.0.saturating_add_signed(system_ahead_us() / 1_000);
+    }
+    Ok(Json(job))
 }
 
 async fn beat(

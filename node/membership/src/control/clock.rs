@@ -1,7 +1,8 @@
 //! Clock synchronisation. Mesh time is the local clock, corrected by NTP-style exchanges with three validators, or
 //! with three hubs on an ordinary node. See [`TimeSources`] for how their clocks are combined.
 //!
-//! Setting the system clock does not move mesh time: every reading checks it against the boot clock.
+//! The local clock is the node clock of [`mesh30k_runtime::clock`]. In a private mesh, it is set from here. Setting it
+//! does not move mesh time: every reading checks it against the boot clock.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +12,7 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_platform::launch::BootTimeUs;
-use mesh30k_runtime::clock::{monotonic, wall_us};
+use mesh30k_runtime::clock::{debounced_ahead_us, follow_mesh_time, monotonic, wall_offset_us, wall_us};
 use mesh30k_runtime::hubs::HUBS_KEPT;
 use mesh30k_types::time::{LocalTimeUs, TimeUs, round_us};
 use tokio_util::sync::CancellationToken;
@@ -27,28 +27,10 @@ const REFRESH_MS: u64 = 3_000;
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of hubs that an ordinary node may use as time sources. It replaces up to four that are down.
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
-/// A smaller step of the system clock may be an error of measurement, and is left to the exchanges.
+/// A smaller step of the local clock may be an error of measurement, and is left to the exchanges.
 const STEP_MIN_US: u64 = 50_000;
-/// Readings of the two local clocks that are further apart were interrupted, and are repeated.
-const READING_MAX_US: i64 = 200;
-const READING_TRIES: usize = 8;
 
-/// Returns the system clock minus the boot clock, in microseconds. It changes only when the system clock is set.
-#[must_use]
-pub fn wall_offset_us() -> i64 {
-    let mut least_us = i64::MAX;
-    for _ in 0..READING_TRIES {
-        // Preemption between the two readings can only increase their difference.
-        let boot = BootTimeUs::now();
-        least_us = least_us.min(wall_us().saturating_sub(boot.0));
-        if BootTimeUs::now().since_us(boot) <= READING_MAX_US {
-            break;
-        }
-    }
-    least_us
-}
-
-/// Returns how far the system clock was set forward between two values of [`wall_offset_us`], if it was set.
+/// Returns how far the local clock was set forward between two values of [`wall_offset_us`], if it was set.
 fn step_us(before_us: i64, after_us: i64) -> Option<i64> {
     Some(after_us.saturating_sub(before_us)).filter(|step_us| step_us.unsigned_abs() >= STEP_MIN_US)
 }
@@ -80,7 +62,7 @@ impl ClockReading {
         wall_offset_us: None,
     };
 
-    /// Returns the same mesh time in terms of a system clock that may have been set.
+    /// Returns the same mesh time in terms of a local clock that may have been set.
     fn rebased(self, wall_offset_us: i64) -> Self {
         let Some(by_us) = self.wall_offset_us.and_then(|before_us| step_us(before_us, wall_offset_us)) else {
             return self;
@@ -114,7 +96,9 @@ impl MeshClock {
     /// Returns the current mesh time, or the local time before the first exchange.
     #[must_use]
     pub fn now(&self) -> TimeUs {
-        self.reading().mesh_time(wall_us())
+        // In this order, a concurrent jump of the local clock cannot yield a time in the future.
+        let local_us = wall_us();
+        self.reading().mesh_time(local_us)
     }
 
     /// Returns the current offset estimate.
@@ -136,7 +120,7 @@ impl MeshClock {
         self.outliers.load().to_vec()
     }
 
-    /// Answers an ordinary node's request, which arrived at the system time `received_us`.
+    /// Answers an ordinary node's request, which arrived at the local time `received_us`.
     pub(crate) fn answer(&self, received_us: i64) -> ControlAnswer {
         let reading = self.reading();
         let answered_us = wall_us();
@@ -157,7 +141,7 @@ impl MeshClock {
         let before = self.reading();
         let reading =
             ClockReading { offset_us, skew_ppm, at, bound_us, wall_offset_us: Some(wall_offset_us), ..before };
-        let jump_us = reading.mesh_time(at.0).since_us(before.mesh_time(at.0));
+        let jump_us = reading.mesh_time(at.0).since_us(before.rebased(wall_offset_us).mesh_time(at.0));
         let corrected_us = before.corrected_us.saturating_add(jump_us);
         self.reading.store(Arc::new(ClockReading { corrected_us, ..reading }));
         self.outliers.store(Arc::new(median.outliers));
@@ -172,15 +156,20 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
     let mut roles = post.roster().hubs().changes();
     let mut was_ordinary = false;
     let mut offset_us = wall_offset_us();
+    let mut own_us = debounced_ahead_us();
     loop {
         let before_us = std::mem::replace(&mut offset_us, wall_offset_us());
         if let Some(by_us) = step_us(before_us, offset_us) {
-            tracing::info!(by_us, "the system clock was set; measuring mesh time again");
+            tracing::info!(by_us, "the node clock was set; measuring mesh time again");
             sources.on_local_step(by_us);
             in_flight.clear();
         }
         let is_ordinary = post.roster().hubs().is_ordinary();
-        if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary {
+        // The other clocks may have been set together with this machine's, so do not wait for the next exchanges.
+        let own_before_us = std::mem::replace(&mut own_us, debounced_ahead_us());
+        let was_set = step_us(own_before_us, own_us).is_some();
+        sources.set_own_offset(own_us);
+        if std::mem::replace(&mut was_ordinary, is_ordinary) != is_ordinary || was_set {
             sources.clear();
             in_flight.clear();
         }
@@ -189,7 +178,14 @@ pub(crate) async fn run(me: NodeId, ledger: &dyn MeshLedger, post: &MeshTranspor
             Err(error) => tracing::warn!(%error, "cannot read the validator set from the ledger"),
         }
         let now = monotonic();
+        if ledger.is_private() {
+            sources.set_last_block(ledger.finals().borrow().time);
+        }
         if let Some(median) = sources.median(now, TimeUs(wall_us())) {
+            // On a public network, each validator must check block times with a clock of its own.
+            if ledger.is_private() {
+                follow_mesh_time(offset_us.saturating_add(round_us(median.estimate.offset_us)));
+            }
             post.clock().set(median, offset_us);
         }
         for node in sources.take_due(now) {
@@ -266,7 +262,7 @@ mod tests {
         for by_us in [-60_000_000, 60_000_000] {
             assert_eq!(reading.rebased(by_us).mesh_time(1_000_000 + by_us), reading.mesh_time(1_000_000));
         }
-        assert_eq!(reading.rebased(READING_MAX_US), reading);
+        assert_eq!(reading.rebased(200), reading);
     }
 
     #[test]

@@ -6,7 +6,7 @@ pub(crate) mod clock;
 mod transport;
 mod wire;
 
-pub use clock::{ClockReading, MeshClock, wall_offset_us};
+pub use clock::{ClockReading, MeshClock};
 pub use transport::{ControlRequestError, DecodeError, MeshTransport};
 pub(crate) use transport::{LocalInbox, MeshTransportParts, UNTIL_ANSWERED_US};
 pub use wire::{

@@ -95,7 +95,7 @@ pub enum ControlRequest {
 /// A response on the "control" lane.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum ControlAnswer {
-    /// The validator's receive and send timestamps, on its system clock.
+    /// The validator's receive and send timestamps, on its debounced system clock.
     Clock {
         /// The time at which the request arrived.
         received: TimeUs,

@@ -67,6 +67,7 @@ impl KeyRotationScheduler {
     ///
     /// A new generation is needed in two cases: the newest one is fully rolled out and has expired, or this node has
     /// lost its registered host key. An older generation is never reused, because it may have been compromised.
+    /// `now` is on the system clock, which dates the key files.
     pub(super) fn needs_new_generation(&self, now: TimeMs, hosted: &LedgerKeys, is_known: bool) -> bool {
         if !is_known {
             return self.lost_key != Some(hosted.host);

@@ -194,7 +194,7 @@ impl Service {
         let hosted = LedgerKeys { host: node.record.host_key, agents };
         let newest = keys.reload().and_then(|()| {
             let is_known = keys.host(&hosted.host).is_some();
-            if !book.needs_new_generation(now, &hosted, is_known) {
+            if !book.needs_new_generation(TimeMs(clock::system_ms()), &hosted, is_known) {
                 return Ok(keys.newest());
             }
             let renewed = keys.renew()?;

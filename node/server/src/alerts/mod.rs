@@ -47,8 +47,10 @@ pub(super) type ReportedProblem = (Kind, String);
 pub(super) struct AlertInputs {
     pub(super) not_ready: Vec<ReportedProblem>,
     pub(super) warnings: Vec<ReportedProblem>,
-    /// Mesh time minus system time.
+    /// Mesh time minus the node clock.
     pub(super) clock_offset_us: i64,
+    /// The system clock minus the node clock.
+    pub(super) system_ahead_us: i64,
     pub(super) clock_bound_us: Option<u64>,
     pub(super) account: Option<OwnAccount>,
     pub(super) network_ends: Option<TimeMs>,
@@ -297,10 +299,11 @@ fn disk(status: &Status) -> Option<Finding> {
 }
 
 fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
-    let apart_us = alert_inputs.clock_offset_us.unsigned_abs();
+    let ahead_us = alert_inputs.system_ahead_us.saturating_sub(alert_inputs.clock_offset_us);
+    let apart_us = ahead_us.unsigned_abs();
     let bound_us = alert_inputs.clock_bound_us?;
     if apart_us > CLOCK_OFFSET_US.saturating_add(bound_us) {
-        let side = if alert_inputs.clock_offset_us < 0 { "ahead of" } else { "behind" };
+        let side = if ahead_us > 0 { "ahead of" } else { "behind" };
         let cause = format!("this machine's clock is {} {side} mesh time", SpanMs(apart_us / 1_000));
         let remedy = "synchronise the clock";
         return Some(Warn.of(Kind::Clock, cause).with_remedy(remedy).with_command("timedatectl set-ntp true"));

@@ -6,6 +6,7 @@ use axum::http::HeaderMap;
 use mesh30k_api::subscribers::{NoticesAnswer, NoticesRequest, REPORTS_MAX, ReportsRequest, SESSION_BYTES_MAX};
 use mesh30k_api::work::Accepted;
 use mesh30k_arrival::SubscriberError;
+use mesh30k_runtime::clock::system_ahead_us;
 use mesh30k_tasks::attached::session_id;
 
 use super::super::bearer::{AgentAuth, token};
@@ -33,7 +34,7 @@ pub(super) async fn report(
     State(state): State<ApiState>,
     _: AgentAuth,
     headers: HeaderMap,
-    Body(ReportsRequest { session, reports }): Body<ReportsRequest>,
+    Body(ReportsRequest { session, mut reports }): Body<ReportsRequest>,
 ) -> Result<Json<Accepted>, ApiError> {
     check_session(&session)?;
     let count = reports.len();
@@ -44,6 +45,11 @@ pub(super) async fn report(
     if let Some(report) = reports.iter().find(|report| report.state.requires_start() && report.started_us.is_none()) {
         let detail = format!("the report of agent {} says that the action started; add `started_us`", report.agent);
         return Err(ApiError::bad_request(detail));
+    }
+    // Programs read the system clock.
+    let ahead_us = system_ahead_us();
+    for report in &mut reports {
+        report.started_us = report.started_us.map(|started_us| started_us.saturating_sub(ahead_us));
     }
     state.member()?.arrival.submit_reports(session_id(token(&headers), &session), reports).await?;
     Ok(Json(Accepted {}))

@@ -12,6 +12,7 @@ use mesh30k_arrival::{ArrivalHandle, CouncilWork, DeliveredNotice, Program, Prog
 use mesh30k_arrival_core::event::{Event, EventId, Miss, MissReason, SignedEvent};
 use mesh30k_arrival_core::hosted::{Handler, Instruction, LATE_MAX_US, SessionId};
 use mesh30k_ledger::types::{AccountId, AgentId, Hash};
+use mesh30k_runtime::clock::system_ahead_us;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{Offer, WorkError, payload};
 use tokio::runtime::Handle;
@@ -73,14 +74,18 @@ impl Attached {
     }
 }
 
-/// Converts a notice. An agent that has left `attached`, which is sorted, is told only to cancel.
+/// Converts a notice, and its time to the system clock. An agent that has left `attached`, which is sorted, is told
+/// only to cancel.
 fn to_api(DeliveredNotice { mut notice, signed, context }: DeliveredNotice, attached: &[AgentId]) -> Notice {
     let kind = match notice.instruction {
         Instruction::Prepare { at_us } => {
             let (input, input_base64) = payload::to_fields(signed.event.payload.clone());
-            NoticeKind::Prepare { at_us, input, input_base64, context }
+            NoticeKind::Prepare { at_us: at_us.saturating_add(system_ahead_us()), input, input_base64, context }
         }
-        Instruction::Go { at_us } => NoticeKind::Go { at_us, not_after_us: at_us.saturating_add(LATE_MAX_US) },
+        Instruction::Go { at_us } => {
+            let at_us = at_us.saturating_add(system_ahead_us());
+            NoticeKind::Go { at_us, not_after_us: at_us.saturating_add(LATE_MAX_US) }
+        }
         Instruction::Cancel => NoticeKind::Cancel,
     };
     if kind != NoticeKind::Cancel {

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use mesh30k_api::holds::StartWindow;
 use mesh30k_ledger::types::AgentId;
-use mesh30k_membership::control::wall_offset_us;
 use mesh30k_platform::launch::{BootTimeUs, LATE_MAX_US, LaunchError, Progress};
-use mesh30k_runtime::clock::monotonic_us;
+use mesh30k_runtime::clock::{monotonic_us, system_offset_us};
 use mesh30k_tasks_core::attached::{LeaseId, WorkError};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -39,7 +38,7 @@ impl Attached {
             self.finish(agent, lease, Err(WorkError::Failed { reason, retry: true, exit_code: None }))?;
             return Err(WorkError::NoLease);
         }
-        let at_us = at.0.saturating_add(wall_offset_us());
+        let at_us = at.0.saturating_add(system_offset_us());
         Ok(Some(StartWindow { at_us, not_after_us: at_us.saturating_add(LATE_MAX_US) }))
     }
 
@@ -50,7 +49,7 @@ impl Attached {
     pub fn note_started(&self, agent: AgentId, lease: LeaseId, started_us: i64) -> Result<(), WorkError> {
         let progress = self.renew_held(agent, lease)?;
         progress.borrow().at.ok_or(WorkError::NoLease)?;
-        let reported = BootTimeUs(started_us.saturating_sub(wall_offset_us()));
+        let reported = BootTimeUs(started_us.saturating_sub(system_offset_us()));
         let mut started = reported;
         progress.send_modify(|progress| started = *progress.started.get_or_insert(reported));
         let running_us = BootTimeUs::now().since_us(started).max(0).unsigned_abs();

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
-use mesh30k_membership::control::wall_offset_us;
 use mesh30k_platform::launch::{BootTimeUs, LATE_MAX_US, LaunchError, Progress, QUIET_TIME};
+use mesh30k_runtime::clock::wall_offset_us;
 use mesh30k_sandbox::StartGate;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::{MeshTimeUs, round_us};

@@ -1,5 +1,6 @@
 //! Private meshes, set up with the commands that a user types.
 
+mod clocks;
 mod everyday;
 mod failover;
 mod invitations;

@@ -19,6 +19,8 @@ use super::link::{ClockEstimate, ClockLink};
 const SOURCES: usize = 3;
 /// Two clocks agree if they differ by at most this much plus their error bounds.
 const AGREEMENT_US: f64 = 1_000_000.0;
+/// The last block may be seconds old, so it cannot decide between two clocks that are closer than this.
+const DECIDABLE_US: f64 = 20_000_000.0;
 /// A validator counts as down after it has failed to respond for this long.
 const DOWN_MS: u64 = 10_000;
 /// A validator's samples expire this long after its last response. Its replacement is ready well before then.
@@ -104,13 +106,34 @@ pub struct TimeSources {
     sources: BTreeMap<NodeId, Source>,
     /// The offset of the last median of three clocks, in microseconds. It is 0 before the first.
     voted_offset_us: f64,
+    /// The clock that this node reports as a validator, minus the local clock, in microseconds.
+    own_offset_us: f64,
+    last_block: Option<TimeMs>,
 }
 
 impl TimeSources {
     /// Creates the time sources of node `me`, which may be a validator.
     #[must_use]
     pub const fn new(me: NodeId) -> Self {
-        Self { me, validators: Vec::new(), sources: BTreeMap::new(), voted_offset_us: 0.0 }
+        Self {
+            me,
+            validators: Vec::new(),
+            sources: BTreeMap::new(),
+            voted_offset_us: 0.0,
+            own_offset_us: 0.0,
+            last_block: None,
+        }
+    }
+
+    /// Sets how far the clock that this node reports as a validator is ahead of the local clock.
+    pub const fn set_own_offset(&mut self, offset_us: i64) {
+        self.own_offset_us = offset_us as f64;
+    }
+
+    /// Lets the time of the last final block decide between two clocks. Unlike an earlier median, it is the same on all
+    /// nodes, even after a restart. Use it only where block time follows mesh time.
+    pub const fn set_last_block(&mut self, time: TimeMs) {
+        self.last_block = Some(time);
     }
 
     /// Sets the possible time sources, best first: the validators in the ledger's order, or an ordinary node's hubs.
@@ -180,23 +203,22 @@ impl TimeSources {
 
     /// Returns mesh time at the local time `at`, or `None` if the caller should keep its last estimate (holdover).
     ///
-    /// Of two clocks, the first is used. If they disagree, the last median of three breaks the tie, so that all nodes
-    /// choose the same. Before there was one, the local clock does. A single clock is used only if all other
-    /// validators are down.
+    /// Of two clocks, the first is used. If they disagree, the last block breaks the tie, or else the last median of
+    /// three, or else the local clock. A single clock is used only if all other validators are down.
     pub fn median(&mut self, now: TimeMs, at: TimeUs) -> Option<MedianClock> {
         let known = self.validators.iter().filter_map(|node| Some((*node, self.estimate(*node, now, at)?)));
         let mut clocks: Vec<(NodeId, ClockEstimate)> = known.take(SOURCES).collect();
         let mut outliers = Vec::new();
         let estimate = match clocks[..] {
             [] => return None,
-            [(only, estimate)] => {
-                self.sources.iter().all(|(node, source)| *node == only || source.is_down(now)).then_some(estimate)?
-            }
-            [(_, first), (_, second)] => {
-                let distance_us = |clock: &ClockEstimate| (clock.offset_us - self.voted_offset_us).abs();
-                let is_first = agree(&first, &second) || distance_us(&first) <= distance_us(&second);
-                if is_first { first } else { second }
-            }
+            [(only, estimate)] => self.are_all_down_except(&[only], now).then_some(estimate)?,
+            [(_, first), (_, second)] if agree(&first, &second) => first,
+            [(one, first), (other, second)] => match self.last_block {
+                None => nearer(self.voted_offset_us, first, second),
+                Some(_) if !self.are_all_down_except(&[one, other], now) => return None,
+                Some(_) if (first.offset_us - second.offset_us).abs() < DECIDABLE_US => first,
+                Some(block) => nearer(block.0 as f64 * 1e3 - at.0 as f64, first, second),
+            },
             _ => {
                 clocks.sort_by(|(_, a), (_, b)| a.offset_us.total_cmp(&b.offset_us));
                 let (_, median) = *clocks.get(SOURCES / 2)?;
@@ -209,11 +231,16 @@ impl TimeSources {
         Some(MedianClock { estimate, outliers })
     }
 
+    fn are_all_down_except(&self, answering: &[NodeId], now: TimeMs) -> bool {
+        self.sources.iter().all(|(node, source)| answering.contains(node) || source.is_down(now))
+    }
+
     /// Returns the estimate of one validator's clock. It needs a full burst, because the first exchange may include
     /// the time to connect.
     fn estimate(&self, node: NodeId, now: TimeMs, at: TimeUs) -> Option<ClockEstimate> {
         if node == self.me {
-            let (offset_us, skew_ppm, sigma_us, bound_us, delay_min_us) = Default::default();
+            let offset_us = self.own_offset_us;
+            let (skew_ppm, sigma_us, bound_us, delay_min_us) = Default::default();
             return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
         }
         let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
@@ -238,6 +265,10 @@ impl TimeSources {
             self.sources.get(node).filter(|source| !source.is_in_flight).map(|source| (*node, source.due_at))
         })
     }
+}
+
+fn nearer(offset_us: f64, first: ClockEstimate, second: ClockEstimate) -> ClockEstimate {
+    if (first.offset_us - offset_us).abs() <= (second.offset_us - offset_us).abs() { first } else { second }
 }
 
 fn agree(one: &ClockEstimate, other: &ClockEstimate) -> bool {
@@ -409,5 +440,18 @@ mod tests {
         let mut only = TimeSources::new(NodeId(1));
         only.set_sources(vec![NodeId(1)]);
         assert!(only.median(TimeMs(0), TimeUs(0)).is_some() && only.next_due().is_none());
+    }
+
+    #[test]
+    fn two_disagreeing_validators_do_not_split_mesh_time() {
+        for (wrong_us, chosen_us) in [(HOUR_US, 0), (-HOUR_US, 0), (5_000_000, 5_000_000)] {
+            for (me, error_us) in [(1, wrong_us), (2, 0), (9, wrong_us), (9, 0)] {
+                let mut node = Node::new(me, error_us);
+                node.sources.set_last_block(TimeUs(100 * HOUR_US).to_ms());
+                let mut errors = node.run(15, [Some(wrong_us), Some(0), None, None]);
+                errors.dedup();
+                assert_eq!(errors, [chosen_us], "node {me}");
+            }
+        }
     }
 }

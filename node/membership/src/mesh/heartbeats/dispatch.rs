@@ -8,7 +8,7 @@ use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch};
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
 use mesh30k_runtime::access::{self, Rule};
-use mesh30k_runtime::clock::wall_us;
+use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
 use mesh30k_runtime::supervise;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Frame, WireError};
@@ -216,7 +216,9 @@ impl Dispatcher {
     fn clock(&self, received: TimeUs) -> ControlAnswer {
         let is_validator = self.ledger.validators().is_ok_and(|validators| validators.contains(&self.post.me()));
         if is_validator {
-            return ControlAnswer::Clock { received, answered: TimeUs(wall_us()) };
+            let ahead_us = debounced_ahead_us();
+            let answered = TimeUs(wall_us()).plus_us(ahead_us);
+            return ControlAnswer::Clock { received: received.plus_us(ahead_us), answered };
         }
         ControlAnswer::Refused("this node is not a validator".to_owned())
     }

@@ -119,6 +119,9 @@ impl TestLedger {
 }
 
 impl MeshLedger for TestLedger {
+    fn is_private(&self) -> bool {
+        false
+    }
     fn context(&self) -> ChainContext {
         self.context
     }
