@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, NodeId};
-use mesh30k_runtime::{shared_tick, supervise};
+use mesh30k_runtime::{clock, shared_tick, supervise};
 
 use crate::LedgerHandle;
 
@@ -51,7 +51,7 @@ impl LedgerHandle {
 
     fn prune_batch(&self) -> Result<bool, StoreError> {
         // Deletions need disk space until the next compaction.
-        if self.retention_ms().is_none() || self.disk().is_read_only() {
+        if !self.retention_ms().is_some_and(clock::is_settled_for) || self.disk().is_read_only() {
             return Ok(false);
         }
         self.store().keep_history_of(&BTreeSet::from([self.wallet().account()]))?;

@@ -160,6 +160,9 @@ impl HostedReplicas {
 
     /// Forgets the replicas of owners that have disappeared. Blocks.
     pub(super) fn expire(&self) -> Result<(), BlobError> {
+        if !clock::is_settled_for(REPLICA_LIFETIME.as_millis() as u64) {
+            return Ok(());
+        }
         let now_ms = clock::wall_ms();
         let expired = locked(&self.table).extract_if(.., |_, entry| entry.replica.expires_ms < now_ms).count();
         if expired > 0 { self.save() } else { Ok(()) }

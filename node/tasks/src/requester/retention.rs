@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
-use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::retention::{RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
 
@@ -36,7 +36,7 @@ impl RetainedTasks {
         let mut retention = self.retention.lock().await;
         if retention.is_sweep_due(token, size, monotonic()) {
             let tasks: Vec<_> = self.lock().values().cloned().collect();
-            let at = now();
+            let at = expiry_time();
             let retained = blocking(move || tasks.iter().map(|task| expire(&task.0.task, at)).collect()).await;
             let forgotten = retention.sweep(retained, size, monotonic());
             // Each deletion waits for the disk, and there may be thousands.
@@ -49,7 +49,7 @@ impl RetainedTasks {
         for id in ids {
             let Some(task) = self.lock().get(&id).cloned() else { continue };
             // A client may have retried the task since the sweep.
-            let is_retried = is_needed(&task.0.task.record(), now());
+            let is_retried = is_needed(&task.0.task.record(), expiry_time());
             if !is_retried && self.lock().remove(&id).is_some() {
                 blocking(move || task.0.task.journal.remove()).await;
             }
@@ -61,12 +61,17 @@ impl RetainedTasks {
 pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<Item = &'a StoredTask>) {
     let mut files = Vec::new();
     let mut directories = Vec::new();
-    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), now())) {
+    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), expiry_time())) {
         let (module, inputs, trees) = inputs_of(&task.submission.spec);
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
     }
     blobs.keep(&files, &directories, RECENT_MS);
+}
+
+/// Returns the time at which to measure the age of tasks. No task is old while the clock may be wrong.
+fn expiry_time() -> TimeMs {
+    if is_settled_for(RECENT_MS) { now() } else { TimeMs(0) }
 }
 
 /// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task for a sweep.

@@ -130,7 +130,8 @@ impl LedgerStore {
             let stored: StoredBlock =
                 decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
             let depth = tip.height.0.saturating_sub(stored.block.header.height.0);
-            if depth < self.retained_blocks_min || tip.time.since_ms(stored.block.header.time) <= retention_ms {
+            // A block that a wrong clock has postdated must not keep all later ones.
+            if depth < self.retained_blocks_min || tip.time.0.abs_diff(stored.block.header.time.0) <= retention_ms {
                 break;
             }
             next = Some(stored.block.header.height.next());
