@@ -110,10 +110,13 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
     if was_used && series.ends_with(ATTEMPTS) {
         return Ok(());
     }
-    let name = format!("{series}/{:013}", wall_ms());
-    owner.pin_blob(&hash.to_string(), &BlobPin { name, is_directory: true, ..existing.unwrap_or_default() })?;
     let pins = owner.blobs(false)?.blobs.into_iter().filter_map(|row| Some((row.pin?.name, row.blob.hash)));
     let older: BTreeSet<_> = pins.filter(|(name, other)| series_of(name) == series && *other != hash).collect();
+    // The new name must sort last even if a clock was wrong.
+    let newest_ms = older.last().and_then(|(name, _)| name.rsplit_once('/')?.1.parse::<u64>().ok());
+    let at_ms = wall_ms().max(newest_ms.map_or(0, |newest_ms| newest_ms.saturating_add(1)));
+    let name = format!("{series}/{at_ms:013}");
+    owner.pin_blob(&hash.to_string(), &BlobPin { name, is_directory: true, ..existing.unwrap_or_default() })?;
     for (_, oldest) in older.iter().rev().skip(PINNED_MAX - 1) {
         owner.unpin_blob(&oldest.to_string())?;
     }

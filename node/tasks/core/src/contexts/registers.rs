@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 
 /// Number of cancelled switches that a node remembers. It far exceeds the number of contexts that stay pinned.
 const CANCELLED_MAX: usize = 4_096;
+/// A switch that was made further in the future than this was dated by a wrong clock.
+const POSTDATED_US: i64 = 30_000_000;
 
 /// Orders switches by their T. The content breaks a tie in the same way on every host.
 #[derive(
@@ -106,6 +108,18 @@ impl<C: Clone + PartialEq> Registers<C> {
         *latest = version.max(*latest);
     }
 
+    /// Moves postdated switches to `now`, so that they do not supersede new ones. Returns whether there were any.
+    pub fn redate(&mut self, now: MeshTimeUs) -> bool {
+        let in_force = self.switches.iter_mut().map(|switch| &mut switch.version);
+        let versions = self.current.values_mut().chain(self.declined.values_mut()).chain(in_force);
+        let mut is_changed = false;
+        for version in versions.filter(|version| version.at.since_us(now) > POSTDATED_US) {
+            version.at = now;
+            is_changed = true;
+        }
+        is_changed
+    }
+
     /// Records that nobody may catch up with a switch. Returns `false` if that was known.
     pub fn cancel(&mut self, event: EventId) -> bool {
         if self.is_cancelled(event) {
@@ -178,5 +192,17 @@ mod tests {
         let restarted: Registers<()> = serde_json::from_str(&serde_json::to_string(&registers).unwrap()).unwrap();
         assert_eq!(restarted.decided(name), Some(refused.version));
         assert_eq!(restarted.switches(), [earlier]);
+    }
+
+    #[test]
+    fn postdated_context_stays_until_the_next_switch() {
+        let name = "solver".parse().unwrap();
+        let mut registers = Registers::default();
+        registers.apply(name, &switch((3_600_000_000, 1))).unwrap();
+        assert!(registers.redate(MeshTimeUs(5)));
+        assert!(!registers.redate(MeshTimeUs(5)));
+        assert_eq!(registers.switches(), [switch((5, 1))]);
+        assert!(registers.apply(name, &switch((4, 2))).is_err());
+        registers.apply(name, &switch((6, 3))).unwrap();
     }
 }

@@ -8,12 +8,13 @@ use std::time::Duration;
 use mesh30k_api::agents::{ContextStatus, Declaration};
 use mesh30k_arrival_core::event::{EventId, Miss, MissReason, SignedEvent};
 use mesh30k_ledger::types::{AgentId, TimeMs};
-use mesh30k_runtime::clock::{monotonic, wall_ms};
+use mesh30k_runtime::clock::{monotonic, wall_ms, wall_us};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_tasks_core::contexts::{Cause, Doubts, Registers, Switch, Version};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::time::MeshTimeUs;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -165,6 +166,14 @@ impl Contexts {
         state.registers.decline(name, version);
         state.on_decided(name, version);
         Some(self.on_changed(state))
+    }
+
+    /// Corrects the switches that are in the future by both mesh time and this node's clock.
+    pub(super) fn redate(&self, mesh_now: MeshTimeUs) {
+        let mut state = self.state();
+        if state.registers.redate(mesh_now.max(MeshTimeUs(wall_us()))) {
+            self.on_changed(state);
+        }
     }
 
     /// Removes the context of a detached agent. Returns `false` if it had none.

@@ -122,6 +122,9 @@ impl ContextService {
     async fn watch_clock(&self) {
         loop {
             self.contexts.state().doubts.tick(monotonic(), TimeMs(wall_ms()));
+            if self.peers.mesh.clock().is_synced() {
+                self.contexts.redate(self.peers.mesh.now());
+            }
             // A wait can run out in the middle of a round.
             if self.contexts.state().doubts.needs_round(monotonic()) {
                 self.contexts.0.changes.send_replace(());
