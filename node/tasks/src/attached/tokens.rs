@@ -153,7 +153,8 @@ impl Tokens {
     #[must_use]
     pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
         let id = id_of(token);
-        self.logins().iter().any(|(login, expires)| *login == id && now < *expires)
+        // A login that a wrong clock has postdated would stay valid for too long.
+        self.logins().iter().any(|(login, expires)| *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now)))
     }
 
     /// Creates a login token.
@@ -379,6 +380,8 @@ mod tests {
         assert_eq!(valid(now), [false, false, true]);
         open().log_out(None).unwrap();
         assert_eq!(valid(now), [false; 3]);
+        let postdated = open().log_in(now.plus_ms(52 * LOGIN_MS)).unwrap();
+        assert!(!open().is_login(&postdated.token, now));
     }
 
     #[test]
