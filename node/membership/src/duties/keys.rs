@@ -72,7 +72,7 @@ impl KeyRotationScheduler {
         if !is_known {
             return self.lost_key != Some(hosted.host);
         }
-        let is_old = |newest: &Newest| newest.missing == 0 && now.since_ms(newest.made_at) >= LIFETIME_MS;
+        let is_old = |newest: &Newest| newest.missing == 0 && now.0.abs_diff(newest.made_at.0) >= LIFETIME_MS;
         self.newest.as_ref().is_some_and(is_old)
     }
 

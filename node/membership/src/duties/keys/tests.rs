@@ -79,6 +79,7 @@ fn rotates_after_thirty_days_or_key_loss() {
     assert!(
         !book.needs_new_generation(TimeMs(end.0 - 1), &hosted, true) && book.needs_new_generation(end, &hosted, true)
     );
+    assert!(book.needs_new_generation(TimeMs(made.0 - LIFETIME_MS), &hosted, true), "a wrong clock postdated the key");
     let second = node.host_keys().renew().unwrap();
     assert!(book.due(end, &second, &hosted, |_| false).is_empty());
     assert_eq!(book.row().unwrap().state, BackgroundJobState::Unpaid);
