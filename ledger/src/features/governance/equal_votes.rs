@@ -5,12 +5,12 @@
 use std::collections::BTreeMap;
 
 use super::count::Count;
-use super::{Choice, Proposal, VoteRecord, lifecycle};
+use super::{Choice, Proposal, ProposalKind, VoteRecord, lifecycle};
 use crate::features::members::MemberRecord;
 use crate::records::Due;
 use crate::state::StateError;
 use crate::types::TimeMs;
-use crate::working::WorkingState;
+use crate::working::{ExecError, WorkingState};
 
 /// Maximum number of unsettled proposals whose electorate is updated when a member is removed or time goes back.
 const MAX_UPDATED: usize = 1_000;
@@ -18,6 +18,16 @@ const MAX_UPDATED: usize = 1_000;
 /// Returns the number of members that may vote on a new proposal.
 pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> {
     Ok(working.members()?.iter().filter(|member| member.may_vote(working.now)).count() as u64)
+}
+
+/// Rejects a change to a private mesh unless its proposer is an operator now. Members are often asleep, so one vote
+/// can be a majority.
+pub(super) fn check_proposer(working: &WorkingState<'_>, proposal: &Proposal) -> Result<(), ExecError> {
+    let needs_operator = working.kind().is_private() && proposal.kind != ProposalKind::Text;
+    match proposal.proposer {
+        Some(proposer) if needs_operator => working.must_be_operator(&proposer).map(drop),
+        _ => Ok(()),
+    }
 }
 
 /// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes.

@@ -147,7 +147,9 @@ pub(crate) fn execute(
         queue(working, &mut proposal, working.now.plus_ms(wait_ms));
         return Ok(());
     }
-    let checked = refresh_election(working, &mut proposal).and_then(|()| proposal.kind.check(working));
+    let checked = refresh_election(working, &mut proposal)
+        .and_then(|()| equal_votes::check_proposer(working, &proposal))
+        .and_then(|()| proposal.kind.check(working));
     match checked.and_then(|()| proposal.kind.apply(working, &proposal)) {
         Ok(_) if matches!(proposal.kind, ProposalKind::Canary(_)) => {
             proposal.status = ProposalStatus::Canary;

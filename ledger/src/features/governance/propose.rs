@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::{
-    MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Rules, Tally, Track, lifecycle,
-    text,
+    MAX_DESCRIPTION_BYTES, MAX_TITLE_BYTES, Proposal, ProposalKind, ProposalStatus, Rules, Tally, Track, equal_votes,
+    lifecycle, text,
 };
 use crate::codec::encode;
 use crate::features::upgrades;
@@ -92,6 +92,7 @@ impl Propose {
         }
         let mut proposal = self.draft(working)?;
         proposal.proposer = Some(call.account);
+        equal_votes::check_proposer(working, &proposal)?;
         proposal.deposit = self.deposit(working, &call.account)?;
         working.debit(&call.account, proposal.deposit)?;
         lifecycle::open(working, &proposal)?;

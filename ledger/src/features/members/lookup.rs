@@ -33,7 +33,7 @@ impl WorkingState<'_> {
         self.chain.operators.keys.contains(&member.account_key)
     }
 
-    pub(super) fn must_be_operator(&self, account: &AccountId) -> Result<MemberRecord, ExecError> {
+    pub(crate) fn must_be_operator(&self, account: &AccountId) -> Result<MemberRecord, ExecError> {
         let member = self.must_be_member(account)?;
         if self.is_operator(&member) { Ok(member) } else { Err(Rejection::NotOperator(member.node).into()) }
     }

@@ -144,7 +144,8 @@ fn private_operators_are_members_and_replaced_ones_lose_their_invitations() {
     world.must(&key(1), invite(&world, 9, 1, true));
     assert_eq!(world.refusal(&key(2), propose(operators(1, &[bob()]))), "unknown");
     assert_eq!(world.refusal(&key(2), propose(operators(2, &[key(2), key(3)]))), "out_of_bounds");
-    let id = world.open(&key(2), operators(1, &[key(2)]));
+    assert_eq!(world.refusal(&key(2), propose(operators(1, &[key(2)]))), "not_operator");
+    let id = world.open(&key(1), operators(1, &[key(2)]));
     world.cast(&key(2), id, Choice::Yes);
     world.cast(&key(3), id, Choice::Yes);
     assert_eq!(world.execute(id), ProposalStatus::Executed);

@@ -42,7 +42,7 @@ fn rewind_keeps_each_electorate() {
     for later in [4, 5] {
         assert_eq!(rejection(&mut world, &key(later), yes(1)).code(), "no_voting_power");
     }
-    world.must(&key(2), Operation::Propose(Propose::new("after", fees())));
+    world.must(&key(1), Operation::Propose(Propose::new("after", fees())));
     world.must(&key(4), yes(2));
 }
 

@@ -8,7 +8,7 @@ use mesh30k_ledger::features::governance::{Choice, Proposal, ProposalKind, Propo
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{PERIOD_MS, ProposalId, Uftns};
+use mesh30k_ledger::types::{PERIOD_MS, ProposalId, Scope, Uftns};
 use proptest::prelude::*;
 
 /// Opens proposal 1, which introduces a fee. It needs two thirds of the votes.
@@ -55,6 +55,28 @@ fn electorate_excludes_later_and_removed_members() {
     assert_eq!((open.status, tally.yes, tally.no, open.total_power), (ProposalStatus::Active, 1, 0, 2));
     world.must(&key(3), remove(3));
     assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
+}
+
+#[test]
+fn plain_member_proposes_only_texts() {
+    let mut world = mesh(2);
+    let fees = set(&[(Parameter::BaseFee, 1), (Parameter::BaseFeeMax, 100)]);
+    for kind in [fees, ProposalKind::Thaw(Scope::Global)] {
+        let op = Operation::Propose(Propose::new("coup", kind));
+        assert_eq!(rejection(&mut world, &key(2), op).code(), "not_operator");
+    }
+    world.open(&key(2), ProposalKind::Text);
+}
+
+#[test]
+fn proposal_of_removed_operator_fails() {
+    let mut world = mesh(1);
+    world.must(&key(1), invite(&world, 2, 1, true));
+    world.must(&key(1), admit(&world, 2, 2));
+    propose(&mut world);
+    world.must(&key(2), remove(1));
+    world.must(&key(2), vote(Choice::Yes));
+    assert_eq!(soon(&mut world).status, ProposalStatus::Failed);
 }
 
 proptest! {
