@@ -4,8 +4,8 @@
 //! recovery carries a Merkle proof that its signer was a member after the base block, which the old validators
 //! certified. A light client can therefore verify it without the state, and an outsider cannot forge one.
 //!
-//! A removed member can still prove its membership at an old block. A node with state therefore also checks
-//! [`MemberRecovery::applies_to`], which fails once the node has seen the removal.
+//! A valid recovery only starts a branch of the chain. Each node decides whether to follow it: automatically if an
+//! operator signed it, and otherwise only with its owner's consent. `mesh30k-chain-core` has this fork choice rule.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -14,7 +14,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::encode;
 use crate::features::members::MemberRecord;
 use crate::finality::{Certificate, Commitment, Validator, ValidatorSet};
-use crate::keys::{SecretKey, Signature, verify};
+use crate::keys::{PublicKey, SecretKey, Signature, verify};
+use crate::operators_proof::OperatorsProof;
 use crate::query;
 use crate::smt::{self, StateProof};
 use crate::state::{StateError, StateRead};
@@ -28,19 +29,20 @@ pub struct MemberRecovery {
     pub terms: RestartTerms,
     /// The member that recovered the mesh, as recorded after the base block.
     pub survivor: MemberRecord,
-    /// The commitment of the base block.
-    pub commitment: Commitment,
+    /// The operators after the base block, and that block's commitment.
+    pub operators: OperatorsProof,
     /// Proof that `survivor` is under the commitment's state root.
     pub proof: StateProof,
-    /// The other validators of the old set. They stop being members.
-    pub removed: Vec<NodeId>,
-    /// The signature of the survivor's validator key over the terms.
+    /// The other validators of the old set. They lose their seats, but stay members.
+    pub replaced: Vec<NodeId>,
+    /// The signature of the survivor's account key over the terms.
     pub signature: Signature,
 }
 
 impl MemberRecovery {
     /// Builds and signs the recovery of `survivor`. `state` is the state after the base block, which `base` and
-    /// `commitment` certify. `retained` lists the later blocks to keep.
+    /// `commitment` certify. `retained` lists the later blocks to keep. The survivor's seat gets `validator_key`, which
+    /// is new if the member was restored from a backup.
     ///
     /// # Errors
     /// Fails if the state cannot be read.
@@ -49,10 +51,12 @@ impl MemberRecovery {
         (base, commitment): (Certificate, Commitment),
         retained: Vec<BlockResult>,
         survivor: MemberRecord,
-        key: &SecretKey,
+        validator_key: PublicKey,
+        account_key: &SecretKey,
     ) -> Result<Self, StateError> {
         let old = query::validator_set(state)?;
-        let validators = seat_of(&survivor);
+        let validators =
+            ValidatorSet(vec![Validator { node: survivor.node, key: validator_key, account: survivor.account }]);
         let epoch = query::epoch(state)?;
         let terms = RestartTerms {
             context: query::context(state)?,
@@ -67,24 +71,32 @@ impl MemberRecovery {
             valid_until: TimeMs(0),
         };
         let proof = smt::prove(state, &MemberRecord::key(survivor.node))?;
-        let removed = others(&old, survivor.node);
-        let signature = key.sign(terms.signing_hash().as_bytes());
-        Ok(Self { terms, survivor, commitment, proof, removed, signature })
+        let operators = OperatorsProof::build(state, commitment)?;
+        let replaced = others(&old, survivor.node);
+        let signature = account_key.sign(terms.signing_hash().as_bytes());
+        Ok(Self { terms, survivor, operators, proof, replaced, signature })
+    }
+
+    /// Returns whether the survivor was an operator after the base block. The recovery must have been verified.
+    #[must_use]
+    pub fn is_by_operator(&self) -> bool {
+        self.operators.operators.keys.contains(&self.survivor.account_key)
     }
 
     /// Returns whether a member signed this recovery, and it replaces exactly the validators `old` with that member.
     /// The caller must verify the base block's certificate.
     pub(crate) fn is_authorised(&self, old: &ValidatorSet) -> bool {
-        let Self { terms, survivor, commitment, proof, removed, signature } = self;
+        let Self { terms, survivor, operators, proof, replaced, signature } = self;
         let key = MemberRecord::key(survivor.node);
         let record = encode(survivor);
-        commitment.hash() == terms.base.commitment
-            && proof.verify(&commitment.state_root, &key, Some(record.as_slice())).is_ok()
+        let is_own_seat = |seat: &Validator| seat.node == survivor.node && seat.account == survivor.account;
+        operators.verify(&terms.base).is_some()
+            && proof.verify(&operators.commitment.state_root, &key, Some(record.as_slice())).is_ok()
             && !survivor.is_leaving
             && !survivor.is_temporary
-            && terms.validators == seat_of(survivor)
-            && *removed == others(old, survivor.node)
-            && verify(&survivor.validator_key, terms.signing_hash().as_bytes(), signature)
+            && matches!(&terms.validators.0[..], [seat] if is_own_seat(seat))
+            && *replaced == others(old, survivor.node)
+            && verify(&survivor.account_key, terms.signing_hash().as_bytes(), signature)
     }
 
     /// Returns whether a node with this final state may follow the recovery. It may not if the recovery drops one of
@@ -101,10 +113,6 @@ impl MemberRecovery {
         let keeps_tip = is_tip(&BlockResult::of(&self.terms.base)) || self.terms.retained.iter().any(is_tip);
         Ok(keeps_tip && query::member(state, self.survivor.node)?.is_some_and(|member| !member.is_leaving))
     }
-}
-
-fn seat_of(member: &MemberRecord) -> ValidatorSet {
-    ValidatorSet(vec![Validator { node: member.node, key: member.validator_key, account: member.account }])
 }
 
 fn others(validators: &ValidatorSet, survivor: NodeId) -> Vec<NodeId> {

@@ -1,11 +1,12 @@
 //! State changes between two blocks. A restart command from the operators changes only the validator set, the epoch and
-//! the round. The recovery of a private mesh also removes the lost validators as members.
+//! the round. The recovery of a private mesh also makes the survivor an operator and the voter of all sectors.
 
 use crate::codec::encode;
 use crate::features::members::{self, MemberRecord};
 use crate::features::topology;
 use crate::finality::ValidatorSet;
 use crate::member_recovery::MemberRecovery;
+use crate::operators::MAX_OPERATORS;
 use crate::query;
 use crate::records::Tip;
 use crate::smt;
@@ -24,25 +25,30 @@ pub fn changes_of(state: &dyn StateRead, change: &ValidatorSetChange) -> Result<
     if let ValidatorSetChange::Recovery(recovery) = change {
         let tip = query::tip(state)?;
         let mut working = WorkingState::open(state, tip.height, tip.time)?;
-        remove_lost(&mut working, recovery).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
+        hand_over(&mut working, recovery).map_err(|stop| stop.into_state_error(MemberRecord::PREFIX))?;
         working.commit();
         changes = working.into_changes();
     }
     begin_round(state, changes, (epoch, round), change.validators())
 }
 
-/// Hands the sectors to the survivor and removes the lost validators. If that leaves no operator, the survivor becomes
-/// one.
-fn remove_lost(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
-    working.chain.validators = recovery.terms.validators.clone();
-    topology::follow_validators(working, &recovery.terms.validators)?;
-    for node in &recovery.removed {
-        members::expel(working, *node)?;
-    }
-    if working.chain.operators.keys.is_empty() {
-        // A retained block may have rotated the survivor's key, so read the current record.
-        let survivor: MemberRecord = working.must_read(&MemberRecord::key(recovery.survivor.node))?;
-        members::add_operator(working, survivor.account_key)?;
+/// Hands the sectors to the survivor, records its validator key and makes it an operator. Nobody is removed, so a
+/// validator that was only cut off can still meet the others and follow them.
+fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
+    let validators = &recovery.terms.validators;
+    working.chain.validators = validators.clone();
+    topology::follow_validators(working, validators)?;
+    for seat in &validators.0 {
+        // A retained block may have rotated the survivor's account key, so read the current record.
+        let mut survivor: MemberRecord = working.must_read(&MemberRecord::key(seat.node))?;
+        survivor.validator_key = seat.key;
+        working.write(MemberRecord::key(seat.node), &survivor);
+        if !recovery.is_by_operator() {
+            // The other operators are lost, so one of them makes room if the list is full.
+            working.chain.operators.keys.retain(|key| *key != survivor.account_key);
+            working.chain.operators.keys.truncate(MAX_OPERATORS.saturating_sub(1));
+            members::add_operator(working, survivor.account_key)?;
+        }
     }
     Ok(())
 }

@@ -10,6 +10,7 @@ use libp2p::identity::Keypair;
 use mesh30k_arrival::{ArrivalError, Harness};
 use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_chain::base_services::{BaseServices, BaseServicesError, BaseServicesParts};
+use mesh30k_chain::member_recovery::{SetAsideError, set_aside_abandoned_ledger};
 use mesh30k_chain::{LedgerHandle, disk};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_config::{Config, GenesisFileError, ListenError, NodeSettings, bind};
@@ -101,6 +102,14 @@ pub enum NodeError {
     /// This node was removed from its private mesh.
     #[error("this machine was removed from the mesh {0}; to return, run `mesh30k join` with a new invitation token")]
     Removed(ChainId),
+    /// This node's ledger is on the losing branch of a fork.
+    #[error(
+        "the ledger of the mesh {0} has forked at a recovery, and this machine's branch has lost; run `mesh30k join` to \
+         follow the winning branch. The old ledger is kept in the data directory, in abandoned-*"
+    )]
+    LostFork(ChainId),
+    #[error("cannot set the abandoned ledger aside")]
+    SetAside(#[from] SetAsideError),
     /// A lane already has a handler.
     #[error("a network lane is already in use")]
     Lane(#[from] AcceptError),
@@ -139,6 +148,7 @@ impl Node {
         let genesis = config.genesis()?;
         let region = config.node.region.parse::<Region>()?;
         let data = DataDir::open(&config.node.data_dir)?;
+        let contacts = set_aside_abandoned_ledger(&data)?;
         let identity = Arc::new(NodeIdentity::load_private(&data.keys(), config.node.group_readable_keys)?);
         let metrics = Metrics::new()?;
         // Bind before joining, so that a port conflict does not waste a registration.
@@ -148,7 +158,7 @@ impl Node {
         let kv = open_database(config, &data)?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
-            network: network_config(config, &genesis, identity.transport()?, &store_id)?,
+            network: network_config(config, &genesis, identity.transport()?, &store_id, &contacts)?,
             genesis,
             checkpoint: config.network.checkpoint(),
             kv,
@@ -195,8 +205,7 @@ impl Node {
         let agents = hosted_agents(config, &emulation);
         let profile = HostProfile { store_id, findings, region, is_volunteer: config.p2p.hub, agents };
         let registration = register(profile.clone(), &base, &identity, &stop, &progress, &state);
-        let registered = removed.run_until_cancelled(registration).await;
-        let me = registered.ok_or(NodeError::Removed(base.ledger.context().chain))?;
+        let me = removed.run_until_cancelled(registration).await.ok_or_else(|| exclusion(&base.ledger))?;
         let groups = base.groups(me)?;
         let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&base, &groups, &data, profile, parts)?;
@@ -216,10 +225,10 @@ impl Node {
         self.member.tasks.machine()
     }
 
-    /// Completes if this node is removed from its private mesh, with the error to report.
+    /// Completes if this node is removed from its private mesh or loses a fork, with the error to report.
     pub async fn removed(&self) -> NodeError {
         self.removed.cancelled().await;
-        NodeError::Removed(self.base.ledger.context().chain)
+        exclusion(&self.base.ledger)
     }
 
     /// Shuts down gracefully: sends a final heartbeat, transfers leadership and closes the network.
@@ -241,6 +250,12 @@ impl Node {
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
     }
+}
+
+/// Returns the reason why this node cannot continue in its private mesh.
+fn exclusion(ledger: &LedgerHandle) -> NodeError {
+    let chain = ledger.context().chain;
+    if ledger.branch().is_ledger_abandoned() { NodeError::LostFork(chain) } else { NodeError::Removed(chain) }
 }
 
 /// Binds the API's address, loads its tokens, and reports the startup progress there.
@@ -298,11 +313,13 @@ fn network_config(
     genesis: &Genesis,
     keypair: Keypair,
     store_id: &Hash,
+    contacts: &[String],
 ) -> Result<mesh30k_p2p::Config, NodeError> {
     let chain = network_name(&genesis.context());
     let mut network = mesh30k_p2p::Config::new(chain, keypair, network_seed(store_id));
     network.listen = addresses("p2p.listen", &config.p2p.listen)?;
     network.bootstrap = addresses("network.bootstrap", &config.network.bootstrap)?;
+    network.bootstrap.extend(addresses("branch.json", contacts)?);
     network.is_relay = config.p2p.relay;
     if genesis.kind().is_private() {
         network.is_private = true;

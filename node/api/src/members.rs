@@ -58,8 +58,14 @@ pub fn ledger_outage(members: &[MemberRow]) -> Option<String> {
         (0, [_, _, ..]) => format!("two of {}", names.join(", ")),
         _ => names.join(" or "),
     };
+    let operators = members.iter().filter(|member| member.is_operator && member.is_online);
+    let command = match operators.max_by_key(|operator| operator.is_self) {
+        Some(operator) if operator.is_self => "`mesh30k node recover`".to_owned(),
+        Some(operator) => format!("`mesh30k node recover` on {}", operator.name),
+        None => "`mesh30k node recover --force`".to_owned(),
+    };
     Some(format!(
         "the ledger is paused until {needed} can be reached, but free tasks still run; start the missing \
-         machines, or run `mesh30k node recover` if they are permanently lost"
+         machines, or run {command} if they are permanently lost"
     ))
 }

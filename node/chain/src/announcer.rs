@@ -61,7 +61,9 @@ impl Announcer {
         }
         let context = self.handle.context();
         if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
-            return ValidationResult::Reject;
+            // Rival recoveries have the same epoch and round. A ban would keep their sides from meeting.
+            let may_be_rival = self.handle.genesis().kind().is_private() && tip.round.0 > 0;
+            return if may_be_rival { ValidationResult::Ignore } else { ValidationResult::Reject };
         }
         self.relayed(|relayed| relayed.note(certificate.height, subject));
         self.sink.take(from, announcement);

@@ -115,6 +115,8 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     let Ok(known) = place.and_then(|place| ledger.authority(place)) else { return false };
     let place = known.place();
     let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
+    // Otherwise any member could interrupt a validator with a recovery of its own.
+    let shown = shown.filter(|shown| shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)));
     shown.is_some_and(|shown| shown.verify(known).is_ok_and(|later| later.place() > place))
 }
 

@@ -40,6 +40,8 @@ pub(super) struct Epochs {
     pub(super) key: SecretKey,
     /// The node's own account.
     pub(super) account: AccountId,
+    /// The key of that account, which signs a recovery.
+    pub(super) account_key: SecretKey,
     /// The node's data directory.
     pub(super) dir: PathBuf,
     pub(super) sign_log: PathBuf,
@@ -80,6 +82,8 @@ enum Outcome {
     Stuck,
     /// The node's owner has confirmed a recovery.
     Recover(RecoveryOrder),
+    /// This validator has accepted another member's recovery, which ends its round.
+    Replaced,
 }
 
 /// A validator's vote inbox and Raft group.
@@ -87,6 +91,7 @@ struct Seat {
     votes: Inbox,
     groups: GroupSet<RaftRuntime>,
     group: GroupId,
+    round: Round,
 }
 
 impl Epochs {
@@ -98,7 +103,7 @@ impl Epochs {
         let first = self.begin(&groups).await?;
         let (orders, ordered) = mpsc::channel(1);
         if self.ledger.genesis().kind().is_private() {
-            let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.key.public(), orders);
+            let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.account_key.clone(), orders);
             supervise::spawn_critical("recovery", serve);
         }
         supervise::spawn_critical("ledger", self.run(first, groups, ordered));
@@ -115,14 +120,17 @@ impl Epochs {
         loop {
             let outcome = match role {
                 EpochRole::Validator(driver, mut seat) => {
-                    let outcome = supervise_role(
+                    let voting = supervise_role(
                         driver.run(&mut seat.votes),
                         &self.ledger,
                         &self.peers,
                         &self.feeder,
                         &mut orders,
-                    )
-                    .await;
+                    );
+                    let outcome = tokio::select! {
+                        outcome = voting => outcome,
+                        () = self.ledger.branch().ended(seat.round) => Outcome::Replaced,
+                    };
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
                     if !matches!(self.ledger.outdated(), Ok(None)) || !matches!(outcome, Outcome::Ended(_)) {
@@ -148,7 +156,7 @@ impl Epochs {
             };
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
-                Outcome::Ended(Ended::EpochOver) => self.go_on(&groups).await,
+                Outcome::Ended(Ended::EpochOver) | Outcome::Replaced => self.go_on(&groups).await,
                 Outcome::Stuck => EpochRole::Syncing { after_blocks: 1 },
                 Outcome::Recover(order) => {
                     member_recovery::apply(&self.ledger, &self.key, order).await;
@@ -177,6 +185,8 @@ impl Epochs {
         let seat = epochal.validators.0.iter().find(|seat| seat.key == self.key.public()).map(|seat| seat.node);
         let epoch = epochal.epoch;
         let validators = epochal.validators.len();
+        // Only an observer can apply a recovery.
+        let seat = seat.filter(|_| !self.ledger.branch().has_ended(epochal.round));
         match seat {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
@@ -259,7 +269,7 @@ impl Epochs {
         let peers = self.peers.clone();
         let control = self.control.clone();
         let driver = ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control };
-        Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id }))
+        Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id, round }))
     }
 
     fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {

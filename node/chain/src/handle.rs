@@ -46,6 +46,7 @@ use tokio::sync::{Notify, watch};
 use self::wallet::WalletState;
 use super::evidence::EvidenceStore;
 use super::halt;
+use super::member_recovery::BranchStore;
 use super::missed_votes::MissedVoteTracker;
 use super::recent::RecentFinals;
 use super::submission::Outbox;
@@ -102,6 +103,7 @@ struct Inner {
     context: ChainContext,
     genesis: Genesis,
     checkpoint: Option<Checkpoint>,
+    branch: BranchStore,
     store: LedgerStore,
     roster: SharedRoster,
     signatures: Arc<SignatureCache>,
@@ -140,6 +142,7 @@ pub struct LedgerHandle(Arc<Inner>, NodeWallet);
 pub(crate) struct HandleParts {
     pub(crate) genesis: Genesis,
     pub(crate) checkpoint: Option<Checkpoint>,
+    pub(crate) branch: BranchStore,
     pub(crate) store: LedgerStore,
     pub(crate) roster: SharedRoster,
     pub(crate) tip: FinalBlockTip,
@@ -161,6 +164,7 @@ impl LedgerHandle {
             context: parts.genesis.context(),
             genesis: parts.genesis,
             checkpoint: parts.checkpoint,
+            branch: parts.branch,
             store: parts.store,
             roster: parts.roster,
             signatures: Arc::new(SignatureCache::default()),

@@ -289,6 +289,10 @@ impl ObserverDriver {
             Err(error) => super::stop_process(&error),
         }
         let place = self.place();
+        let next = shown.validator_set_changes.iter().find(|change| change.leads_to() > place);
+        if next.is_some_and(|next| !self.ledger.branch().admits(next)) {
+            return Vec::new();
+        }
         let authority = match self.ledger.authority(place) {
             Ok(authority) => authority,
             Err(error) => super::stop_process(&error),
@@ -332,6 +336,10 @@ impl ObserverDriver {
     /// Applies the pending restart command once the tip reaches the old round's last block. This ends the round.
     fn apply_due_restart(&mut self) {
         let Some(handover) = self.follower.due(self.observer.tip()) else { return };
+        // A rival recovery may have won since the proof arrived.
+        if !self.ledger.branch().admits(&handover) {
+            return;
+        }
         match self.ledger.store().apply_set_change(&handover) {
             Ok(()) => self.ledger.refresh_roster(),
             Err(error @ ApplySetChangeError::Removed(_)) => {

@@ -67,6 +67,8 @@ pub(crate) enum SnapshotSyncError {
     BeforeCheckpoint,
     #[error("the peer's chain has a recovery that drops a final block or whose signers were removed")]
     Recovery,
+    #[error("the peer is on a branch of the chain that this node does not follow")]
+    OtherBranch,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
@@ -373,6 +375,9 @@ async fn offer_of(
     let (authority, validator_set_changes) = follow_set_changes(ledger, control, peer, followed).await?;
     let own = ledger.chain_status().tip.height;
     let manifest = manifest.verify(&ledger.context(), authority.validators(), own)?;
+    if ledger.branch().drops(&manifest.manifest().header) {
+        return Err(SnapshotSyncError::OtherBranch);
+    }
     if let Some(checkpoint) = ledger.checkpoint() {
         let (epoch, _) = authority.place();
         checkpoint.check_header(&manifest.manifest().header)?;
@@ -425,6 +430,9 @@ async fn follow_set_changes(
     let mut last = Vec::new();
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
+        if !shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)) {
+            return Err(SnapshotSyncError::OtherBranch);
+        }
         let contradicts = ledger.read(|state| shown.contradicts(state));
         if contradicts.map_err(|error| SnapshotSyncError::Storage(error.to_string()))? {
             return Err(SnapshotSyncError::Recovery);

@@ -29,6 +29,7 @@ use super::epochs::Epochs;
 use super::evidence::EvidenceStore;
 use super::handle::evidence;
 use super::handle::{FinalBlockTip, HandleParts, LedgerHandle, halt_path};
+use super::member_recovery::BranchStore;
 use super::observer::{AnnouncementSink, FEED_MAX};
 use super::peers::Peers;
 use super::sponsor::{SponsorQueue, SponsorService};
@@ -149,10 +150,13 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     let validators = query::validator_set(&store)?;
     let key = identity.validator();
     let validator = validators.0.iter().find(|one| one.key == key.public()).map(|one| one.node);
+    let branch = BranchStore::open(&dir);
+    branch.adopt_applied(&store)?;
     let (submissions, requests) = SubmissionQueue::new();
     let handle = LedgerHandle::new(HandleParts {
         genesis,
         checkpoint: parts.checkpoint,
+        branch,
         store,
         roster: roster.clone(),
         tip: FinalBlockTip { height: tip.height, time: tip.time, block: tip.block },
@@ -175,6 +179,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         ledger: handle.clone(),
         key,
         account: account_of(identity),
+        account_key: identity.account(),
         dir,
         sign_log,
         snapshot_after_blocks: settings.snapshot_after_blocks,

@@ -32,7 +32,7 @@ pub(crate) struct SyncError(String);
 
 const fn rule_of(request: &SyncRequest) -> &'static Rule {
     match request {
-        SyncRequest::Tip => &access::SYNC_TIP,
+        SyncRequest::Tip | SyncRequest::Branch => &access::SYNC_TIP,
         SyncRequest::Blocks { .. } => &access::SYNC_BLOCKS,
         SyncRequest::NextBlocks { .. } => &access::SYNC_NEXT_BLOCKS,
         SyncRequest::Votes { .. } => &access::SYNC_VOTES,
@@ -141,6 +141,9 @@ impl SyncServer {
                 let known = self.ledger.validator_set_proof((*epoch, *round));
                 let known = known.map_err(|error| SyncError(error.to_string()))?;
                 known.map_or(SyncAnswer::Nothing, |proof| SyncAnswer::ValidatorSetProof(Box::new(proof)))
+            }
+            SyncRequest::Branch => {
+                SyncAnswer::Branch(self.ledger.branch_status().map_err(|error| SyncError(error.to_string()))?)
             }
             // Handled in `begin` and `answer`.
             SyncRequest::Tip

@@ -1,7 +1,7 @@
 //! Wire messages of the ledger protocols.
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_chain_core::ValidatorSetProof;
+use mesh30k_chain_core::{BranchStatus, ValidatorSetProof};
 use mesh30k_consensus::finality::complaint::SignedComplaint;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::{Certificate, Header, SignedHeader, SignedVote};
@@ -65,6 +65,8 @@ pub enum SyncRequest {
     /// Long-polls for the final blocks above this height. If none appears within a few seconds, the response is the
     /// peer's tip.
     NextBlocks { after: Height },
+    /// Asks which recoveries of a private mesh the peer follows.
+    Branch,
 }
 
 /// A response on the `sync` lane.
@@ -91,6 +93,8 @@ pub enum SyncAnswer {
     /// The responding node has pruned the first requested block, or skipped it with a snapshot. The requester must ask
     /// a validator or an archive node, or sync from a snapshot.
     Pruned,
+    /// The branch that the responding node follows.
+    Branch(BranchStatus),
 }
 
 /// A message from a validator to all other validators on the `vote` lane.

@@ -9,6 +9,7 @@
 //! DIR/db_made       empty marker, created with the database to detect its loss
 //! DIR/keys/         the node's unencrypted keys
 //! DIR/signlog       votes signed by this validator; never part of a backup
+//! DIR/branch.json   the recoveries of a private mesh that this node follows
 //! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
 //! DIR/tasks/        one journal per task, the trust in hosts and the pinned agent names
@@ -168,6 +169,24 @@ impl DataDir {
         }
         let noted = mesh30k_files::replace(&path, &[], Access::Shared);
         noted.map_err(|source| DataDirError::Io { action: "creating", path, source })
+    }
+
+    /// Moves the closed database, the sign log and the halt report into the subdirectory `name`. Repeating the call
+    /// completes an interrupted move.
+    ///
+    /// # Errors
+    /// [`DataDirError::Io`] if a file cannot be moved.
+    pub fn move_ledger_to(&self, name: &str, halt_report: &Path) -> Result<(), DataDirError> {
+        let aside = self.path.join(name);
+        make_folder(&aside)?;
+        // The marker moves first. Otherwise a crash would look like the loss of the database.
+        for path in [self.path.join(DATABASE_MARKER), self.db(), self.sign_log(), halt_report.to_owned()] {
+            let Some(target) = path.file_name().map(|file| aside.join(file)) else { continue };
+            if path.exists() && !target.exists() {
+                fs::rename(&path, target).map_err(|source| DataDirError::Io { action: "moving", path, source })?;
+            }
+        }
+        make_folder(&self.db())
     }
 
     /// Returns the directory of the node's keys.

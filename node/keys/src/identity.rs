@@ -156,6 +156,16 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
     Ok(SecretKey::from_seed(*read_seed(path)?))
 }
 
+/// Atomically replaces the validator key in `dir` with a new one.
+///
+/// # Errors
+/// Returns an [`IdentityError`] if the key cannot be generated or written.
+pub fn replace_validator_key(dir: &Path) -> Result<(), IdentityError> {
+    let path = dir.join(VALIDATOR_KEY_FILE);
+    let written = mesh30k_files::replace(&path, new_seed_text()?.as_bytes(), Access::Owner);
+    written.map_err(|source| IdentityError::Io { path, action: "replacing", source })
+}
+
 fn load_or_create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
     match read_seed(path) {
         Err(IdentityError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {

@@ -72,10 +72,23 @@ impl ApiState {
 
     /// Describes the fork if another member has recovered the mesh without this node.
     fn fork(&self, members: &[MemberRow]) -> Option<String> {
+        if let Some(warning) = self.ledger().branch().fork_warning() {
+            return Some(warning);
+        }
         let name = &members.iter().find(|member| self.has_forked(member.node))?.name;
         Some(format!(
-            "member {name} follows a `node recover` that has removed this machine; if the recovery was intended, stop this \
-             node and join with a new token. If it was a mistake, run `mesh30k mesh member remove {name}`"
+            "member {name} does not regard this machine as a member; ask an operator. If this machine was removed, or \
+             a recovery undid its admission, stop this node and join with a new token"
+        ))
+    }
+
+    /// Warns while a replaced validator may be making blocks on the other side of a partition.
+    fn possible_fork(&self, members: &[MemberRow]) -> Option<String> {
+        let branch = self.ledger().branch();
+        let name = &members.iter().find(|member| !member.is_online && branch.is_unconfirmed(member.node))?.name;
+        Some(format!(
+            "a recovery replaced the validator {name}, which has not been seen to follow it and may still run the old \
+             ledger; reconnect {name}, or run `mesh30k mesh member remove {name}` if it is permanently lost"
         ))
     }
 
@@ -105,6 +118,7 @@ impl ApiState {
             warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
         }
         warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
+        warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
         warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
         let now = TimeMs(clock::wall_ms());
         warnings.extend(about(Kind::Feed, self.grid().into_iter().flat_map(|grid| grid.warnings(now))));

@@ -124,7 +124,7 @@ impl ApiState {
     }
 
     pub(super) fn has_forked(&self, node: NodeId) -> bool {
-        self.0.removal.has_forked(node)
+        self.0.removal.has_forked(node) || self.ledger().branch().has_forked(node)
     }
 
     pub(super) fn finding(&self) -> Option<Reachability> {

@@ -43,6 +43,9 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
             "this temporary member was removed from the mesh {chain}, by a command or because it was unreachable; to \
              join again, run the same command"
         ))),
+        Some(NodeError::LostFork(_)) => {
+            anyhow!("the mesh {chain} was recovered without this temporary member; to join again, run the same command")
+        }
         _ => error,
     })
 }

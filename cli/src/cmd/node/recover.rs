@@ -27,7 +27,7 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 
 const HELP: &str = "Example: mesh30k node recover
 
-In a private mesh, run this without a step, on one surviving member. It becomes
+In a private mesh, run this without a step, on one of its operators. It becomes
 the only validator. On a public network, stop the nodes. Then run the steps
 `state`, `order`, `sign` and `apply`, in that order.";
 

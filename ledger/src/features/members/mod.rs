@@ -29,6 +29,6 @@ pub use invitation_record::{InvitationRecord, InvitedRole, MAX_INVITATIONS};
 pub use invite::MAX_INVITATION_MS;
 pub(crate) use operators::{add_operator, check_operator_keys, revoke_invitations_except, rotate_key};
 pub use record::{MAX_MEMBERS, MemberRecord};
-pub(crate) use remove::{complete_removals, expel};
+pub(crate) use remove::complete_removals;
 pub use seat::PRIVATE_VALIDATORS;
 pub use usage::{Usage, WorkTotals};

@@ -70,7 +70,7 @@ impl RemoveMember {
 }
 
 /// Removes a member at once. The caller ensures that it is not a validator and that another operator remains.
-pub(crate) fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> {
+fn expel(working: &mut WorkingState<'_>, node: NodeId) -> Result<(), ExecError> {
     let member: MemberRecord = working.read(&MemberRecord::key(node))?.ok_or(Rejection::UnknownNode(node))?;
     // The removed node receives no more blocks. With this record, any member can tell it why.
     let record: NodeRecord = working.must_read(&NodeRecord::key(node))?;

@@ -28,12 +28,14 @@
 mod app;
 mod archive;
 mod block_time;
+mod branch;
 mod catch_up;
 mod censorship_check;
 mod censorship_detector;
 mod chunk_plan;
 mod complaint_tally;
 mod core;
+mod fork_choice;
 mod hub_poller;
 mod mempool;
 mod next_nonces;
@@ -56,6 +58,7 @@ mod watchdog;
 pub use app::{Hooks, LedgerApp, SharedCore, Worker};
 pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
 pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
+pub use branch::{Branch, BranchPoint, BranchStatus};
 pub use catch_up::{BlockRequest, CatchUp};
 pub use censorship_check::CensorshipCheck;
 pub use censorship_detector::{CENSORSHIP_TIMEOUT_MS, CHECK_INTERVAL_MS};
@@ -64,6 +67,7 @@ pub use chunk_plan::{
     SOURCES_MAX,
 };
 pub use core::{Applied, Core, Finalized, StorageFailed};
+pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
 pub use hub_poller::{HubPoller, POLL_HOLD_MS, POLL_TIMEOUT_MS, PollOutcome};
 pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};

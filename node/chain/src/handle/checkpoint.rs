@@ -10,9 +10,11 @@ impl LedgerHandle {
         self.0.checkpoint
     }
 
-    /// Returns whether a header contradicts the trusted checkpoint, regardless of its certificate.
+    /// Returns whether a header contradicts the trusted checkpoint or an accepted recovery, regardless of its
+    /// certificate.
     pub(crate) fn contradicts_checkpoint(&self, header: &Header) -> bool {
         self.0.checkpoint.is_some_and(|checkpoint| checkpoint.check_header(header).is_err())
+            || self.branch().drops(header)
     }
 
     /// Returns a warning if this node has not reached the trusted checkpoint yet. Until it has, the blocks it received

@@ -1,13 +1,43 @@
-//! The parts of the handle that a stalled or halted node needs.
+//! The parts of the handle that a stalled, halted or forked node needs.
 
 use std::sync::atomic::Ordering;
 
+use mesh30k_chain_core::BranchStatus;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock;
 
 use super::LedgerHandle;
+use crate::member_recovery::BranchStore;
 
 impl LedgerHandle {
+    /// Returns the branch of a private mesh's chain that this node follows.
+    #[must_use]
+    pub fn branch(&self) -> &BranchStore {
+        &self.0.branch
+    }
+
+    pub(crate) fn branch_status(&self) -> Result<BranchStatus, StateError> {
+        let branch = self.branch().id();
+        self.read(|state| {
+            Ok(BranchStatus { branch, height: query::tip(state)?.height, operators: query::operators(state)?.keys })
+        })
+    }
+
+    /// Returns whether `peer` is an operator of this private mesh.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn is_operator(&self, peer: &PeerId) -> Result<bool, StateError> {
+        let Some(node) = self.roster().node_of(peer) else { return Ok(false) };
+        self.read(|state| {
+            let operators = query::operators(state)?;
+            Ok(query::member(state, node)?.is_some_and(|member| operators.keys.contains(&member.account_key)))
+        })
+    }
+
     /// Returns the time since the last block became final on this node, or since the node started.
     pub(crate) fn still_ms(&self) -> u64 {
         clock::monotonic().0.saturating_sub(self.0.final_at_ms.load(Ordering::Relaxed))

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{MemberName, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::private_file::{self, FileError};
 use serde::de::DeserializeOwned;
@@ -18,21 +18,46 @@ const ANSWER_FILE: &str = "recover-answer.json";
 const ANSWER_TIMEOUT_MS: u64 = 120_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
+/// What the node's owner asks for.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Action {
+    /// Recover the mesh on this node.
+    Recover {
+        /// Whether to skip the checks that depend on other members, or to recover without being an operator.
+        is_forced: bool,
+        /// The plan that the user confirmed. `None` asks for a plan and changes nothing.
+        confirmed: Option<RecoveryPlan>,
+    },
+    /// Follow the branch of this member.
+    Accept(MemberName),
+}
+
+/// The result of an [`Action`].
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Reply {
+    /// The plan of a recovery. It was executed if the request confirmed it.
+    Plan(RecoveryPlan),
+    /// The node follows the member's branch.
+    Accepted {
+        /// Whether the node stops, because it must set its ledger aside.
+        must_restart: bool,
+    },
+}
+
 #[derive(Serialize, Deserialize)]
 pub(super) struct Request {
     /// The time of the request, which also identifies it.
     pub(super) sent: TimeMs,
-    /// The plan that the user confirmed. `None` asks for a plan and changes nothing.
-    pub(super) confirmed: Option<RecoveryPlan>,
+    pub(super) action: Action,
 }
 
 #[derive(Serialize, Deserialize)]
 struct Answer {
     sent: TimeMs,
-    outcome: Result<RecoveryPlan, String>,
+    outcome: Result<Reply, String>,
 }
 
-/// The reason why [`ask`] returned no plan.
+/// The reason why [`ask`] returned no reply.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
     /// The node refused, for the given reason.
@@ -46,24 +71,22 @@ pub enum AskError {
     File(#[from] FileError),
 }
 
-/// Asks the node with the data directory `dir` for a recovery plan, or to carry out the plan `confirmed`. Blocks until
-/// the node answers or `is_running` returns `false`.
+/// Asks the node with the data directory `dir` to carry out `action`. Blocks until the node answers or
+/// `is_running` returns `false`.
 ///
 /// # Errors
 /// Returns an [`AskError`].
-pub fn ask(
-    dir: &Path,
-    confirmed: Option<RecoveryPlan>,
-    is_running: impl Fn() -> bool,
-) -> Result<RecoveryPlan, AskError> {
+pub fn ask(dir: &Path, action: Action, is_running: impl Fn() -> bool) -> Result<Reply, AskError> {
     let sent = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
-    private_file::save(&dir.join(REQUEST_FILE), &Request { sent, confirmed })?;
+    private_file::save(&dir.join(REQUEST_FILE), &Request { sent, action })?;
     let error = loop {
+        // A node may answer and then stop, so check it first.
+        let was_running = is_running();
         if let Some(answer) = take::<Answer>(&dir.join(ANSWER_FILE)).filter(|answer| answer.sent == sent) {
             return answer.outcome.map_err(AskError::Refused);
         }
-        if !is_running() {
+        if !was_running {
             break AskError::Stopped;
         }
         if clock::monotonic().since_ms(started) > ANSWER_TIMEOUT_MS {
@@ -81,7 +104,7 @@ pub(super) fn take_request(dir: &Path, now: TimeMs) -> Option<Request> {
     take::<Request>(&dir.join(REQUEST_FILE)).filter(|request| now.0.abs_diff(request.sent.0) <= ANSWER_TIMEOUT_MS)
 }
 
-pub(super) fn answer(dir: &Path, sent: TimeMs, outcome: Result<RecoveryPlan, String>) -> Result<(), FileError> {
+pub(super) fn answer(dir: &Path, sent: TimeMs, outcome: Result<Reply, String>) -> Result<(), FileError> {
     private_file::save(&dir.join(ANSWER_FILE), &Answer { sent, outcome })
 }
 
@@ -99,10 +122,11 @@ mod tests {
     #[test]
     fn abandoned_request_is_never_carried_out() {
         let dir = tempfile::tempdir().unwrap();
-        assert!(matches!(ask(dir.path(), None, || false), Err(AskError::Stopped)));
+        let action = || Action::Recover { is_forced: false, confirmed: None };
+        assert!(matches!(ask(dir.path(), action(), || false), Err(AskError::Stopped)));
         assert!(take_request(dir.path(), TimeMs(clock::wall_ms())).is_none());
         for (now_ms, is_taken) in [(ANSWER_TIMEOUT_MS + 1, false), (1, true)] {
-            private_file::save(&dir.path().join(REQUEST_FILE), &Request { sent: TimeMs(0), confirmed: None }).unwrap();
+            private_file::save(&dir.path().join(REQUEST_FILE), &Request { sent: TimeMs(0), action: action() }).unwrap();
             assert_eq!(take_request(dir.path(), TimeMs(now_ms)).is_some(), is_taken);
             assert!(take_request(dir.path(), TimeMs(1)).is_none(), "a request is taken once");
         }

@@ -1,17 +1,26 @@
-//! `mesh30k node recover`: one member takes over a private mesh whose validator majority is lost.
+//! `mesh30k node recover`: restarts a private mesh whose validator majority is lost, and resolves forks.
 //!
 //! The running node does the work, so the command needs no restart and no access to the database. The command and the
 //! node exchange two small files in the data directory, which only the node's owner can write:
 //!
-//! 1. The command calls [`ask`] without a plan. The node waits until the chain has stalled, asks every member for its
+//! 1. The command calls [`ask`] for a plan. The node waits until the chain has stalled, asks every member for its
 //!    last block, and answers with a [`RecoveryPlan`] or a refusal.
 //! 2. The user confirms the plan, and the command calls [`ask`] with it. The node repeats the checks, leaves its Raft
 //!    group, stores the recovery in one write and starts the next epoch as the only validator.
+//!
+//! Every node compares its [`Branch`] with its peers', and applies only the recoveries that the fork choice rule or its
+//! owner has accepted. If it has final blocks that the winning branch lacks, it stops. At its next start,
+//! [`set_aside_abandoned_ledger`] makes it sync the winning branch from the genesis.
 
+mod branch_client;
+mod branch_store;
 mod files;
+mod fork_watch;
 mod plan;
 mod service;
 
-pub use files::{AskError, ask};
+pub use branch_store::{BranchStore, SetAsideError, set_aside_abandoned_ledger};
+pub use files::{Action, AskError, Reply, ask};
+pub use mesh30k_chain_core::{Branch, InvitedBranch};
 pub use plan::RecoveryPlan;
 pub(crate) use service::{RecoveryOrder, apply, serve};

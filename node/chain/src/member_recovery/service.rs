@@ -14,7 +14,8 @@ use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::{mpsc, oneshot};
 
-use super::files::{self, Request};
+use super::files::{self, Action, Reply, Request};
+use super::fork_watch::{self, ForkWatch};
 use super::plan::{RecoveryPlan, Refusal, StalledMesh};
 use crate::chain_gap::ask_tip;
 use crate::handle::LedgerHandle;
@@ -30,29 +31,51 @@ const FIRST_BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A confirmed recovery, for the epoch supervisor to apply while the node has no role.
 pub(crate) struct RecoveryOrder {
     me: NodeId,
-    /// The last final block when the plan was made.
-    height: Height,
+    /// The last final block when the plan was made. `None` for a forced recovery, during which blocks may arrive.
+    height: Option<Height>,
+    account_key: SecretKey,
     done: oneshot::Sender<Result<(), RecoverError>>,
 }
 
 #[derive(Debug, thiserror::Error)]
-enum RecoverError {
+pub(super) enum RecoverError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
     Recovery(#[from] MemberRecoveryError),
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
+    #[error("database error")]
+    Store(#[from] StoreError),
     #[error("the node is shutting down or needs an update; restart it, and run `mesh30k node recover` again")]
     Closed,
 }
 
-/// Answers the requests in the data directory `dir`. `own_key` is this node's validator key.
-pub(crate) async fn serve(ledger: LedgerHandle, dir: PathBuf, own_key: PublicKey, orders: mpsc::Sender<RecoveryOrder>) {
+/// Watches for forks, and answers the requests in the data directory `dir`. One task does both, so that this node never
+/// accepts another recovery while it makes its own.
+pub(crate) async fn serve(
+    ledger: LedgerHandle,
+    dir: PathBuf,
+    account_key: SecretKey,
+    orders: mpsc::Sender<RecoveryOrder>,
+) {
+    let mut watch = ForkWatch::default();
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
-        let Some(Request { sent, confirmed }) = files::take_request(&dir, TimeMs(clock::wall_ms())) else { continue };
-        let outcome = handle(&ledger, own_key, confirmed, &orders).await.map_err(|error| with_causes(&error));
+        if let Err(error) = watch.step(&ledger).await {
+            tracing::error!(rate_limited = true, %error, "cannot check whether the ledger has forked");
+        }
+        let Some(Request { sent, action }) = files::take_request(&dir, TimeMs(clock::system_ms())) else { continue };
+        let outcome = match action {
+            Action::Recover { is_forced, confirmed } => {
+                handle(&ledger, &account_key, is_forced, confirmed, &orders).await.map(Reply::Plan)
+            }
+            Action::Accept(name) => {
+                let accepted = fork_watch::accept(&ledger, name).await;
+                accepted.map(|()| Reply::Accepted { must_restart: ledger.branch().is_ledger_abandoned() })
+            }
+        };
+        let outcome = outcome.map_err(|error| with_causes(&error));
         if let Err(error) = tokio::task::block_in_place(|| files::answer(&dir, sent, outcome)) {
             tracing::error!(%error, "cannot answer `mesh30k node recover`");
         }
@@ -66,18 +89,31 @@ fn with_causes(error: &(dyn Error + 'static)) -> String {
 
 async fn handle(
     ledger: &LedgerHandle,
-    own_key: PublicKey,
+    account_key: &SecretKey,
+    is_forced: bool,
     confirmed: Option<RecoveryPlan>,
     orders: &mpsc::Sender<RecoveryOrder>,
 ) -> Result<RecoveryPlan, RecoverError> {
-    wait_for_stall(ledger).await?;
-    let (me, plan) = survey(ledger, own_key).await?.plan()?;
+    if !is_forced {
+        wait_for_stall(ledger).await?;
+        let round = ledger.read(query::tip)?.round;
+        fork_watch::compare(ledger).await?;
+        if ledger.branch().has_ended(round) {
+            return Err(Refusal::AlreadyRecovered.into());
+        }
+    }
+    if ledger.branch().is_ledger_abandoned() {
+        return Err(RecoverError::Closed);
+    }
+    let (me, plan) = survey(ledger, account_key.public(), is_forced).await?.plan()?;
     let Some(confirmed) = confirmed else { return Ok(plan) };
-    if confirmed != plan {
+    if confirmed != plan && !is_forced {
         return Err(Refusal::Changed.into());
     }
     let (done, applied) = oneshot::channel();
-    orders.send(RecoveryOrder { me, height: plan.height, done }).await.map_err(|_| RecoverError::Closed)?;
+    let height = (!is_forced).then_some(plan.height);
+    let order = RecoveryOrder { me, height, account_key: account_key.clone(), done };
+    orders.send(order).await.map_err(|_| RecoverError::Closed)?;
     applied.await.map_err(|_| RecoverError::Closed)??;
     // The recovery is stored either way. Other members follow it only once the survivor has certified a block.
     tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.finals().changed()).await.ok();
@@ -103,11 +139,12 @@ async fn wait_for_stall(ledger: &LedgerHandle) -> Result<(), Refusal> {
 }
 
 /// Asks every other member for its last block.
-async fn survey(ledger: &LedgerHandle, own_validator_key: PublicKey) -> Result<StalledMesh, StateError> {
+async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bool) -> Result<StalledMesh, StateError> {
     let roster = ledger.roster();
     let control = ledger.control();
     let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
-    let others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
+    let mut others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
+    others.retain(|(node, _)| !ledger.branch().has_forked(*node));
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
         // A member that is connected but does not answer is not lost.
         let tip = ask_tip(control, peer).await.or_else(|| control.is_connected(&peer).then_some(Height(0)));
@@ -116,7 +153,9 @@ async fn survey(ledger: &LedgerHandle, own_validator_key: PublicKey) -> Result<S
     let reachable = tips.await.into_iter().flatten().collect();
     ledger.read(|state| {
         Ok(StalledMesh {
-            own_validator_key,
+            own_account_key,
+            own_validator_key: ledger.validator_key(),
+            is_forced,
             height: query::tip(state)?.height,
             members: query::members(state)?,
             validators: query::validator_set(state)?,
@@ -128,17 +167,24 @@ async fn survey(ledger: &LedgerHandle, own_validator_key: PublicKey) -> Result<S
 
 /// Applies a recovery and reports the outcome to the sender of the order. The global Raft group must not be running.
 pub(crate) async fn apply(ledger: &LedgerHandle, key: &SecretKey, order: RecoveryOrder) {
-    let RecoveryOrder { me, height, done } = order;
+    let RecoveryOrder { me, height, account_key, done } = order;
     // The receiver is gone only during shutdown.
-    done.send(recover(ledger, key, me, height).await).ok();
+    done.send(recover(ledger, key, &account_key, me, height).await).ok();
 }
 
-async fn recover(ledger: &LedgerHandle, key: &SecretKey, me: NodeId, height: Height) -> Result<(), RecoverError> {
-    if ledger.chain_status().tip.height != height {
+async fn recover(
+    ledger: &LedgerHandle,
+    key: &SecretKey,
+    account_key: &SecretKey,
+    me: NodeId,
+    planned_at: Option<Height>,
+) -> Result<(), RecoverError> {
+    let height = ledger.chain_status().tip.height;
+    if planned_at.is_some_and(|planned_at| planned_at != height) {
         return Err(Refusal::Changed.into());
     }
     let now = TimeMs(clock::wall_ms());
-    let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, now))?;
+    let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now))?;
     let (synced, on_disk) = oneshot::channel();
     ledger.store().flush(Box::new(move |result| drop(synced.send(result))));
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {
@@ -146,6 +192,9 @@ async fn recover(ledger: &LedgerHandle, key: &SecretKey, me: NodeId, height: Hei
     }
     for Finalized { stored, changes, transactions } in &retained {
         ledger.publish(stored, changes, transactions, false);
+    }
+    if let Err(error) = ledger.branch().adopt_applied(ledger.store()) {
+        crate::stop_process(&error);
     }
     ledger.clear_halt();
     ledger.refresh_roster();

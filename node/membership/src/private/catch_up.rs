@@ -35,7 +35,7 @@ pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
     }
 }
 
-/// Returns the greatest height that another member reports, or `None` if none answers.
+/// Returns the greatest height that another member on this branch reports, or `None` if none answers.
 async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<Height> {
     let request = Request::Check;
     let mut checks = FuturesUnordered::new();
@@ -46,7 +46,9 @@ async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<He
     while heights.len() < ANSWERS_WANTED
         && let Some(answer) = checks.next().await
     {
-        if let Ok(Response::Member { height, .. }) = answer {
+        if let Ok(Response::Member { height, branch, .. }) = answer
+            && branch == ledger.branch().id()
+        {
             heights.push(height);
         }
     }

@@ -110,7 +110,8 @@ impl Seating<'_> {
         }
         let needed = self.ledger.finals().borrow().height.0.saturating_sub(LAG_BLOCKS_MAX);
         let answer = Request::Check.send(self.control, peer, PROBE_TIMEOUT).await;
-        matches!(answer, Ok(Response::Member { height, can_vote: true }) if height.0 >= needed)
+        let own = self.ledger.branch().id();
+        matches!(answer, Ok(Response::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
     }
 
     async fn submit(&self, validators: Vec<NodeId>) {

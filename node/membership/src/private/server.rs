@@ -75,8 +75,9 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
 }
 
 fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
+    let branch = ledger.branch().id();
     if ledger.roster().node_of(peer).is_some() {
-        return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger) });
+        return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger), branch });
     }
     if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown) }
 }
@@ -88,6 +89,7 @@ fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
 /// Returns whether this node votes, or would vote if it were a validator.
 pub(super) fn can_vote(ledger: &LedgerHandle) -> bool {
     ledger.silent().or_else(|| ledger.halted()).or_else(|| ledger.disk().refusal()).is_none()
+        && ledger.read(query::tip).is_ok_and(|tip| !ledger.branch().has_ended(tip.round))
         && matches!(ledger.outdated(), Ok(None))
         && super::validator_key::is_outdated(ledger) == Ok(false)
 }

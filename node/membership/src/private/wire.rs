@@ -6,7 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
-use mesh30k_ledger::types::{Height, Round, TimeMs};
+use mesh30k_ledger::types::{Hash, Height, Round, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::lanes;
 
@@ -24,7 +24,7 @@ pub(super) enum Request {
 #[derive(Debug, BorshSerialize, BorshDeserialize)]
 pub(super) enum Response {
     /// The sender of a check is a member, so it may learn the state of the answering node.
-    Member { height: Height, can_vote: bool },
+    Member { height: Height, can_vote: bool, branch: Hash },
     /// The sender of a check is not a member.
     Unknown,
     /// The sender was removed from the mesh. Its keys can never join again. `round` counts the answering node's recoveries.

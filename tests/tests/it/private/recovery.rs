@@ -1,29 +1,66 @@
-//! `mesh30k node recover` after the validator majority of a private mesh is permanently lost.
+//! `mesh30k node recover`: who may recover a private mesh, and how the sides of a fork reunite.
 
 use mesh30k_tests::cli::unwrapped;
 
-use super::three_members;
+use super::{Member, three_members};
+
+#[track_caller]
+fn refuses(member: &Member, command: &str, code: i32, words: &str) {
+    let output = member.shell.run(&command.split(' ').collect::<Vec<_>>());
+    assert_eq!(output.code, Some(code), "{output:?}");
+    assert!(unwrapped(&output.stderr).contains(words), "{output:?}");
+}
 
 #[test]
-fn survivor_recovers_mesh_and_invites_new_member() {
-    let [mut ana, ben, cleo] = three_members();
-    let refused = ben.shell.run(&["node", "recover", "--yes"]);
-    assert_eq!(refused.code, Some(4), "{refused:?}");
-    assert!(unwrapped(&refused.stderr).contains("needs no recovery"), "{refused:?}");
+fn members_replace_their_lost_operator_by_consent() {
+    let [mut ana, ben, mut cleo] = three_members();
+    refuses(&ana, "node recover --yes", 4, "needs no recovery");
+    refuses(&ben, "node recover --force --yes", 4, "only an operator");
 
+    // After this invitation, ben has every block that cleo has.
+    cleo.node = None;
+    ana.invite("");
     ana.node = None;
-    drop(cleo);
-    let unconfirmed = ben.shell.run(&["node", "recover"]);
-    assert_eq!(unconfirmed.code, Some(1), "{unconfirmed:?}");
-    assert!(unwrapped(&unconfirmed.stderr).contains("new invitation: ana, cleo"), "{unconfirmed:?}");
-    let said = ben.shell.run_ok("node recover --yes");
-    assert_eq!(said.trim_end(), "recovered: ben is the only validator; removed ana, cleo");
-    ben.wait_members("ben alone", |members| matches!(members, [only] if only.is_validator && only.is_operator));
+    ben.prints("status", "node recover --force");
+    refuses(&ben, "node recover --force", 1, "stay members: ana, cleo");
+    let said = ben.shell.run_ok("node recover --force --yes");
+    assert_eq!(said.trim_end(), "recovered: ben is the only validator");
+    ben.wait_members("ben is an operator", |members| members[1].is_operator && members[1].is_validator);
+    ben.shell.run_ok("mesh member remove ana");
 
-    // The new member verifies the chain from the genesis, across the recovery.
-    let dan = ben.add("dan");
-    dan.run_remote_task("recovered");
+    cleo.resume();
+    cleo.prints("status", "node recover --accept ben");
+    cleo.wait_members("cleo has not followed", |members| members.len() == 3 && !members[1].is_operator);
+    cleo.shell.run_ok("node recover --accept ben --yes");
+    cleo.wait_members("cleo follows", |members| members.len() == 2 && members[0].is_operator);
 
     ana.resume();
-    ana.prints("status", "ben follows a `node recover` that has removed this machine");
+    ana.prints("status", "does not regard this machine as a member");
+}
+
+#[test]
+fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
+    let mut ana = Member::init("ana");
+    let mut ben = Member::new("ben");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+
+    // The sides run in turn, which has the effect of a partition.
+    ben.node = None;
+    ana.invite("");
+    ana.node = None;
+    ben.resume();
+    ben.prints("status", "mesh30k node recover");
+    ben.shell.run_ok("node recover --force --yes");
+    ben.prints("status", "may still run the old ledger");
+
+    ana.resume();
+    let stopped = ana.node.take().unwrap().ended();
+    assert!(unwrapped(&stopped.stderr).contains("branch has lost"), "{stopped:?}");
+    ana.resume();
+    ana.wait_members("ana follows", |members| matches!(members, [_, second] if second.is_validator));
+    ana.wait_ready();
+    ana.run_remote_task("reunited");
+    let mut entries = ana.dir().read_dir().unwrap();
+    assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
 }

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use clap::Args;
-use mesh30k_chain::member_recovery::{self, AskError, RecoveryPlan};
+use mesh30k_chain::member_recovery::{self, Action, AskError, RecoveryPlan, Reply};
 use mesh30k_config::Config;
 use mesh30k_ledger::types::MemberName;
 use mesh30k_node::Node;
@@ -17,10 +17,18 @@ use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::Output;
 
+const UNEXPECTED_REPLY: &str = "the node answered another request; run the command again";
+
 #[derive(Args)]
 pub(super) struct Takeover {
     #[command(flatten)]
     place: NodePlace,
+    /// Recover although validators are reachable, or although all operators are lost.
+    #[arg(long)]
+    force: bool,
+    /// Follow the recovery that this member follows, even if no operator made it.
+    #[arg(long, value_name = "MEMBER", conflicts_with = "force")]
+    accept: Option<MemberName>,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -37,13 +45,22 @@ impl Takeover {
             )
         );
         let was_running = folder.holder().is_some();
+        if let Some(name) = &self.accept {
+            let start = folder.start_command();
+            ensure!(was_running, UsageError(format!("the node is not running; start it with `{start}`")));
+            return self.follow(&folder, name);
+        }
         let plan = if was_running {
             self.recover(&folder, &|| folder.holder().is_some())?
         } else {
             with_node(config, |is_running| self.recover(&folder, is_running))?
         };
         let mut out = Output::new(&plan);
-        out.line(format!("recovered: {} is the only validator; removed {}", plan.survivor, list(&plan.removed)));
+        out.line(format!("recovered: {} is the only validator", plan.survivor));
+        if plan.becomes_operator {
+            out.note(format_args!("On each other member, run `mesh30k node recover --accept {}`.", plan.survivor));
+        }
+        out.note("Remove each machine that is permanently lost with `mesh30k mesh member remove NAME`.");
         if !was_running {
             out.note(format_args!("Start the node with `{}`.", folder.start_command()));
         }
@@ -53,10 +70,29 @@ impl Takeover {
         Ok(out)
     }
 
+    fn follow(&self, folder: &NodeDir, name: &MemberName) -> Result<Output> {
+        note(format_args!("This machine will follow the ledger of {name}, and trust the operators on that ledger."));
+        note(format_args!("Blocks that {name} does not have are set aside."));
+        ensure!(
+            self.yes || is_confirmed("Accept that ledger?")?,
+            "nothing was changed; to accept without a question, pass --yes"
+        );
+        let reply = send(folder, Action::Accept(name.clone()), &|| folder.holder().is_some())?;
+        let Reply::Accepted { must_restart } = reply else { bail!(UNEXPECTED_REPLY) };
+        let mut out = Output::new(&serde_json::json!({ "follows": name, "must_restart": must_restart }));
+        out.line(format!("accepted: this machine follows {name}"));
+        if must_restart {
+            let start = folder.start_command();
+            out.note(format_args!("The node stops to set its ledger aside. Unless it is a service, run `{start}`."));
+        }
+        Ok(out)
+    }
+
     fn recover(&self, folder: &NodeDir, is_running: &dyn Fn() -> bool) -> Result<RecoveryPlan> {
-        let ask = |confirmed| match member_recovery::ask(folder.path(), confirmed, is_running) {
-            Err(AskError::Refused(reason)) => Err(anyhow::Error::from(RefusedError(reason))),
-            answer => answer.map_err(anyhow::Error::from),
+        let ask = |confirmed| -> Result<RecoveryPlan> {
+            let action = Action::Recover { is_forced: self.force, confirmed };
+            let Reply::Plan(plan) = send(folder, action, is_running)? else { bail!(UNEXPECTED_REPLY) };
+            Ok(plan)
         };
         note("Checking that the mesh has stopped, and which members are reachable...");
         let plan = ask(None)?;
@@ -66,6 +102,13 @@ impl Takeover {
             "nothing was changed; to recover without a question, pass --yes"
         );
         ask(Some(plan))
+    }
+}
+
+fn send(folder: &NodeDir, action: Action, is_running: &dyn Fn() -> bool) -> Result<Reply> {
+    match member_recovery::ask(folder.path(), action, is_running) {
+        Err(AskError::Refused(reason)) => Err(RefusedError(reason).into()),
+        answer => Ok(answer?),
     }
 }
 
@@ -91,16 +134,20 @@ fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T
 }
 
 fn describe(plan: &RecoveryPlan) {
-    let RecoveryPlan { height, survivor, becomes_operator, removed, followers } = plan;
-    note(format_args!("The mesh has stopped at block {height}, and too few validators are reachable. Recovery will:"));
+    let RecoveryPlan { height, survivor, becomes_operator, replaced, .. } = plan;
+    note(format_args!("This machine is at block {height}. Recovery will:"));
     let operator = if *becomes_operator { ", and an operator" } else { "" };
     note(format_args!("- make {survivor} the only validator{operator}"));
-    note(format_args!("- remove these members, which then need a new invitation: {}", list(removed)));
-    if !followers.is_empty() {
-        note(format_args!("- keep these members, which follow automatically: {}", list(followers)));
+    if !replaced.is_empty() {
+        note(format_args!("- take the seats of these validators, which stay members: {}", list(replaced)));
     }
-    note(format_args!("- keep every block that {survivor} has; blocks that only other machines have are lost"));
-    note("This cannot be undone. If a missing validator is only switched off, start it instead.");
+    note(format_args!("- keep every block that {survivor} has, and undo later ones, including removals of members"));
+    note(if *becomes_operator {
+        "Each other member must accept this. An operator that returns overrules it, unless you have removed it."
+    } else {
+        "The other members follow when they next reach this machine."
+    });
+    note("If a missing validator is only switched off, start it instead.");
 }
 
 fn list(names: &[MemberName]) -> String {

@@ -40,8 +40,8 @@ pub enum MemberRecoveryError {
     State(#[from] StateError),
 }
 
-/// Makes the member `me` the only validator and removes the other validators from the mesh. `key` is the member's
-/// validator key. The global Raft group must not be running.
+/// Makes the member `me` the only validator. `key` is the member's validator key, and `account_key` signs the
+/// recovery. The global Raft group must not be running.
 ///
 /// The blocks in a validator's Raft log become final first, because they may be final on other members. They are
 /// returned. Their votes bypass the sign log. This is safe, because the single write that stores them also ends their
@@ -53,9 +53,10 @@ pub fn recover_as_member(
     store: &LedgerStore,
     me: NodeId,
     key: &SecretKey,
+    account_key: &SecretKey,
     now: TimeMs,
 ) -> Result<Vec<Finalized>, MemberRecoveryError> {
-    let survivor = query::member(store, me)?.filter(|member| member.validator_key == key.public());
+    let survivor = query::member(store, me)?.filter(|member| member.account_key == account_key.public());
     let survivor = survivor.ok_or(MemberRecoveryError::NotMember)?;
     let tip = query::tip(store)?;
     let base = store.block(tip.height)?.filter(|stored| stored.commitment.state_root == tip.state_root);
@@ -75,7 +76,8 @@ pub fn recover_as_member(
         }
     }
     let results = retained.iter().map(|kept| BlockResult::of(&kept.stored.certificate)).collect();
-    let recovery = MemberRecovery::sign(store, (base.certificate, base.commitment), results, survivor, key)?;
+    let recovery =
+        MemberRecovery::sign(store, (base.certificate, base.commitment), results, survivor, key.public(), account_key)?;
     if !recovery.applies_to(&state)? {
         return Err(MemberRecoveryError::NotMember);
     }

@@ -4,7 +4,7 @@
 //! [`apply_restart`] applies the restart command that the operators build from those statements. The signed formats and
 //! their checks are in the `restart` module.
 //!
-//! A private mesh needs neither statements nor operators: one member calls [`recover_as_member`].
+//! A private mesh needs no statements: one member calls [`recover_as_member`], and the others apply the fork choice.
 
 mod apply;
 mod member;

@@ -163,14 +163,15 @@ fn replay(genesis: &Genesis, peer: &LedgerStore, last: Height) -> LedgerStore {
     store
 }
 
-/// Asserts that neither an outsider nor the removed member 3 can make anyone on `peer`'s chain follow a recovery.
+/// Asserts that an outsider cannot sign a recovery, and that the plain member 3 cannot pose as an operator.
 fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
     let mut changes = peer.validator_set_changes().unwrap();
     let height = changes.pop().unwrap().restart_terms().unwrap().base.height;
     let state = replay(genesis, peer, height);
     let base = peer.block(height).unwrap().unwrap();
     let sign = |member: MemberRecord, key: &SecretKey| {
-        MemberRecovery::sign(&state, (base.certificate.clone(), base.commitment), Vec::new(), member, key).unwrap()
+        let certified = (base.certificate.clone(), base.commitment);
+        MemberRecovery::sign(&state, certified, Vec::new(), member, validator_key(9).public(), key).unwrap()
     };
     let verifies = |recovery: MemberRecovery| {
         Authority::led_by(genesis, &changes).unwrap().pass(&ValidatorSetChange::Recovery(Box::new(recovery))).is_ok()
@@ -178,8 +179,13 @@ fn assert_only_members_recover(genesis: &Genesis, peer: &LedgerStore) {
     let third = query::member(&state, NodeId(3)).unwrap().unwrap();
     let outsider = key("outsider", 0);
     assert!(!verifies(sign(third.clone(), &outsider)));
-    assert!(!verifies(sign(MemberRecord { validator_key: outsider.public(), ..third.clone() }, &outsider)));
-    let stale = sign(third, &validator_key(3));
+    assert!(!verifies(sign(MemberRecord { account_key: outsider.public(), ..third.clone() }, &outsider)));
+    let stale = sign(third, &key("host", 3));
+    let mut posing = stale.clone();
+    posing.operators.operators.keys.push(key("host", 3).public());
+    assert!(!stale.is_by_operator() && !verifies(posing));
+    let restored_founder = sign(query::member(&state, NodeId(1)).unwrap().unwrap(), &key("host", 1));
+    assert!(restored_founder.is_by_operator() && verifies(restored_founder));
     assert!(stale.applies_to(&state).unwrap() && !stale.applies_to(peer).unwrap());
     assert!(verifies(stale));
 }
@@ -252,8 +258,8 @@ fn surviving_validator_recovers_with_its_ordered_blocks() {
         let genesis = &mesh.scene.world.common.genesis;
         let store = mesh.store(2);
         let members: Vec<u64> = query::members(&store).unwrap().iter().map(|member| member.node.0).collect();
-        assert_eq!(members, [2, 4]);
-        assert_eq!(query::operators(&store).unwrap().keys, [key("host", 2).public()]);
+        assert_eq!(members, [1, 2, 3, 4]);
+        assert_eq!(query::operators(&store).unwrap().keys, [1, 2].map(|member| key("host", member).public()));
         replay(genesis, &store, query::tip(&store).unwrap().height);
         comes_back(genesis, &store);
         assert_only_members_recover(genesis, &store);

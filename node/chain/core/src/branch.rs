@@ -1,0 +1,124 @@
+//! Branches of a private mesh's chain.
+//!
+//! A recovery replaces the validators without their votes, so they may continue the old chain elsewhere. Only a
+//! recovery can fork the chain in this way. The list of its recoveries therefore identifies a branch.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::types::{BlockId, Hash, Height, NodeId, Round};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use serde::{Deserialize, Serialize};
+
+/// The summary of a verified recovery.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, Serialize, Deserialize)]
+pub struct BranchPoint {
+    /// The hash of the signed terms.
+    pub recovery: Hash,
+    /// The round that the recovery starts.
+    pub round: Round,
+    /// The survivor's account key.
+    pub signer: PublicKey,
+    /// Whether the survivor was an operator after the base block.
+    pub is_by_operator: bool,
+    /// The last block that the old validators certified.
+    pub base: Height,
+    /// The last block that the recovery keeps.
+    pub last: Height,
+    /// The blocks from `base` to `last`.
+    pub kept: Vec<BlockId>,
+    /// The validators that lost their seats.
+    pub replaced: Vec<NodeId>,
+}
+
+impl BranchPoint {
+    /// Summarises `change`, or returns `None` if it is not a recovery.
+    #[must_use]
+    pub fn of(change: &ValidatorSetChange) -> Option<Self> {
+        let ValidatorSetChange::Recovery(recovery) = change else { return None };
+        let terms = &recovery.terms;
+        let retained = terms.retained.iter().map(|result| result.block);
+        Some(Self {
+            recovery: terms.signing_hash(),
+            round: terms.round,
+            signer: recovery.survivor.account_key,
+            is_by_operator: recovery.is_by_operator(),
+            base: terms.base.height,
+            last: terms.last().height,
+            kept: std::iter::once(terms.base.block).chain(retained).collect(),
+            replaced: recovery.replaced.clone(),
+        })
+    }
+}
+
+/// The recoveries of a chain, oldest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Branch(pub Vec<BranchPoint>);
+
+impl Branch {
+    /// Returns the branch of a chain with these validator-set changes.
+    #[must_use]
+    pub fn of(changes: &[ValidatorSetChange]) -> Self {
+        Self(changes.iter().filter_map(BranchPoint::of).collect())
+    }
+
+    /// Returns a hash that is equal on two nodes exactly if they follow the same branch.
+    #[must_use]
+    pub fn id(&self) -> Hash {
+        Hash::of(&encode(&self.0))
+    }
+
+    /// Returns the branch with the first `count` recoveries.
+    #[must_use]
+    pub fn prefix(&self, count: usize) -> Self {
+        Self(self.0.iter().take(count).cloned().collect())
+    }
+
+    /// Returns the prefix that has this id. It may be the whole branch.
+    #[must_use]
+    pub fn prefix_with_id(&self, id: Hash) -> Option<Self> {
+        (0..=self.0.len()).rev().map(|count| self.prefix(count)).find(|prefix| prefix.id() == id)
+    }
+
+    /// Returns the number of recoveries that both branches have.
+    #[must_use]
+    pub fn shared_with(&self, other: &Self) -> usize {
+        self.0.iter().zip(&other.0).take_while(|(own, theirs)| own == theirs).count()
+    }
+
+    /// Returns the recovery that ends `round`.
+    #[must_use]
+    pub fn end_of(&self, round: Round) -> Option<&BranchPoint> {
+        self.0.iter().find(|point| point.round > round)
+    }
+
+    /// Returns whether the recovery that ends `round` leaves out this block.
+    #[must_use]
+    pub fn drops(&self, round: Round, height: Height, block: BlockId) -> bool {
+        self.end_of(round).is_some_and(|end| height >= end.base && !end.kept.contains(&block))
+    }
+
+    /// Returns `false` if `change` is a recovery that does not belong to this branch.
+    #[must_use]
+    pub fn admits(&self, change: &ValidatorSetChange) -> bool {
+        BranchPoint::of(change).is_none_or(|point| self.0.contains(&point))
+    }
+}
+
+/// What a node says about its own chain. It carries no proof.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct BranchStatus {
+    /// The [id](Branch::id) of the branch that the node follows.
+    pub branch: Hash,
+    /// The last final block.
+    pub height: Height,
+    /// The operator keys after that block.
+    pub operators: Vec<PublicKey>,
+}
+
+impl BranchStatus {
+    /// Returns whether the node has a later block than the recovery's base, at which the signer is not an operator.
+    pub(crate) fn disowns(&self, point: &BranchPoint) -> bool {
+        self.height > point.base && !self.operators.contains(&point.signer)
+    }
+}

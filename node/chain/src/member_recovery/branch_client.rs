@@ -1,0 +1,86 @@
+//! Fetches and verifies the branch of a peer.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mesh30k_chain_core::{Branch, BranchPoint, BranchStatus, PeerBranch};
+use mesh30k_ledger::authority::Authority;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Epoch, Round};
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::lanes;
+
+use crate::handle::LedgerHandle;
+use crate::validator_set_proof;
+use crate::wire::{SyncAnswer, SyncRequest};
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
+const STATUS_BYTES_MAX: usize = 4 << 10;
+/// Timeout for all validator-set proofs of one peer.
+const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of recoveries that one peer can make this node hold.
+const RECOVERIES_MAX: usize = 1_024;
+/// The distances at which to look for an epoch that both branches share. Most forks are recent.
+const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
+
+/// Returns what `peer` says about its chain, or `None` if it does not answer.
+pub(super) async fn ask_status(control: &Control, peer: PeerId) -> Option<BranchStatus> {
+    let request = Bytes::from(encode(&SyncRequest::Branch));
+    let answer = control.request(peer, lanes::SYNC, request, STATUS_TIMEOUT).await.ok()?;
+    match decode(&answer, STATUS_BYTES_MAX) {
+        Ok(SyncAnswer::Branch(status)) => Some(status),
+        _ => None,
+    }
+}
+
+/// Returns the branch that `status` names, or `None` if `peer` does not prove it.
+pub(super) async fn fetch(
+    ledger: &LedgerHandle,
+    peer: PeerId,
+    status: BranchStatus,
+) -> Result<Option<PeerBranch>, StateError> {
+    let own = ledger.branch().record().branch;
+    let is_operator = ledger.is_operator(&peer)?;
+    if let Some(branch) = own.prefix_with_id(status.branch) {
+        return Ok(Some(PeerBranch { branch, status, is_operator, extends_own_chain: false }));
+    }
+    let here = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+    let mut starts = vec![ledger.authority(here)?];
+    for back in EPOCHS_BACK {
+        starts.push(ledger.authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?);
+    }
+    starts.dedup_by_key(|start| start.place());
+    let search = async {
+        for start in starts {
+            let extends_own_chain = start.place() == here;
+            let proven = prove(ledger.control(), peer, &own, start).await;
+            if let Some(branch) = proven.filter(|branch| branch.id() == status.branch) {
+                return Some(PeerBranch { branch, status, is_operator, extends_own_chain });
+            }
+        }
+        None
+    };
+    Ok(tokio::time::timeout(PROOF_TIMEOUT, search).await.ok().flatten())
+}
+
+/// Verifies the peer's validator-set changes after `authority`, which is a validator set of the branch `own`.
+async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Authority) -> Option<Branch> {
+    let (_, round) = authority.place();
+    let mut points: Vec<BranchPoint> = own.0.iter().filter(|point| point.round <= round).cloned().collect();
+    while points.len() <= RECOVERIES_MAX {
+        let known = authority.place();
+        let shown = validator_set_proof::ask(control, peer, known).await?;
+        authority = shown.verify(authority).ok()?;
+        let verified = shown.validator_set_changes.iter().skip_while(|change| change.leads_to() <= known);
+        points.extend(verified.filter_map(BranchPoint::of));
+        if shown.certificate.is_some() {
+            return Some(Branch(points));
+        }
+        if authority.place() == known {
+            break;
+        }
+    }
+    None
+}

@@ -1,0 +1,214 @@
+//! The branch that this node follows. It is stored outside the database, because it outlives an abandoned ledger.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore};
+use mesh30k_config::datadir::{DataDir, DataDirError};
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_keys::identity::{IdentityError, replace_validator_key};
+use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::types::{Hash, NodeId, Round};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use mesh30k_runtime::private_file::{self, FileError};
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::halt_path;
+
+const BRANCH_FILE: &str = "branch.json";
+
+/// The contents of the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct BranchRecord {
+    /// The accepted recoveries. The ledger may not have reached all of them yet.
+    pub(super) branch: Branch,
+    /// The first recovery of each branch that this node has left.
+    pub(super) abandoned: Vec<Hash>,
+    pub(super) invited: Option<InvitedBranch>,
+    /// The members that may still validate another branch, because they have not been seen on this one.
+    pub(super) unconfirmed: BTreeSet<NodeId>,
+    /// The directory to which the next start must move the ledger.
+    pub(super) set_aside_as: Option<String>,
+    /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
+    pub(super) contacts: Vec<String>,
+}
+
+impl BranchRecord {
+    pub(super) fn switch_to(&mut self, branch: Branch) {
+        let shared = self.branch.shared_with(&branch);
+        self.abandoned.extend(self.branch.0.get(shared).map(|point| point.recovery));
+        self.unconfirmed.extend(branch.0.iter().skip(shared).flat_map(|point| point.replaced.iter().copied()));
+        self.branch = branch;
+    }
+}
+
+/// The branch that this node follows. On a public network it is always empty.
+pub struct BranchStore {
+    path: PathBuf,
+    record: watch::Sender<BranchRecord>,
+    /// A warning for each member that was on another branch at the last comparison.
+    forks: ArcSwap<BTreeMap<NodeId, String>>,
+}
+
+impl BranchStore {
+    pub(crate) fn open(dir: &Path) -> Self {
+        let path = dir.join(BRANCH_FILE);
+        Self { record: watch::Sender::new(load(&path)), path, forks: ArcSwap::default() }
+    }
+
+    /// Returns the id of the branch.
+    #[must_use]
+    pub fn id(&self) -> Hash {
+        self.record.borrow().branch.id()
+    }
+
+    /// Returns whether the ledger is on a losing branch, so that the node must stop.
+    #[must_use]
+    pub fn is_ledger_abandoned(&self) -> bool {
+        self.record.borrow().set_aside_as.is_some()
+    }
+
+    /// Returns whether the member `node` was on another branch at the last comparison.
+    #[must_use]
+    pub fn has_forked(&self, node: NodeId) -> bool {
+        self.forks.load().contains_key(&node)
+    }
+
+    /// Describes a fork that has not been resolved, in the form `problem; advice`.
+    #[must_use]
+    pub fn fork_warning(&self) -> Option<String> {
+        self.forks.load().values().next().cloned()
+    }
+
+    /// Returns whether a recovery has replaced the validator `node`, which has not been seen on this branch since.
+    #[must_use]
+    pub fn is_unconfirmed(&self, node: NodeId) -> bool {
+        self.record.borrow().unconfirmed.contains(&node)
+    }
+
+    /// Returns whether an accepted recovery ends `round`. This node must then not vote in it.
+    #[must_use]
+    pub fn has_ended(&self, round: Round) -> bool {
+        self.is_ledger_abandoned() || self.record.borrow().branch.end_of(round).is_some()
+    }
+
+    /// Waits until [`Self::has_ended`] holds.
+    pub(crate) async fn ended(&self, round: Round) {
+        let mut changes = self.record.subscribe();
+        while !self.has_ended(round) && changes.changed().await.is_ok() {}
+    }
+
+    pub(crate) fn admits(&self, change: &ValidatorSetChange) -> bool {
+        self.record.borrow().branch.admits(change)
+    }
+
+    pub(crate) fn drops(&self, header: &Header) -> bool {
+        self.record.borrow().branch.drops(header.round, header.height, header.id())
+    }
+
+    /// Accepts the recoveries that the ledger has already applied, such as this node's own.
+    pub(crate) fn adopt_applied(&self, store: &LedgerStore) -> Result<(), StoreError> {
+        let applied = Branch::of(&store.validator_set_changes()?);
+        self.update(|record| {
+            if !record.branch.0.starts_with(&applied.0) {
+                record.switch_to(applied);
+            }
+        });
+        Ok(())
+    }
+
+    pub(super) fn record(&self) -> BranchRecord {
+        self.record.borrow().clone()
+    }
+
+    /// Changes the record. If it cannot be saved, the node compares the branches again after a restart.
+    pub(super) fn update(&self, change: impl FnOnce(&mut BranchRecord)) {
+        self.record.send_if_modified(|record| {
+            let before = record.clone();
+            change(record);
+            let has_changed = *record != before;
+            if has_changed && let Err(error) = private_file::save(&self.path, &*record) {
+                tracing::error!(%error, "cannot save which recoveries this node follows");
+            }
+            has_changed
+        });
+    }
+
+    pub(super) fn set_forks(&self, forks: BTreeMap<NodeId, String>) {
+        self.forks.store(Arc::new(forks));
+    }
+}
+
+/// A damaged file does not stop the node, because the ledger has the applied recoveries and the peers have the rest.
+fn load(path: &Path) -> BranchRecord {
+    private_file::load_or_move_aside(path).unwrap_or_else(|error| {
+        tracing::error!(%error, "continuing with the recoveries in the ledger");
+        BranchRecord::default()
+    })
+}
+
+/// The reason why an abandoned ledger cannot be set aside. The next start continues the work.
+#[derive(Debug, thiserror::Error)]
+pub enum SetAsideError {
+    #[error(transparent)]
+    DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error(transparent)]
+    File(#[from] FileError),
+}
+
+/// Moves the ledger into a subdirectory if it has lost a fork. Call this before loading the keys and the database.
+/// Returns additional bootstrap addresses.
+///
+/// The node also gets a new validator key. With the old one, it would vote again in the epochs that it replays.
+///
+/// # Errors
+/// Returns a [`SetAsideError`].
+pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsideError> {
+    let path = data.path().join(BRANCH_FILE);
+    let mut record = load(&path);
+    if let Some(name) = record.set_aside_as.take() {
+        replace_validator_key(&data.keys())?;
+        data.move_ledger_to(&name, &halt_path(data.path()))?;
+        private_file::save(&path, &record)?;
+        tracing::warn!(directory = %name, "set the abandoned ledger aside; syncing the winning branch");
+    }
+    Ok(record.contacts)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use mesh30k_keys::identity::NodeIdentity;
+
+    use super::*;
+
+    #[test]
+    fn abandoned_ledger_is_kept_and_its_validator_key_is_retired() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = DataDir::open(dir.path()).unwrap();
+        let validator_key = || NodeIdentity::load_or_create(&data.keys()).unwrap().validator().public();
+        let old_key = validator_key();
+        fs::write(data.db().join("CURRENT"), "old").unwrap();
+        fs::write(data.sign_log(), "votes").unwrap();
+        data.mark_database_created().unwrap();
+        set_aside_abandoned_ledger(&data).unwrap();
+        assert_eq!(validator_key(), old_key);
+
+        // The second pass is a start after a crash that left the request in the file.
+        for _ in 0..2 {
+            BranchStore::open(dir.path()).update(|record| record.set_aside_as = Some("aside".to_owned()));
+            set_aside_abandoned_ledger(&data).unwrap();
+            assert_eq!(fs::read_to_string(dir.path().join("aside/db/CURRENT")).unwrap(), "old");
+        }
+        assert_ne!(validator_key(), old_key);
+        assert!(!data.sign_log().exists() && !BranchStore::open(dir.path()).is_ledger_abandoned());
+        drop(data);
+        DataDir::open(dir.path()).unwrap();
+    }
+}

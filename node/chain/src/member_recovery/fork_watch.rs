@@ -1,0 +1,187 @@
+//! Fork detection: compares this node's branch with its peers', and follows the winner.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+use mesh30k_chain_core::{Branch, BranchStatus, ForkChoice, ForkVerdict};
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::{Height, MemberName, TimeMs};
+use mesh30k_p2p::PeerId;
+use mesh30k_runtime::clock;
+
+use super::branch_client::{ask_status, fetch};
+use super::plan::Refusal;
+use super::service::RecoverError;
+use crate::handle::LedgerHandle;
+
+/// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
+const HEALTHY_INTERVAL_MS: u64 = 15_000;
+/// Interval of the comparison while no blocks arrive, or while a peer is on another branch.
+const TROUBLED_INTERVAL_MS: u64 = 3_000;
+/// An idle ledger makes a block every 5 s.
+const SILENCE_MS: u64 = 6_000;
+/// Maximum number of addresses that outlive an abandoned ledger.
+const CONTACTS_MAX: usize = 32;
+
+/// Decides when to compare the branches.
+#[derive(Default)]
+pub(super) struct ForkWatch {
+    /// The members that were connected at the last step.
+    connected: BTreeSet<PeerId>,
+    compared_at: Option<TimeMs>,
+    has_disagreement: bool,
+}
+
+impl ForkWatch {
+    /// Compares the branches if that is due, or if a member has connected.
+    pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
+        // A block may have become final just after a recovery was accepted.
+        if drops_tip(ledger, &ledger.branch().record().branch)? {
+            follow(ledger, ledger.branch().record().branch)?;
+        }
+        let connected: BTreeSet<PeerId> = ledger.control().peers().iter().map(|info| info.peer).collect();
+        let has_arrival = !connected.is_subset(&self.connected);
+        self.connected = connected;
+        let is_silent = ledger.still_ms() >= SILENCE_MS || ledger.chain_status().tip.height == Height(0);
+        let interval_ms = if is_silent || self.has_disagreement { TROUBLED_INTERVAL_MS } else { HEALTHY_INTERVAL_MS };
+        if has_arrival || self.compared_at.is_none_or(|at| clock::monotonic().since_ms(at) >= interval_ms) {
+            self.has_disagreement = compare(ledger).await?;
+            self.compared_at = Some(clock::monotonic());
+        }
+        Ok(())
+    }
+}
+
+/// Applies the fork choice rule to all peers. Returns whether any of them names another branch.
+pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError> {
+    let record = ledger.branch().record();
+    let own_id = record.branch.id();
+    let roster = ledger.roster();
+    let mut witnesses = Vec::new();
+    let mut fetches = Vec::new();
+    let mut confirmed = BTreeSet::from_iter(roster.node_of(&ledger.control().local_peer_id()));
+    for (peer, status) in survey(ledger, &record.branch).await {
+        let node = roster.node_of(&peer);
+        if status.branch != own_id {
+            fetches.push(async move { (node, fetch(ledger, peer, status).await) });
+        } else if let Some(node) = node {
+            confirmed.insert(node);
+            witnesses.push(status);
+        }
+    }
+    ledger.branch().update(|record| record.unconfirmed.retain(|node| !confirmed.contains(node)));
+    let has_disagreement = !fetches.is_empty();
+    let others = join_all(fetches).await;
+    let BranchStatus { height, operators, .. } = ledger.branch_status()?;
+    let choice = ForkChoice {
+        own: &record.branch,
+        height,
+        operators: &operators,
+        abandoned: &record.abandoned,
+        invited: record.invited,
+        witnesses: &witnesses,
+    };
+    let members = ledger.read(query::members)?;
+    let mut forks = BTreeMap::new();
+    for (node, theirs) in others {
+        let Some(theirs) = theirs? else { continue };
+        let describe: fn(&MemberName) -> String = match choice.judge(&theirs) {
+            ForkVerdict::NoFork => continue,
+            ForkVerdict::Stay => losing_member_warning,
+            ForkVerdict::NeedsConsent => consent_warning,
+            ForkVerdict::Follow(branch) => {
+                follow(ledger, branch)?;
+                return Ok(true);
+            }
+        };
+        // A removed machine must not be able to ask for consent.
+        let member = members.iter().find(|member| Some(member.node) == node);
+        forks.extend(member.map(|member| (member.node, describe(&member.name))));
+    }
+    ledger.branch().set_forks(forks);
+    Ok(has_disagreement)
+}
+
+fn losing_member_warning(name: &MemberName) -> String {
+    format!(
+        "the ledger has forked, and member {name} does not follow this machine's branch; run `mesh30k status` on \
+         {name} to see why. To follow its branch instead, run `mesh30k node recover --accept {name}`"
+    )
+}
+
+fn consent_warning(name: &MemberName) -> String {
+    format!(
+        "member {name} follows a recovery that this machine cannot trace to a current operator; if you agree to that \
+         recovery, run `mesh30k node recover --accept {name}`. Otherwise an operator should remove {name}"
+    )
+}
+
+/// Asks the connected peers for their status. Guests may be members that joined while this node was away.
+async fn survey(ledger: &LedgerHandle, own: &Branch) -> Vec<(PeerId, BranchStatus)> {
+    let control = ledger.control();
+    let connected: BTreeSet<PeerId> = control.peers().into_iter().chain(control.guests()).map(|it| it.peer).collect();
+    let mut answers = ask_all(ledger, connected.clone()).await;
+    if answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
+        // Any member may know that the signer of the new recovery was removed, so dial the others too.
+        let mut others: BTreeSet<PeerId> = ledger.roster().nodes.values().map(|node| node.peer).collect();
+        others.retain(|peer| !connected.contains(peer) && *peer != control.local_peer_id());
+        answers.extend(ask_all(ledger, others).await);
+    }
+    answers
+}
+
+async fn ask_all(ledger: &LedgerHandle, peers: BTreeSet<PeerId>) -> Vec<(PeerId, BranchStatus)> {
+    let control = ledger.control();
+    let requests = peers.into_iter().map(|peer| async move { ask_status(control, peer).await.map(|it| (peer, it)) });
+    join_all(requests).await.into_iter().flatten().collect()
+}
+
+/// Follows the branch of the member `name`, because this node's owner says so.
+pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<(), RecoverError> {
+    let member = ledger.read(query::members)?.into_iter().find(|member| member.name == name);
+    let peer = member.and_then(|member| ledger.roster().peer_of(member.node));
+    let peer = peer.filter(|peer| *peer != ledger.control().local_peer_id());
+    let peer = peer.ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
+    let status = ask_status(ledger.control(), peer).await.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
+    let theirs = fetch(ledger, peer, status).await?.ok_or(Refusal::NoAnswer(name))?;
+    follow(ledger, theirs.branch)
+}
+
+fn drops_tip(ledger: &LedgerHandle, branch: &Branch) -> Result<bool, StateError> {
+    let tip = ledger.read(query::tip)?;
+    Ok(branch.drops(tip.round, tip.height, tip.block))
+}
+
+/// Makes `branch` this node's branch, and abandons the ledger if it cannot continue there.
+fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
+    if ledger.branch().is_ledger_abandoned() {
+        return Ok(());
+    }
+    let applied = Branch::of(&ledger.store().validator_set_changes()?);
+    let can_continue = branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)? && ledger.halted().is_none();
+    tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
+    let contacts = contacts(ledger);
+    ledger.branch().update(|record| {
+        record.switch_to(branch);
+        if !can_continue {
+            record.set_aside_as = Some(format!("abandoned-{}", clock::wall_ms()));
+            record.contacts = contacts;
+            record.invited = None;
+        }
+    });
+    ledger.branch().set_forks(BTreeMap::new());
+    Ok(())
+}
+
+/// Returns the addresses of the connected members.
+fn contacts(ledger: &LedgerHandle) -> Vec<String> {
+    let roster = ledger.roster();
+    let mut contacts = Vec::new();
+    for node in roster.nodes.values().filter(|node| ledger.control().is_connected(&node.peer)) {
+        let addresses = node.addresses().filter_map(|address| address.with_p2p(node.peer).ok());
+        contacts.extend(addresses.map(|address| address.to_string()));
+    }
+    contacts.truncate(CONTACTS_MAX);
+    contacts
+}
