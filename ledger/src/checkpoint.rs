@@ -7,11 +7,13 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 
+use borsh::{BorshDeserialize, BorshSerialize};
+
 use crate::finality::{Header, ValidatorSet};
 use crate::types::{BlockId, Epoch, Hash, Height, serde_as_text};
 
 /// A final block and the validator set that certified it. The text form is `HEIGHT:BLOCK:EPOCH:VALIDATORS`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Checkpoint {
     pub height: Height,
     pub block: BlockId,

@@ -7,12 +7,12 @@ use mesh30k_api::status::{AddressScope, Status};
 use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RevokeInvitation};
-use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_membership::private::{Contact, InvitationToken};
 use mesh30k_terminal::count;
 
 use super::mesh::member::{list_of, must_make_blocks};
+use super::network::checkpoint;
 use crate::exit::UsageError;
 use crate::render::Output;
 use crate::session::{OPERATOR_KEY, Session};
@@ -71,23 +71,28 @@ impl Invite {
         }
         let mut secret = [0; 16];
         getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot get random bytes: {error}"))?;
-        let token = InvitationToken {
-            context: ChainContext { chain: status.chain.parse()?, genesis: status.genesis },
-            secret,
-            // The ledger measures the limit in block time, which may be behind this node's clock.
-            expires: session.now()?.plus_ms(self.expires.ms).min(status.final_time.plus_ms(MAX_INVITATION_MS)),
-            is_temporary: self.temporary,
-            contacts: contacts(&status, &list.members),
-        };
-        if token.contacts.is_empty() {
+        let contacts = contacts(&status, &list.members);
+        if contacts.is_empty() {
             bail!("no member has an address at which a new machine could reach it; run `mesh30k doctor`");
         }
-        let key = token.secret_key().public();
-        let expires = token.expires;
+        let key = InvitationToken::key_of(&secret).public();
+        // The ledger measures the limit in block time, which may be behind this node's clock.
+        let expires = session.now()?.plus_ms(self.expires.ms).min(status.final_time.plus_ms(MAX_INVITATION_MS));
         let create = CreateInvitation { key, expires, uses, role };
         if session.submit(operator, Operation::CreateInvitation(create))?.is_none() {
             return Ok(Output::empty());
         }
+        let genesis = session.client()?.genesis()?;
+        let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
+        let token = InvitationToken {
+            context: genesis.context(),
+            secret,
+            expires,
+            is_temporary: self.temporary,
+            checkpoint,
+            branch: branch.id(),
+            contacts,
+        };
         let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
         out.line(&token);
         let machines = count(uses as usize, "machine");

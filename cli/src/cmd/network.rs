@@ -2,7 +2,7 @@
 //!
 //! The founders do not need to meet or share secrets: they exchange only files with public keys and signatures.
 
-mod checkpoint;
+pub(crate) mod checkpoint;
 mod founding;
 mod introduction;
 mod page;
@@ -186,7 +186,7 @@ impl Renew {
         network.protocol = self.protocol.unwrap_or(network.protocol);
         network.successor = self.successor.clone().or(network.successor.take());
         if !self.no_node {
-            let newest = checkpoint::newest(session, &network.genesis);
+            let newest = checkpoint::newest(session, &network.genesis).map(|(checkpoint, _)| checkpoint);
             network.checkpoint =
                 Some(newest.context("cannot fetch a new trusted checkpoint (use --no-node to keep the old one)")?);
         }

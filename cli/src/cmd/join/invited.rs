@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
+use mesh30k_chain::member_recovery::{InvitedBranch, record_invitation};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
 use mesh30k_ledger::genesis::Genesis;
@@ -61,7 +62,16 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
         known => wait_for_admission(launch, folder, token, known)?,
     };
     let members = BootstrapNode { name: "members".to_owned(), addresses: token.addresses().collect() };
-    Ok(NetworkFile::new(NetworkDescription::of(genesis, vec![members]))?)
+    let mut description = NetworkDescription::of(genesis, vec![members]);
+    description.checkpoint = match folder.network()? {
+        // A member may be on a losing branch. With a new checkpoint, it could not start and resolve the fork.
+        Some(saved) => saved.description().checkpoint.filter(|saved| *saved == token.checkpoint),
+        None => {
+            record_invitation(folder.path(), InvitedBranch { branch: token.branch, height: token.checkpoint.height })?;
+            Some(token.checkpoint)
+        }
+    };
+    Ok(NetworkFile::new(description)?)
 }
 
 /// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.

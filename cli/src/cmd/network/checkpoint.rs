@@ -1,6 +1,7 @@
 //! Fetches and confirms trusted checkpoints using the operator's own node.
 
 use anyhow::{Context as _, Result};
+use mesh30k_chain::member_recovery::Branch;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
@@ -9,12 +10,13 @@ use mesh30k_ledger::validator_set_change::{ValidatorSetChange, up_to};
 
 use crate::session::Session;
 
-/// Returns a trusted checkpoint for the node's latest final block.
-pub(super) fn newest(session: &Session, genesis: &Genesis) -> Result<Checkpoint> {
+/// Returns a trusted checkpoint for the node's latest final block, and the branch that contains it.
+pub(crate) fn newest(session: &Session, genesis: &Genesis) -> Result<(Checkpoint, Branch)> {
     let FinalityProof { header, validator_set_changes, .. } = tip(session, genesis)?;
-    let last = up_to(&validator_set_changes, header.epoch, header.round).last();
-    let validators = last.map_or(&genesis.validators, ValidatorSetChange::validators).hash();
-    Ok(Checkpoint { height: header.height, block: header.id(), epoch: header.epoch, validators })
+    let changes = up_to(&validator_set_changes, header.epoch, header.round);
+    let validators = changes.last().map_or(&genesis.validators, ValidatorSetChange::validators).hash();
+    let checkpoint = Checkpoint { height: header.height, block: header.id(), epoch: header.epoch, validators };
+    Ok((checkpoint, Branch::of(changes)))
 }
 
 /// Checks that the node's chain contains a checkpoint chosen by another operator.

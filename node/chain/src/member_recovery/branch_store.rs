@@ -150,6 +150,14 @@ fn load(path: &Path) -> BranchRecord {
     })
 }
 
+/// Binds the new node in `dir` to the chain of the operator that invited it.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn record_invitation(dir: &Path, invited: InvitedBranch) -> Result<(), FileError> {
+    private_file::save(&dir.join(BRANCH_FILE), &BranchRecord { invited: Some(invited), ..BranchRecord::default() })
+}
+
 /// The reason why an abandoned ledger cannot be set aside. The next start continues the work.
 #[derive(Debug, thiserror::Error)]
 pub enum SetAsideError {

@@ -78,12 +78,27 @@ impl Applicant<'_> {
                 let _ = control.add_address(contact.peer, address.clone());
             }
             checks.push(async {
-                Request::Check.send(control, contact.peer, CONTACT_TIMEOUT).await.map(|_| contact.peer)
+                Request::Check.send(control, contact.peer, CONTACT_TIMEOUT).await.map(|answer| (contact.peer, answer))
             });
         }
         let mut admission = Admission::Unreachable;
-        while let Some(checked) = checks.next().await {
-            let Ok(peer) = checked else { continue };
+        // A member on another branch than the inviter's may have forked, so it is asked last.
+        let mut on_other_branch = Vec::new();
+        loop {
+            let peer = match checks.next().await {
+                Some(Ok((peer, Response::Unknown { branch } | Response::Member { branch, .. })))
+                    if branch != self.token.branch =>
+                {
+                    on_other_branch.push(peer);
+                    continue;
+                }
+                Some(Ok((peer, _))) => peer,
+                Some(Err(_)) => continue,
+                None => match on_other_branch.pop() {
+                    Some(peer) => peer,
+                    None => break,
+                },
+            };
             match self.ask(control, peer).await {
                 // This member may not have the block with a new invitation yet, so ask the others too.
                 Ok(refused @ Admission::Refused(_)) => admission = refused,
@@ -116,7 +131,7 @@ impl Applicant<'_> {
             Response::Admitted(_) => Ok(Admission::Refused("the member belongs to another mesh".to_owned())),
             Response::Refused(reason) => Ok(Admission::Refused(reason)),
             Response::Removed { .. } => Ok(Admission::Removed),
-            Response::Member { .. } | Response::Unknown => Err(SendError::UnexpectedAnswer),
+            Response::Member { .. } | Response::Unknown { .. } => Err(SendError::UnexpectedAnswer),
         }
     }
 }

@@ -79,7 +79,7 @@ fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
     if ledger.roster().node_of(peer).is_some() {
         return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger), branch });
     }
-    if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown) }
+    if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown { branch }) }
 }
 
 fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {

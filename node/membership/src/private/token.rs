@@ -6,6 +6,7 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
@@ -30,6 +31,10 @@ pub struct InvitationToken {
     pub expires: TimeMs,
     /// Whether the invitation is for temporary members, which keep no files. Only the ledger's copy is binding.
     pub is_temporary: bool,
+    /// The inviter's last final block, which the new node's chain must contain.
+    pub checkpoint: Checkpoint,
+    /// The id of the inviter's branch. The new node follows its recoveries without asking for consent.
+    pub branch: Hash,
     /// At most [`Self::CONTACTS_MAX`] members.
     pub contacts: Vec<Contact>,
 }
@@ -60,6 +65,8 @@ struct Encoded {
     genesis: Hash,
     expires: TimeMs,
     is_temporary: bool,
+    checkpoint: Checkpoint,
+    branch: Hash,
     contacts: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
 }
 
@@ -78,7 +85,13 @@ impl InvitationToken {
     /// Returns the invitation's key. The ledger holds its public half.
     #[must_use]
     pub fn secret_key(&self) -> SecretKey {
-        SecretKey::from_seed(Hash::derive("mesh30k invitation key v1", &[&self.secret]).0)
+        Self::key_of(&self.secret)
+    }
+
+    /// Returns the key of the invitation with this secret.
+    #[must_use]
+    pub fn key_of(secret: &[u8; 16]) -> SecretKey {
+        SecretKey::from_seed(Hash::derive("mesh30k invitation key v1", &[secret.as_slice()]).0)
     }
 
     /// Returns the addresses of all contacts, each ending in `/p2p/PEER`.
@@ -94,10 +107,13 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 
 impl fmt::Display for InvitationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { context: ChainContext { chain, genesis }, secret, expires, is_temporary, .. } = *self;
+        let Self {
+            context: ChainContext { chain, genesis }, secret, expires, is_temporary, checkpoint, branch, ..
+        } = *self;
         let contact = |it: &Contact| (it.peer.to_bytes(), it.addresses.iter().map(Multiaddr::to_vec).collect());
         let contacts = self.contacts.iter().map(contact).collect();
-        let mut bytes = encode(&Encoded { secret, chain, genesis, expires, is_temporary, contacts });
+        let mut bytes =
+            encode(&Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, contacts });
         bytes.extend(checksum(&bytes));
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -120,7 +136,7 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let Encoded { secret, chain, genesis, expires, is_temporary, contacts } =
+        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, contacts } =
             decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let contact = |(peer, addresses): (Vec<u8>, Vec<Vec<u8>>)| {
             let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
@@ -132,6 +148,8 @@ impl FromStr for InvitationToken {
             secret,
             expires,
             is_temporary,
+            checkpoint,
+            branch,
             contacts: contacts.ok_or(TokenError::Format)?,
         })
     }
@@ -152,6 +170,8 @@ mod tests {
             secret: [seed; 16],
             expires: TimeMs(1_800_000_000_000),
             is_temporary: seed > 127,
+            checkpoint: format!("7:{0}:1:{0}", Hash([seed; 32])).parse().unwrap(),
+            branch: Hash::of(&[seed]),
             contacts: vec![Contact { peer, addresses }],
         }
     }

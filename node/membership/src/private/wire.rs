@@ -25,8 +25,8 @@ pub(super) enum Request {
 pub(super) enum Response {
     /// The sender of a check is a member, so it may learn the state of the answering node.
     Member { height: Height, can_vote: bool, branch: Hash },
-    /// The sender of a check is not a member.
-    Unknown,
+    /// The sender of a check is not a member on the answering node's branch.
+    Unknown { branch: Hash },
     /// The sender was removed from the mesh. Its keys can never join again. `round` counts the answering node's recoveries.
     Removed { round: Round },
     /// The applicant is a member.

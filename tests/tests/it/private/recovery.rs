@@ -34,6 +34,10 @@ fn members_replace_their_lost_operator_by_consent() {
     cleo.shell.run_ok("node recover --accept ben --yes");
     cleo.wait_members("cleo follows", |members| members.len() == 2 && members[0].is_operator);
 
+    // The token vouches for the recovery, so the new member needs no consent.
+    let dan = ben.add("dan");
+    dan.run_remote_task("recovered");
+
     ana.resume();
     ana.prints("status", "does not regard this machine as a member");
 }
