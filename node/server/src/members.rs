@@ -32,7 +32,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let mut seen = candidates(ledger, state.control())?;
     let roster = ledger.roster();
     seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
-    let needed = must_stay(&seen);
+    let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
     let relay = only_relay(&seen, &roster, state.control());
     ledger.read(|state| {
         let operators = query::operators(state)?;

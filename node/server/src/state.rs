@@ -123,6 +123,10 @@ impl ApiState {
         &self.0.control
     }
 
+    pub(super) fn removal(&self) -> &RemovalWatch {
+        &self.0.removal
+    }
+
     pub(super) fn has_forked(&self, node: NodeId) -> bool {
         self.0.removal.has_forked(node) || self.ledger().branch().has_forked(node)
     }

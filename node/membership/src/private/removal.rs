@@ -1,6 +1,6 @@
-//! Detects that this node was removed from the mesh, or that another member has recovered the mesh without it.
+//! Asks the other members whether this node still belongs to the mesh, and whether they can vote.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use futures::future::join_all;
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{Hash, NodeId, Round};
 use mesh30k_p2p::Control;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio_util::sync::CancellationToken;
 
-use super::server::was_removed;
+use super::server::{can_vote, was_removed};
 use super::wire::{Request, Response};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,25 +22,61 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// The members are asked when no block has arrived for this long. An idle ledger makes a block every 5 s.
 const SILENCE_MS: u64 = 6_000;
 /// The members are also asked at this interval, because both sides of a fork make blocks.
-const ASK_EVERY_MS: u64 = 60_000;
+const ASK_EVERY_MS: u64 = 15_000;
 
 /// What this node knows about its own removal. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct RemovalWatch {
     /// Cancelled once this node has been removed, or has abandoned its ledger.
     pub removed: CancellationToken,
-    forked: Arc<ArcSwap<BTreeSet<NodeId>>>,
+    standings: Arc<ArcSwap<BTreeMap<NodeId, Standing>>>,
+}
+
+/// What a member's answer to a check means for this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standing {
+    CanVote,
+    CannotVote,
+    /// The member does not regard this node as a member, but its word is not enough to stop this node.
+    Disputes,
+    /// This node was removed.
+    ConfirmsRemoval,
+}
+
+impl Standing {
+    /// Interprets an answer. `is_trusted` says whether the member may remove this node.
+    fn of(answer: &Response, is_trusted: bool, own_round: Round, own_branch: Hash) -> Option<Self> {
+        match answer {
+            Response::Member { can_vote: true, branch, .. } if *branch == own_branch => Some(Self::CanVote),
+            Response::Member { .. } => Some(Self::CannotVote),
+            Response::Removed { round } if is_trusted && *round >= own_round => Some(Self::ConfirmsRemoval),
+            Response::Removed { .. } => Some(Self::Disputes),
+            // On the same branch, the member has only not seen the admission yet.
+            Response::Unknown { branch } => (*branch != own_branch).then_some(Self::Disputes),
+            Response::Admitted(_) | Response::Refused(_) => None,
+        }
+    }
 }
 
 impl RemovalWatch {
-    /// Returns whether the member `node` follows a recovery that has removed this node. The node keeps running in that
-    /// case, because only its owner knows whether the recovery was a mistake.
+    /// Returns whether the member `node` says that this node is not a member. The node keeps running in that case,
+    /// because any member could say so.
     #[must_use]
     pub fn has_forked(&self, node: NodeId) -> bool {
-        self.forked.load().contains(&node)
+        self.standings.load().get(&node) == Some(&Standing::Disputes)
     }
 
-    /// Returns once this node's own ledger or another member says that this node was removed.
+    /// Returns the members that could not vote at the last check, for example because of a full disk. This node is
+    /// included if it cannot vote now.
+    #[must_use]
+    pub fn non_voting(&self, ledger: &LedgerHandle, control: &Control) -> BTreeSet<NodeId> {
+        let standings = self.standings.load_full();
+        let others = standings.iter().filter(|(_, standing)| **standing != Standing::CanVote).map(|(node, _)| *node);
+        let me = ledger.roster().node_of(&control.local_peer_id()).filter(|_| !can_vote(ledger));
+        others.chain(me).collect()
+    }
+
+    /// Returns once this node's own ledger or an operator says that this node was removed.
     pub(super) async fn run(&self, ledger: &LedgerHandle, control: &Control) {
         let mut finals = ledger.finals();
         let mut heard_at = clock::monotonic();
@@ -55,10 +91,12 @@ impl RemovalWatch {
             if finals.borrow_and_update().has_changed() {
                 heard_at = now;
             }
-            if now.since_ms(heard_at) >= SILENCE_MS || asked_at.is_none_or(|at| now.since_ms(at) >= ASK_EVERY_MS) {
+            let is_settled = self.standings.load().values().all(|standing| *standing == Standing::CanVote);
+            let interval_ms = if is_settled { ASK_EVERY_MS } else { SILENCE_MS };
+            if now.since_ms(heard_at) >= SILENCE_MS || asked_at.is_none_or(|at| now.since_ms(at) >= interval_ms) {
                 heard_at = now;
                 asked_at = Some(now);
-                if self.ask_members(ledger, control).await {
+                if self.ask_members(ledger, control).await.inspect_err(unreadable) == Ok(true) {
                     break;
                 }
             }
@@ -66,19 +104,41 @@ impl RemovalWatch {
         self.removed.cancel();
     }
 
-    /// Records the members that have forked, and returns whether a member on this node's chain has seen its removal.
-    async fn ask_members(&self, ledger: &LedgerHandle, control: &Control) -> bool {
-        let (Ok(tip), roster) = (ledger.read(query::tip), ledger.roster()) else { return false };
+    /// Records the members' answers, and returns whether one of them confirms this node's removal.
+    async fn ask_members(&self, ledger: &LedgerHandle, control: &Control) -> Result<bool, StateError> {
+        let roster = ledger.roster();
         let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
         let answers = join_all(others.map(|node| async move {
-            match Request::Check.send(control, node.peer, CHECK_TIMEOUT).await {
-                Ok(Response::Removed { round }) => Some((node.record.id, round)),
-                _ => None,
-            }
+            (node.record.id, node.peer, Request::Check.send(control, node.peer, CHECK_TIMEOUT).await)
         }));
-        let (same_chain, forked): (Vec<_>, Vec<_>) =
-            answers.await.into_iter().flatten().partition(|(_, round)| *round == tip.round);
-        self.forked.store(Arc::new(forked.into_iter().map(|(node, _)| node).collect()));
-        !same_chain.is_empty()
+        let answers = answers.await;
+        let me = roster.node_of(&control.local_peer_id());
+        let own_record = ledger.read(query::members)?.into_iter().find(|member| Some(member.node) == me);
+        // No operator takes part in the eviction of a temporary member, or in the last step of a validator's removal.
+        let expects_removal = own_record.is_some_and(|member| member.is_temporary || member.is_leaving);
+        let round = ledger.read(query::tip)?.round;
+        let mut standings = BTreeMap::new();
+        for (node, peer, answer) in answers {
+            let Ok(answer) = answer else { continue };
+            let is_trusted = expects_removal || ledger.is_operator(&peer)?;
+            standings.extend(Standing::of(&answer, is_trusted, round, ledger.branch().id()).map(|it| (node, it)));
+        }
+        let is_removed = standings.values().any(|standing| *standing == Standing::ConfirmsRemoval);
+        self.standings.store(Arc::new(standings));
+        Ok(is_removed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_member_cannot_stop_a_node_by_claiming_its_removal() {
+        let removed = |round, is_trusted| {
+            Standing::of(&Response::Removed { round: Round(round) }, is_trusted, Round(1), Hash::ZERO)
+        };
+        assert_eq!([removed(1, false), removed(0, true)], [Some(Standing::Disputes); 2]);
+        assert_eq!([removed(1, true), removed(2, true)], [Some(Standing::ConfirmsRemoval); 2]);
     }
 }

@@ -115,14 +115,17 @@ impl SeatPlanner {
 }
 
 /// Returns the online members whose loss would stop the mesh: the validators of a bare majority, and the only member
-/// that can relay for the others.
+/// that can relay for the others. The `non_voting` members are online, but cannot vote.
 #[must_use]
-pub fn must_stay(members: &[Candidate]) -> Vec<NodeId> {
+pub fn must_stay(members: &[Candidate], non_voting: &BTreeSet<NodeId>) -> Vec<NodeId> {
     let online = || members.iter().filter(|member| member.is_online);
     let seats = members.iter().filter(|member| member.is_validator).count();
-    let voting = online().filter(|member| member.is_validator).count();
+    let votes = |member: &Candidate| member.is_validator && !non_voting.contains(&member.node);
+    let voting = online().filter(|member| votes(member)).count();
+    let has_majority = voting.saturating_mul(2) > seats;
     let has_spare_vote = voting.saturating_sub(1).saturating_mul(2) > seats;
     let has_one_relay = online().filter(|member| member.is_reachable).count() == 1 && online().count() > 2;
-    let is_needed = |it: &&Candidate| (it.is_validator && !has_spare_vote) || (it.is_reachable && has_one_relay);
+    let is_seat_needed = |it: &Candidate| if has_majority { votes(it) && !has_spare_vote } else { it.is_validator };
+    let is_needed = |it: &&Candidate| is_seat_needed(it) || (it.is_reachable && has_one_relay);
     online().filter(is_needed).map(|member| member.node).collect()
 }

@@ -37,7 +37,7 @@ impl Mesh {
     }
 
     fn must_stay(&self) -> Vec<u64> {
-        must_stay(&self.members).iter().map(|node| node.0).collect()
+        must_stay(&self.members, &BTreeSet::new()).iter().map(|node| node.0).collect()
     }
 
     /// Advances the time in steps of one second, and returns the validators.
@@ -105,6 +105,15 @@ fn only_three_reachable_members_can_lose_any_one() {
         mesh.run(SEATED_MS);
         assert_eq!(mesh.must_stay(), needed, "{letters}");
     }
+}
+
+#[test]
+fn validator_that_cannot_vote_is_no_spare() {
+    let mut mesh = Mesh::of("rrr");
+    mesh.run(SEATED_MS);
+    let all = [0, 1, 2].map(NodeId);
+    assert_eq!(must_stay(&mesh.members, &BTreeSet::from([NodeId(2)])), [NodeId(0), NodeId(1)]);
+    assert_eq!(must_stay(&mesh.members, &BTreeSet::from(all)), all);
 }
 
 proptest! {
