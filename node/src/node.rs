@@ -104,8 +104,8 @@ pub enum NodeError {
     Removed(ChainId),
     /// This node's ledger is on the losing branch of a fork.
     #[error(
-        "the ledger of the mesh {0} has forked at a recovery, and this machine's branch has lost; run `mesh30k join` to \
-         follow the winning branch. The old ledger is kept in the data directory, in abandoned-*"
+        "the ledger of the mesh {0} has forked at a recovery, and this machine's branch has lost; run `mesh30k join` \
+         to follow the winning branch. The old ledger is kept in the data directory, in abandoned-*"
     )]
     LostFork(ChainId),
     #[error("cannot set the abandoned ledger aside")]

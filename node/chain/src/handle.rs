@@ -44,9 +44,9 @@ use mesh30k_runtime::{clock, lanes};
 use tokio::sync::{Notify, watch};
 
 use self::wallet::WalletState;
+use super::branch_store::BranchStore;
 use super::evidence::EvidenceStore;
 use super::halt;
-use super::member_recovery::BranchStore;
 use super::missed_votes::MissedVoteTracker;
 use super::recent::RecentFinals;
 use super::submission::Outbox;

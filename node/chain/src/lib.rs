@@ -32,6 +32,7 @@
 mod announcer;
 pub mod archive;
 pub mod base_services;
+mod branch_store;
 mod censorship;
 mod chain_gap;
 pub mod disk;

@@ -25,11 +25,11 @@ use mesh30k_runtime::telemetry::Metrics;
 use tokio::sync::mpsc;
 
 use super::announcer::Announcer;
+use super::branch_store::BranchStore;
 use super::epochs::Epochs;
 use super::evidence::EvidenceStore;
 use super::handle::evidence;
 use super::handle::{FinalBlockTip, HandleParts, LedgerHandle, halt_path};
-use super::member_recovery::BranchStore;
 use super::observer::{AnnouncementSink, FEED_MAX};
 use super::peers::Peers;
 use super::sponsor::{SponsorQueue, SponsorService};

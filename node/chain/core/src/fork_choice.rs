@@ -64,8 +64,8 @@ pub struct ForkChoice<'a> {
     pub abandoned: &'a [Hash],
     /// The inviter's chain. It binds the node until the node has caught up with it.
     pub invited: Option<InvitedBranch>,
-    /// What the other members on the node's branch say.
-    pub witnesses: &'a [BranchStatus],
+    /// The branches of all members that have answered.
+    pub witnesses: &'a [PeerBranch],
 }
 
 impl ForkChoice<'_> {
@@ -106,7 +106,9 @@ impl ForkChoice<'_> {
         let later = peer.branch.0.iter().enumerate().skip(vouched);
         // This node's ledger says nothing about the operators after the first recovery that it lacks.
         let trusted = later.take_while(|(index, point)| {
-            self.is_eligible(point) && (*index > shared || self.is_by_current_operator(peer, point))
+            let is_signer_known = *index > shared || self.knows_operator(peer, point);
+            let mut dissenters = self.witnesses.iter().filter(|it| it.branch.shared_with(&peer.branch) == *index);
+            is_signer_known && self.is_eligible(point) && !dissenters.any(|witness| witness.status.disowns(point))
         });
         vouched.saturating_add(trusted.count())
     }
@@ -116,10 +118,9 @@ impl ForkChoice<'_> {
         point.is_by_operator && keeps_invitation && !self.abandoned.contains(&point.recovery)
     }
 
-    fn is_by_current_operator(&self, peer: &PeerBranch, point: &BranchPoint) -> bool {
+    fn knows_operator(&self, peer: &PeerBranch, point: &BranchPoint) -> bool {
         let is_proof_newer = peer.extends_own_chain && self.height < point.base;
-        let is_disowned = self.witnesses.iter().any(|witness| witness.disowns(point));
-        (is_proof_newer || self.operators.contains(&point.signer)) && !is_disowned
+        is_proof_newer || self.operators.contains(&point.signer)
     }
 }
 

@@ -10,7 +10,7 @@ use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock;
 
 use super::LedgerHandle;
-use crate::member_recovery::BranchStore;
+use crate::branch_store::BranchStore;
 
 impl LedgerHandle {
     /// Returns the branch of a private mesh's chain that this node follows.

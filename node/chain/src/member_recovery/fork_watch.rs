@@ -58,21 +58,21 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
     let record = ledger.branch().record();
     let own_id = record.branch.id();
     let roster = ledger.roster();
+    let statuses = survey(ledger, &record.branch).await;
+    let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
+    let fetches = statuses.into_iter().map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
+    let fetched = join_all(fetches).await;
+    let mut others = Vec::new();
     let mut witnesses = Vec::new();
-    let mut fetches = Vec::new();
     let mut confirmed = BTreeSet::from_iter(roster.node_of(&ledger.control().local_peer_id()));
-    for (peer, status) in survey(ledger, &record.branch).await {
+    for (peer, theirs) in fetched {
+        let Some(theirs) = theirs? else { continue };
         let node = roster.node_of(&peer);
-        if status.branch != own_id {
-            fetches.push(async move { (node, fetch(ledger, peer, status).await) });
-        } else if let Some(node) = node {
-            confirmed.insert(node);
-            witnesses.push(status);
-        }
+        confirmed.extend(node.filter(|_| theirs.status.branch == own_id));
+        witnesses.extend(node.map(|_| theirs.clone()));
+        others.push((node, theirs));
     }
     ledger.branch().update(|record| record.unconfirmed.retain(|node| !confirmed.contains(node)));
-    let has_disagreement = !fetches.is_empty();
-    let others = join_all(fetches).await;
     let BranchStatus { height, operators, .. } = ledger.branch_status()?;
     let choice = ForkChoice {
         own: &record.branch,
@@ -85,7 +85,6 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
     let members = ledger.read(query::members)?;
     let mut forks = BTreeMap::new();
     for (node, theirs) in others {
-        let Some(theirs) = theirs? else { continue };
         let describe: fn(&MemberName) -> String = match choice.judge(&theirs) {
             ForkVerdict::NoFork => continue,
             ForkVerdict::Stay => losing_member_warning,
@@ -178,7 +177,8 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
 fn contacts(ledger: &LedgerHandle) -> Vec<String> {
     let roster = ledger.roster();
     let mut contacts = Vec::new();
-    for node in roster.nodes.values().filter(|node| ledger.control().is_connected(&node.peer)) {
+    let reachable = roster.nodes.values().filter(|node| node.record.service.is_reachable);
+    for node in reachable.filter(|node| ledger.control().is_connected(&node.peer)) {
         let addresses = node.addresses().filter_map(|address| address.with_p2p(node.peer).ok());
         contacts.extend(addresses.map(|address| address.to_string()));
     }

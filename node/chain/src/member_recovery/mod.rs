@@ -13,13 +13,12 @@
 //! [`set_aside_abandoned_ledger`] makes it sync the winning branch from the genesis.
 
 mod branch_client;
-mod branch_store;
 mod files;
 mod fork_watch;
 mod plan;
 mod service;
 
-pub use branch_store::{BranchStore, SetAsideError, record_invitation, set_aside_abandoned_ledger};
+pub use crate::branch_store::{BranchStore, SetAsideError, record_invitation, set_aside_abandoned_ledger};
 pub use files::{Action, AskError, Reply, ask};
 pub use mesh30k_chain_core::{Branch, InvitedBranch};
 pub use plan::RecoveryPlan;

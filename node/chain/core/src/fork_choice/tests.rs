@@ -47,8 +47,16 @@ fn recovery_by_plain_member_needs_consent() {
 #[test]
 fn member_that_missed_a_removal_does_not_follow_the_removed_operator() {
     let rogue = peer(&branch(&[(BEN, 10)]));
-    let witnesses = [BranchStatus { operators: vec![ANA], ..peer(&ORIGINAL).status }];
-    assert_eq!(ForkChoice { witnesses: &witnesses, ..node(&ORIGINAL, 5) }.judge(&rogue), NeedsConsent);
+    let judge = |theirs: &PeerBranch, witnessed: &Branch| {
+        let mut witness = peer(witnessed);
+        witness.status.operators = vec![ANA];
+        ForkChoice { witnesses: &[witness], ..node(&ORIGINAL, 5) }.judge(theirs)
+    };
+    assert_eq!(judge(&rogue, &ORIGINAL), NeedsConsent);
+    assert_eq!(judge(&rogue, &branch(&[(ANA, 20)])), NeedsConsent);
+    let appended = peer(&branch(&[(ANA, 8), (BEN, 10)]));
+    assert_eq!(judge(&appended, &appended.branch.prefix(1)), Follow(appended.branch.prefix(1)));
+    assert_eq!(judge(&rogue, &rogue.branch), Follow(rogue.branch.clone()), "the removal came after the recovery");
     assert_eq!(ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 50) }.judge(&rogue), NeedsConsent);
 }
 

@@ -22,22 +22,22 @@ const BRANCH_FILE: &str = "branch.json";
 
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct BranchRecord {
+pub(crate) struct BranchRecord {
     /// The accepted recoveries. The ledger may not have reached all of them yet.
-    pub(super) branch: Branch,
+    pub(crate) branch: Branch,
     /// The first recovery of each branch that this node has left.
-    pub(super) abandoned: Vec<Hash>,
-    pub(super) invited: Option<InvitedBranch>,
+    pub(crate) abandoned: Vec<Hash>,
+    pub(crate) invited: Option<InvitedBranch>,
     /// The members that may still validate another branch, because they have not been seen on this one.
-    pub(super) unconfirmed: BTreeSet<NodeId>,
+    pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// The directory to which the next start must move the ledger.
-    pub(super) set_aside_as: Option<String>,
+    pub(crate) set_aside_as: Option<String>,
     /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
-    pub(super) contacts: Vec<String>,
+    pub(crate) contacts: Vec<String>,
 }
 
 impl BranchRecord {
-    pub(super) fn switch_to(&mut self, branch: Branch) {
+    pub(crate) fn switch_to(&mut self, branch: Branch) {
         let shared = self.branch.shared_with(&branch);
         self.abandoned.extend(self.branch.0.get(shared).map(|point| point.recovery));
         self.unconfirmed.extend(branch.0.iter().skip(shared).flat_map(|point| point.replaced.iter().copied()));
@@ -120,12 +120,12 @@ impl BranchStore {
         Ok(())
     }
 
-    pub(super) fn record(&self) -> BranchRecord {
+    pub(crate) fn record(&self) -> BranchRecord {
         self.record.borrow().clone()
     }
 
     /// Changes the record. If it cannot be saved, the node compares the branches again after a restart.
-    pub(super) fn update(&self, change: impl FnOnce(&mut BranchRecord)) {
+    pub(crate) fn update(&self, change: impl FnOnce(&mut BranchRecord)) {
         self.record.send_if_modified(|record| {
             let before = record.clone();
             change(record);
@@ -137,7 +137,7 @@ impl BranchStore {
         });
     }
 
-    pub(super) fn set_forks(&self, forks: BTreeMap<NodeId, String>) {
+    pub(crate) fn set_forks(&self, forks: BTreeMap<NodeId, String>) {
         self.forks.store(Arc::new(forks));
     }
 }
