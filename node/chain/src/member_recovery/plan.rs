@@ -49,7 +49,7 @@ pub(super) enum Refusal {
     #[error("only an operator can recover the mesh; run `mesh30k node recover` on {0}")]
     OperatorReachable(MemberName),
     #[error(
-        "only an operator can recover the mesh; start one, or restore one from its backup. If all operators are \
+        "only an operator can recover the mesh; run `mesh30k node recover` on one. If all operators are \
          permanently lost, run `mesh30k node recover --force`, which each other member must then accept"
     )]
     NotOperator,

@@ -183,6 +183,10 @@ async fn recover(
     if planned_at.is_some_and(|planned_at| planned_at != height) {
         return Err(Refusal::Changed.into());
     }
+    // A recovery makes its signer an operator, so a plain member must never make one without being forced.
+    if planned_at.is_some() && !ledger.is_operator(&ledger.control().local_peer_id())? {
+        return Err(Refusal::NotOperator.into());
+    }
     let now = TimeMs(clock::wall_ms());
     let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now))?;
     let (synced, on_disk) = oneshot::channel();
