@@ -160,7 +160,7 @@ impl NodeDir {
         if let Some(own) = self.genesis()?.filter(|own| own.hash() != network.genesis().hash()) {
             return Err(self.other_network(&own).into());
         }
-        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         if !self.config_file().exists() {
             replace(&self.dir.join(GENESIS_FILE), &serde_json::to_string_pretty(network.genesis())?)?;
         }

@@ -149,7 +149,7 @@ impl Node {
         let region = config.node.region.parse::<Region>()?;
         let data = DataDir::open(&config.node.data_dir)?;
         let contacts = set_aside_abandoned_ledger(&data)?;
-        let identity = Arc::new(NodeIdentity::load_private(&data.keys(), config.node.group_readable_keys)?);
+        let identity = load_identity(config, &data)?;
         let metrics = Metrics::new()?;
         // Bind before joining, so that a port conflict does not waste a registration.
         let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
@@ -273,6 +273,10 @@ fn open_api(
     let member_key = genesis.kind().is_private().then(|| Arc::new(identity.account()));
     let starting = Starting::serve(&listener, hosts.clone(), "opening the database").map_err(unusable)?;
     Ok((listener, starting, ApiAccess { address, hosts, tokens, member_key }))
+}
+
+fn load_identity(config: &Config, data: &DataDir) -> Result<Arc<NodeIdentity>, IdentityError> {
+    NodeIdentity::load_private(&data.keys(), data.has_run(), config.node.group_readable_keys).map(Arc::new)
 }
 
 fn open_database(config: &Config, data: &DataDir) -> Result<Arc<RocksStore>, NodeError> {

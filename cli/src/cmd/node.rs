@@ -251,7 +251,7 @@ fn keys_of(config: &Config) -> Result<PathBuf> {
 }
 
 fn identity(config: &Config) -> Result<Output> {
-    let identity = NodeIdentity::load_or_create(&keys_of(config)?)?;
+    let identity = NodeIdentity::load(&keys_of(config)?)?;
     let row = IdentityRow {
         peer: identity.transport()?.public().to_peer_id().to_string(),
         account: KeyPolicy::single(identity.account().public()).account(),

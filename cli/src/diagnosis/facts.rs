@@ -77,9 +77,13 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn inspect(config: &Config) -> Self {
         let dir = datadir::keys_of(&config.node.data_dir);
-        let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE)).map_err(anyhow::Error::from);
-        let exposed = are_exposed(&dir, config.node.group_readable_keys).then_some(dir);
-        Self { account: key.map(|key| KeyPolicy::single(key.public()).account()), exposed }
+        let key = read_account_key(&dir.join(ACCOUNT_KEY_FILE));
+        match (key, are_exposed(&dir, config.node.group_readable_keys)) {
+            (Ok(key), Ok(is_exposed)) => {
+                Self { account: Ok(KeyPolicy::single(key.public()).account()), exposed: is_exposed.then_some(dir) }
+            }
+            (Err(error), _) | (_, Err(error)) => Self { account: Err(error.into()), exposed: None },
+        }
     }
 }
 

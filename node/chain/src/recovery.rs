@@ -96,7 +96,7 @@ impl Stopped {
 /// Returns [`RecoveryError`] if the node is not a validator, or if its logs or database cannot be used.
 pub fn state(config: &Config) -> Result<SignedStatement, RecoveryError> {
     let stopped = Stopped::open_public(config)?;
-    let key = NodeIdentity::load_or_create(&stopped.data.keys())?.validator();
+    let key = NodeIdentity::load(&stopped.data.keys())?.validator();
     let store = &stopped.store;
     let epoch = query::epoch(store)?;
     let round = query::tip(store)?.round;

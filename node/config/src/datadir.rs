@@ -116,6 +116,7 @@ pub fn default_path(chain: &str, xdg_data_home: Option<&str>, home: Option<&str>
 pub struct DataDir {
     path: PathBuf,
     store_id: [u8; 32],
+    has_run: bool,
     /// The lock lasts as long as this file is open.
     _lock: File,
 }
@@ -129,13 +130,16 @@ impl DataDir {
         make_folder(path)?;
         let lock = lock(path)?;
         let store_id = load_or_create_store_id(path)?;
-        if path.join(DATABASE_MARKER).exists() && !has_database(path)? {
+        let marker = path.join(DATABASE_MARKER);
+        let is_marked = marker.try_exists();
+        let has_run = is_marked.map_err(|source| DataDirError::Io { action: "reading", path: marker, source })?;
+        if has_run && !has_database(path)? {
             return Err(DataDirError::DatabaseMissing { path: path.to_owned() });
         }
         for folder in FOLDERS {
             make_folder(&path.join(folder))?;
         }
-        Ok(Self { path: path.to_owned(), store_id, _lock: lock })
+        Ok(Self { path: path.to_owned(), store_id, has_run, _lock: lock })
     }
 
     /// Returns the directory's path.
@@ -148,6 +152,12 @@ impl DataDir {
     #[must_use]
     pub fn store_id(&self) -> [u8; 32] {
         self.store_id
+    }
+
+    /// Returns whether a node had run in this directory before it was opened. If so, a missing file is a lost file.
+    #[must_use]
+    pub fn has_run(&self) -> bool {
+        self.has_run
     }
 
     /// Returns the database directory.

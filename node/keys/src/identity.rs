@@ -4,6 +4,7 @@
 //! encrypted in the keystore, and only the CLI unlocks them.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
@@ -28,6 +29,9 @@ pub enum IdentityError {
     /// The file does not contain 64 hexadecimal digits.
     #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
     Damaged { path: PathBuf },
+    /// A node that has run before lacks a key. With a new one, it would be another node.
+    #[error("key file {path} is missing; restore it from a backup")]
+    Missing { path: PathBuf },
     /// Other users can access the key files.
     #[error(
         "key files are open to other users; run `chmod -R go= {dir}`, or set node.group_readable_keys = true if only \
@@ -57,6 +61,7 @@ pub struct NodeIdentity {
 pub const ACCOUNT_KEY_FILE: &str = "account.key";
 /// File name of the validator key, which signs votes.
 pub const VALIDATOR_KEY_FILE: &str = "validator.key";
+const TRANSPORT_KEY_FILE: &str = "transport.key";
 
 impl NodeIdentity {
     /// Loads the keys in `dir` and creates any that are missing, with mode 0600. Never overwrites an existing file.
@@ -69,23 +74,48 @@ impl NodeIdentity {
             action: "creating the directory",
             source,
         })?;
-        let account_seed = load_or_create_seed(&dir.join(ACCOUNT_KEY_FILE))?;
+        for name in [ACCOUNT_KEY_FILE, TRANSPORT_KEY_FILE, VALIDATOR_KEY_FILE] {
+            create_if_missing(&dir.join(name))?;
+        }
+        Self::load(dir)
+    }
+
+    /// Loads the keys in `dir`.
+    ///
+    /// # Errors
+    /// Returns an [`IdentityError`] if a file is missing, unreadable or damaged.
+    pub fn load(dir: &Path) -> Result<Self, IdentityError> {
+        let read = |name: &str| match read_seed(&dir.join(name)) {
+            Err(IdentityError::Io { path, source, .. }) if source.kind() == ErrorKind::NotFound => {
+                Err(IdentityError::Missing { path })
+            }
+            seed => seed,
+        };
+        let account_seed = read(ACCOUNT_KEY_FILE)?;
         Ok(Self {
-            transport_seed: load_or_create_seed(&dir.join("transport.key"))?,
+            transport_seed: read(TRANSPORT_KEY_FILE)?,
             host_keys: HostKeys::open(dir, &account_seed)?,
             account_seed,
-            validator_seed: load_or_create_seed(&dir.join(VALIDATOR_KEY_FILE))?,
+            validator_seed: read(VALIDATOR_KEY_FILE)?,
         })
     }
 
-    /// Like [`Self::load_or_create`], but also checks the file permissions. Use this to start a node.
+    /// Loads the keys in `dir`, and creates missing ones only if the node has never run.
+    ///
+    /// # Errors
+    /// Same as [`Self::load`] and [`Self::load_or_create`].
+    pub fn open(dir: &Path, has_run: bool) -> Result<Self, IdentityError> {
+        if has_run { Self::load(dir) } else { Self::load_or_create(dir) }
+    }
+
+    /// Like [`Self::open`], but also checks the file permissions. Use this to start a node.
     ///
     /// # Errors
     /// Also returns [`IdentityError::Exposed`]. Permissions are not fixed automatically, because the owner must learn
     /// that the keys may be compromised.
-    pub fn load_private(dir: &Path, allows_group: bool) -> Result<Self, IdentityError> {
-        let identity = Self::load_or_create(dir)?;
-        if are_exposed(dir, allows_group) {
+    pub fn load_private(dir: &Path, has_run: bool, allows_group: bool) -> Result<Self, IdentityError> {
+        let identity = Self::open(dir, has_run)?;
+        if are_exposed(dir, allows_group)? {
             return Err(IdentityError::Exposed { dir: dir.to_owned() });
         }
         Ok(identity)
@@ -137,12 +167,21 @@ impl NodeIdentity {
 
 /// Returns `true` if any key file in `dir` grants permissions to other users, or to its group unless
 /// `allows_group` is set.
-#[must_use]
-pub fn are_exposed(dir: &Path, allows_group: bool) -> bool {
+///
+/// # Errors
+/// Returns [`IdentityError::Io`] if the permissions cannot be read.
+pub fn are_exposed(dir: &Path, allows_group: bool) -> Result<bool, IdentityError> {
     let forbidden = if allows_group { 0o007 } else { 0o077 };
-    let files = dir.read_dir().into_iter().flatten().flatten().map(|file| file.path());
-    let mut keys = files.filter(|path| path.extension().is_some_and(|ending| ending == "key"));
-    keys.any(|path| path.metadata().is_ok_and(|file| file.permissions().mode() & forbidden != 0))
+    let io = |path: &Path, source| IdentityError::Io { path: path.to_owned(), action: "checking permissions", source };
+    for entry in dir.read_dir().map_err(|source| io(dir, source))? {
+        let path = entry.map_err(|source| io(dir, source))?.path();
+        if path.extension().is_some_and(|ending| ending == "key")
+            && path.metadata().map_err(|source| io(&path, source))?.permissions().mode() & forbidden != 0
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Reads a node's account key. The node's owner uses it to spend the node's earnings and to manage its offers.
@@ -166,14 +205,13 @@ pub fn replace_validator_key(dir: &Path) -> Result<(), IdentityError> {
     written.map_err(|source| IdentityError::Io { path, action: "replacing", source })
 }
 
-fn load_or_create_seed(path: &Path) -> Result<Zeroizing<[u8; 32]>, IdentityError> {
+fn create_if_missing(path: &Path) -> Result<(), IdentityError> {
     match read_seed(path) {
-        Err(IdentityError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+        Err(IdentityError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {
             let written = mesh30k_files::create(path, new_seed_text()?.as_bytes(), Access::Owner);
-            written.map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })?;
-            read_seed(path)
+            written.map_err(|source| IdentityError::Io { path: path.to_owned(), action: "creating", source })
         }
-        read => read,
+        read => read.map(drop),
     }
 }
 
@@ -218,6 +256,27 @@ mod tests {
     }
 
     #[test]
+    fn missing_key_is_named_and_not_replaced() {
+        for name in [ACCOUNT_KEY_FILE, TRANSPORT_KEY_FILE, VALIDATOR_KEY_FILE] {
+            let dir = tempfile::tempdir().unwrap();
+            let lost = dir.path().join(name);
+            NodeIdentity::open(dir.path(), false).unwrap();
+            fs::remove_file(&lost).unwrap();
+            let opened = NodeIdentity::open(dir.path(), true);
+            assert!(matches!(opened, Err(IdentityError::Missing { path }) if path == lost));
+            assert!(!lost.exists());
+        }
+    }
+
+    #[test]
+    fn unknown_permissions_are_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        assert!(are_exposed(&dir.path().join("absent"), false).is_err());
+        std::os::unix::fs::symlink("loop.key", dir.path().join("loop.key")).unwrap();
+        assert!(are_exposed(dir.path(), false).is_err());
+    }
+
+    #[test]
     fn damaged_key_file_is_rejected_and_kept() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("account.key");
@@ -229,11 +288,11 @@ mod tests {
     #[test]
     fn load_private_rejects_keys_readable_by_others() {
         let dir = tempfile::tempdir().unwrap();
-        NodeIdentity::load_private(dir.path(), false).unwrap();
+        NodeIdentity::load_private(dir.path(), false, false).unwrap();
         let cases = [(0o640, false, true), (0o660, true, false), (0o604, true, true), (0o400, false, false)];
         for (mode, allows_group, is_refused) in cases {
             fs::set_permissions(dir.path().join("validator.key"), fs::Permissions::from_mode(mode)).unwrap();
-            let refusal = NodeIdentity::load_private(dir.path(), allows_group).err();
+            let refusal = NodeIdentity::load_private(dir.path(), true, allows_group).err();
             assert_eq!(matches!(refusal, Some(IdentityError::Exposed { .. })), is_refused, "{mode:o}: {refusal:?}");
         }
     }

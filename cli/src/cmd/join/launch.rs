@@ -115,7 +115,7 @@ impl<'a> Launch<'a> {
         let region = RegionChoice::of(&layers)?.region;
         self.claim(folder, None)?;
         let data = DataDir::open(folder.path())?;
-        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         let registration = NodeRegistration {
             transport_key: identity.transport_key().public().0.to_vec(),
             host_key: identity.host_keys().newest().host().public(),

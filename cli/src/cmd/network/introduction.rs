@@ -113,7 +113,7 @@ impl Introduce {
 impl Machine {
     fn validator(self, region: Region) -> Result<Role> {
         let data = DataDir::open(&self.dir)?;
-        let identity = NodeIdentity::load_or_create(&data.keys())?;
+        let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         let node = NodeRegistration {
             transport_key: identity.transport_key().public().0.to_vec(),
             host_key: identity.host_keys().newest().host().public(),
@@ -133,7 +133,7 @@ impl Machine {
         if !keys.is_dir() {
             DataDir::open(&self.dir)?;
         }
-        let transport_key = NodeIdentity::load_or_create(&keys)?.transport_key().public();
+        let transport_key = NodeIdentity::load(&keys)?.transport_key().public();
         Ok(Role::Bootstrap { transport_key, addresses: self.addresses })
     }
 }

@@ -31,7 +31,7 @@ struct Rotated {
 }
 
 pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
-    let identity = NodeIdentity::load_or_create(keys)?;
+    let identity = NodeIdentity::load(keys)?;
     let node = LocalNode::find(config, &identity)?;
     let newest = identity.host_keys().newest();
     let row = node.as_ref().map(LocalNode::row).transpose()?;
