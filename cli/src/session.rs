@@ -67,7 +67,11 @@ pub(crate) struct Session {
 impl SessionArgs {
     /// Looks up the running local testnet, if there is one.
     pub(crate) fn open(self) -> Session {
-        let testnet = running::find();
+        // Most commands need no testnet, so they go on after a warning.
+        let testnet = running::find().unwrap_or_else(|error| {
+            note(format_args!("Warning: {error}"));
+            None
+        });
         let (client, members, written) = Default::default();
         Session { args: self, testnet, client, members, mode: WriteMode::Send, written }
     }

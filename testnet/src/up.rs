@@ -87,7 +87,7 @@ impl UpOptions {
 /// Fails if the options are invalid or the mesh does not start. With `once`, also fails if a demo step fails.
 pub fn run(options: &UpOptions) -> Result<()> {
     let size = options.size()?;
-    let other = running::find();
+    let other = running::find()?;
     if let Some(other) = other.as_ref().filter(|_| options.dir.is_none() && !options.once) {
         let pid = other.pid;
         let dir = other.dir.display();

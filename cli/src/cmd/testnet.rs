@@ -107,7 +107,7 @@ impl Testnet {
             })
             .map(|()| Output::empty()),
             Self::Down => down(),
-            Self::Status => Ok(status()),
+            Self::Status => status(),
             Self::Witness => mesh30k_testnet::witness::serve().map(|()| Output::empty()),
         }
     }
@@ -127,7 +127,7 @@ fn dashboard(layout: &Layout) -> Result<String> {
 }
 
 fn down() -> Result<Output> {
-    let Some(running) = running::find() else {
+    let Some(running) = running::find()? else {
         return Ok(Output::new(&json!({ "stopped": null })).with_line("no local testnet is running"));
     };
     running.end()?;
@@ -144,11 +144,11 @@ fn down() -> Result<Output> {
     Ok(out)
 }
 
-fn status() -> Output {
-    let Some(running) = running::find() else {
+fn status() -> Result<Output> {
+    let Some(running) = running::find()? else {
         let mut out = Output::new(&Vec::<NodeRow>::new());
         out.line("no local testnet is running; start one with `mesh30k testnet up`");
-        return out;
+        return Ok(out);
     };
     let rows = rows(&running);
     let mut out = Output::new(&rows);
@@ -173,7 +173,7 @@ fn status() -> Output {
         })
         .collect();
     out.table(&["node", "api", "role", "block", "leader", "agents", "peak KiB", "state"], &[3, 4, 5, 6], rows);
-    out
+    Ok(out)
 }
 
 fn rows(running: &RunningTestnet) -> Vec<NodeRow> {

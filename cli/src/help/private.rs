@@ -14,7 +14,7 @@ const PAYMENT: &str = "Payment";
 /// Returns whether the command line `words` asks for the short help, and would use a node of a private mesh.
 pub(super) fn applies(words: &[&str]) -> bool {
     let names_node = words.iter().any(|word| word.starts_with("--api")) || std::env::var_os("MESH30K_API").is_some();
-    if words.contains(&"help") || names_node || running::find().is_some() {
+    if words.contains(&"help") || names_node || !matches!(running::find(), Ok(None)) {
         return false;
     }
     // The help must also work if the node's files are damaged. It then shows everything.

@@ -20,6 +20,9 @@ pub enum RunningError {
     /// The user's data directory cannot be determined.
     #[error(transparent)]
     Home(#[from] DataDirError),
+    /// The discovery file is unreadable or damaged.
+    #[error("cannot tell from {path} whether a local testnet is running; if none is, delete the file")]
+    Read { path: PathBuf, source: io::Error },
     /// The discovery file or its directory cannot be written.
     #[error("writing {path}")]
     Write {
@@ -119,13 +122,21 @@ fn file() -> Result<PathBuf, RunningError> {
 }
 
 /// Returns the running testnet, if its driver is alive.
-#[must_use]
-pub fn find() -> Option<RunningTestnet> {
-    read(&file().ok()?).filter(RunningTestnet::is_alive)
+///
+/// # Errors
+/// [`RunningError::Read`] if the discovery file is unreadable or damaged.
+pub fn find() -> Result<Option<RunningTestnet>, RunningError> {
+    // A user without a home directory cannot have published a testnet.
+    let Ok(path) = file() else { return Ok(None) };
+    let running = read(&path).map_err(|source| RunningError::Read { path, source })?;
+    Ok(running.filter(RunningTestnet::is_alive))
 }
 
-fn read(path: &Path) -> Option<RunningTestnet> {
-    serde_json::from_str(&fs::read_to_string(path).ok()?).ok()
+fn read(path: &Path) -> io::Result<Option<RunningTestnet>> {
+    match fs::read(path) {
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => Ok(None),
+        bytes => Ok(Some(serde_json::from_slice(&bytes?)?)),
+    }
 }
 
 /// Publishes `running` in the discovery file until the returned guard is dropped.
@@ -162,7 +173,7 @@ impl AnnouncementGuard {
 
 impl Drop for AnnouncementGuard {
     fn drop(&mut self) {
-        let is_ours = read(&self.path).is_some_and(|running| running.dir == self.dir);
+        let is_ours = matches!(read(&self.path), Ok(Some(running)) if running.dir == self.dir);
         if is_ours
             && let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
@@ -183,6 +194,15 @@ mod tests {
         let passphrase_file = path.clone();
         let genesis = path.clone();
         RunningTestnet { pid, dir: path, api, keys, passphrase_file, genesis, nodes: Vec::new() }
+    }
+
+    #[test]
+    fn damaged_discovery_file_is_an_error() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("testnet.json");
+        assert!(read(&path).unwrap().is_none());
+        fs::write(&path, "{").unwrap();
+        assert!(read(&path).is_err());
     }
 
     #[test]
