@@ -141,7 +141,7 @@ impl JoinedNode {
     }
 
     fn exists(&self) -> bool {
-        self.folder.config_file().exists()
+        self.folder.config_file().exists() || self.folder.has_spare_copies()
     }
 
     /// Returns the error to show if the record names a data directory that no longer exists.
@@ -250,10 +250,25 @@ impl NodePlace {
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
         let config = folder.config_file();
         ensure!(
+            config.exists() || !folder.has_spare_copies(),
+            "{} is missing; to restore it, run `{}`",
+            config.display(),
+            folder.start_command()
+        );
+        ensure!(
             config.exists(),
             UsageError(format!("{} does not exist; select the directory of a node with --dir", config.display()))
         );
         Ok(config)
+    }
+
+    /// Like [`Self::config_file`], but first repairs the directory that contains the file.
+    pub(crate) fn repaired_config_file(&self) -> Result<PathBuf> {
+        let beside_config = self.config.as_ref().map(|config| config.with_file_name("."));
+        if let Some(folder) = JoinedNode::folder_or(beside_config.as_deref().or(self.dir.as_deref()))? {
+            crate::damage::repair(&folder)?;
+        }
+        self.config_file()
     }
 
     /// Returns the node's data directory.

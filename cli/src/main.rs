@@ -15,6 +15,7 @@ mod claim;
 mod cmd;
 mod confirm;
 mod content;
+mod damage;
 mod diagnosis;
 mod exit;
 mod failover;

@@ -75,6 +75,11 @@ impl NodeDir {
         datadir::keys_of(&self.dir).join(ACCOUNT_KEY_FILE)
     }
 
+    /// Returns whether a node has run here, so that missing files can be restored.
+    pub(crate) fn has_spare_copies(&self) -> bool {
+        self.dir.join(mesh30k_files::spare::DIR).is_dir()
+    }
+
     /// Returns the PID of the process that runs the node, if any.
     pub(crate) fn holder(&self) -> Option<u32> {
         datadir::holder(&self.dir)

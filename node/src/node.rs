@@ -275,8 +275,13 @@ fn open_api(
     Ok((listener, starting, ApiAccess { address, hosts, tokens, member_key }))
 }
 
-fn load_identity(config: &Config, data: &DataDir) -> Result<Arc<NodeIdentity>, IdentityError> {
-    NodeIdentity::load_private(&data.keys(), data.has_run(), config.node.group_readable_keys).map(Arc::new)
+/// Loads the keys, and makes spare copies of them and of the other small files.
+fn load_identity(config: &Config, data: &DataDir) -> Result<Arc<NodeIdentity>, NodeError> {
+    let identity = NodeIdentity::load_private(&data.keys(), data.has_run(), config.node.group_readable_keys)?;
+    for repair in data.protect()? {
+        tracing::warn!("{repair}");
+    }
+    Ok(Arc::new(identity))
 }
 
 fn open_database(config: &Config, data: &DataDir) -> Result<Arc<RocksStore>, NodeError> {

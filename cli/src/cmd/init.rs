@@ -41,6 +41,7 @@ impl Init {
         let launch = Launch::new(session, &self.node, self.name.clone(), false)?;
         let folder = NodeDir::of(self.node.dir.as_deref(), self.mesh)?;
         let folder = if self.node.dir.is_some() { folder } else { claim::own_or(folder)? };
+        crate::damage::repair(&folder)?;
         launch.warn_of_second_node(&folder, self.mesh);
         let genesis = match folder.genesis()? {
             Some(genesis) if genesis.chain == self.mesh && genesis.kind().is_private() => {

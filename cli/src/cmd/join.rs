@@ -24,6 +24,7 @@ pub(crate) use self::launch::Launch;
 use self::source::Source;
 use super::node::NodeArgs;
 use crate::claim;
+use crate::damage;
 use crate::diagnosis::checks;
 use crate::exit::UsageError;
 use crate::joined::JoinedNode;
@@ -64,6 +65,11 @@ pub(crate) struct Join {
 
 impl Join {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
+        if (self.network.is_none() || self.node.dir.is_some())
+            && let Some(folder) = JoinedNode::folder_or(self.node.dir.as_deref())?
+        {
+            damage::repair(&folder)?;
+        }
         if let Some(dir) = self.node.dir.as_deref().filter(|_| self.if_own)
             && !claim::is_served_here(&NodeDir::at(dir)?)?
         {
@@ -100,6 +106,7 @@ impl Join {
             (if dir.is_some() { folder } else { claim::own_or(folder)? }, network, Some(source))
         };
         screen.text(&format!("Joining {}", network.genesis().chain));
+        damage::repair(&folder)?;
         folder.check_network(&network)?;
         let known = folder.network()?;
         if known.is_none() && network.genesis().kind().is_private() {

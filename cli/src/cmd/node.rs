@@ -36,6 +36,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::recover::Recover;
 use crate::claim::{self, Claim};
+use crate::damage;
 use crate::exit::UsageError;
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
@@ -175,7 +176,7 @@ impl Node {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Init(args) => args.init(),
-            Self::Run { place, settings } => run_configured(&place.config_file()?, &settings),
+            Self::Run { place, settings } => run_configured(&place.repaired_config_file()?, &settings),
             Self::Identity { place } => identity(&layers(Some(&place.config_file()?), &[])?.finish()?),
             Self::Rotate { place } => {
                 let config = layers(Some(&place.config_file()?), &[])?.finish()?;
@@ -353,6 +354,7 @@ fn emulation(agents: &AgentSettings) -> Result<Emulation> {
 
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
 pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
+    damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;
     let emulation = emulation(&config.agents)?;
@@ -384,6 +386,13 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         ended
     });
     flush_log();
+    // Tasks may write to their journals until the runtime has stopped.
+    drop(runtime);
+    if ended.is_ok()
+        && let Err(error) = damage::write_inventory(&config.node.data_dir)
+    {
+        note(format_args!("Warning: the next start cannot check the sizes of the journals: {error}"));
+    }
     ended
 }
 

@@ -9,6 +9,7 @@
 //! DIR/db_made       empty marker, created with the database to detect its loss
 //! DIR/keys/         the node's unencrypted keys
 //! DIR/signlog       votes signed by this validator; never part of a backup
+//! DIR/spare.d/      checksummed copies of the small, irreplaceable files
 //! DIR/branch.json   the recoveries of a private mesh that this node follows
 //! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
@@ -22,7 +23,7 @@ use std::io::{ErrorKind, Read as _, Seek as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::Access;
+use mesh30k_files::{Access, spare};
 use rustix::fs::{FlockOperation, flock};
 
 /// Name of the configuration file in a node's directory.
@@ -71,6 +72,9 @@ pub enum DataDirError {
     /// The operating system's random number generator failed.
     #[error("cannot generate a random store ID: {reason}")]
     NoRandomness { reason: String },
+    /// A file cannot be compared with its spare copy, or restored from it.
+    #[error(transparent)]
+    Repair(#[from] spare::RepairError),
     /// A file system operation failed.
     #[error("{action} {path} failed")]
     Io {
@@ -158,6 +162,14 @@ impl DataDir {
     #[must_use]
     pub fn has_run(&self) -> bool {
         self.has_run
+    }
+
+    /// Brings the spare copies up to date; see [`spare::repair`].
+    ///
+    /// # Errors
+    /// [`DataDirError::Repair`].
+    pub fn protect(&self) -> Result<Vec<spare::Repair>, DataDirError> {
+        Ok(spare::repair(&self.path)?)
     }
 
     /// Returns the database directory.

@@ -12,6 +12,7 @@
 
 pub mod confined;
 pub mod journal;
+pub mod spare;
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
@@ -90,12 +91,34 @@ impl AtomicFile {
     }
 }
 
-/// Writes a file, replacing any file of that name.
+/// Writes a file, replacing any file of that name. Also updates its [`spare`] copy, if it has one.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn replace(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
-    AtomicFile::with(path, bytes, access)?.replace()
+    let atomic = AtomicFile::with(path, bytes, access)?;
+    spare::store(path, bytes)?;
+    atomic.replace()
+}
+
+/// Deletes a file, and its [`spare`] copy if it has one.
+///
+/// # Errors
+/// The file does not exist or cannot be deleted.
+pub fn remove(path: &Path) -> io::Result<()> {
+    spare::discard(path)?;
+    fs::remove_file(path)
+}
+
+/// Turns [`io::ErrorKind::NotFound`] into `None`.
+///
+/// # Errors
+/// Any other error in `result`.
+pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
 /// Writes a new file. Of several concurrent writers, exactly one succeeds.

@@ -15,6 +15,9 @@ use zeroize::Zeroizing;
 
 use crate::host_keys::HostKeys;
 
+const RESTORE_ADVICE: &str = "`mesh30k join` tries to restore it from its spare copy. If that has failed, run \
+                              `mesh30k node restore FILE --dir NEW` with a backup";
+
 /// An error in creating, reading or using a node's key file.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -27,10 +30,10 @@ pub enum IdentityError {
         source: std::io::Error,
     },
     /// The file does not contain 64 hexadecimal digits.
-    #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; restore it from a backup")]
+    #[error("key file {path} is damaged: it must contain 64 hexadecimal digits; {RESTORE_ADVICE}")]
     Damaged { path: PathBuf },
     /// A node that has run before lacks a key. With a new one, it would be another node.
-    #[error("key file {path} is missing; restore it from a backup")]
+    #[error("key file {path} is missing; {RESTORE_ADVICE}")]
     Missing { path: PathBuf },
     /// Other users can access the key files.
     #[error(

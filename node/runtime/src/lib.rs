@@ -23,6 +23,7 @@ pub mod clock;
 pub mod disk;
 pub mod hubs;
 pub mod lanes;
+pub mod losses;
 pub mod open_files;
 pub mod output;
 pub mod peer_budget;

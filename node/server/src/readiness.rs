@@ -118,6 +118,7 @@ impl ApiState {
             warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
         }
         warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
+        warnings.extend(about(Kind::Disk, mesh30k_runtime::losses::warning(self.ledger().disk().path())));
         warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
         warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
         let now = TimeMs(clock::wall_ms());

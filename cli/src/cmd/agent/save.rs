@@ -2,8 +2,8 @@
 
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 use anyhow::{Context as _, Result, bail};
 use mesh30k_api::agents::{AttachedRow, SAVED_AGENTS_MAX, SavedRow, definition_file};
@@ -107,7 +107,7 @@ fn undo(owner: &ApiClient, name: AgentName, file: &Path, previous: Option<&[u8]>
         Some(bytes) => private_file::replace(file, bytes).is_ok(),
         None => {
             owner.post::<_, Accepted>(&format!("/v1/agents/{name}/detach"), &()).is_ok()
-                || fs::remove_file(file).is_ok()
+                || mesh30k_files::remove(file).is_ok()
         }
     };
     note(match (is_undone, previous) {

@@ -32,6 +32,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     if !token.is_temporary {
         launch.screen.text(&format!("Joining {chain}"));
         let folder = launch.choose_folder(chain, Some(token.secret_key().public()))?;
+        crate::damage::repair(&folder)?;
         let network = apply(&launch, &folder, &token)?;
         return launch.run(folder, &network);
     }

@@ -133,7 +133,8 @@ impl Machine {
         if !keys.is_dir() {
             DataDir::open(&self.dir)?;
         }
-        let transport_key = NodeIdentity::load(&keys)?.transport_key().public();
+        let has_run = self.dir.join(mesh30k_files::spare::DIR).try_exists()?;
+        let transport_key = NodeIdentity::open(&keys, has_run)?.transport_key().public();
         Ok(Role::Bootstrap { transport_key, addresses: self.addresses })
     }
 }

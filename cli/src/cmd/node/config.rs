@@ -103,7 +103,8 @@ fn overwrite(file: &Path, text: &str) -> std::io::Result<()> {
     let next = AtomicFile::begin(&target, Access::Owner)?;
     next.file().set_permissions(fs::metadata(&target)?.permissions())?;
     next.file().write_all(text.as_bytes())?;
-    next.replace()
+    next.replace()?;
+    mesh30k_files::spare::refresh(file)
 }
 
 /// Fails unless a public network's node names the accounts that may run native jobs on it.

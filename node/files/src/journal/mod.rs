@@ -40,6 +40,9 @@ use self::line::Checksum;
 pub use self::reader::Reader;
 use crate::{Access, directory_of};
 
+/// The name of an empty file that is put beside a journal whose last records may be missing, as after a restore.
+pub const OUTDATED_MARKER: &str = "outdated";
+
 /// Maximum size of one record's JSON, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 

@@ -92,6 +92,7 @@ impl HostKeys {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             created => created.map_err(io)?,
         }
+        mesh30k_files::spare::refresh(&path).map_err(io)?;
         self.reload()?;
         Ok(self.newest())
     }

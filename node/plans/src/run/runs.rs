@@ -7,7 +7,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_files::journal::JournalError;
+use mesh30k_files::journal::{JournalError, OUTDATED_MARKER};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, RunState};
 use mesh30k_plans_core::program::Program;
@@ -181,7 +181,11 @@ impl Runs {
         });
         match restored {
             Ok((journal, plan)) => {
-                let (driver, inbox) = self.driver(id, plan, (journal, record), true);
+                let is_active = record.ended.is_none();
+                let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
+                if is_active {
+                    pause_if_outdated(&mut driver, &dir);
+                }
                 self.launch(driver, inbox, Some(Arc::clone(writing)));
             }
             Err(failure) => {
@@ -264,6 +268,22 @@ impl Runs {
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Run>> {
         self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Pauses a run whose journal may lack its last records, because it would repeat their effects.
+fn pause_if_outdated(driver: &mut Driver, dir: &Path) {
+    let marker = dir.join(OUTDATED_MARKER);
+    if matches!(marker.try_exists(), Ok(false)) {
+        return;
+    }
+    driver
+        .log("paused, because the journal was restored or truncated; later steps may already have run", Event::Paused);
+    driver.commit();
+    if driver.disk_problem().is_ok()
+        && let Err(error) = fs::remove_file(&marker)
+    {
+        tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
     }
 }
 

@@ -208,7 +208,7 @@ impl Store {
 
     fn remove(&self, records: &mut Records, hash: Hash) -> Result<(), PlanError> {
         for extension in [SIMULATION, RECORD] {
-            if let Err(error) = fs::remove_file(self.path(hash, extension))
+            if let Err(error) = mesh30k_files::remove(&self.path(hash, extension))
                 && error.kind() != io::ErrorKind::NotFound
             {
                 return Err(PlanError::Unavailable(format!("cannot delete plan {}: {error}", hash.short())));

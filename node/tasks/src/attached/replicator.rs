@@ -224,6 +224,11 @@ impl Replicator {
                 format!("restored while {silent} of the replica holders were unreachable; a newer version may exist");
             self.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "checkpoint at risk", reason);
         }
+        if from.is_none() {
+            let dir = self.ledger.disk().path().to_owned();
+            let loss = format!("no copy of the checkpoint of agent {agent} was found, so its state is now empty");
+            mesh30k_runtime::supervise::spawn_blocking("loss", move || mesh30k_runtime::losses::record(&dir, &loss));
+        }
         from.map(Some).ok_or(RepairError::Gone)
     }
 

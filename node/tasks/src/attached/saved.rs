@@ -72,7 +72,7 @@ impl SavedAgents {
     /// # Errors
     /// Fails if the file cannot be deleted.
     pub fn remove(&self, name: AgentName) -> io::Result<bool> {
-        match fs::remove_file(definition_file(&self.0.data_dir, name)) {
+        match mesh30k_files::remove(&definition_file(&self.0.data_dir, name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
             removed => removed.map(|()| true),
         }

@@ -1,0 +1,107 @@
+//! Finds, repairs and reports damaged files before a node starts.
+//!
+//! Small files have spare copies. Journals have none, and a truncated one looks like the result of a crash. So a node
+//! that stops cleanly leaves an inventory of their sizes, and the next start names each one that has shrunk.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::{Context as _, Result};
+use mesh30k_config::datadir::{self, DataDirError};
+use mesh30k_files::journal::OUTDATED_MARKER;
+use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present, spare};
+use mesh30k_runtime::losses;
+
+use crate::claim::{self, Claim};
+use crate::node_dir::NodeDir;
+use crate::output::note;
+
+const INVENTORY_FILE: &str = "spare.d/inventory.json";
+const RUNS_DIR: &str = "plans/runs";
+/// The directories that the inventory covers.
+const INVENTORIED: [&str; 3] = ["conversations", RUNS_DIR, "tasks"];
+
+/// File sizes in bytes, by path in the data directory.
+type Inventory = BTreeMap<PathBuf, u64>;
+
+/// Repairs a stopped node of this machine, so that its configuration can be read. Leaves any other directory alone.
+pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
+    let is_foreign = Claim::of(folder).is_ok() && claim::check(folder).is_err();
+    if is_foreign || !folder.has_spare_copies() {
+        return Ok(());
+    }
+    let dir = folder.path();
+    let _lock = match datadir::lock(dir) {
+        Err(DataDirError::InUse { .. }) => return Ok(()),
+        lock => lock?,
+    };
+    for repair in spare::repair(dir)? {
+        note(format_args!("Warning: {repair}."));
+    }
+    check_inventory(dir).with_context(|| format!("checking the journals in {}", dir.display()))
+}
+
+/// Records the sizes of the journals of a node that has just stopped.
+pub(crate) fn write_inventory(dir: &Path) -> io::Result<()> {
+    let mut inventory = Inventory::new();
+    let mut pending = Vec::from(INVENTORIED.map(PathBuf::from));
+    while let Some(folder) = pending.pop() {
+        for entry in if_present(fs::read_dir(dir.join(&folder)))?.into_iter().flatten() {
+            let entry = entry?;
+            let name = folder.join(entry.file_name());
+            let metadata = entry.metadata()?;
+            if metadata.is_dir() {
+                pending.push(name);
+            } else if !name.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
+                inventory.insert(name, metadata.len());
+            }
+        }
+    }
+    mesh30k_files::replace(&dir.join(INVENTORY_FILE), &serde_json::to_vec(&inventory)?, Access::Owner)
+}
+
+/// Reports the files that have shrunk, and deletes the inventory, which a running node makes obsolete.
+fn check_inventory(dir: &Path) -> io::Result<()> {
+    let path = dir.join(INVENTORY_FILE);
+    let Some(bytes) = if_present(fs::read(&path))? else { return Ok(()) };
+    let Ok(inventory) = serde_json::from_slice::<Inventory>(&bytes) else {
+        note(format_args!("Warning: {} is damaged, so the sizes of the journals were not checked.", path.display()));
+        return fs::remove_file(path);
+    };
+    for (name, old_bytes) in inventory {
+        let found_bytes = if_present(fs::metadata(dir.join(&name)))?.map_or(0, |found| found.len());
+        if found_bytes >= old_bytes {
+            continue;
+        }
+        let lost_bytes = old_bytes - found_bytes;
+        let loss = format!("{} lost {lost_bytes} of its {old_bytes} bytes while the node was stopped", name.display());
+        note(format_args!("Warning: {loss}."));
+        losses::record(dir, &loss);
+        if name.starts_with(RUNS_DIR) {
+            if_present(mesh30k_files::replace(&dir.join(name).with_file_name(OUTDATED_MARKER), &[], Access::Owner))?;
+        }
+    }
+    fs::remove_file(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn truncated_journal_is_reported_and_marks_its_run() {
+        let dir = tempfile::tempdir().unwrap();
+        let run = dir.path().join("plans/runs/1");
+        fs::create_dir_all(&run).unwrap();
+        fs::write(run.join("journal"), "a\nb\n").unwrap();
+        fs::create_dir(dir.path().join(spare::DIR)).unwrap();
+        for (content, is_lost) in [("a\nb\n", false), ("a\n", true)] {
+            write_inventory(dir.path()).unwrap();
+            fs::write(run.join("journal"), content).unwrap();
+            check_inventory(dir.path()).unwrap();
+            assert_eq!(losses::warning(dir.path()).is_some(), is_lost);
+            assert_eq!(run.join(OUTDATED_MARKER).exists(), is_lost);
+        }
+    }
+}
