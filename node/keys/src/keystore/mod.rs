@@ -11,6 +11,7 @@ mod name;
 mod passphrase;
 mod reference;
 mod rotation;
+mod sealed;
 mod store;
 
 pub use error::KeystoreError;
@@ -19,6 +20,7 @@ pub use name::KeyName;
 pub use passphrase::{PASSPHRASE_VARIABLE, Passphrase};
 pub use reference::KeyKind;
 pub use rotation::RotationLock;
+pub use sealed::{SealedError, SealedReader, SealedWriter};
 pub use store::{KeyEntry, Keystore, Unlocked};
 
 #[cfg(test)]

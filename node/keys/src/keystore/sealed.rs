@@ -1,0 +1,200 @@
+//! A stream of records with authenticated encryption, for backups.
+//!
+//! This is the STREAM construction over ChaCha20-Poly1305. Each stream has its own key, each record's nonce is its
+//! number, and an empty record ends the stream. A reader therefore detects changed, reordered and missing records.
+//! Without a passphrase, the key follows from the header: the stream detects damage, but is not secret.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+use chacha20poly1305::aead::{Aead as _, KeyInit as _};
+use chacha20poly1305::{ChaCha20Poly1305, Key, Nonce};
+use zeroize::Zeroizing;
+
+use super::kdf::Kdf;
+use super::passphrase::Passphrase;
+
+const MAGIC: &[u8] = b"mesh30k backup 2\n";
+/// Part of the format, unlike [`Kdf::standard`], which may change.
+const KDF: Kdf = Kdf { memory_kib: 19_456, passes: 2, lanes: 1 };
+const RECORD_BYTES_MAX: u32 = 64 << 20;
+
+/// Why a sealed stream cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum SealedError {
+    #[error("the file is damaged or is not a node backup")]
+    Damaged,
+    /// The first record of a stream with a passphrase fails its check.
+    #[error("the passphrase is wrong, or the file is damaged")]
+    Passphrase,
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
+/// Writes a sealed stream. It is valid only after [`Self::finish`].
+pub struct SealedWriter<W> {
+    out: W,
+    cipher: ChaCha20Poly1305,
+    records: u64,
+}
+
+impl<W: Write> SealedWriter<W> {
+    /// Writes the header.
+    ///
+    /// # Errors
+    /// `out` or the random number generator fails.
+    pub fn new(mut out: W, passphrase: Option<&Passphrase>) -> io::Result<Self> {
+        let mut salt = [0_u8; 32];
+        getrandom::fill(&mut salt).map_err(|error| io::Error::other(error.to_string()))?;
+        out.write_all(MAGIC)?;
+        out.write_all(&[u8::from(passphrase.is_some())])?;
+        out.write_all(&salt)?;
+        Ok(Self { out, cipher: cipher(passphrase, &salt)?, records: 0 })
+    }
+
+    /// Appends a record. An empty one is skipped.
+    ///
+    /// # Errors
+    /// The write fails, or the record exceeds 64 MiB.
+    pub fn push(&mut self, record: &[u8]) -> io::Result<()> {
+        if record.is_empty() { Ok(()) } else { self.seal(record) }
+    }
+
+    /// Ends the stream.
+    ///
+    /// # Errors
+    /// The write fails.
+    pub fn finish(mut self) -> io::Result<()> {
+        self.seal(&[])?;
+        self.out.flush()
+    }
+
+    fn seal(&mut self, record: &[u8]) -> io::Result<()> {
+        let too_large =
+            || io::Error::other(format!("a record has {} bytes, but the limit is {RECORD_BYTES_MAX}", record.len()));
+        let sealed = self.cipher.encrypt(&nonce(self.records), record).map_err(|_| too_large())?;
+        let bytes =
+            u32::try_from(sealed.len()).ok().filter(|bytes| *bytes <= RECORD_BYTES_MAX).ok_or_else(too_large)?;
+        self.records += 1;
+        self.out.write_all(&bytes.to_le_bytes())?;
+        self.out.write_all(&sealed)
+    }
+}
+
+/// Reads a sealed stream.
+pub struct SealedReader<R> {
+    input: R,
+    cipher: ChaCha20Poly1305,
+    has_passphrase: bool,
+    records: u64,
+}
+
+impl<R: Read> SealedReader<R> {
+    /// Reads the header, and calls `ask` if the stream needs a passphrase.
+    ///
+    /// # Errors
+    /// A [`SealedError`], or the error of `ask`.
+    pub fn open<E: From<SealedError>>(mut input: R, ask: impl FnOnce() -> Result<Passphrase, E>) -> Result<Self, E> {
+        let mut magic = [0_u8; MAGIC.len()];
+        let mut flag = [0_u8];
+        let mut salt = [0_u8; 32];
+        fill(&mut input, &mut magic)?;
+        fill(&mut input, &mut flag)?;
+        fill(&mut input, &mut salt)?;
+        let passphrase = match (magic.as_slice() == MAGIC, flag) {
+            (true, [0]) => None,
+            (true, [1]) => Some(ask()?),
+            _ => return Err(SealedError::Damaged.into()),
+        };
+        let cipher = cipher(passphrase.as_ref(), &salt).map_err(SealedError::Io)?;
+        Ok(Self { input, cipher, has_passphrase: passphrase.is_some(), records: 0 })
+    }
+
+    /// Returns whether the stream was sealed with a passphrase.
+    pub const fn has_passphrase(&self) -> bool {
+        self.has_passphrase
+    }
+
+    /// Returns the next record, or `None` at the verified end of the stream.
+    ///
+    /// # Errors
+    /// A [`SealedError`].
+    pub fn next_record(&mut self) -> Result<Option<Vec<u8>>, SealedError> {
+        let mut length = [0_u8; 4];
+        fill(&mut self.input, &mut length)?;
+        let bytes = u32::from_le_bytes(length);
+        if bytes > RECORD_BYTES_MAX {
+            return Err(SealedError::Damaged);
+        }
+        let mut sealed = vec![0_u8; bytes as usize];
+        fill(&mut self.input, &mut sealed)?;
+        let failure =
+            if self.has_passphrase && self.records == 0 { SealedError::Passphrase } else { SealedError::Damaged };
+        let record = self.cipher.decrypt(&nonce(self.records), sealed.as_slice()).map_err(|_| failure)?;
+        self.records += 1;
+        Ok((!record.is_empty()).then_some(record))
+    }
+}
+
+fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<(), SealedError> {
+    input.read_exact(buffer).map_err(|error| match error.kind() {
+        ErrorKind::UnexpectedEof => SealedError::Damaged,
+        _ => SealedError::Io(error),
+    })
+}
+
+fn cipher(passphrase: Option<&Passphrase>, salt: &[u8; 32]) -> io::Result<ChaCha20Poly1305> {
+    let key = match passphrase {
+        Some(passphrase) => KDF.derive(passphrase.as_bytes(), salt).map_err(io::Error::other)?,
+        None => Zeroizing::new(*salt),
+    };
+    Ok(ChaCha20Poly1305::new(Key::from_slice(&key[..])))
+}
+
+fn nonce(record: u64) -> Nonce {
+    let mut bytes = [0_u8; 12];
+    bytes[..8].copy_from_slice(&record.to_le_bytes());
+    Nonce::from(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sealed(passphrase: Option<&Passphrase>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        let mut writer = SealedWriter::new(&mut bytes, passphrase).unwrap();
+        writer.push(b"a").unwrap();
+        writer.push(b"b").unwrap();
+        writer.finish().unwrap();
+        bytes
+    }
+
+    fn opened(bytes: &[u8], passphrase: &str) -> Result<Vec<u8>, SealedError> {
+        let mut reader = SealedReader::open::<SealedError>(bytes, || Ok(Passphrase::new(passphrase).unwrap()))?;
+        let mut content = Vec::new();
+        while let Some(record) = reader.next_record()? {
+            content.extend(record);
+        }
+        Ok(content)
+    }
+
+    #[test]
+    fn every_bit_flip_and_truncation_is_detected() {
+        let whole = sealed(None);
+        assert_eq!(opened(&whole, "unused").unwrap(), b"ab");
+        for bit in 0..whole.len() * 8 {
+            let mut flipped = whole.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(opened(&flipped, "unused").is_err() && opened(&whole[..bit / 8], "unused").is_err(), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn passphrase_is_required() {
+        let mut whole = sealed(Some(&Passphrase::new("right").unwrap()));
+        assert_eq!(opened(&whole, "right").unwrap(), b"ab");
+        assert!(matches!(opened(&whole, "wrong"), Err(SealedError::Passphrase)));
+        whole[MAGIC.len()] = 0;
+        assert!(matches!(opened(&whole, "right"), Err(SealedError::Damaged)));
+    }
+}
