@@ -10,12 +10,13 @@ use libp2p::identity::Keypair;
 use mesh30k_arrival::{ArrivalError, Harness};
 use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_chain::base_services::{BaseServices, BaseServicesError, BaseServicesParts};
+use mesh30k_chain::database::{self, DatabaseError};
 use mesh30k_chain::member_recovery::{SetAsideError, set_aside_abandoned_ledger};
 use mesh30k_chain::{LedgerHandle, disk};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_config::{Config, GenesisFileError, ListenError, NodeSettings, bind};
 use mesh30k_consensus::raft::GroupSet;
-use mesh30k_consensus::storage::{RocksStore, StoreError};
+use mesh30k_consensus::storage::KvStore;
 use mesh30k_keys::identity::{IdentityError, NodeIdentity};
 use mesh30k_ledger::features::topology::PROVEN_DAYS;
 use mesh30k_ledger::genesis::Genesis;
@@ -31,7 +32,7 @@ use mesh30k_runtime::disk::{DiskHandle, DiskState, DiskWatch};
 use mesh30k_runtime::open_files;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::raft::RaftRuntime;
-use mesh30k_runtime::supervise::{end_process, spawn_restarted};
+use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use mesh30k_server::{
     AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore, compose_live, sample_trends,
@@ -91,8 +92,8 @@ pub enum NodeError {
     /// The event delivery thread failed to start.
     #[error(transparent)]
     Arrival(#[from] ArrivalError),
-    #[error("cannot open the node's database")]
-    Store(#[from] StoreError),
+    #[error(transparent)]
+    Database(#[from] DatabaseError),
     /// The metrics cannot be registered.
     #[error("cannot register the metrics")]
     Metrics(#[from] MetricError),
@@ -155,7 +156,7 @@ impl Node {
         let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
         let disk = open_disk(&data, &config.node)?;
         let store_id = Hash(data.store_id());
-        let kv = open_database(config, &data)?;
+        let kv = open_database(config, &data, &genesis, &identity)?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id, &contacts)?,
@@ -284,11 +285,15 @@ fn load_identity(config: &Config, data: &DataDir) -> Result<Arc<NodeIdentity>, N
     Ok(Arc::new(identity))
 }
 
-fn open_database(config: &Config, data: &DataDir) -> Result<Arc<RocksStore>, NodeError> {
-    let open = || RocksStore::open_with(&data.db(), config.ledger.memory(), Arc::new(|why| end_process(why)));
-    let store = tokio::task::block_in_place(open)?;
+fn open_database(
+    config: &Config,
+    data: &DataDir,
+    genesis: &Genesis,
+    identity: &NodeIdentity,
+) -> Result<Arc<dyn KvStore>, NodeError> {
+    let kv = tokio::task::block_in_place(|| database::open(data, genesis, identity, config.ledger.memory()))?;
     data.mark_database_created()?;
-    Ok(Arc::new(store))
+    Ok(kv)
 }
 
 /// Performs the first disk space check. Rejects thresholds that are larger than the disk.

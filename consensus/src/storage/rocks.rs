@@ -343,8 +343,12 @@ fn open_error(path: &Path, error: &rocksdb::Error) -> StoreError {
 
 fn error_from(action: &'static str, error: &rocksdb::Error) -> StoreError {
     let reason = error.to_string();
+    // RocksDB's C interface reports the subcode of an error only as text.
+    let lowered = reason.to_lowercase();
+    let is_file_missing = lowered.contains("no such file");
     match error.kind() {
         ErrorKind::Corruption => StoreError::Corrupt { reason },
+        ErrorKind::IOError if is_file_missing => StoreError::Corrupt { reason },
         _ => StoreError::Io { action, reason },
     }
 }

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
-use mesh30k_keys::identity::{IdentityError, replace_validator_key};
+use mesh30k_keys::identity::{IdentityError, renew_validator_key};
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::types::{Hash, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
@@ -180,7 +180,7 @@ pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsid
     let path = data.path().join(BRANCH_FILE);
     let mut record = load(&path);
     if let Some(name) = record.set_aside_as.take() {
-        replace_validator_key(&data.keys())?;
+        renew_validator_key(&data.keys())?;
         data.move_ledger_to(&name, &halt_path(data.path()))?;
         private_file::save(&path, &record)?;
         tracing::warn!(directory = %name, "set the abandoned ledger aside; syncing the winning branch");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_chain_core::{Core, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
+use mesh30k_chain_core::{Core, FenceExit, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
 use mesh30k_consensus::finality::{ChainTracker, FinalTip, HaltReport, Observer, Proposer, TrackerConfig};
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Electorate, GroupSet, STEP_DOWN_MAX};
@@ -29,7 +29,7 @@ use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
 use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
-use super::{chain_gap, halt, upgrade};
+use super::{chain_gap, database, fencing, halt, upgrade};
 
 /// Grace period before the Raft group of a finished epoch stops. It lets lagging members receive the last block.
 const GROUP_LINGERS: Duration = Duration::from_secs(3);
@@ -82,6 +82,8 @@ enum Outcome {
     Stuck,
     /// The node's owner has confirmed a recovery.
     Recover(RecoveryOrder),
+    /// This fenced node may sign again.
+    Unfence(FenceExit),
     /// This validator has accepted another member's recovery, which ends its round.
     Replaced,
 }
@@ -105,6 +107,9 @@ impl Epochs {
         if self.ledger.genesis().kind().is_private() {
             let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.account_key.clone(), orders);
             supervise::spawn_critical("recovery", serve);
+            supervise::spawn_restarted("ledger-copy", (self.ledger.clone(), self.dir.clone()), |(ledger, dir)| {
+                Box::pin(database::keep_current(ledger, dir))
+            });
         }
         supervise::spawn_critical("ledger", self.run(first, groups, ordered));
         Ok(())
@@ -113,7 +118,9 @@ impl Epochs {
     async fn run(mut self, mut role: EpochRole, groups: Arc<ProcessGroups>, mut orders: mpsc::Receiver<RecoveryOrder>) {
         if matches!(role, EpochRole::Observer(_)) {
             self.ledger.disk().writable().await;
-            if self.ledger.halted().is_none() && !self.ledger.is_archive() {
+            // The only validator may have no peer, and cannot start a round from a snapshot.
+            let is_only_validator = matches!(fencing::only_seat(&self.ledger, self.ledger.store()), Ok(Some(_)));
+            if self.ledger.halted().is_none() && !self.ledger.is_archive() && !is_only_validator {
                 role = EpochRole::Syncing { after_blocks: self.snapshot_after_blocks };
             }
         }
@@ -157,6 +164,10 @@ impl Epochs {
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
                 Outcome::Ended(Ended::EpochOver) | Outcome::Replaced => self.go_on(&groups).await,
+                Outcome::Unfence(exit) => {
+                    fencing::lift(&self.ledger, &self.dir, &mut self.key, &self.account_key, exit).await;
+                    self.go_on(&groups).await
+                }
                 Outcome::Stuck => EpochRole::Syncing { after_blocks: 1 },
                 Outcome::Recover(order) => {
                     member_recovery::apply(&self.ledger, &self.key, order).await;
@@ -187,7 +198,12 @@ impl Epochs {
         let validators = epochal.validators.len();
         // Only an observer can apply a recovery.
         let seat = seat.filter(|_| !self.ledger.branch().has_ended(epochal.round));
-        match seat {
+        let is_fenced = self.ledger.store().fence()?.is_some();
+        if is_fenced && self.ledger.silent().is_none() {
+            let advice = "it first catches up with the other members. If they are lost, run `mesh30k node recover`";
+            self.ledger.set_silent(Some(&format!("{}; {advice}", fencing::CAUSE)));
+        }
+        match seat.filter(|_| !is_fenced) {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
                 if !self.ledger.genesis().kind().is_private() {
@@ -324,6 +340,7 @@ async fn supervise_role(
     tokio::select! {
         ended = role => Outcome::Ended(ended),
         () = chain_gap::wait(ledger, peers, feeder) => Outcome::Stuck,
+        exit = fencing::wait(ledger, peers) => Outcome::Unfence(exit),
         Some(order) = orders.recv() => Outcome::Recover(order),
     }
 }

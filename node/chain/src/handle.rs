@@ -292,10 +292,13 @@ impl LedgerHandle {
     #[must_use]
     pub fn silent(&self) -> Option<String> {
         let reason = self.0.silent.load_full()?;
+        if matches!(self.store().fence(), Ok(Some(_))) {
+            return Some(reason.to_string());
+        }
         let vote =
             ". To sign again, it needs a vote that assigns a new key to its seat (`mesh30k gov propose validator`)";
-        let new_key = ". To sign again, it needs a new key: restore it from `mesh30k node backup` into a new directory";
-        let remedy = if self.genesis().kind().is_private() { new_key } else { vote };
+        let restart = ". To sign again, stop it and run `mesh30k join`";
+        let remedy = if self.genesis().kind().is_private() { restart } else { vote };
         let advice = "If a copy of it is running elsewhere, stop one of the two";
         Some(format!("this validator signs no blocks: {reason}. {advice}{remedy}"))
     }

@@ -9,7 +9,7 @@
 //! DIR/db_made       empty marker, created with the database to detect its loss
 //! DIR/keys/         the node's unencrypted keys
 //! DIR/signlog       votes signed by this validator; never part of a backup
-//! DIR/spare.d/      checksummed copies of the small, irreplaceable files
+//! DIR/spare.d/      checksummed copies of the small, irreplaceable files, and of a private mesh's ledger state
 //! DIR/branch.json   the recoveries of a private mesh that this node follows
 //! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
@@ -30,6 +30,8 @@ use rustix::fs::{FlockOperation, flock};
 pub const CONFIG_FILE: &str = "node.toml";
 /// Name of the genesis file, which is next to the configuration file by default.
 pub const GENESIS_FILE: &str = "genesis.json";
+/// The copy of the ledger from which a member of a private mesh rebuilds a lost database.
+pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.
@@ -137,7 +139,7 @@ impl DataDir {
         let marker = path.join(DATABASE_MARKER);
         let is_marked = marker.try_exists();
         let has_run = is_marked.map_err(|source| DataDirError::Io { action: "reading", path: marker, source })?;
-        if has_run && !has_database(path)? {
+        if has_run && !has_database(path)? && !path.join(LEDGER_COPY_FILE).exists() {
             return Err(DataDirError::DatabaseMissing { path: path.to_owned() });
         }
         for folder in FOLDERS {
@@ -193,8 +195,8 @@ impl DataDir {
         noted.map_err(|source| DataDirError::Io { action: "creating", path, source })
     }
 
-    /// Moves the closed database, the sign log and the halt report into the subdirectory `name`. Repeating the call
-    /// completes an interrupted move.
+    /// Moves the closed database, its copy, the sign log and the halt report into the subdirectory `name`. Repeating
+    /// the call completes an interrupted move.
     ///
     /// # Errors
     /// [`DataDirError::Io`] if a file cannot be moved.
@@ -202,7 +204,8 @@ impl DataDir {
         let aside = self.path.join(name);
         make_folder(&aside)?;
         // The marker moves first. Otherwise a crash would look like the loss of the database.
-        for path in [self.path.join(DATABASE_MARKER), self.db(), self.sign_log(), halt_report.to_owned()] {
+        let ledger_copy = self.path.join(LEDGER_COPY_FILE);
+        for path in [self.path.join(DATABASE_MARKER), ledger_copy, self.db(), self.sign_log(), halt_report.to_owned()] {
             let Some(target) = path.file_name().map(|file| aside.join(file)) else { continue };
             if path.exists() && !target.exists() {
                 fs::rename(&path, target).map_err(|source| DataDirError::Io { action: "moving", path, source })?;

@@ -198,14 +198,15 @@ pub fn read_account_key(path: &Path) -> Result<SecretKey, IdentityError> {
     Ok(SecretKey::from_seed(*read_seed(path)?))
 }
 
-/// Atomically replaces the validator key in `dir` with a new one.
+/// Replaces the validator key in `dir`, and returns the new one.
 ///
 /// # Errors
-/// Returns an [`IdentityError`] if the key cannot be generated or written.
-pub fn replace_validator_key(dir: &Path) -> Result<(), IdentityError> {
+/// Returns an [`IdentityError`] if the file cannot be written.
+pub fn renew_validator_key(dir: &Path) -> Result<SecretKey, IdentityError> {
     let path = dir.join(VALIDATOR_KEY_FILE);
     let written = mesh30k_files::replace(&path, new_seed_text()?.as_bytes(), Access::Owner);
-    written.map_err(|source| IdentityError::Io { path, action: "replacing", source })
+    written.map_err(|source| IdentityError::Io { path: path.clone(), action: "replacing", source })?;
+    Ok(SecretKey::from_seed(*read_seed(&path)?))
 }
 
 fn create_if_missing(path: &Path) -> Result<(), IdentityError> {

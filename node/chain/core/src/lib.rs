@@ -35,6 +35,7 @@ mod censorship_detector;
 mod chunk_plan;
 mod complaint_tally;
 mod core;
+mod fence;
 mod fork_choice;
 mod hub_poller;
 mod mempool;
@@ -67,6 +68,7 @@ pub use chunk_plan::{
     SOURCES_MAX,
 };
 pub use core::{Applied, Core, Finalized, StorageFailed};
+pub use fence::{Fence, FenceExit, FenceSurvey, FenceWatch};
 pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
 pub use hub_poller::{HubPoller, POLL_HOLD_MS, POLL_TIMEOUT_MS, PollOutcome};
 pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};

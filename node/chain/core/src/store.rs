@@ -1,5 +1,6 @@
 //! Persistent storage of the final state, blocks and indexes. Non-final data is never written here.
 
+mod copy;
 mod import;
 mod pruning;
 mod recovery;
@@ -41,6 +42,8 @@ pub(crate) const STORED_BLOCK_BYTES_MAX: usize = 16 * 1_024 * 1_024;
 /// Marker that is set when the sign log is created. If the marker exists but the sign log does not, the sign log was
 /// lost.
 const SIGNED_KEY: &[u8] = b"ledger/has-signed";
+/// Present while this node must not sign, because it has lost its voting history.
+const FENCE_KEY: &[u8] = b"ledger/fence";
 /// This validator's most recent recovery statement.
 const STATEMENT_KEY: &[u8] = b"ledger/statement";
 /// The most recently applied restart command.

@@ -59,7 +59,7 @@ pub struct NodeWallet(pub(super) Arc<Inner>);
 pub(super) struct WalletState {
     key: SecretKey,
     account: AccountId,
-    validator_key: PublicKey,
+    validator_key: Mutex<PublicKey>,
     nonces: Mutex<NonceAllocator>,
     in_flight: Semaphore,
 }
@@ -76,6 +76,7 @@ pub struct Executed {
 impl WalletState {
     pub(super) fn new(key: SecretKey, validator_key: PublicKey) -> Self {
         let account = KeyPolicy::single(key.public()).account();
+        let validator_key = Mutex::new(validator_key);
         Self { key, account, validator_key, nonces: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
     }
 }
@@ -84,7 +85,11 @@ impl LedgerHandle {
     /// Returns the public validator key that this node holds. The ledger may know an older one.
     #[must_use]
     pub fn validator_key(&self) -> PublicKey {
-        self.wallet().0.wallet.validator_key
+        *self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_validator_key(&self, key: PublicKey) {
+        *self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner) = key;
     }
 }
 

@@ -22,4 +22,4 @@ pub use crate::branch_store::{BranchStore, SetAsideError, record_invitation, set
 pub use files::{Action, AskError, Reply, ask};
 pub use mesh30k_chain_core::{Branch, InvitedBranch};
 pub use plan::RecoveryPlan;
-pub(crate) use service::{RecoveryOrder, apply, serve};
+pub(crate) use service::{RecoverError, RecoveryOrder, apply, recover, serve};

@@ -25,7 +25,7 @@ pub struct RecoveryPlan {
 
 /// The reason why a recovery is not needed or not safe.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(crate) enum Refusal {
     #[error(
         "the mesh is working and needs no recovery; to remove a lost member, run `mesh30k mesh member remove`. If all \
          operators are lost, run `mesh30k node recover --force`"
@@ -75,6 +75,8 @@ pub(super) enum Refusal {
 pub(super) struct StalledMesh {
     pub(super) own_account_key: PublicKey,
     pub(super) own_validator_key: PublicKey,
+    /// Whether this node is fenced, and so cannot sign in the current round.
+    pub(super) is_fenced: bool,
     pub(super) is_forced: bool,
     pub(super) height: Height,
     pub(super) members: Vec<MemberRecord>,
@@ -128,7 +130,8 @@ impl StalledMesh {
         // A member that was restored from a backup no longer has the key of its seat.
         let is_seated = |node: NodeId, key: PublicKey| self.validators.get(node).is_some_and(|seat| seat.key == key);
         let voters: Vec<_> = self.reachable_members().filter(|it| is_seated(it.node, it.validator_key)).collect();
-        let votes = voters.len().saturating_add(usize::from(is_seated(me.node, self.own_validator_key)));
+        let has_own_vote = !self.is_fenced && is_seated(me.node, self.own_validator_key);
+        let votes = voters.len().saturating_add(usize::from(has_own_vote));
         if votes >= self.validators.quorum() {
             return Err(voters
                 .first()
@@ -171,6 +174,7 @@ mod tests {
             own_account_key: member(me).account_key,
             is_forced: false,
             own_validator_key: member(me).validator_key,
+            is_fenced: false,
             height: Height(10),
             members: (1..=5).chain((me == 7).then_some(me)).map(member).collect(),
             validators: ValidatorSet(validators.iter().copied().map(member).map(seat).collect()),

@@ -38,7 +38,7 @@ pub(crate) struct RecoveryOrder {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum RecoverError {
+pub(crate) enum RecoverError {
     #[error(transparent)]
     Refused(#[from] Refusal),
     #[error(transparent)]
@@ -156,6 +156,7 @@ async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bo
             own_account_key,
             own_validator_key: ledger.validator_key(),
             is_forced,
+            is_fenced: matches!(ledger.store().fence(), Ok(Some(_))),
             height: query::tip(state)?.height,
             members: query::members(state)?,
             validators: query::validator_set(state)?,
@@ -172,7 +173,7 @@ pub(crate) async fn apply(ledger: &LedgerHandle, key: &SecretKey, order: Recover
     done.send(recover(ledger, key, &account_key, me, height).await).ok();
 }
 
-async fn recover(
+pub(crate) async fn recover(
     ledger: &LedgerHandle,
     key: &SecretKey,
     account_key: &SecretKey,

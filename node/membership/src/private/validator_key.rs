@@ -1,6 +1,6 @@
 //! Publishes this member's validator key if the ledger has another one.
 //!
-//! A backup has no validator key, so a restored node creates a new one. It therefore cannot vote in a seat whose votes
+//! A node that was restored or has lost a file creates a new key. It therefore cannot vote in a seat whose votes
 //! it has forgotten. Once the new key is on the ledger, the leader can seat the member again, in a new epoch.
 
 use std::time::Duration;

@@ -1,14 +1,37 @@
 //! What the store knows about the sign log, which is a separate file.
 
 use mesh30k_consensus::finality::{FinalTip, SignLogExpectation, VoteKey};
-use mesh30k_consensus::storage::StoreError;
+use mesh30k_consensus::storage::{StoreError, Table, WriteBatch};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, NodeId};
 
-use super::LedgerStore;
+use super::{FENCE_KEY, LedgerStore, SIGNED_KEY};
+use crate::fence::Fence;
 
 impl LedgerStore {
+    /// Returns the fence that keeps this node from signing, if there is one.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn fence(&self) -> Result<Option<Fence>, StoreError> {
+        let stored = self.kv.get(Table::Misc, FENCE_KEY)?;
+        Ok(stored.map(|value| if value == [Fence::Votes as u8] { Fence::Votes } else { Fence::Blocks }))
+    }
+
+    /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes the old one.
+    ///
+    /// # Errors
+    /// Fails on a storage error.
+    pub fn set_fence(&self, fence: Option<Fence>) -> Result<(), StoreError> {
+        let mut batch = WriteBatch::new();
+        match fence {
+            Some(fence) => batch.put(Table::Misc, FENCE_KEY, [fence as u8]).delete(Table::Misc, SIGNED_KEY),
+            None => batch.delete(Table::Misc, FENCE_KEY),
+        };
+        self.kv.write(&batch)
+    }
+
     /// Returns what the sign log of validator `me` must contain, given the last final block `tip`.
     ///
     /// # Errors

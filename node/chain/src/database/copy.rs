@@ -1,0 +1,115 @@
+//! The file with the copy of the ledger, and the task that keeps it up to date.
+
+use std::fs::{self, File};
+use std::io::{BufReader, BufWriter, Write};
+use std::path::Path;
+use std::sync::mpsc::sync_channel;
+use std::time::Duration;
+
+use mesh30k_chain_core::{History, LedgerStore};
+use mesh30k_config::datadir::LEDGER_COPY_FILE;
+use mesh30k_consensus::storage::StoreError;
+use mesh30k_files::{Access, AtomicFile, spare};
+use mesh30k_keys::keystore::{SealedError, SealedReader, SealedWriter};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::types::Height;
+use mesh30k_runtime::shared_tick;
+
+use super::error::DatabaseError;
+use crate::handle::LedgerHandle;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// Limits the disk writes of a busy mesh: a state of 1 MiB is copied at most every 16 s.
+const WRITE_BYTES_PER_S: u64 = 64 << 10;
+/// Number of empty blocks after which the copy is renewed anyway. An idle mesh makes them in ten minutes.
+const EMPTY_BLOCKS_MAX: u64 = 120;
+
+/// Writes a copy of the ledger.
+pub(super) fn write(store: &LedgerStore, history: History, out: impl Write) -> Result<(), DatabaseError> {
+    let mut writer = SealedWriter::new(out, None)?;
+    let mut emit = |record: &[u8]| writer.push(record).map_err(DatabaseError::Io);
+    store.copy_state::<DatabaseError>(&mut emit)?;
+    if matches!(history, History::Kept) {
+        store.copy_history::<DatabaseError>(&mut emit)?;
+    }
+    Ok(writer.finish()?)
+}
+
+/// Returns the height of a copy, and a reader for its pages.
+pub(super) fn read(path: &Path) -> Result<(Height, SealedReader<BufReader<File>>), SealedError> {
+    let mut reader = SealedReader::open(BufReader::new(File::open(path)?), || Err(SealedError::Damaged))?;
+    let first = reader.next_record()?.ok_or(SealedError::Damaged)?;
+    let height = decode(&first, first.len()).map_err(|_| SealedError::Damaged)?;
+    Ok((height, reader))
+}
+
+/// Blocks until all writes are on disk.
+pub(super) fn sync(store: &LedgerStore) -> Result<(), StoreError> {
+    let (synced, on_disk) = sync_channel(1);
+    store.flush(Box::new(move |result| drop(synced.send(result))));
+    on_disk.recv().unwrap_or(Err(StoreError::Closed))
+}
+
+/// Renews the copy in the data directory `dir` soon after each change. Runs until the future is dropped.
+pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
+    let mut finals = ledger.finals();
+    let mut copied = None;
+    loop {
+        ledger.disk().writable().await;
+        let height = finals.borrow_and_update().height;
+        match tokio::task::block_in_place(|| renew(ledger.store(), dir, copied, height)) {
+            Ok(Some(bytes)) => {
+                copied = Some(height);
+                shared_tick::sleep(CHECK_INTERVAL.max(Duration::from_secs(bytes / WRITE_BYTES_PER_S))).await;
+            }
+            Ok(None) => {
+                if finals.changed().await.is_err() {
+                    return;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(?error, "cannot write the spare copy of the ledger; will retry");
+                shared_tick::sleep(RETRY_AFTER).await;
+            }
+        }
+    }
+}
+
+/// Writes a new copy if one is due, and returns its size in bytes.
+fn renew(
+    store: &LedgerStore,
+    dir: &Path,
+    copied: Option<Height>,
+    height: Height,
+) -> Result<Option<u64>, DatabaseError> {
+    if let Some(copied) = copied
+        && !has_changed(store, copied, height)?
+    {
+        return Ok(None);
+    }
+    fs::create_dir_all(dir.join(spare::DIR))?;
+    let file = AtomicFile::begin(&dir.join(LEDGER_COPY_FILE), Access::Owner)?;
+    write(store, History::StateOnly, BufWriter::new(file.file()))?;
+    let bytes = file.file().metadata()?.len();
+    // A database that is older than its copy counts as damaged, so a power loss must not cause that.
+    sync(store)?;
+    file.replace()?;
+    Ok(Some(bytes))
+}
+
+/// Returns whether more than a few empty blocks of one round separate the two heights.
+fn has_changed(store: &LedgerStore, copied: Height, height: Height) -> Result<bool, StoreError> {
+    if height < copied || height.0 - copied.0 > EMPTY_BLOCKS_MAX {
+        return Ok(true);
+    }
+    let place = store.block(copied)?.map(|stored| (stored.block.header.epoch, stored.block.header.round));
+    for later in copied.next().0..=height.0 {
+        let Some(stored) = store.block(Height(later))? else { return Ok(true) };
+        let header = &stored.block.header;
+        if !stored.block.transactions.is_empty() || place != Some((header.epoch, header.round)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}

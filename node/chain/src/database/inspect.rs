@@ -1,0 +1,83 @@
+//! Checks of the database and the sign-log against each other, before the node signs anything.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use mesh30k_chain_core::{Fence, LedgerStore};
+use mesh30k_consensus::finality::{SignLog, SignLogError, SignLogExpectation};
+use mesh30k_consensus::group::GroupId;
+use mesh30k_consensus::raft::{Durability, RaftLog};
+use mesh30k_consensus::storage::{KvStore, ScanLimit, StoreError, Table};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::finality::Phase;
+use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::types::Height;
+
+use super::error::DatabaseError;
+use crate::start::account_of;
+
+const PAGE_ENTRIES: usize = 2_048;
+
+/// Reads everything that a start needs. Returns the height of the ledger, or `None` if the database has no ledger.
+pub(super) fn verify(kv: &Arc<dyn KvStore>) -> Result<Option<Height>, StoreError> {
+    for table in Table::ALL.into_iter().filter(|table| *table != Table::Blocks) {
+        let mut from = Vec::new();
+        while let Some((last, _)) = kv.scan(table, &from, None, ScanLimit::entries(PAGE_ENTRIES))?.pop() {
+            from = [last.as_slice(), &[0]].concat();
+        }
+    }
+    // The rows are readable, so any further error is in their content.
+    let corrupt = |error: StateError| StoreError::Corrupt { reason: error.to_string() };
+    let store = LedgerStore::new(Arc::clone(kv));
+    store.roll_back_import()?;
+    if !query::is_initialized(&store).map_err(corrupt)? {
+        return Ok(None);
+    }
+    store.prepare().map_err(corrupt)?;
+    let height = query::tip(&store).map_err(corrupt)?.height;
+    if store.final_tip()?.map_or(Height(0), |tip| tip.height) != height {
+        return Err(StoreError::Corrupt {
+            reason: format!("its tables disagree on whether block {height} is the last"),
+        });
+    }
+    store.block(height)?;
+    Ok(Some(height))
+}
+
+/// Returns what this node has forgotten, if its sign-log is damaged or has votes for blocks that the database lacks.
+pub(super) fn needed_fence(
+    kv: &Arc<dyn KvStore>,
+    sign_log: &Path,
+    identity: &NodeIdentity,
+) -> Result<Option<Fence>, DatabaseError> {
+    let store = LedgerStore::new(Arc::clone(kv));
+    if !query::is_initialized(&store)? || !(store.has_signed()? || sign_log.try_exists()?) {
+        return Ok(None);
+    }
+    let expected = match (query::node_of_account(&store, &account_of(identity))?, store.final_tip()?) {
+        (Some(me), Some(tip)) => store.expected_sign_log(me, &tip)?,
+        _ => SignLogExpectation::Existing { at_least: None },
+    };
+    let log = match SignLog::open(sign_log, identity.validator().public(), expected) {
+        Ok(log) => log,
+        Err(error @ (SignLogError::File(_) | SignLogError::Io(_))) => return Err(error.into()),
+        Err(_) => return Ok(Some(Fence::Votes)),
+    };
+    let epoch = query::epoch(&store)?;
+    let tip = query::tip(&store)?;
+    let last = log.last(Phase::First);
+    if log.refused() >= Some(epoch) || last.is_some_and(|vote| (vote.epoch, vote.round) > (epoch, tip.round)) {
+        return Ok(Some(Fence::Blocks));
+    }
+    // One of three validators may vote for a block before it has synced it, and gets it again from the leader.
+    let is_alone = query::validator_set(&store)?.len() == 1;
+    let Some(vote) = last.filter(|vote| is_alone && (vote.epoch, vote.round) == (epoch, tip.round)) else {
+        return Ok(None);
+    };
+    let raft_log = RaftLog::open(Arc::clone(kv), GroupId::global(epoch.0, tip.round.0), Durability::Synced)?;
+    let first_unfinal = store.final_position()?.map_or(0, |position| position.index.saturating_add(1));
+    let unfinal_blocks = vote.height.0.saturating_sub(tip.height.0);
+    let lacks_blocks = unfinal_blocks > 0 && unfinal_blocks > raft_log.entries_from(first_unfinal)?.len() as u64;
+    Ok(lacks_blocks.then_some(Fence::Blocks))
+}

@@ -1,0 +1,111 @@
+//! Opens the database, or rebuilds it from the copy of the ledger.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::sync::Arc;
+
+use mesh30k_chain_core::{Fence, LedgerStore};
+use mesh30k_config::datadir::{DataDir, LEDGER_COPY_FILE};
+use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
+use mesh30k_files::if_present;
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::genesis::Genesis;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::Height;
+use mesh30k_runtime::losses;
+use mesh30k_runtime::supervise::end_process;
+
+use super::error::DatabaseError;
+use super::{copy, inspect};
+
+const LATER_BLOCKS: &str = "Later blocks are lost unless another member has them";
+
+/// Opens the database. In a private mesh, also repairs it, and fences the node if it may have forgotten a vote. Blocks.
+///
+/// # Errors
+/// Returns a [`DatabaseError`].
+pub fn open(
+    data: &DataDir,
+    genesis: &Genesis,
+    identity: &NodeIdentity,
+    memory: RocksMemory,
+) -> Result<Arc<dyn KvStore>, DatabaseError> {
+    if !genesis.kind().is_private() {
+        return Ok(open_rocks(&data.db(), memory)?);
+    }
+    let kv = open_or_rebuild(data, memory)?;
+    let store = LedgerStore::new(Arc::clone(&kv));
+    if store.fence()?.is_none() {
+        let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), identity)? else { return Ok(kv) };
+        if fence == Fence::Blocks {
+            let height = query::tip(&store)?.height;
+            let loss = format!("the database ended at block {height}, before this node's last vote. {LATER_BLOCKS}");
+            losses::record(data.path(), &loss);
+        } else {
+            tracing::error!(path = %data.sign_log().display(), "the sign-log is missing or damaged; replacing it");
+        }
+        store.set_fence(Some(fence))?;
+        copy::sync(&store)?;
+    }
+    if_present(fs::remove_file(data.sign_log()))?;
+    Ok(kv)
+}
+
+fn open_or_rebuild(data: &DataDir, memory: RocksMemory) -> Result<Arc<dyn KvStore>, DatabaseError> {
+    let copy_path = data.path().join(LEDGER_COPY_FILE);
+    // A damaged copy only shows that there was a ledger. A node with an intact database soon replaces it.
+    let height_min = copy_path.try_exists()?.then(|| copy::read(&copy_path).map_or(Height(0), |(height, _)| height));
+    let reason = match open_verified(&data.db(), memory, height_min) {
+        Err(StoreError::Corrupt { reason }) => reason,
+        opened => return Ok(opened?),
+    };
+    let rebuilt = data.db().with_extension("new");
+    let height = match rebuild(&copy_path, &rebuilt, memory) {
+        Err(DatabaseError::Unreadable(_)) => return Err(DatabaseError::Lost { reason, copy: copy_path }),
+        height => height?,
+    };
+    // A restored node has never had a database.
+    if data.has_run() {
+        tracing::error!(%reason, "the database is damaged; moving it to db.damaged");
+        let loss = format!(
+            "the damaged database was rebuilt from the state at block {height}, without the history of earlier \
+             transactions. {LATER_BLOCKS}"
+        );
+        losses::record(data.path(), &loss);
+        let damaged = data.db().with_extension("damaged");
+        if_present(fs::remove_dir_all(&damaged))?;
+        fs::rename(data.db(), damaged)?;
+    } else {
+        fs::remove_dir_all(data.db())?;
+    }
+    fs::rename(rebuilt, data.db())?;
+    File::open(data.path())?.sync_all()?;
+    Ok(open_rocks(&data.db(), memory)?)
+}
+
+fn open_verified(path: &Path, memory: RocksMemory, height_min: Option<Height>) -> Result<Arc<dyn KvStore>, StoreError> {
+    let kv = open_rocks(path, memory)?;
+    if inspect::verify(&kv)? < height_min {
+        return Err(StoreError::Corrupt { reason: "it is empty or lacks its newest blocks".to_owned() });
+    }
+    Ok(kv)
+}
+
+/// Creates a fenced database in `path` from a copy, and returns its height.
+fn rebuild(copy_path: &Path, path: &Path, memory: RocksMemory) -> Result<Height, DatabaseError> {
+    let (height, mut pages) = copy::read(copy_path)?;
+    if_present(fs::remove_dir_all(path))?;
+    let store = LedgerStore::new(open_rocks(path, memory)?);
+    while let Some(page) = pages.next_record()? {
+        store.put_page(&page)?;
+    }
+    // An intact copy fails this check if another version wrote it. The database then stays as it is.
+    store.prepare()?;
+    store.set_fence(Some(Fence::Blocks))?;
+    copy::sync(&store)?;
+    Ok(height)
+}
+
+fn open_rocks(path: &Path, memory: RocksMemory) -> Result<Arc<dyn KvStore>, StoreError> {
+    Ok(Arc::new(RocksStore::open_with(path, memory, Arc::new(|why| end_process(why)))?))
+}
