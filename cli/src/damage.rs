@@ -18,7 +18,7 @@ use crate::node_dir::NodeDir;
 use crate::output::note;
 
 const INVENTORY_FILE: &str = "spare.d/inventory.json";
-const RUNS_DIR: &str = "plans/runs";
+pub(crate) const RUNS_DIR: &str = "plans/runs";
 /// The directories that the inventory covers.
 const INVENTORIED: [&str; 3] = ["conversations", RUNS_DIR, "tasks"];
 

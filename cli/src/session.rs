@@ -1,5 +1,6 @@
 //! Context shared by all commands: the node to query, the write mode and the keystore.
 
+mod backup_passphrase;
 mod saved_token;
 mod submit;
 mod write_mode;

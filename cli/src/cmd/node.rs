@@ -92,7 +92,9 @@ pub(crate) enum Node {
         #[command(flatten)]
         place: NodePlace,
     },
-    /// Back up a node's keys, configuration and agent state; the node can keep running.
+    /// Back up a node with its keys, agents, plans and tasks; the node can keep running.
+    ///
+    /// In a private mesh, the backup also contains the ledger. --passphrase-file or MESH30K_PASSPHRASE encrypts it.
     #[command(after_help = "Example: mesh30k node backup --out node.backup")]
     Backup {
         #[command(flatten)]
@@ -182,8 +184,8 @@ impl Node {
                 let config = layers(Some(&place.config_file()?), &[])?.finish()?;
                 rotate::rotate(&config, &keys_of(&config)?)
             }
-            Self::Backup { place, out } => backup::backup(&place.config_file()?, &out),
-            Self::Restore { backup, dir } => backup::restore(&backup, dir.as_deref()),
+            Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
+            Self::Restore { backup, dir } => backup::restore(session, &backup, dir.as_deref()),
             Self::Resources { place } => {
                 resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
             }

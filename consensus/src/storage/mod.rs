@@ -22,6 +22,8 @@ mod fatal;
 mod files;
 #[cfg(any(test, feature = "rocksdb"))]
 mod flusher;
+#[cfg(feature = "rocksdb")]
+mod image;
 mod kv;
 #[cfg(feature = "rocksdb")]
 mod log_mark;

@@ -14,6 +14,7 @@ use crate::storage::flusher::Flusher;
 use crate::storage::log_mark::LogWatch;
 use crate::storage::{
     DurableCallback, FatalHandler, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch,
+    abort_on_fatal, image,
 };
 
 /// Total memtable budget, as a multiple of one table's memtable size. It is less than the number of tables, because
@@ -109,6 +110,25 @@ impl RocksStore {
             fatal,
         )?;
         Ok(Self { flusher, db, failed })
+    }
+
+    /// Opens a read-only image of the database in `path`, which another process may be writing. The image has the
+    /// content that a crash would leave. Its files are put in the new directory `scratch`, which the caller deletes.
+    ///
+    /// # Errors
+    /// Returns [`StoreError::Corrupt`] if the files are inconsistent, and [`StoreError::Io`] for other failures.
+    pub fn open_image(path: &Path, scratch: &Path) -> Result<Self, StoreError> {
+        image::take(path, scratch).map_err(|e| StoreError::Io { action: "copy its files", reason: e.to_string() })?;
+        files::refuse_incomplete(scratch)?;
+        let memory = RocksMemory::default();
+        let cache = Cache::new_lru_cache(memory.block_cache_bytes);
+        let tables =
+            Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), table_options(table, &cache, memory)));
+        let mut options = database_options(memory);
+        options.create_if_missing(false);
+        let db = DB::open_cf_descriptors_read_only(&options, scratch, tables, false);
+        let db = Arc::new(db.map_err(|e| error_from("open", &e))?);
+        Ok(Self { flusher: Flusher::spawn(|| Ok(()), abort_on_fatal())?, db, failed: Arc::default() })
     }
 
     /// Returns the approximate memory used by memtables and cached blocks, in bytes.

@@ -104,7 +104,7 @@ const MECHANISMS: &[Mechanism] = &[
         ],
         exemptions: &[
             ("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job"),
-            ("cli/src/cmd/node/backup.rs", "validates a backup, which is restored only into an empty directory"),
+            ("cli/src/cmd/node/backup/", "validates a backup, which is restored only into an empty directory"),
         ],
     },
     Mechanism {

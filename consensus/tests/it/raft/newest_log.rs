@@ -140,3 +140,18 @@ fn durable_writes_survive_torn_wal_tail() {
         }
     }
 }
+
+#[test]
+fn image_of_open_database_has_all_earlier_writes() {
+    let home = tempfile::tempdir().unwrap();
+    let folder = home.path().join("db");
+    let store = open(&folder).unwrap();
+    for key in 0..WRITES {
+        write(&store, Table::Blocks, key, vec![7; 8 << 10], false);
+    }
+    let image = RocksStore::open_image(&folder, &home.path().join("image")).unwrap();
+    write(&store, Table::Blocks, WRITES, vec![7], true);
+    for key in 0..=WRITES {
+        assert_eq!(image.get(Table::Blocks, &key.to_be_bytes()).unwrap().is_some(), key < WRITES);
+    }
+}

@@ -6,9 +6,11 @@
 
 mod copy;
 mod error;
+mod image;
 mod inspect;
 mod opening;
 
 pub(crate) use copy::keep_current;
 pub use error::DatabaseError;
+pub use image::LedgerImage;
 pub use opening::open;

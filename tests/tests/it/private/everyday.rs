@@ -29,7 +29,7 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     says(&ana, "invite --expires 40d", 2, &["at most 30 days"]);
     says(&ana, "invite --expires 30d", 0, &["This token admits"]);
     says(&ana, "join --agents 7", 0, &["warn node already running", "not applied"]);
-    says(&ana, "node backup --out alone.backup", 0, &["cannot bring the mesh back"]);
+    says(&ana, "node backup --out alone.backup", 0, &["and the ledger up to block"]);
 
     // The mesh makes blocks only if its single validator still signs after the move.
     ana.node = None;
@@ -52,16 +52,17 @@ fn members_need_no_keys_and_survive_move_and_restore() {
     let read = |name: &str| fs::read(cleo.shell.home().join(name)).unwrap();
     assert!(read("bought.wasm") == read("toolbox.wasm"));
 
+    let old_key = cleo.validator_key();
     cleo.shell.run_ok("node backup --out cleo.backup");
     cleo.node = None;
     fs::remove_dir_all(cleo.dir()).unwrap();
     says(&cleo, "node restore cleo.backup", 0, &["mesh30k join --dir"]);
     cleo.resume();
     cleo.wait_ready();
-    let identity: serde_json::Value = serde_json::from_str(&cleo.shell.run_ok("node identity --json")).unwrap();
     wait_until("the restored member is seated with its new key", OUTCOME_TIMEOUT, || {
         let seats = ben.api().validators().map_err(|error| error.to_string())?.validators;
-        let is_seated = seats.iter().any(|seat| identity["validator_key"] == seat.validator_key.to_string());
+        let key = cleo.validator_key();
+        let is_seated = key != old_key && seats.iter().any(|seat| key == seat.validator_key.to_string());
         if is_seated { Ok(()) } else { Err(cleo.node.as_ref().unwrap().said()) }
     });
 }

@@ -95,6 +95,12 @@ impl Member {
         self.shell.home().join("data/mesh30k").join(MESH)
     }
 
+    /// Returns the public key in the node's `validator.key`.
+    fn validator_key(&self) -> String {
+        let identity: serde_json::Value = serde_json::from_str(&self.shell.run_ok("node identity --json")).unwrap();
+        identity["validator_key"].as_str().unwrap().to_owned()
+    }
+
     /// Waits until the member list on this node satisfies `holds`.
     #[track_caller]
     pub(crate) fn wait_members(&self, what: &str, holds: impl Fn(&[MemberRow]) -> bool) -> Vec<MemberRow> {

@@ -1,0 +1,146 @@
+//! The format of a backup: a sealed stream whose first record is the [`Manifest`].
+//!
+//! Each further record starts with a tag. It names a directory or a file, or continues the content of the last file.
+
+use std::ffi::OsStr;
+use std::fs::{DirBuilder, File};
+use std::io::{self, BufWriter, Read, Write};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Component, Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_files::if_present;
+use mesh30k_keys::keystore::{Passphrase, SealedError, SealedReader, SealedWriter};
+use mesh30k_ledger::types::ChainId;
+use serde::{Deserialize, Serialize};
+
+pub(super) const STORE_ID_FILE: &str = "store_id";
+const DIRECTORY: u8 = b'd';
+const FILE: u8 = b'f';
+const EXECUTABLE: u8 = b'x';
+const CONTENT: u8 = b'c';
+const CHUNK_BYTES: usize = 1 << 20;
+
+/// What a restore needs before it writes a file.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Manifest {
+    pub(super) chain: ChainId,
+    /// The path of the original data directory, to detect that the node still runs there.
+    pub(super) source: Vec<u8>,
+    pub(super) store_id: Vec<u8>,
+    /// The text of the configuration file.
+    pub(super) config: String,
+}
+
+/// Writes a backup. As a [`Write`], it appends to the last file.
+pub(super) struct ArchiveWriter<W> {
+    sealed: SealedWriter<W>,
+    files: u64,
+}
+
+impl<W: Write> ArchiveWriter<W> {
+    pub(super) fn new(out: W, passphrase: Option<&Passphrase>, manifest: &Manifest) -> Result<Self> {
+        let mut sealed = SealedWriter::new(out, passphrase)?;
+        sealed.push(&serde_json::to_vec(manifest)?)?;
+        Ok(Self { sealed, files: 0 })
+    }
+
+    pub(super) fn add_directory(&mut self, name: &Path) -> io::Result<()> {
+        self.push(DIRECTORY, name.as_os_str().as_bytes())
+    }
+
+    /// Adds the file at `path`, unless the node has just deleted it.
+    pub(super) fn add_file(&mut self, name: &Path, path: &Path) -> Result<()> {
+        let copying = || format!("copying {} to the backup", path.display());
+        let Some(file) = if_present(File::open(path)).with_context(copying)? else { return Ok(()) };
+        let metadata = file.metadata().with_context(copying)?;
+        let mut content = self.begin_file(name, metadata.permissions().mode() & 0o100 != 0)?;
+        io::copy(&mut file.take(metadata.len()), &mut content).and_then(|_| content.flush()).with_context(copying)
+    }
+
+    /// Starts a file. The caller must flush the returned writer.
+    pub(super) fn begin_file(&mut self, name: &Path, is_executable: bool) -> io::Result<BufWriter<&mut Self>> {
+        self.push(if is_executable { EXECUTABLE } else { FILE }, name.as_os_str().as_bytes())?;
+        self.files += 1;
+        Ok(BufWriter::with_capacity(CHUNK_BYTES, self))
+    }
+
+    /// Completes the backup, and returns the number of files.
+    pub(super) fn finish(self) -> io::Result<u64> {
+        self.sealed.finish()?;
+        Ok(self.files)
+    }
+
+    fn push(&mut self, tag: u8, bytes: &[u8]) -> io::Result<()> {
+        self.sealed.push(&[[tag].as_slice(), bytes].concat())
+    }
+}
+
+impl<W: Write> Write for ArchiveWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| self.push(CONTENT, chunk))?;
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+pub(super) fn read_manifest(reader: &mut SealedReader<impl Read>) -> Result<Manifest> {
+    Ok(serde_json::from_slice(&reader.next_record()?.ok_or(SealedError::Damaged)?)?)
+}
+
+/// Writes the files that follow the manifest to the empty directory `dir`, and syncs them.
+pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Result<()> {
+    let mut current: Option<File> = None;
+    while let Some(record) = reader.next_record()? {
+        match record.split_first() {
+            Some((&CONTENT, bytes)) => current.as_mut().ok_or(SealedError::Damaged)?.write_all(bytes)?,
+            Some((&DIRECTORY, name)) => make_dir(&inside(dir, name)?)?,
+            Some((&tag, name)) if tag == FILE || tag == EXECUTABLE => {
+                let path = inside(dir, name)?;
+                make_dir(path.parent().unwrap_or(dir))?;
+                let mode = if tag == EXECUTABLE { 0o700 } else { 0o600 };
+                let file = File::options().write(true).create_new(true).mode(mode).open(&path);
+                let file = file.with_context(|| format!("creating {}", path.display()))?;
+                current.replace(file).map_or(Ok(()), |complete| complete.sync_all())?;
+            }
+            _ => bail!(SealedError::Damaged),
+        }
+    }
+    Ok(current.map_or(Ok(()), |complete| complete.sync_all())?)
+}
+
+fn inside(dir: &Path, name: &[u8]) -> Result<PathBuf> {
+    let name = Path::new(OsStr::from_bytes(name));
+    ensure!(name.components().all(|part| matches!(part, Component::Normal(_))), SealedError::Damaged);
+    Ok(dir.join(name))
+}
+
+pub(super) fn make_dir(path: &Path) -> Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path).with_context(|| format!("creating {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extracts_large_files_and_rejects_path_traversal() {
+        let home = tempfile::tempdir().unwrap();
+        let dir = home.path().join("node");
+        let outside = home.path().join("outside");
+        let content = vec![7_u8; CHUNK_BYTES + 1];
+        for (name, is_valid) in [("a/b", true), ("a/../../outside", false), (outside.to_str().unwrap(), false)] {
+            let mut bytes = Vec::new();
+            let mut writer = ArchiveWriter { sealed: SealedWriter::new(&mut bytes, None).unwrap(), files: 0 };
+            writer.begin_file(Path::new(name), false).unwrap().write_all(&content).unwrap();
+            writer.finish().unwrap();
+            let mut reader = SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
+            assert_eq!(extract(&mut reader, &dir).is_ok(), is_valid, "{name}");
+        }
+        assert!(std::fs::read(dir.join("a/b")).unwrap() == content && !outside.exists());
+    }
+}

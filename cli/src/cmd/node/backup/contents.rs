@@ -1,0 +1,104 @@
+//! Selects the files of a backup. A file is included unless a rule leaves it out, so no new feature is forgotten.
+
+use std::fs;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result};
+use mesh30k_config::datadir::{CONFIG_FILE, GENESIS_FILE};
+use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
+use mesh30k_keys::identity::VALIDATOR_KEY_FILE;
+use mesh30k_runtime::losses;
+use mesh30k_tasks::checkpoints::{OWN_CHECKPOINT_DIR, REPLICA_DIR};
+
+use super::archive::ArchiveWriter;
+use crate::output::note;
+
+const LEFT_OUT: &[&str] = &[
+    // Added in another form.
+    CONFIG_FILE,
+    GENESIS_FILE,
+    "db",
+    spare::DIR,
+    // True only of the original directory.
+    "db.new",
+    "db_made",
+    "lock",
+    losses::FILE,
+    "lost+found",
+    "machine.json",
+    // Caches, and the data of other nodes.
+    "blobs/replicas.json",
+    "compiled",
+    "environments",
+    "jobs",
+    REPLICA_DIR,
+    // Short-lived secrets.
+    "attached/logins.json",
+    "attached/owner.token",
+    "tasks/secrets",
+];
+
+/// The files of a data directory that belong in a backup.
+pub(super) struct Selection<'a> {
+    pub(super) dir: &'a Path,
+    pub(super) is_private: bool,
+}
+
+impl Selection<'_> {
+    /// Adds the files below `folder`, which is relative to the data directory.
+    pub(super) fn add_tree(&self, archive: &mut ArchiveWriter<impl Write>, folder: &Path) -> Result<()> {
+        let listing = || format!("listing {}", self.dir.join(folder).display());
+        for entry in if_present(fs::read_dir(self.dir.join(folder))).with_context(listing)?.into_iter().flatten() {
+            let entry = entry.with_context(listing)?;
+            let name = folder.join(entry.file_name());
+            let Some(stored_as) = self.stored_as(&name) else { continue };
+            let path = entry.path();
+            // The owner may have linked parts of the directory. Deeper links may come from a task.
+            let found = if name.components().count() <= 2 { path.metadata() } else { path.symlink_metadata() };
+            match if_present(found).with_context(listing)? {
+                Some(found) if found.is_file() => archive.add_file(&stored_as, &path)?,
+                // Each node has its own directory of blobs, and the caller adds the one of this node.
+                Some(found) if found.is_dir() && folder == Path::new("blobs") => {}
+                Some(found) if found.is_dir() => {
+                    archive.add_directory(&stored_as)?;
+                    self.add_tree(archive, &name)?;
+                }
+                Some(_) => note(format_args!("Warning: the backup omits the link or special file {}.", path.display())),
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the name of a file in the backup, or `None` if it is left out.
+    fn stored_as(&self, name: &Path) -> Option<PathBuf> {
+        let text = name.to_string_lossy().into_owned();
+        let is_left_out = LEFT_OUT.contains(&text.as_str())
+            || ["signlog", "recover-"].iter().any(|prefix| text.starts_with(*prefix))
+            || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
+            || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)))
+            || (!self.is_private && name.ends_with(VALIDATOR_KEY_FILE));
+        // Own checkpoints become replicas. The restored node compares them with other nodes' and uses the newest.
+        let as_replica = name.strip_prefix(OWN_CHECKPOINT_DIR).map(|agent| Path::new(REPLICA_DIR).join(agent));
+        (!is_left_out).then(|| as_replica.unwrap_or_else(|_| name.to_owned()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backup_has_user_data_but_no_voting_history() {
+        let stored = |is_private, name: &str| Selection { dir: Path::new(""), is_private }.stored_as(Path::new(name));
+        for name in ["attached/tokens.json", "conversations/a", "plans/runs/a/journal", "plans/folders/a/b.log"] {
+            assert_eq!(stored(false, name), Some(PathBuf::from(name)));
+        }
+        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "old.backup"] {
+            assert_eq!(stored(true, name), None);
+        }
+        assert!(stored(true, "keys/validator.key").is_some() && stored(false, "keys/validator.key").is_none());
+        assert_eq!(stored(true, "checkpoints/own/7"), Some(PathBuf::from("checkpoints/held/7")));
+    }
+}

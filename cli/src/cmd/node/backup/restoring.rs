@@ -1,0 +1,137 @@
+//! `mesh30k node restore`.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_config::{Layers, datadir};
+use mesh30k_files::journal::OUTDATED_MARKER;
+use mesh30k_files::{Access, if_present};
+use mesh30k_keys::identity::{VALIDATOR_KEY_FILE, renew_validator_key};
+use mesh30k_keys::keystore::SealedReader;
+use serde_json::json;
+
+use super::archive::{self, Manifest, STORE_ID_FILE};
+use crate::claim;
+use crate::damage::RUNS_DIR;
+use crate::exit::{RefusedError, UsageError};
+use crate::files::read_if_present;
+use crate::joined::JoinedNode;
+use crate::node_dir::NodeDir;
+use crate::output::note;
+use crate::render::Output;
+use crate::session::Session;
+
+pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> Result<Output> {
+    let failed = || format!("cannot restore {}", backup.display());
+    let file = BufReader::new(File::open(backup).with_context(|| format!("cannot read {}", backup.display()))?);
+    let mut reader = SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
+    // A passphrase also authenticates a backup, so a file without one must not pass for it.
+    ensure!(
+        reader.has_passphrase() || !session.has_passphrase_file(),
+        UsageError(format!("{} is not encrypted; to restore it anyway, omit --passphrase-file", backup.display()))
+    );
+    let manifest = archive::read_manifest(&mut reader).with_context(failed)?;
+    if let Some(pid) = running_original(&manifest)? {
+        // Nobody should stop a node for a backup that is damaged.
+        while reader.next_record().with_context(failed)?.is_some() {}
+        bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
+    }
+    let folder = NodeDir::of(dir, manifest.chain)?;
+    fill_empty(folder.path(), || {
+        archive::extract(&mut reader, folder.path()).and_then(|()| complete(&folder, &manifest)).with_context(failed)
+    })?;
+    // Otherwise the next machine that joins from this home directory would adopt the node.
+    claim::take(&folder, None)?;
+    let config = Layers::new().file(&folder.config_file())?.finish()?;
+    let joined = JoinedNode { folder: folder.clone(), api: config.api.listen, is_temporary: false };
+    let is_new_default = !config.harness.enabled && joined.api.port() != 0 && JoinedNode::running().next().is_none();
+    if is_new_default && let Err(error) = joined.announce() {
+        note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
+    }
+    Ok(report(&folder, config.genesis()?.kind().is_private()))
+}
+
+fn report(folder: &NodeDir, is_private: bool) -> Output {
+    let mut out =
+        Output::new(&json!({ "config": folder.config_file().to_string_lossy(), "start": folder.start_command() }));
+    out.line("Verified and restored. The node fetches later blocks and agent state from other nodes, if any has them.");
+    out.line("Everything else is as it was at the backup: revoke again any token or approval that you revoked since.");
+    out.line("Unfinished tasks continue. Unfinished runs of plans are paused, because they could repeat effects.");
+    out.line(if is_private {
+        "If machines have joined since the backup, one of them must be able to reach this node when it starts."
+    } else {
+        "Validator keys are not restored; a validator needs a governance vote to get its seat back."
+    });
+    out.line("Once the old node is permanently stopped, run:");
+    out.line(format!("  {}", folder.start_command()));
+    out
+}
+
+/// Returns the PID of the backed-up node, if it runs on this machine.
+fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
+    let source = PathBuf::from(OsStr::from_bytes(&manifest.source));
+    for dir in JoinedNode::running().map(|node| node.folder.path().to_owned()).chain([source]) {
+        if let Some(pid) = datadir::holder(&dir)
+            && read_if_present(&dir.join(STORE_ID_FILE))?.is_some_and(|id| id == manifest.store_id)
+        {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
+}
+
+/// Turns the extracted files into a node.
+fn complete(folder: &NodeDir, manifest: &Manifest) -> Result<()> {
+    let keys = datadir::keys_of(folder.path());
+    if !keys.join(VALIDATOR_KEY_FILE).try_exists()? {
+        renew_validator_key(&keys)?;
+    }
+    let runs = if_present(entries(&folder.path().join(RUNS_DIR)))?;
+    for run in runs.iter().flatten().filter(|run| run.is_dir()) {
+        mesh30k_files::replace(&run.join(OUTDATED_MARKER), &[], Access::Owner)?;
+    }
+    // Write the configuration last, so that a node whose restore was interrupted cannot be started.
+    Ok(mesh30k_files::create(&folder.config_file(), manifest.config.as_bytes(), Access::Owner)?)
+}
+
+/// Fills a new or empty directory. A failure leaves it empty.
+fn fill_empty(dir: &Path, fill: impl FnOnce() -> Result<()>) -> Result<()> {
+    archive::make_dir(dir)?;
+    ensure!(
+        entries(dir).with_context(|| format!("cannot list {}", dir.display()))?.is_empty(),
+        UsageError(format!("{} is not empty; choose a new or empty directory with --dir", dir.display()))
+    );
+    fill().inspect_err(|_| {
+        let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
+        if let Err(error) = entries(dir).and_then(|paths| paths.into_iter().try_for_each(remove)) {
+            note(format_args!("Warning: cannot delete the incomplete files in {}: {error}", dir.display()));
+        }
+    })
+}
+
+/// Lists a directory, without the `lost+found` that the root of a new file system has.
+fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = dir.read_dir()?.map(|entry| entry.map(|entry| entry.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| !path.ends_with("lost+found"));
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_restore_can_be_repeated() {
+        let disk = tempfile::tempdir().unwrap();
+        fs::create_dir(disk.path().join("lost+found")).unwrap();
+        let write = || archive::make_dir(&disk.path().join("a/b"));
+        assert!(fill_empty(disk.path(), || write().and(Err(anyhow::anyhow!("damaged")))).is_err());
+        fill_empty(disk.path(), write).unwrap();
+        assert!(fill_empty(disk.path(), write).unwrap_err().is::<UsageError>());
+        assert!(disk.path().join("a/b").exists() && disk.path().join("lost+found").exists());
+    }
+}
