@@ -34,6 +34,29 @@ pub(super) fn refuse_incomplete(folder: &Path) -> Result<(), StoreError> {
     }
 }
 
+/// Fails if the files with this extension have fewer than `expected_bytes` in total.
+pub(super) fn refuse_short(folder: &Path, extension: &str, expected_bytes: u64) -> Result<(), StoreError> {
+    let io = |error: std::io::Error| StoreError::Io { action: "list its files", reason: error.to_string() };
+    let mut found_bytes = 0_u64;
+    for entry in std::fs::read_dir(folder).map_err(io)? {
+        let path = entry.map_err(io)?.path();
+        if path.extension().is_some_and(|found| found == extension) {
+            match path.metadata() {
+                // An obsolete file has just been deleted.
+                Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                file => found_bytes = found_bytes.saturating_add(file.map_err(io)?.len()),
+            }
+        }
+    }
+    if found_bytes < expected_bytes {
+        let folder = folder.display();
+        let reason =
+            format!("the *.{extension} files in {folder} have {found_bytes} bytes instead of {expected_bytes}");
+        return Err(StoreError::Corrupt { reason });
+    }
+    Ok(())
+}
+
 /// Returns the name of a missing required file, if any. The check applies only if the database has been opened before.
 /// An options file indicates this, because RocksDB writes it as the last step of opening. From then on, a write-ahead
 /// log must always exist.

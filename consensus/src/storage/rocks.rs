@@ -100,6 +100,7 @@ impl RocksStore {
         let tables =
             Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), table_options(table, &cache, memory)));
         let db = DB::open_cf_descriptors(&options, path, tables).map_err(|e| open_error(path, &e))?;
+        refuse_lost_tables(&db, path)?;
         let db = Arc::new(db);
         let failed = Arc::new(AtomicBool::new(false));
         let synced = Arc::clone(&db);
@@ -240,6 +241,23 @@ impl KvStore for RocksStore {
             Err(error) => done(Err(error)),
         }
     }
+}
+
+/// Fails if a table or blob file is missing or truncated. RocksDB would notice that only when it reads the file.
+fn refuse_lost_tables(db: &DB, folder: &Path) -> Result<(), StoreError> {
+    let failed = |error: rocksdb::Error| error_from("list its files", &error);
+    // A compaction may already be running. It can now only add files.
+    db.disable_file_deletions().map_err(failed)?;
+    let tables = db.live_files().map_err(failed)?;
+    let mut blob_bytes = 0_u64;
+    for family in Table::ALL.iter().filter_map(|table| db.cf_handle(table.name())) {
+        let live_bytes = db.property_int_value_cf(family, "rocksdb.live-blob-file-size").map_err(failed)?;
+        blob_bytes = blob_bytes.saturating_add(live_bytes.unwrap_or(0));
+    }
+    let table_bytes = tables.iter().map(|file| file.size as u64).sum();
+    files::refuse_short(folder, "sst", table_bytes)?;
+    files::refuse_short(folder, "blob", blob_bytes)?;
+    db.enable_file_deletions().map_err(failed)
 }
 
 /// Collects entries from an iterator, up to the limit.

@@ -155,3 +155,14 @@ fn image_of_open_database_has_all_earlier_writes() {
         assert_eq!(image.get(Table::Blocks, &key.to_be_bytes()).unwrap().is_some(), key < WRITES);
     }
 }
+
+#[test]
+fn truncated_blob_file_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    write(&open(home.path()).unwrap(), Table::RaftLog, 1, vec![7; 8 << 10], true);
+    // Recovery moves the value from the WAL to a blob file.
+    drop(open(home.path()).unwrap());
+    let blob = contents(home.path()).into_keys().find(|path| path.extension().is_some_and(|end| end == "blob"));
+    fs::write(blob.unwrap(), "").unwrap();
+    assert!(matches!(open(home.path()), Err(StoreError::Corrupt { .. })));
+}
