@@ -111,6 +111,9 @@ pub(crate) enum Node {
         /// Directory to restore into, which must be new or empty [default: the network's usual directory]
         #[arg(long, value_name = "DIR")]
         dir: Option<PathBuf>,
+        /// Confirm that the mesh has no other member, so that the node does not wait for one.
+        #[arg(long)]
+        only_member: bool,
     },
     /// Show a node's peer ID, account and public keys.
     #[command(after_help = "Example: mesh30k node identity")]
@@ -185,7 +188,9 @@ impl Node {
                 rotate::rotate(&config, &keys_of(&config)?)
             }
             Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
-            Self::Restore { backup, dir } => backup::restore(session, &backup, dir.as_deref()),
+            Self::Restore { backup, dir, only_member } => {
+                backup::restore(session, &backup, dir.as_deref(), only_member)
+            }
             Self::Resources { place } => {
                 resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
             }

@@ -32,6 +32,8 @@ pub const CONFIG_FILE: &str = "node.toml";
 pub const GENESIS_FILE: &str = "genesis.json";
 /// The copy of the ledger from which a member of a private mesh rebuilds a lost database.
 pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
+/// An empty file by which a restore records the owner's word that the mesh has no other member.
+pub const ONLY_MEMBER_MARKER: &str = "spare.d/only-member";
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.

@@ -49,6 +49,7 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
         chain: genesis.chain,
         source: std::path::absolute(&config.node.data_dir)?.as_os_str().as_bytes().to_vec(),
         store_id: fs::read(&store_id_file).with_context(|| format!("reading {}", store_id_file.display()))?,
+        may_be_alone: is_private && members.iter().all(|member| member.is_self || member.is_temporary),
         config: portable(Layers::new().file(config_file)?, &members)?,
     };
     let (files, height) = create_with(path, Access::Owner, |out| {

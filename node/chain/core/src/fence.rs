@@ -3,18 +3,21 @@
 //! After a restore or the loss of a file, a node does not know what it has signed. It follows the chain as an observer
 //! until it can sign in a way that cannot conflict with any earlier vote: with a new key, or in a new round.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{Height, TimeMs};
 
 /// How long the only validator listens for members that its ledger does not list yet. They redial every second.
 const LISTEN_MS: u64 = 8_000;
 
 /// What a fenced node has lost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum Fence {
     /// Only its sign-log.
     Votes,
     /// Perhaps also final blocks, which other members may have.
     Blocks,
+    /// Perhaps also the members themselves, as with an old backup. Being alone on its ledger then proves nothing.
+    Members,
 }
 
 /// The way in which a fenced node may sign again.
@@ -64,7 +67,8 @@ impl FenceWatch {
         let height = survey.height;
         self.highest_seen = self.highest_seen.max(survey.member_height).max(survey.guest_height);
         if survey.is_only_validator {
-            let has_heard_all = !survey.has_absent_member && now.since_ms(self.started) >= LISTEN_MS;
+            let has_witness = self.fence != Fence::Members || survey.member_height.is_some();
+            let has_heard_all = has_witness && !survey.has_absent_member && now.since_ms(self.started) >= LISTEN_MS;
             let has_all_blocks = self.highest_seen <= Some(height) && (self.fence == Fence::Votes || has_heard_all);
             return has_all_blocks.then_some(FenceExit::NewRound { height });
         }
@@ -96,6 +100,13 @@ mod tests {
         assert_eq!(watch.step(LATER, &absent), None);
         assert_eq!(watch.step(LATER, &ALONE), NEW_ROUND);
         assert_eq!(FenceWatch::new(Fence::Votes, TimeMs(0)).step(TimeMs(0), &absent), NEW_ROUND);
+    }
+
+    #[test]
+    fn restored_node_never_assumes_that_it_is_alone() {
+        let mut watch = FenceWatch::new(Fence::Members, TimeMs(0));
+        assert_eq!(watch.step(TimeMs(u64::MAX), &ALONE), None);
+        assert_eq!(watch.step(LATER, &FenceSurvey { member_height: Some(Height(10)), ..ALONE }), NEW_ROUND);
     }
 
     #[test]

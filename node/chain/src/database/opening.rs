@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_chain_core::{Fence, LedgerStore};
-use mesh30k_config::datadir::{DataDir, LEDGER_COPY_FILE};
+use mesh30k_config::datadir::{DataDir, LEDGER_COPY_FILE, ONLY_MEMBER_MARKER};
 use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
 use mesh30k_files::if_present;
 use mesh30k_keys::identity::NodeIdentity;
@@ -60,7 +60,10 @@ fn open_or_rebuild(data: &DataDir, memory: RocksMemory) -> Result<Arc<dyn KvStor
         opened => return Ok(opened?),
     };
     let rebuilt = data.db().with_extension("new");
-    let height = match rebuild(&copy_path, &rebuilt, memory) {
+    // A node's own copy is seconds old, but a backup may have any age.
+    let knows_members = data.has_run() || data.path().join(ONLY_MEMBER_MARKER).try_exists()?;
+    let fence = if knows_members { Fence::Blocks } else { Fence::Members };
+    let height = match rebuild(&copy_path, &rebuilt, memory, fence) {
         Err(DatabaseError::Unreadable(_)) => return Err(DatabaseError::Lost { reason, copy: copy_path }),
         height => height?,
     };
@@ -92,7 +95,7 @@ fn open_verified(path: &Path, memory: RocksMemory, height_min: Option<Height>) -
 }
 
 /// Creates a fenced database in `path` from a copy, and returns its height.
-fn rebuild(copy_path: &Path, path: &Path, memory: RocksMemory) -> Result<Height, DatabaseError> {
+fn rebuild(copy_path: &Path, path: &Path, memory: RocksMemory, fence: Fence) -> Result<Height, DatabaseError> {
     let (height, mut pages) = copy::read(copy_path)?;
     if_present(fs::remove_dir_all(path))?;
     let store = LedgerStore::new(open_rocks(path, memory)?);
@@ -101,7 +104,7 @@ fn rebuild(copy_path: &Path, path: &Path, memory: RocksMemory) -> Result<Height,
     }
     // An intact copy fails this check if another version wrote it. The database then stays as it is.
     store.prepare()?;
-    store.set_fence(Some(Fence::Blocks))?;
+    store.set_fence(Some(fence))?;
     copy::sync(&store)?;
     Ok(height)
 }

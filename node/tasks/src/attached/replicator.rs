@@ -187,7 +187,8 @@ impl Replicator {
     /// Restores the checkpoint from the newest replica that can be decrypted. Returns the node that provided the
     /// replica.
     async fn restore(&self, agent: AgentId, wait_for: WaitFor) -> Result<Option<NodeId>, RepairError> {
-        if self.ledger.stalled().is_some() {
+        // The ledger of a fenced node may not list the holders yet.
+        if self.ledger.stalled().is_some() || self.ledger.store().fence() != Ok(None) {
             return Err(RepairError::Behind);
         }
         let ask = |node| async move {

@@ -29,6 +29,8 @@ pub(super) struct Manifest {
     /// The path of the original data directory, to detect that the node still runs there.
     pub(super) source: Vec<u8>,
     pub(super) store_id: Vec<u8>,
+    /// Whether this is a member of a private mesh that reported no other member.
+    pub(super) may_be_alone: bool,
     /// The text of the configuration file.
     pub(super) config: String,
 }

@@ -75,7 +75,7 @@ impl Selection<'_> {
     fn stored_as(&self, name: &Path) -> Option<PathBuf> {
         let text = name.to_string_lossy().into_owned();
         let is_left_out = LEFT_OUT.contains(&text.as_str())
-            || ["signlog", "recover-"].iter().any(|prefix| text.starts_with(*prefix))
+            || ["abandoned-", "recover-", "signlog"].iter().any(|prefix| text.starts_with(*prefix))
             || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
             || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)))
             || (!self.is_private && name.ends_with(VALIDATOR_KEY_FILE));

@@ -16,6 +16,7 @@ use serde_json::json;
 
 use super::archive::{self, Manifest, STORE_ID_FILE};
 use crate::claim;
+use crate::confirm::is_confirmed;
 use crate::damage::RUNS_DIR;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::read_if_present;
@@ -25,7 +26,7 @@ use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 
-pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> Result<Output> {
+pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_only_member: bool) -> Result<Output> {
     let failed = || format!("cannot restore {}", backup.display());
     let file = BufReader::new(File::open(backup).with_context(|| format!("cannot read {}", backup.display()))?);
     let mut reader = SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
@@ -41,8 +42,11 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> R
         bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
     }
     let folder = NodeDir::of(dir, manifest.chain)?;
+    let is_alone = manifest.may_be_alone && (is_only_member || is_confirmed("Is this the only member of its mesh?")?);
     fill_empty(folder.path(), || {
-        archive::extract(&mut reader, folder.path()).and_then(|()| complete(&folder, &manifest)).with_context(failed)
+        archive::extract(&mut reader, folder.path())
+            .and_then(|()| complete(&folder, &manifest, is_alone))
+            .with_context(failed)
     })?;
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
@@ -52,17 +56,19 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>) -> R
     if is_new_default && let Err(error) = joined.announce() {
         note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
     }
-    Ok(report(&folder, config.genesis()?.kind().is_private()))
+    Ok(report(&folder, config.genesis()?.kind().is_private(), is_alone))
 }
 
-fn report(folder: &NodeDir, is_private: bool) -> Output {
+fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
     let mut out =
         Output::new(&json!({ "config": folder.config_file().to_string_lossy(), "start": folder.start_command() }));
     out.line("Verified and restored. The node fetches later blocks and agent state from other nodes, if any has them.");
     out.line("Everything else is as it was at the backup: revoke again any token or approval that you revoked since.");
     out.line("Unfinished tasks continue. Unfinished runs of plans are paused, because they could repeat effects.");
-    out.line(if is_private {
-        "If machines have joined since the backup, one of them must be able to reach this node when it starts."
+    out.line(if is_alone {
+        "The mesh continues from the last block of the backup."
+    } else if is_private {
+        "The node votes again once it has reached the other members. If there are none, run `mesh30k node recover`."
     } else {
         "Validator keys are not restored; a validator needs a governance vote to get its seat back."
     });
@@ -85,7 +91,10 @@ fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
 }
 
 /// Turns the extracted files into a node.
-fn complete(folder: &NodeDir, manifest: &Manifest) -> Result<()> {
+fn complete(folder: &NodeDir, manifest: &Manifest, is_alone: bool) -> Result<()> {
+    if is_alone {
+        mesh30k_files::create(&folder.path().join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
+    }
     let keys = datadir::keys_of(folder.path());
     if !keys.join(VALIDATOR_KEY_FILE).try_exists()? {
         renew_validator_key(&keys)?;

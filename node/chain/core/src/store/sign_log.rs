@@ -2,11 +2,12 @@
 
 use mesh30k_consensus::finality::{FinalTip, SignLogExpectation, VoteKey};
 use mesh30k_consensus::storage::{StoreError, Table, WriteBatch};
+use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, NodeId};
 
-use super::{FENCE_KEY, LedgerStore, SIGNED_KEY};
+use super::{FENCE_KEY, LedgerStore, SIGNED_KEY, corrupt};
 use crate::fence::Fence;
 
 impl LedgerStore {
@@ -15,8 +16,8 @@ impl LedgerStore {
     /// # Errors
     /// Fails on a storage error.
     pub fn fence(&self) -> Result<Option<Fence>, StoreError> {
-        let stored = self.kv.get(Table::Misc, FENCE_KEY)?;
-        Ok(stored.map(|value| if value == [Fence::Votes as u8] { Fence::Votes } else { Fence::Blocks }))
+        let Some(stored) = self.kv.get(Table::Misc, FENCE_KEY)? else { return Ok(None) };
+        decode(&stored, 1).map(Some).map_err(|error| corrupt("the fence", &error))
     }
 
     /// Sets or lifts the fence. A node starts a new sign log after a fence, so the caller deletes the old one.
@@ -26,7 +27,7 @@ impl LedgerStore {
     pub fn set_fence(&self, fence: Option<Fence>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         match fence {
-            Some(fence) => batch.put(Table::Misc, FENCE_KEY, [fence as u8]).delete(Table::Misc, SIGNED_KEY),
+            Some(fence) => batch.put(Table::Misc, FENCE_KEY, encode(&fence)).delete(Table::Misc, SIGNED_KEY),
             None => batch.delete(Table::Misc, FENCE_KEY),
         };
         self.kv.write(&batch)
