@@ -39,7 +39,23 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     for repair in spare::repair(dir)? {
         note(format_args!("Warning: {repair}."));
     }
+    if let Err(error) = remove_leftovers(&dir.join(spare::DIR)) {
+        note(format_args!("Warning: cannot delete the temporary files in {}: {error}", dir.display()));
+    }
     check_inventory(dir).with_context(|| format!("checking the journals in {}", dir.display()))
+}
+
+/// Deletes what interrupted backups and copies have left.
+fn remove_leftovers(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.ends_with(TEMPORARY_SUFFIX) {
+            let path = entry.path();
+            if_present(if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) })?;
+        }
+    }
+    Ok(())
 }
 
 /// Records the sizes of the journals of a node that has just stopped.

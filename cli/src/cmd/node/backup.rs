@@ -18,7 +18,7 @@ use mesh30k_chain::account_of;
 use mesh30k_chain::database::LedgerImage;
 use mesh30k_config::datadir::{self, GENESIS_FILE, LEDGER_COPY_FILE};
 use mesh30k_config::{Config, Layers};
-use mesh30k_files::{Access, TEMPORARY_SUFFIX};
+use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::Height;
 use serde_json::json;
@@ -82,7 +82,7 @@ fn add_node(
     // Files refer to the ledger and to blobs, so copy those later.
     let selection = Selection { dir, is_private };
     selection.add_tree(archive, Path::new(""))?;
-    let scratch = tempfile::Builder::new().prefix(".backup-").suffix(TEMPORARY_SUFFIX).tempdir_in(dir);
+    let scratch = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).tempdir_in(dir.join(spare::DIR));
     // The data directory may be on a full or read-only disk.
     let scratch = scratch.or_else(|_| tempfile::tempdir()).context("creating a temporary directory")?;
     let image = match LedgerImage::take(dir, scratch.path()) {
