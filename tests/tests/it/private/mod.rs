@@ -1,6 +1,7 @@
 //! Private meshes, set up with the commands that a user types.
 
 mod clocks;
+mod damage;
 mod everyday;
 mod failover;
 mod invitations;

@@ -1,0 +1,236 @@
+//! A member survives the loss of any one file, and returns from a backup after the loss of all.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use mesh30k_api::members::MemberList;
+use mesh30k_tests::cli::unwrapped;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
+
+use super::{Member, three_members};
+
+const TALLY: &str = r#"printf I >> "$MESH30K_WORK_STATE"; cat "$MESH30K_WORK_STATE""#;
+const PLAN: &str = "plan(inputs=[\"in.txt\"]);\nfile.write(from=file(\"in.txt\"), path=\"copy.txt\");";
+
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    Halved,
+    Emptied,
+    Deleted,
+}
+
+impl Damage {
+    fn apply(self, path: &Path) {
+        let bytes = fs::read(path).unwrap();
+        // A settings file that is cut at the end of a line looks edited. A unit test covers that.
+        let middle = (1..=bytes.len() / 2).rev().find(|at| !bytes[at - 1..=*at].contains(&b'\n')).unwrap_or(0);
+        match self {
+            Self::Halved => fs::write(path, &bytes[..middle]).unwrap(),
+            Self::Emptied => fs::write(path, "").unwrap(),
+            Self::Deleted => fs::remove_file(path).unwrap(),
+        }
+    }
+}
+
+/// A member with an agent that has state, a task, a run, a schedule and a token.
+struct Scene {
+    member: Member,
+    calls: usize,
+}
+
+impl Scene {
+    fn new(member: Member) -> Self {
+        let home = member.shell.home();
+        fs::create_dir(home.join("work")).unwrap();
+        for (name, text) in [("tally.sh", TALLY), ("work/in.txt", "text"), ("work/nightly.plan", PLAN)] {
+            fs::write(home.join(name), text).unwrap();
+        }
+        member.shell.run_ok("agent attach --save tally -- sh tally.sh");
+        member.shell.run_ok("node token add editor");
+        member.shell.run_ok("plan run work/nightly.plan --yes");
+        let scheduled = member.shell.run(&["plan", "run", "work/nightly.plan", "--cron", "0 3 * * *", "--yes"]);
+        assert_eq!(scheduled.code, Some(0), "{scheduled:?}");
+        let mut scene = Self { member, calls: 0 };
+        scene.check("the setup");
+        scene
+    }
+
+    fn stop(&mut self) {
+        self.member.node.take().unwrap().interrupt();
+    }
+
+    fn said(&self) -> String {
+        unwrapped(&self.member.node.as_ref().unwrap().said())
+    }
+
+    /// Starts the node. If it names a file that the owner may have deleted on purpose, follows its advice.
+    fn restart(&mut self, after: &str) {
+        self.member.resume();
+        self.member.node.as_ref().unwrap().wait_for("Joining");
+        if let Some((_, advice)) = self.said().split_once("run `mv ") {
+            let (from, to) = advice.split_once('`').unwrap().0.split_once(' ').unwrap();
+            self.member.node = None;
+            fs::rename(from, to).unwrap();
+            self.member.resume();
+        }
+        self.check(after);
+    }
+
+    /// Checks that the ledger accepts a transaction, that the member votes, and that it has its data.
+    fn check(&mut self, after: &str) {
+        let started = Stopwatch::start();
+        wait_until_voting(&self.member);
+        let run = |command: &str| {
+            wait_since(started, &format!("`{command}` after {after}"), OUTCOME_TIMEOUT, || {
+                let answer = self.member.shell.run(&Vec::from_iter(command.split(' ')));
+                if answer.code == Some(0) { Ok(answer.stdout) } else { Err(format!("{answer:?}\n{}", self.said())) }
+            })
+        };
+        let invitation = run("invite");
+        run(&format!("invite --revoke {}", invitation.trim()));
+        assert!(run("node token list").contains("editor"), "{after}");
+        assert!(run("plan list --json").contains("0 3 * * *"), "{after}");
+        let tally = run(&format!("run tally --text {}", self.calls));
+        // A task whose journal was truncated may run again.
+        assert!(tally.len() > self.calls, "{after}: the agent has lost its state: {tally}");
+        self.calls = tally.len();
+    }
+}
+
+/// Waits until the member has a seat with its current key, and is not fenced.
+fn wait_until_voting(member: &Member) {
+    wait_until("the member votes", OUTCOME_TIMEOUT, || {
+        let said = || member.node.as_ref().unwrap().said();
+        let seats = member.api().validators().map_err(|error| format!("{error}\n{}", said()))?.validators;
+        // A fenced node deletes its sign-log before it answers, and creates the next one when it takes its seat.
+        let has_sign_log = member.dir().join("signlog").exists();
+        let is_voting = has_sign_log && {
+            let key = member.validator_key();
+            seats.iter().any(|seat| key == seat.validator_key.to_string())
+        };
+        if is_voting { Ok(()) } else { Err(said()) }
+    });
+}
+
+/// Returns one file of each kind below `dir`. Names that differ only in numbers and hashes are of one kind.
+fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
+    let mut files = BTreeMap::new();
+    let mut pending = vec![dir.to_owned()];
+    while let Some(path) = pending.pop() {
+        let name = path.strip_prefix(dir).unwrap().to_str().unwrap().to_owned();
+        if name.ends_with(".damaged") {
+            continue;
+        }
+        if path.is_dir() {
+            pending.extend(path.read_dir().unwrap().map(|entry| entry.unwrap().path()));
+        } else if path.is_file() {
+            let words = name.split_inclusive(['/', '.', '-', '+']);
+            let kind: String = words.filter(|word| !word.contains(|it: char| it.is_ascii_digit())).collect();
+            files.insert(kind, path);
+        }
+    }
+    files
+}
+
+fn damage_each_file(member: Member) {
+    let mut scene = Scene::new(member);
+    let dir = scene.member.dir();
+    // The database gets table files at its second start.
+    scene.stop();
+    scene.restart("a restart");
+    scene.stop();
+    for kind in files_by_kind(&dir).into_keys() {
+        for damage in [Damage::Halved, Damage::Emptied, Damage::Deleted] {
+            let Some(path) = files_by_kind(&dir).remove(&kind) else { continue };
+            let before = fs::read(&path).unwrap();
+            let case = format!("{damage:?} {}", path.display());
+            println!("{case}");
+            damage.apply(&path);
+            scene.restart(&case);
+            let user_data = ["agents", "checkpoints/own", "keys", "plans/runs", "plans/stored", "tasks"];
+            if !before.is_empty() && user_data.iter().any(|folder| kind.starts_with(*folder)) {
+                let is_named = scene.said().contains(path.file_name().unwrap().to_str().unwrap());
+                assert!(is_named || fs::read(&path).is_ok_and(|now| now == before), "{case}: {}", scene.said());
+            }
+            scene.stop();
+        }
+    }
+}
+
+#[test]
+fn only_member_survives_damaged_files_and_a_lost_disk() {
+    let mut scene = Scene::new(Member::init("ana"));
+    let dir = scene.member.dir();
+    scene.member.node = None;
+    for name in ["node.toml", "network.json", "keys/transport.key", "attached/tokens.json"] {
+        Damage::Deleted.apply(&dir.join(name));
+    }
+    for name in ["signlog", "store_id", "keys/account.key", "attached/owner.token"] {
+        Damage::Halved.apply(&dir.join(name));
+    }
+    fs::remove_dir_all(dir.join("checkpoints")).unwrap();
+    scene.restart("damage to small files");
+    assert!(scene.said().contains("transport.key was missing or damaged"), "{}", scene.said());
+
+    let home = scene.member.shell.home().to_owned();
+    fs::write(home.join("right"), "right").unwrap();
+    fs::write(home.join("wrong"), "wrong").unwrap();
+    scene.member.invite("");
+    scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
+    scene.member.node = None;
+    fs::rename(home.join("data"), home.join("lost")).unwrap();
+    let refused = scene.member.shell.run(&["node", "restore", "ana.backup", "--passphrase-file", "wrong"]);
+    assert!(unwrapped(&refused.stderr).contains("passphrase is wrong") && !dir.exists(), "{refused:?}");
+    scene.member.shell.run_ok("node restore ana.backup --passphrase-file right --only-member");
+    scene.restart("a restore");
+    assert!(!scene.member.api().get::<MemberList>("/v1/members").unwrap().invitations.is_empty());
+    assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
+}
+
+#[test]
+fn only_member_rebuilds_its_database_and_states_the_loss() {
+    let mut ana = Member::init("ana");
+    wait_until("the ledger has a copy", OUTCOME_TIMEOUT, || {
+        fs::metadata(ana.dir().join("spare.d/ledger")).map_err(|error| error.to_string())
+    });
+    ana.node = None;
+    Damage::Deleted.apply(&ana.dir().join("db/CURRENT"));
+    ana.resume();
+    wait_until_voting(&ana);
+    ana.prints("invite", "mesh30k_");
+    ana.prints("status", "database was rebuilt");
+}
+
+#[test]
+#[ignore = "restores twice: make soak"]
+fn old_backup_follows_members_that_joined_later() {
+    let mut ana = Member::init("ana");
+    ana.shell.run_ok("node backup --out ana.backup");
+    let mut others = Vec::new();
+    for (name, validators) in [("ben", 1), ("cleo", 3)] {
+        others.push(ana.add(name));
+        others[0].wait_validators(validators);
+        ana.node = None;
+        fs::remove_dir_all(ana.dir()).unwrap();
+        ana.shell.run_ok("node restore ana.backup");
+        ana.resume();
+        wait_until_voting(&ana);
+        ana.wait_members("the later members", |members| members.len() == others.len() + 1);
+        ana.prints("invite", "mesh30k_");
+        others[0].run_remote_task(name);
+    }
+}
+
+#[test]
+#[ignore = "restarts the node three times per file: make soak"]
+fn mesh_of_one_survives_damage_to_any_file() {
+    damage_each_file(Member::init("ana"));
+}
+
+#[test]
+#[ignore = "restarts the node three times per file: make soak"]
+fn mesh_of_three_survives_damage_to_any_file() {
+    let [ana, _ben, _cleo] = three_members();
+    damage_each_file(ana);
+}
