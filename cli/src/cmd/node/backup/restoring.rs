@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -42,7 +42,10 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
         bail!(RefusedError(format!("this node is still running as pid {pid} and must never run twice; stop it first")));
     }
     let folder = NodeDir::of(dir, manifest.chain)?;
-    let is_alone = manifest.may_be_alone && (is_only_member || is_confirmed("Is this the only member of its mesh?")?);
+    // A pipe on stdin may carry the backup itself.
+    let ask =
+        || if io::stdin().is_terminal() { is_confirmed("Is this the only member of its mesh?") } else { Ok(false) };
+    let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
     fill_empty(folder.path(), || {
         archive::extract(&mut reader, folder.path())
             .and_then(|()| complete(&folder, &manifest, is_alone))

@@ -114,6 +114,7 @@ fn send(folder: &NodeDir, action: Action, is_running: &dyn Fn() -> bool) -> Resu
 
 /// Runs a stopped node in this process until `work` returns. `work` receives a check of whether the node still runs.
 fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T>) -> Result<T> {
+    crate::damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().context("starting the runtime")?;
     let (finish, finished) = tokio::sync::oneshot::channel::<()>();
     let node = runtime.spawn(async move {
