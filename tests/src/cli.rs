@@ -177,6 +177,12 @@ impl Background {
         self.child.try_wait().expect("own child").is_some()
     }
 
+    /// Returns the process id.
+    #[must_use]
+    pub fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Sends a signal to the command.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("own child");

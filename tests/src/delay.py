@@ -22,6 +22,7 @@ ROUTES = """
 ip link set delay txqueuelen 10000 up
 for filter in /proc/sys/net/ipv4/conf/*/rp_filter; do echo 0 >$filter; done
 ip route add default dev delay table 100
+ip rule flush table 100
 ip rule add not iif delay table 100
 """
 

@@ -11,6 +11,7 @@ use std::io::{BufRead as _, BufReader};
 use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -31,7 +32,9 @@ struct Namespace(String);
 
 impl Namespace {
     fn new(name: &str) -> Option<Self> {
-        let name = format!("mesh30k-{}-{name}", std::process::id());
+        // One process can have several internets.
+        static COUNT: AtomicUsize = AtomicUsize::new(0);
+        let name = format!("mesh30k-{}-{}-{name}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed));
         let made =
             Command::new("ip").args(["netns", "add", &name]).output().ok()?.status.success().then(|| Self(name))?;
         made.sh("ip link set lo up; echo 1 >/proc/sys/net/ipv4/ip_forward");
@@ -81,7 +84,7 @@ impl Internet {
     pub fn new() -> Option<Self> {
         let backbone = Command::new("nft").arg("--version").output().ok().and_then(|_| Namespace::new("backbone"));
         if backbone.is_none() {
-            eprintln!("NOT TESTED: NAT traversal, which needs root, iproute2 and nftables");
+            eprintln!("NOT TESTED: separate machines, which need root, iproute2 and nftables");
         }
         Some(Self { backbone: backbone?, sites: 0 })
     }
@@ -118,6 +121,20 @@ impl Internet {
         let ready = BufReader::new(relay.0.stdout.take().unwrap()).lines().next();
         assert!(ready.is_some(), "the delay relay did not start");
         relay
+    }
+
+    /// Silently drops all packets between two machines of different sites, until [`Self::restore_links`].
+    pub fn cut_link(&self, one: &Machine, other: &Machine) {
+        let one = one.ip();
+        let other = other.ip();
+        let rules = format!("ip saddr {one} ip daddr {other} drop; ip saddr {other} ip daddr {one} drop;");
+        let chain = format!("chain cut {{ type filter hook forward priority 0; {rules} }}");
+        self.backbone.sh(&format!("nft 'table ip cuts {{ {chain}; }}'"));
+    }
+
+    /// Restores all links that were cut.
+    pub fn restore_links(&self) {
+        self.backbone.sh("nft add table ip cuts; nft delete table ip cuts");
     }
 
     /// Adds a machine in its own address prefix, optionally behind a NAT router.

@@ -6,7 +6,8 @@
 //! - [`load`] sends payments continuously and records each acknowledgement.
 //! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
 //! - [`tasks`] runs paid tasks, and [`audit`] checks their payments against the ledger.
-//! - [`internet`] simulates NAT routers with network namespaces.
+//! - [`internet`] simulates NAT routers and faulty links with network namespaces.
+//! - [`dice`] makes seeded random choices.
 //! - [`wait`] polls a condition until a deadline. Tests do not sleep anywhere else.
 //!
 //! A fixture that fails panics, which fails the test.
@@ -15,6 +16,7 @@
 pub mod audit;
 pub mod chain;
 pub mod cli;
+pub mod dice;
 pub mod guide;
 pub mod history;
 pub mod internet;

@@ -11,10 +11,11 @@ use std::{env, fs, thread};
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_arrival_core::event::{EventId, MissReason};
 use mesh30k_tests::cli::Shell;
+use mesh30k_tests::dice::Dice;
 use mesh30k_tests::wait::{pause, wait_until};
 
 use self::audit::{Audit, Report};
-use self::faults::{Dice, Fault, Program};
+use self::faults::{Fault, Program};
 use crate::native::Lab;
 
 const EVENTS: u64 = 1_000;

@@ -1,14 +1,13 @@
 //! The subscribers, and the faults that hit them and their nodes.
 
 use std::fs;
-use std::ops::Range;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::dice::Dice;
 use mesh30k_tests::wait::{pause, wait_until};
 use rustix::process::Signal;
 
@@ -30,24 +29,6 @@ def act(event):
 serve([Subscriber(name, lambda event: lambda: act(event), events_per_hour=1000000)])
 "#;
 const PLAIN_PROGRAM: &str = r#"date "+$MESH30K_EVENT_ID $1 $MESH30K_EVENT_AT_US %s%6N" >> "$2" && exec sleep 0.1"#;
-
-/// A seeded random number generator.
-pub(super) struct Dice(Hash);
-
-impl Dice {
-    pub(super) fn new(seed: u64, stream: &str) -> Self {
-        Self(Hash::of(format!("{seed} {stream}").as_bytes()))
-    }
-
-    pub(super) fn below(&mut self, bound: usize) -> usize {
-        self.0 = Hash::of(&self.0.0);
-        usize::from_le_bytes(*self.0.0.first_chunk().unwrap()) % bound
-    }
-
-    pub(super) fn millis(&mut self, range: Range<usize>) -> Duration {
-        Duration::from_millis((range.start + self.below(range.len())) as u64)
-    }
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
