@@ -18,8 +18,8 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 /// Size of the test disk, in MiB. The node's free-space thresholds follow.
 const DISK_MIB: u64 = 320;
-const READ_ONLY_MIB: u64 = 96;
-const RESUME_MIB: u64 = 128;
+pub(crate) const READ_ONLY_MIB: u64 = 96;
+pub(crate) const RESUME_MIB: u64 = 128;
 /// The free space that remains after the disk is filled.
 const LEFT_MIB: u64 = 48;
 /// The time allowed for a node to notice a change in free space. The node checks every two seconds.
