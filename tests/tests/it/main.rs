@@ -29,7 +29,6 @@ mod market;
 mod models;
 mod nat;
 mod native;
-mod netns;
 mod operations;
 mod plans;
 mod pool;

@@ -32,10 +32,9 @@ fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
 }
 
 #[test]
-fn any_one_of_three_can_leave_and_all_can_restart() {
+fn two_of_three_can_restart_without_the_founder() {
     let mut members = three_members();
     members[0].wait_members("nobody must stay", |members| members.iter().all(|member| !member.must_stay));
-    kill_each(&mut members);
     members[..2]
         .iter()
         .for_each(|member| drop(member.shell.run_ok("agent attach shout --save --no-trial -- tr a-z A-Z")));

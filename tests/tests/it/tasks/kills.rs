@@ -29,11 +29,6 @@ enum Victim {
 }
 
 #[test]
-fn each_part_is_paid_once_despite_8_kills() {
-    survive(8);
-}
-
-#[test]
 #[ignore = "takes minutes: make soak"]
 fn each_part_is_paid_once_despite_100_kills() {
     survive(100);

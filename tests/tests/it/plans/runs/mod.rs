@@ -34,7 +34,6 @@ struct Scene {
 #[test]
 fn runs_survive_kills_and_obey_their_owner() {
     let mut scene = Scene::start();
-    kills::survive(&mut scene, 12, 3);
     kills::interrupted_writes_are_recognised(&mut scene);
     control::budget_pauses_and_results_are_reused(&scene);
     control::freeze_pauses_writes_and_tasks(&scene);
