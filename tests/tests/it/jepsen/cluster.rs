@@ -61,10 +61,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) fn start(root: &Path, network: Network) -> Self {
+    pub(super) fn start(root: &Path, network: Network, fakes_clocks: bool) -> Self {
         let mut internet = Internet::new().expect("root, iproute2 and nftables");
-        let sites = NODES.map(|number| Site::new(root, number, internet.machine(None)));
-        let spare = Site::new(root, NODES.len() + 1, internet.machine(None));
+        let sites = NODES.map(|number| Site::new(root, number, internet.machine(None), fakes_clocks));
+        let spare = Site::new(root, NODES.len() + 1, internet.machine(None), false);
         let model_host = &sites[MODEL_HOST - 1];
         model_host.machine.enter();
         let model_server = StandIn::start(&model_host.shell, "--model echo --always '#echo'");

@@ -8,6 +8,7 @@
 
 mod checker;
 mod client;
+mod clock;
 mod cluster;
 mod history;
 mod nemesis;
@@ -34,8 +35,8 @@ const VIOLATIONS_SHOWN: usize = 20;
 
 #[test]
 fn short_schedule_loses_and_repeats_nothing() {
-    let settings =
-        Settings { duration: Duration::from_secs(20), kinds: FaultKind::ALL.to_vec(), awaits_refunds: false };
+    let kinds = FaultKind::ALL.into_iter().filter(|kind| !kind.is_slow()).collect();
+    let settings = Settings { duration: Duration::from_secs(20), kinds, awaits_refunds: false };
     run_all(&Network::ALL.map(|network| (1, network)), Network::ALL.len(), &settings);
 }
 
@@ -123,7 +124,7 @@ fn passes(seed: u64, network: Network, settings: &Settings) -> bool {
 
 /// Returns the violations of one run.
 fn run(root: &Path, network: Network, schedule: &Schedule, settings: &Settings) -> Vec<String> {
-    let cluster = Cluster::start(root, network);
+    let cluster = Cluster::start(root, network, settings.kinds.contains(&FaultKind::Clock));
     let clients = Client::all(&cluster);
     let mut history = History { requests: client::warm_up(&clients), ..History::default() };
 

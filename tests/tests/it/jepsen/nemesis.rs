@@ -4,17 +4,22 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use mesh30k_client::in_parallel;
+use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tests::dice::Dice;
 use mesh30k_tests::tasks::sandbox_workers;
 use mesh30k_tests::wait::pause;
 use rustix::process::{Signal, kill_process};
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, Network};
 use super::history::Injection;
 use super::schedule::{Fault, FaultKind, NODES, Schedule};
 use super::site::{Deadline, Site};
 
 const ROUND_TRIPS_MS: [u32; 4] = [50, 200, 600, 2_000];
+const CLOCK_STEPS_S: [i64; 4] = [5, 300, 3_600, 365 * 86_400];
+/// A node whose clock is at most this far off does not restart to correct it.
+const CLOCK_ERROR_MS_MAX: u64 = 20_000;
+const CORRECTION_TIMEOUT: Duration = Duration::from_secs(45);
 const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn run(cluster: &Cluster, schedule: &Schedule) -> Vec<Injection> {
@@ -23,7 +28,11 @@ pub(super) fn run(cluster: &Cluster, schedule: &Schedule) -> Vec<Injection> {
         pause((start + fault.at).saturating_sub(cluster.now()));
         let began = cluster.now();
         let detail = inject(cluster, fault);
-        Injection { kind: fault.kind, victims: fault.victims.clone(), began, ended: cluster.now(), detail }
+        let ended = cluster.now();
+        if fault.kind == FaultKind::Clock {
+            wait_for_true_time(cluster);
+        }
+        Injection { kind: fault.kind, victims: fault.victims.clone(), began, ended, detail }
     };
     in_parallel(&schedule.tracks, |track| track.iter().map(execute).collect::<Vec<_>>()).concat()
 }
@@ -52,6 +61,11 @@ fn inject(cluster: &Cluster, fault: &Fault) -> String {
             separate(cluster, &victims, &others, fault.length);
         }
         FaultKind::CutLink => separate(cluster, &victims[..1], &victims[1..], fault.length),
+        FaultKind::Clock => {
+            // A public network assumes that most validators have correct clocks.
+            let count = if cluster.network == Network::Public { 1 } else { victims.len() };
+            return step_clocks(&victims[..count], &mut dice, fault.length);
+        }
         FaultKind::Delay => {
             let round_trip_ms = ROUND_TRIPS_MS[dice.below(ROUND_TRIPS_MS.len())];
             let links = NODES.map(|number| if fault.victims.contains(&number) { round_trip_ms } else { 0 });
@@ -80,6 +94,33 @@ fn kill_workers(sites: &[&Site], timeout: Duration) -> String {
         Ok(format!("{killed} workers"))
     });
     outcome.unwrap_or_else(|error| error.to_string())
+}
+
+fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
+    let offset_s = CLOCK_STEPS_S[dice.below(CLOCK_STEPS_S.len())] * [1, -1][dice.below(2)];
+    // A running node ignores a short step, but a starting node cannot.
+    let rebooted = if dice.below(2) == 0 { sites } else { &[] };
+    sites.iter().copied().for_each(wait_started);
+    rebooted.iter().for_each(|site| site.kill());
+    sites.iter().for_each(|site| site.set_clock(offset_s));
+    rebooted.iter().for_each(|site| site.restart());
+    pause(length);
+    rebooted.iter().copied().for_each(wait_started);
+    sites.iter().for_each(|site| site.set_clock(0));
+    // A node may refuse to start while its clock is wrong.
+    rebooted.iter().filter(|site| site.pid().is_none()).for_each(|site| site.restart());
+    format!("{offset_s:+} s on the first {}, of which {} restarted", sites.len(), rebooted.len())
+}
+
+/// A node accepts a correction only after a while, and may restart then. Earlier probes would miss that outage.
+fn wait_for_true_time(cluster: &Cluster) {
+    let _ = Deadline::after(CORRECTION_TIMEOUT).retry(|| {
+        for site in &cluster.sites {
+            let error_ms = site.api().status()?.clock.0.abs_diff(wall_ms());
+            ensure!(error_ms <= CLOCK_ERROR_MS_MAX, "a clock is still wrong");
+        }
+        Ok(())
+    });
 }
 
 fn separate(cluster: &Cluster, left: &[&Site], right: &[&Site], length: Duration) {

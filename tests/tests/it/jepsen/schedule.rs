@@ -7,7 +7,7 @@ use mesh30k_tests::dice::Dice;
 
 /// The nodes of a run. These numbers are also their ids on the ledger.
 pub(super) const NODES: [usize; 4] = [1, 2, 3, 4];
-/// An outage of this length makes a private mesh replace a validator.
+/// An outage of this length makes a private mesh replace a validator, and a node accept a step of its clock.
 const LONG_OUTAGE: Duration = Duration::from_secs(40);
 const LONG_OUTAGE_ONE_IN: usize = 15;
 
@@ -26,10 +26,12 @@ pub(super) enum FaultKind {
     /// Two victims reach all nodes except each other.
     CutLink,
     Delay,
+    /// Steps the system clock, and corrects it at the end.
+    Clock,
 }
 
 impl FaultKind {
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const ALL: [Self; 9] = [
         Self::Kill,
         Self::KillAll,
         Self::KillWorkers,
@@ -38,6 +40,7 @@ impl FaultKind {
         Self::Partition,
         Self::CutLink,
         Self::Delay,
+        Self::Clock,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -50,12 +53,18 @@ impl FaultKind {
             Self::Partition => "partition",
             Self::CutLink => "cut",
             Self::Delay => "delay",
+            Self::Clock => "clock",
         }
     }
 
     /// Returns how long after the end of this fault every workload must have completed again.
     pub(super) const fn recovery_max(self) -> Duration {
-        Duration::from_secs(30)
+        Duration::from_secs(if self.is_slow() { 60 } else { 30 })
+    }
+
+    /// Returns whether the recovery may take too long for `make test`.
+    pub(super) const fn is_slow(self) -> bool {
+        matches!(self, Self::Clock)
     }
 
     const fn hits_links(self) -> bool {
@@ -86,11 +95,13 @@ impl Fault {
     fn choose(dice: &mut Dice, kind: FaultKind, after: Duration, duration: Duration) -> Self {
         let scale_ms = (duration.as_millis() as usize / 15).max(1_000);
         let at = after + dice.millis(0..scale_ms);
-        let is_long = dice.below(LONG_OUTAGE_ONE_IN) == 0 && at + LONG_OUTAGE < duration;
+        let long_one_in = if kind == FaultKind::Clock { 3 } else { LONG_OUTAGE_ONE_IN };
+        let is_long = dice.below(long_one_in) == 0 && at + LONG_OUTAGE < duration;
         let length = if is_long { LONG_OUTAGE } else { kind.length_min() + dice.millis(0..scale_ms) };
         let count = match kind {
             FaultKind::KillAll | FaultKind::KillWorkers => NODES.len(),
             FaultKind::CutLink => 2,
+            FaultKind::Clock => 1 + dice.below(NODES.len()),
             _ => [1, 1, 2][dice.below(3)],
         };
         let mut victims = dice.shuffled(&NODES);

@@ -14,6 +14,7 @@ use mesh30k_tests::internet::Machine;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause};
 use rustix::process::Signal;
 
+use super::clock::FakeClock;
 use crate::chaos::full_disk::{READ_ONLY_MIB, RESUME_MIB, SmallDisk};
 
 const API: &str = "http://127.0.0.1:7400";
@@ -65,6 +66,7 @@ pub(super) struct Site {
     pub(super) shell: Shell,
     pub(super) disk: SmallDisk,
     pub(super) machine: Machine,
+    clock: Option<FakeClock>,
     node: Mutex<Option<Background>>,
     /// The last output of each node process that exited by itself.
     crashes: Mutex<Vec<String>>,
@@ -73,7 +75,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    pub(super) fn new(root: &Path, number: usize, machine: Machine) -> Self {
+    pub(super) fn new(root: &Path, number: usize, machine: Machine, fakes_clock: bool) -> Self {
         let home = root.join(format!("node-{number}"));
         for name in ["disk", "files", "commands"] {
             fs::create_dir_all(home.join(name)).unwrap();
@@ -87,6 +89,7 @@ impl Site {
             shell,
             disk: SmallDisk::over(&home.join("disk")).expect("permission to mount a tmpfs"),
             machine,
+            clock: fakes_clock.then(|| FakeClock::new(home.join("clock"))),
             node: Mutex::default(),
             crashes: Mutex::default(),
             starts: AtomicUsize::new(1),
@@ -132,7 +135,8 @@ impl Site {
     pub(super) fn start(&self, arguments: &str) {
         self.machine.enter();
         let name = format!("log-{:02}", self.starts.fetch_add(1, Ordering::Relaxed));
-        let script = format!("exec mesh30k {arguments} --dir '{}' 2>&1", self.data_dir().display());
+        let variables = self.clock.as_ref().map_or_else(String::new, FakeClock::variables);
+        let script = format!("exec env {variables} mesh30k {arguments} --dir '{}' 2>&1", self.data_dir().display());
         *self.node() = Some(self.shell.paste(&name, &script));
     }
 
@@ -158,6 +162,10 @@ impl Site {
         self.node().as_mut().and_then(|node| (!node.has_ended()).then(|| node.pid()))
     }
 
+    pub(super) fn set_clock(&self, offset_s: i64) {
+        self.clock.as_ref().expect("a site with a fake clock").set(offset_s);
+    }
+
     pub(super) fn signal(&self, signal: Signal) {
         if self.pid().is_some() {
             self.node().iter().for_each(|node| node.signal(signal));
@@ -172,7 +180,11 @@ impl Site {
 
     /// Kills a node that may have had a reason to exit.
     pub(super) fn stop(&self) {
+        let pid = self.pid();
         *self.node() = None;
+        if let Some(pid) = pid {
+            FakeClock::clean_up_after(pid);
+        }
     }
 
     pub(super) fn crashes(&self) -> Vec<String> {

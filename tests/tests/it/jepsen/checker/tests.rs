@@ -126,6 +126,16 @@ fn service_resumes_in_time() {
 }
 
 #[test]
+fn wrong_clock_may_do_harm_for_a_minute() {
+    for (ended_s, expected) in [(80, [].as_slice()), (81, [Anomaly::Unavailable].as_slice())] {
+        finds(expected, |run| {
+            run.history.injections[0].kind = FaultKind::Clock;
+            run.request("probe").ended = Duration::from_secs(ended_s);
+        });
+    }
+}
+
+#[test]
 fn crash_or_missing_load_fails_the_run() {
     finds(&[Anomaly::Incident], |run| run.observed.incidents.push("node 1 exited".to_owned()));
     finds(&[Anomaly::NoLoad], |run| {
