@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::time::Duration;
 
 use super::history::{History, Money, Observations, Request, TRANSFER_UFTNS, TaskAccount, Workload, task_output};
 
@@ -57,6 +58,12 @@ impl Checker<'_> {
         self.observed.effects.iter().filter(|tag| **tag == request.tag).count()
     }
 
+    /// Returns whether the nemesis damaged a matching file of `node` after `since`.
+    fn was_damaged(&self, node: usize, since: Duration, is_match: impl Fn(&str) -> bool) -> bool {
+        let later = self.history.injections.iter().filter(|it| it.victims.contains(&node) && it.ended > since);
+        later.filter_map(|injection| injection.damaged.as_deref()?.to_str()).any(is_match)
+    }
+
     /// The nodes have one chain, without gaps.
     fn chain(&mut self) {
         let blocks = &self.observed.blocks;
@@ -81,7 +88,10 @@ impl Checker<'_> {
             self.report(Anomaly::WrongResult, format!("{name} got the answer {answer:?}"));
         }
         let expected = expected_result(request, answer);
+        let may_be_lost = self.was_damaged(*node, *began, |file| may_hold(file, *workload, answer));
         let loss = match self.observed.results.get(tag) {
+            Some(Err(_)) if may_be_lost => return,
+            Some(Ok(found)) if may_be_lost && *workload == Workload::Model && expected.starts_with(found) => return,
             Some(Ok(found)) if *found != expected => {
                 return self.report(Anomaly::WrongResult, format!("{name} has {found:?} instead of {expected:?}"));
             }
@@ -108,7 +118,9 @@ impl Checker<'_> {
         if accused_hosts > 0 {
             self.report(Anomaly::FalseAccusation, format!("{name} says that {accused_hosts} hosts lied"));
         }
-        if is_settled && (billed_uftns != paid_uftns || locked_uftns > 0) {
+        // A truncated journal may have forgotten a payment or an escrow.
+        let has_journal = !self.was_damaged(node, Duration::ZERO, |file| file.contains(&task.to_string()));
+        if is_settled && has_journal && (billed_uftns != paid_uftns || locked_uftns > 0) {
             let amounts = format!("{billed_uftns} uFTNS billed, {paid_uftns} paid and {locked_uftns} locked");
             self.report(Anomaly::Money, format!("{name} is settled with {amounts}"));
         }
@@ -154,6 +166,17 @@ impl Checker<'_> {
         if self.history.acknowledged().all(|(request, _)| request.completion.is_some()) {
             self.report(Anomaly::NoLoad, "no request was acknowledged during the faults".to_owned());
         }
+    }
+}
+
+/// Returns whether a file may have the only copy of a request's data. The ledger is replicated, so it never counts.
+fn may_hold(file: &str, workload: Workload, id: &str) -> bool {
+    match workload {
+        Workload::Wasi | Workload::Native => file.contains(id) || file.starts_with("blobs/"),
+        Workload::Plan => file.contains(id) || file.starts_with("blobs/") || file.starts_with("tasks/"),
+        Workload::Model => file.starts_with("conversations/"),
+        Workload::Blob => file.contains(id),
+        _ => false,
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh30k_ledger::records::Totals;
@@ -74,6 +75,8 @@ pub(super) struct Injection {
     pub(super) began: Duration,
     pub(super) ended: Duration,
     pub(super) detail: String,
+    /// The file that was damaged, relative to the data directory.
+    pub(super) damaged: Option<PathBuf>,
 }
 
 #[derive(Debug, Default)]
@@ -110,7 +113,7 @@ impl fmt::Display for History {
         for Request { tag, node, began, ended, answer, completion, .. } in &self.requests {
             lines.push((began, ended, format!("node {node} {tag}: {answer:?}, completion: {completion:?}")));
         }
-        for Injection { kind, victims, began, ended, detail } in &self.injections {
+        for Injection { kind, victims, began, ended, detail, .. } in &self.injections {
             lines.push((began, ended, format!("FAULT {} {victims:?} {detail}", kind.name())));
         }
         lines.sort();

@@ -10,6 +10,7 @@ mod checker;
 mod client;
 mod clock;
 mod cluster;
+mod damage;
 mod history;
 mod nemesis;
 mod observe;

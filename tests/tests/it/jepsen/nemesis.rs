@@ -1,5 +1,6 @@
 //! Injects the faults of a schedule, and ends each of them.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -11,6 +12,7 @@ use mesh30k_tests::wait::pause;
 use rustix::process::{Signal, kill_process};
 
 use super::cluster::{Cluster, Network};
+use super::damage;
 use super::history::Injection;
 use super::schedule::{Fault, FaultKind, NODES, Schedule};
 use super::site::{Deadline, Site};
@@ -20,25 +22,24 @@ const CLOCK_STEPS_S: [i64; 4] = [5, 300, 3_600, 365 * 86_400];
 /// A node whose clock is at most this far off does not restart to correct it.
 const CLOCK_ERROR_MS_MAX: u64 = 20_000;
 const CORRECTION_TIMEOUT: Duration = Duration::from_secs(45);
-const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(super) fn run(cluster: &Cluster, schedule: &Schedule) -> Vec<Injection> {
     let start = cluster.now();
     let execute = |fault: &Fault| {
         pause((start + fault.at).saturating_sub(cluster.now()));
         let began = cluster.now();
-        let detail = inject(cluster, fault);
+        let (detail, damaged) = inject(cluster, fault);
         let ended = cluster.now();
         if fault.kind == FaultKind::Clock {
             wait_for_true_time(cluster);
         }
-        Injection { kind: fault.kind, victims: fault.victims.clone(), began, ended, detail }
+        Injection { kind: fault.kind, victims: fault.victims.clone(), began, ended, detail, damaged }
     };
     in_parallel(&schedule.tracks, |track| track.iter().map(execute).collect::<Vec<_>>()).concat()
 }
 
-/// Returns after the fault has ended, with the details that the schedule does not show.
-fn inject(cluster: &Cluster, fault: &Fault) -> String {
+/// Returns after the fault has ended, with the details that the schedule does not show, and any damaged file.
+fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
     let mut dice = Dice::new(fault.seed, "details");
     let victims: Vec<&Site> = fault.victims.iter().map(|number| cluster.site(*number)).collect();
     let hold = |begin: fn(&Site), end: fn(&Site)| {
@@ -48,11 +49,11 @@ fn inject(cluster: &Cluster, fault: &Fault) -> String {
     };
     match fault.kind {
         FaultKind::Kill | FaultKind::KillAll => hold(Site::kill, Site::restart),
-        FaultKind::KillWorkers => return kill_workers(&victims, fault.length),
+        FaultKind::KillWorkers => return (kill_workers(&victims, fault.length), None),
         FaultKind::Suspend => hold(|site| site.signal(Signal::STOP), |site| site.signal(Signal::CONT)),
         FaultKind::FullDisk => {
             // `join` rightly refuses to start on a full disk.
-            victims.iter().copied().for_each(wait_started);
+            victims.iter().copied().for_each(Site::wait_started);
             hold(|site| site.disk.fill(), |site| site.disk.make_room());
         }
         FaultKind::Partition => {
@@ -64,25 +65,24 @@ fn inject(cluster: &Cluster, fault: &Fault) -> String {
         FaultKind::Clock => {
             // A public network assumes that most validators have correct clocks.
             let count = if cluster.network == Network::Public { 1 } else { victims.len() };
-            return step_clocks(&victims[..count], &mut dice, fault.length);
+            return (step_clocks(&victims[..count], &mut dice, fault.length), None);
+        }
+        FaultKind::Damage => {
+            let (file, harm) = damage::strike(victims[0], cluster.network, &mut dice);
+            // A failed repair aborts the run before the history is written.
+            eprintln!("{}: {harm}", victims[0].shell.home().display());
+            let repair = damage::repair(victims[0], fault.length);
+            return (format!("{harm}; {repair}"), Some(file));
         }
         FaultKind::Delay => {
             let round_trip_ms = ROUND_TRIPS_MS[dice.below(ROUND_TRIPS_MS.len())];
             let links = NODES.map(|number| if fault.victims.contains(&number) { round_trip_ms } else { 0 });
             let _relay = cluster.internet.delay(&links);
             pause(fault.length);
-            return format!("{round_trip_ms} ms");
+            return (format!("{round_trip_ms} ms"), None);
         }
     }
-    String::new()
-}
-
-/// Waits until a node answers or has exited. The checker reports a node that does neither.
-fn wait_started(site: &Site) {
-    let _ = Deadline::after(START_TIMEOUT).retry(|| {
-        ensure!(site.pid().is_none() || site.api().status().is_ok(), "the node is starting");
-        Ok(())
-    });
+    (String::new(), None)
 }
 
 /// Kills the first workers that appear within `timeout`.
@@ -100,12 +100,12 @@ fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
     let offset_s = CLOCK_STEPS_S[dice.below(CLOCK_STEPS_S.len())] * [1, -1][dice.below(2)];
     // A running node ignores a short step, but a starting node cannot.
     let rebooted = if dice.below(2) == 0 { sites } else { &[] };
-    sites.iter().copied().for_each(wait_started);
+    sites.iter().copied().for_each(Site::wait_started);
     rebooted.iter().for_each(|site| site.kill());
     sites.iter().for_each(|site| site.set_clock(offset_s));
     rebooted.iter().for_each(|site| site.restart());
     pause(length);
-    rebooted.iter().copied().for_each(wait_started);
+    rebooted.iter().copied().for_each(Site::wait_started);
     sites.iter().for_each(|site| site.set_clock(0));
     // A node may refuse to start while its clock is wrong.
     rebooted.iter().filter(|site| site.pid().is_none()).for_each(|site| site.restart());

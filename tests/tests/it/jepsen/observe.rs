@@ -131,9 +131,10 @@ fn finish_plan(cluster: &Cluster, request: &Request, id: &str, deadline: Deadlin
     Ok(())
 }
 
-/// Leaves out model calls, because their history is not an account statement.
+/// Leaves out model calls, whose history is not an account statement, and damaged tasks, which have no bill.
 fn tasks_of(site: &Site) -> Result<Vec<TaskStatus>> {
-    Ok(site.api().tasks()?.into_iter().filter(|task| task.model_call.is_none()).collect())
+    let has_bill = |task: &TaskStatus| task.model_call.is_none() && task.state != TaskState::Damaged;
+    Ok(site.api().tasks()?.into_iter().filter(has_bill).collect())
 }
 
 fn wait_settled(site: &Site, deadline: Deadline<'_>) -> Result<()> {

@@ -28,10 +28,12 @@ pub(super) enum FaultKind {
     Delay,
     /// Steps the system clock, and corrects it at the end.
     Clock,
+    /// Truncates or deletes one file of the data directory.
+    Damage,
 }
 
 impl FaultKind {
-    pub(super) const ALL: [Self; 9] = [
+    pub(super) const ALL: [Self; 10] = [
         Self::Kill,
         Self::KillAll,
         Self::KillWorkers,
@@ -41,6 +43,7 @@ impl FaultKind {
         Self::CutLink,
         Self::Delay,
         Self::Clock,
+        Self::Damage,
     ];
 
     pub(super) const fn name(self) -> &'static str {
@@ -54,6 +57,7 @@ impl FaultKind {
             Self::CutLink => "cut",
             Self::Delay => "delay",
             Self::Clock => "clock",
+            Self::Damage => "damage",
         }
     }
 
@@ -64,7 +68,7 @@ impl FaultKind {
 
     /// Returns whether the recovery may take too long for `make test`.
     pub(super) const fn is_slow(self) -> bool {
-        matches!(self, Self::Clock)
+        matches!(self, Self::Clock | Self::Damage)
     }
 
     const fn hits_links(self) -> bool {
@@ -101,6 +105,7 @@ impl Fault {
         let count = match kind {
             FaultKind::KillAll | FaultKind::KillWorkers => NODES.len(),
             FaultKind::CutLink => 2,
+            FaultKind::Damage => 1,
             FaultKind::Clock => 1 + dice.below(NODES.len()),
             _ => [1, 1, 2][dice.below(3)],
         };

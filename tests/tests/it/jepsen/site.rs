@@ -19,6 +19,7 @@ use crate::chaos::full_disk::{READ_ONLY_MIB, RESUME_MIB, SmallDisk};
 
 const API: &str = "http://127.0.0.1:7400";
 const API_TIMEOUT: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Limits a wait. A timeout is an ordinary outcome under faults, so it does not panic.
@@ -142,6 +143,14 @@ impl Site {
 
     pub(super) fn restart(&self) {
         self.start("join");
+    }
+
+    /// Waits until the node answers or has exited. The checker reports a node that does neither.
+    pub(super) fn wait_started(&self) {
+        let _ = Deadline::after(START_TIMEOUT).retry(|| {
+            ensure!(self.pid().is_none() || self.api().status().is_ok(), "the node is starting");
+            Ok(())
+        });
     }
 
     pub(super) fn wait_ready(&self, deadline: Deadline<'_>) -> Result<()> {

@@ -21,8 +21,14 @@ impl Run {
     /// Node 1 is down from second 10 to second 20.
     fn correct() -> Self {
         let began = Duration::from_secs(10);
-        let kill =
-            Injection { kind: FaultKind::Kill, victims: vec![1], began, ended: 2 * began, detail: String::new() };
+        let kill = Injection {
+            kind: FaultKind::Kill,
+            victims: vec![1],
+            began,
+            ended: 2 * began,
+            detail: String::new(),
+            damaged: None,
+        };
         let supply = Uftns(5_000);
         let totals = Totals { minted: supply, supply_cap: supply, balances: supply, ..Totals::default() };
         let account =
@@ -133,6 +139,22 @@ fn wrong_clock_may_do_harm_for_a_minute() {
             run.request("probe").ended = Duration::from_secs(ended_s);
         });
     }
+}
+
+#[test]
+fn damage_excuses_only_the_loss_of_what_the_file_held() {
+    let after_damage = |expected: &[Anomaly], node: usize, file: &str, result: Result<&str, &str>| {
+        finds(expected, |run| {
+            run.history.injections[0].victims = vec![node];
+            run.history.injections[0].damaged = Some(file.into());
+            run.request("task").answer = Ok("5f0c".to_owned());
+            run.reads("task", result);
+        });
+    };
+    after_damage(&[], 1, "tasks/5f0c.journal", Err("damaged"));
+    after_damage(&[Anomaly::WrongResult], 1, "tasks/5f0c.journal", Ok("task.0\n"));
+    after_damage(&[Anomaly::Lost], 1, "tasks/81c2.journal", Err("damaged"));
+    after_damage(&[Anomaly::Lost], 2, "tasks/5f0c.journal", Err("damaged"));
 }
 
 #[test]
