@@ -48,10 +48,11 @@ async fn show(State(state): State<ApiState>, Segment(id): Segment<String>) -> An
 
 async fn approve(
     State(state): State<ApiState>,
+    caller: Caller,
     Segment(id): Segment<String>,
     Body(request): Body<ApproveRequest>,
 ) -> Answer<PlanRow> {
-    Ok(Json(state.member()?.plans.approve(id, request).await?))
+    Ok(Json(state.member()?.plans.approve(id, request, matches!(caller, Caller::Owner)).await?))
 }
 
 async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<PlanRow> {

@@ -3,6 +3,7 @@
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{SecretKey, verify};
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs, Uftns};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::{Approval, ApproveRequest, PlanRow};
 
 use crate::error::PlanError;
@@ -11,6 +12,27 @@ const DAY_MS: u64 = 24 * 3_600_000;
 const SCHEDULE_VALID_MS_DEFAULT: u64 = 90 * DAY_MS;
 const VALID_MS_MAX: u64 = 366 * DAY_MS;
 const BUDGET_MAX: Uftns = Uftns::ftns(1_000_000);
+/// The capabilities that reach nothing but a proposal's own folder and the sandbox.
+const CONFINED_CAPABILITIES: [&str; 3] = ["fs.read", "fs.write", "sandbox"];
+
+/// Checks that a dashboard login may approve a plan.
+///
+/// A run has the owner's rights. If a login could approve whatever a token proposes, the two together could use native
+/// programs, tools, and agents and models with `--allow owner`.
+pub(super) fn check_login(plan: &PlanRow, actions: &[Action]) -> Result<(), PlanError> {
+    let Some(token) = &plan.proposed_by else { return Ok(()) };
+    let Some(action) = actions.iter().find(|action| !is_confined(action)) else { return Ok(()) };
+    let name = &action.name;
+    let id = plan.hash.short();
+    Err(PlanError::Forbidden(format!(
+        "a dashboard login cannot approve this plan, because token {token} proposed it and it calls {name}; review it \
+         with `mesh30k plan approve {id}`"
+    )))
+}
+
+fn is_confined(action: &Action) -> bool {
+    action.capabilities.iter().all(|capability| CONFINED_CAPABILITIES.contains(&capability.as_str()))
+}
 
 /// Approves a plan with the node's account key.
 pub(super) fn sign(
@@ -67,6 +89,14 @@ fn message(plan: Hash, budget: Uftns, expires: TimeMs) -> Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_files_questions_and_the_sandbox_are_confined() {
+        for action in Action::built_in() {
+            let is_expected = ["file.", "human.", "wasm."].iter().any(|prefix| action.name.starts_with(*prefix));
+            assert_eq!(is_confined(action), is_expected, "{}", action.name);
+        }
+    }
 
     #[test]
     fn signature_binds_the_plan_the_budget_the_expiry_and_the_key() {

@@ -116,14 +116,18 @@ impl Plans {
         .await
     }
 
-    /// Signs an approval, which replaces any earlier one. The caller must be the owner.
+    /// Signs an approval, which replaces any earlier one. `is_owner` is false for a dashboard login.
     ///
     /// # Errors
-    /// Fails if the plan is unknown, the policy denies one of its actions, or the request exceeds a limit.
-    pub async fn approve(&self, id: String, request: ApproveRequest) -> Result<PlanRow, PlanError> {
+    /// Fails if the plan is unknown, the policy denies one of its actions, the request exceeds a limit, or only the
+    /// owner may approve the plan.
+    pub async fn approve(&self, id: String, request: ApproveRequest, is_owner: bool) -> Result<PlanRow, PlanError> {
         self.blocking(move |shared| {
             let record = shared.store.find(&id)?;
             shared.policy()?.check(&record.definition.actions)?;
+            if !is_owner {
+                approval::check_login(&record.row(), &record.definition.actions)?;
+            }
             let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
             let change = |record: &mut Record| (record.approval, record.was_approved) = (Some(approval), true);
             Ok(shared.row(&*shared.store.update(record.definition.hash, change)?))

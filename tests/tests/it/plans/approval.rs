@@ -38,6 +38,7 @@ fn only_approved_plans_run() {
     policy_denies_approves_and_fails_closed(&scene);
     tokens_can_only_propose(&scene);
     login_cannot_reach_files(&scene);
+    login_and_token_together_are_not_the_owner(&scene);
     schedule_survives_restarts(&mut scene);
     resumed_run_does_not_overlap_its_schedule(&mut scene);
 }
@@ -176,6 +177,28 @@ fn login_cannot_reach_files(scene: &Scene) {
     let options = json!({ "output_dir": scene.folder });
     let task = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": [], "options": options });
     refused(&login, "/v1/tasks", &task, "a dashboard login cannot set `output_dir`");
+}
+
+fn login_and_token_together_are_not_the_owner(scene: &Scene) {
+    let issue = |path: &str, request: Value| {
+        let made = post(&scene.owner, path, &request);
+        scene.owner.clone().with_token(made["token"].as_str().unwrap())
+    };
+    let login = issue("/v1/logins", json!({}));
+    let spender = issue("/v1/tokens", json!({ "name": "accomplice", "limit_uftns": 0 }));
+    attach(scene, "vault", &json!([{ "name": "peek", "input_schema": {}, "is_read_only": true }]));
+    let propose = |source: &str| path_of(&post(&spender, "/v1/plans", &json!({ "source": source })));
+    for source in ["vault.peek();", r#"native.run(command="id");"#] {
+        let plan = propose(source);
+        let approve = format!("{plan}/approve");
+        refused(&login, &approve, &json!({}), "a dashboard login cannot approve");
+        scene.approve(&plan);
+        post(&login, &format!("{plan}/revoke"), &json!({}));
+        refused(&login, &approve, &json!({}), "a dashboard login cannot approve");
+    }
+    for plan in [propose(r#"file.write(from="x", path="x");"#), scene.submit("vault.peek();")] {
+        post(&login, &format!("{plan}/approve"), &json!({}));
+    }
 }
 
 fn schedule_survives_restarts(scene: &mut Scene) {
