@@ -7,11 +7,13 @@ use mesh30k_api::transactions::HexBody;
 use mesh30k_arrival::{Admission, EventError};
 use mesh30k_arrival_core::event::{EventId, InvalidEvent, MAX_NAMED_AGENTS, MAX_PAYLOAD_LEN, SignedEvent};
 use mesh30k_ledger::codec::decode;
-use mesh30k_ledger::types::AgentId;
+use mesh30k_ledger::key_policy::KeyPolicy;
+use mesh30k_ledger::types::{AgentId, Capabilities};
 use mesh30k_membership::mesh::Events;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::AcceptedResponse;
@@ -50,13 +52,37 @@ pub(super) async fn plan(
 /// Starts a signed event with this node as its orchestrator.
 pub(super) async fn start(
     State(state): State<ApiState>,
+    caller: Caller,
     Params(params): Params<StartParams>,
     Body(body): Body<HexBody>,
 ) -> Result<AcceptedResponse<EventAccepted>, ApiError> {
     let event = signed_event(&body)?;
+    if !matches!(caller, Caller::Owner) {
+        check_login_event(&state, &event)?;
+    }
     let admission = if params.force { Admission::Anyway } else { Admission::InTime };
     let id = events(&state)?.start(event, admission).await.map_err(|error| problem(&error))?;
     Ok(AcceptedResponse(EventAccepted { id }))
+}
+
+/// Refuses an action that selects an agent which is closed to logins. The dashboard signs with the member's key, so the
+/// agent would take the event for its owner's.
+fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiError> {
+    let member = state.member()?;
+    let event = &signed.event;
+    if !event.is_action() || KeyPolicy::single(signed.authority()).account() != member.tasks.account() {
+        return Ok(());
+    }
+    let roster = state.ledger().roster();
+    let may_be_selected = |agent: &AgentId| {
+        let subscribes = roster.agents.get(agent).is_some_and(|it| it.capabilities.contains(Capabilities::ACTUATE));
+        event.agents.contains(agent) || (event.agents.is_empty() && subscribes)
+    };
+    let Some(agent) = member.attached.closed_to_delegates().into_iter().find(may_be_selected) else { return Ok(()) };
+    Err(ApiError::refused(format!(
+        "a dashboard login cannot start this event, because agent {agent} does not allow logins; run `mesh30k event \
+         cascade`"
+    )))
 }
 
 pub(super) fn signed_event(body: &HexBody) -> Result<SignedEvent, ApiError> {

@@ -1,5 +1,6 @@
 //! People and MCP clients find agents by their descriptions.
 
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
 use crate::native::{MESH_FAILED, exits, joined, ok, started, write};
@@ -20,6 +21,18 @@ fn call_tool(user: &Member, name: &str, arguments: &Value) -> Value {
     ok(user, "(cat requests; until grep -q content replies; do :; done) | mesh30k node mcp >replies");
     let reply: Value = serde_json::from_str(&ok(user, "tail -n 1 replies")).unwrap();
     serde_json::from_str(reply["result"]["content"][0]["text"].as_str().unwrap()).unwrap_or_else(|_| panic!("{reply}"))
+}
+
+fn login_cannot_make_a_private_agent_act(operator: &Member) {
+    ok(operator, "mesh30k agent attach door --allow owner --on-event --save --no-trial -- true");
+    let owner = operator.api().as_owner().unwrap();
+    let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+    let login = owner.with_token(made["token"].as_str().unwrap());
+    let cascade = json!({ "key": "node", "order": { "cascade": { "priority": 1 } } });
+    wait_until("the subscriber is the reason for the refusal", OUTCOME_TIMEOUT, || {
+        let refusal = login.post::<_, Value>("/signer/execute", &cascade).unwrap_err().to_string();
+        refusal.contains("does not allow logins").then_some(()).ok_or(refusal)
+    });
 }
 
 #[test]
@@ -43,6 +56,7 @@ fn words_find_the_agents_of_another_member() {
     assert_eq!(found["agents"][0]["input_schema"], json!({ "required": ["scan"] }));
     let resources = call_tool(&ben, "resources", &json!({ "member": "ana" }));
     assert!(resources["found"] == 1 && resources["machines"][0]["usage"]["total"].is_object(), "{resources}");
+    login_cannot_make_a_private_agent_act(&ana);
 
     exits(&ben, MESH_FAILED, "mesh30k run run --best --text private", &["name an agent"]);
     let owner = ben.api().as_owner().unwrap();
