@@ -153,6 +153,12 @@ async fn retry(
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
+    // It may be the tool call of a plan whose approval the owner has revoked.
+    if matches!(caller, Caller::Login) && task.is_at_most_once() {
+        return Err(ApiError::refused(
+            "a dashboard login cannot repeat a call that has effects; retry it with the CLI",
+        ));
+    }
     // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.
     // A login could set variables such as `BASH_ENV` in the owner's job.
     let is_submitter = task.token() == caller.token() && !matches!(caller, Caller::Login);

@@ -46,6 +46,12 @@ impl Task {
         self.0.task.submission.token.map(|(token, _)| token)
     }
 
+    /// Returns whether the task has effects that must not be repeated without the submitter's consent.
+    #[must_use]
+    pub fn is_at_most_once(&self) -> bool {
+        self.0.task.is_at_most_once()
+    }
+
     /// Returns whether the task was submitted or has ended after `time`. This is cheaper than [`Self::status`].
     #[must_use]
     pub fn was_submitted_or_ended_after(&self, time: TimeMs) -> bool {

@@ -153,6 +153,13 @@ fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
             status.contains("does not allow calls from tokens").then_some(()).ok_or(status)
         });
     }
+    let mut effect = spec;
+    effect["id"] = json!("cd".repeat(32));
+    effect["program"]["agent"]["name"] = json!("shared");
+    effect["options"]["at_most_once"] = json!(true);
+    host.owner.post::<_, Value>("/v1/tasks", &effect).unwrap();
+    let retried = login.post::<_, Value>(&format!("/v1/tasks/{}/retry", "cd".repeat(32)), &json!({}));
+    assert!(retried.unwrap_err().to_string().contains("a dashboard login cannot repeat"));
     let request = CouncilRequest { question: "?".to_owned(), agents: vec![private.agent], ..CouncilRequest::default() };
     assert!(councils::convene_own(&guest, &request).is_err());
     let shared = host.row("shared").agent;
