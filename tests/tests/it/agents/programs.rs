@@ -134,6 +134,44 @@ fn stopped_program_gets_sigterm_then_sigkill(host: &Host, signal: Signal) {
     assert_eq!(host.file("signals"), "TERM\n");
 }
 
+fn wait_refused(owner: &ApiClient, task: &Value, words: &str) {
+    let path = format!("/v1/tasks/{}", task["id"].as_str().unwrap());
+    wait_until("the task is refused", OUTCOME_TIMEOUT, || {
+        let shown = [path.clone(), format!("{path}/timeline")].map(|path| owner.text(&path).unwrap()).concat();
+        shown.contains(words).then_some(()).ok_or(shown)
+    });
+}
+
+fn nested_call_is_not_the_owners(host: &Host) {
+    let declared =
+        json!({ "name": "front", "skill": "run", "price_uftns": 1, "slots": 1, "lease_ms": 60_000, "energy": "grid" });
+    let attached: Value = host.owner.post("/v1/agents", &declared).unwrap();
+    let front = host.owner.clone().with_token(attached["token"].as_str().unwrap());
+    let owner = host.owner.clone();
+    thread::spawn(move || trial(&owner, "front", b"?"));
+    let job = wait_until("the job arrives", OUTCOME_TIMEOUT, || {
+        front.post::<_, Option<Value>>("/v1/work/next?wait_ms=1000", &()).unwrap().ok_or_else(String::new)
+    });
+    let request = json!({ "agent": "private", "input": "?", "lease": job["lease"] });
+    let call: Value = front.post("/v1/calls", &request).unwrap();
+    wait_refused(&host.owner, &call, "does not allow calls from tokens");
+    host.owner.post::<_, Value>("/v1/agents/front/detach", &json!({})).unwrap();
+}
+
+/// The tool's allowlist accepts the other node's account, so only the order can tell the host that a token calls.
+fn host_refuses_the_token_of_another_node(host: &Host, remote: &Shell, remote_owner: &ApiClient) {
+    let _shop = host.attach("shop", "", "echo called >> calls");
+    host.owner.post::<_, Value>("/v1/agents/shop/tools", &json!([{ "name": "buy", "input_schema": {} }])).unwrap();
+    wait_found(remote, &host.row("shop"));
+    let made: Value = remote_owner.post("/v1/tokens", &json!({ "name": "far", "limit_uftns": 100_000_000 })).unwrap();
+    let guest = remote_owner.clone().with_token(made["token"].as_str().unwrap());
+    for (name, words) in [("private", "does not allow"), ("shop", "may call the tools of shop")] {
+        let request = json!({ "agent": host.row(name).full_name(), "input": r#"{"tool":"buy"}"# });
+        let call: Value = guest.post("/v1/calls", &request).unwrap();
+        wait_refused(remote_owner, &call, words);
+    }
+}
+
 fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
     let issue = |path: &str, request: Value| {
         let made: Value = host.owner.post(path, &request).unwrap();
@@ -147,11 +185,7 @@ fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
     let spec = json!({ "id": "ab".repeat(32), "label": "", "program": program, "parts": parts, "options": {} });
     let task: Value = login.post("/v1/tasks", &spec).unwrap();
     for submitted in [call, task] {
-        let path = format!("/v1/tasks/{}", submitted["id"].as_str().unwrap());
-        wait_until("the task is refused", OUTCOME_TIMEOUT, || {
-            let status = host.owner.text(&path).unwrap();
-            status.contains("does not allow calls from tokens").then_some(()).ok_or(status)
-        });
+        wait_refused(&host.owner, &submitted, "does not allow calls from tokens");
     }
     let mut effect = spec;
     effect["id"] = json!("cd".repeat(32));
@@ -190,6 +224,8 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     };
     assert!(is_refused(private.agent) && !is_refused(shared.agent), "{members:?}");
     delegates_are_not_the_owner(host, &private);
+    nested_call_is_not_the_owners(host);
+    host_refuses_the_token_of_another_node(host, remote, &mesh.api(1).as_owner().unwrap());
     assert_eq!(host.file("calls"), "");
     assert_eq!(host.shell.run_ok("run private --text ?"), "yes\n");
 
