@@ -219,18 +219,6 @@ mod tests {
     use super::*;
     use crate::server::routes;
 
-    /// The routes that the OpenAPI description leaves out, except for the dashboard's files.
-    const OTHER_ROUTES: [(&str, &str); 9] = [
-        ("post", "/mcp"),
-        ("get", "/openai/v1/models"),
-        ("get", "/openai/v1/models/{*id}"),
-        ("post", "/openai/v1/chat/completions"),
-        ("post", "/openai/v1/embeddings"),
-        ("post", "/openai/v1/responses"),
-        ("get", "/signer"),
-        ("post", "/signer/execute"),
-        ("post", "/signer/preview"),
-    ];
     const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
     fn auth(folder: &tempfile::TempDir) -> Auth {
@@ -238,10 +226,16 @@ mod tests {
         Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default(), shares: Shares::default() }
     }
 
+    /// Returns the method and path of every route, except for the dashboard's files.
+    fn served() -> impl Iterator<Item = (&'static str, String)> {
+        let all = routes();
+        let described = all.list.into_iter().map(|route| (route.method, route.path.to_owned()));
+        described.chain(all.undescribed).chain([("post", "/mcp".to_owned())])
+    }
+
     /// Returns every route that admits a request with `headers`, as `METHOD path`.
     fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
-        let all = routes().list.into_iter().map(|route| (route.method, route.path)).chain(OTHER_ROUTES);
-        let admitted = all.filter_map(|(method, path)| {
+        let admitted = served().filter_map(|(method, path)| {
             let method = method.to_uppercase();
             let request = Request::builder().method(method.as_str()).uri(path.replace(['{', '}'], ""));
             let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
@@ -337,8 +331,7 @@ mod tests {
 
     #[test]
     fn every_route_has_a_permission() {
-        let described = routes().list.into_iter().map(|route| (route.method, route.path));
-        let served = described.chain(OTHER_ROUTES).chain([("get", "/"), ("get", "/page/{*file}")]);
+        let served = served().chain(["/", "/page/{*file}"].map(|path| ("get", path.to_owned())));
         let served: BTreeSet<String> =
             served.map(|(method, path)| format!("{} {path}", method.to_uppercase())).collect();
         let listed: BTreeSet<String> = ROUTES.iter().flat_map(|row| row.1).map(|route| (*route).to_owned()).collect();

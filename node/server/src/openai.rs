@@ -1,11 +1,10 @@
 //! The routes of the OpenAI-compatible gateway, which `mesh30k_models` implements.
 
+use axum::Json;
 use axum::extract::{Request as HttpRequest, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
 use mesh30k_models::{OpenAiError, Request, RequestBody};
@@ -15,6 +14,7 @@ use super::bearer::Caller;
 use super::conversations::chat;
 use super::extract::{Body, Segment};
 use super::problem::{ApiError, PROBLEM_JSON};
+use super::routes::Routes;
 use super::state::ApiState;
 
 const BASE: &str = "/openai/v1";
@@ -24,11 +24,12 @@ const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of problem details that are converted, in bytes.
 const PROBLEM_BYTES_MAX: usize = 64 << 10;
 
-pub(super) fn routes() -> Router<ApiState> {
-    let models = Router::new().route("/openai/v1/models", get(list)).route("/openai/v1/models/{*id}", get(describe));
-    ENDPOINTS.into_iter().fold(models, |router, endpoint| {
+pub(super) fn routes() -> Routes {
+    let models =
+        Routes::new().undescribed_get("/openai/v1/models", list).undescribed_get("/openai/v1/models/{*id}", describe);
+    ENDPOINTS.into_iter().fold(models, |routes, endpoint| {
         let handler = move |state, caller, headers, body| respond(endpoint, state, caller, headers, body);
-        router.route(&format!("{BASE}/{}", endpoint.path()), post(handler))
+        routes.undescribed_post(&format!("{BASE}/{}", endpoint.path()), handler)
     })
 }
 

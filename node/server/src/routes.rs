@@ -24,6 +24,8 @@ pub(super) type Answers = Vec<(Option<openapi::StatusCode>, openapi::Response)>;
 pub(super) struct Routes {
     pub(super) router: Router<ApiState>,
     pub(super) list: Vec<Route>,
+    /// The method and path of each route that the OpenAPI description leaves out.
+    pub(super) undescribed: Vec<(&'static str, String)>,
 }
 
 /// OpenAPI metadata of one route (an HTTP method and a path).
@@ -36,7 +38,13 @@ pub(super) struct Route {
 }
 
 macro_rules! method {
-    ($name:ident) => {
+    ($name:ident, $undescribed:ident) => {
+        pub(super) fn $undescribed<H: Handler<T, ApiState>, T: 'static>(mut self, path: &str, handler: H) -> Self {
+            self.router = self.router.route(path, routing::$name(handler));
+            self.undescribed.push((stringify!($name), path.to_owned()));
+            self
+        }
+
         pub(super) fn $name<H, I, O, T>(self, path: &'static str, handler: H, summary: &'static str) -> Self
         where
             H: Handler<T, ApiState> + OperationHandler<I, O>,
@@ -53,15 +61,16 @@ macro_rules! method {
 
 impl Routes {
     pub(super) fn new() -> Self {
-        Self { router: Router::new(), list: Vec::new() }
+        Self { router: Router::new(), list: Vec::new(), undescribed: Vec::new() }
     }
 
-    method!(get);
-    method!(post);
+    method!(get, undescribed_get);
+    method!(post, undescribed_post);
 
     pub(super) fn merge(mut self, other: Self) -> Self {
         self.router = self.router.merge(other.router);
         self.list.extend(other.list);
+        self.undescribed.extend(other.undescribed);
         self
     }
 

@@ -46,8 +46,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
         member: state.member_cell(),
         shares: Shares::default(),
     });
-    let api = routes().router.merge(dashboard::files()).merge(signer::routes()).merge(super::openai::routes());
-    let api: Router = api.with_state(state);
+    let api: Router = routes().router.merge(dashboard::files()).with_state(state);
     let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));
     let gateways = mesh30k_mcp::routes(for_tools);
     let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
@@ -75,6 +74,8 @@ pub(super) fn routes() -> Routes {
         .merge(super::report::routes())
         .merge(super::tuning::routes())
         .merge(tasks::routes())
+        .merge(signer::routes())
+        .merge(super::openai::routes())
         .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")
         .get("/problems/{name}", super::problem::explain, "Explain a problem type")
         .get("/healthz", status::health, "Check liveness")
@@ -296,6 +297,6 @@ mod tests {
     #[test]
     fn routes_do_not_conflict() {
         // Conflicting routes panic when the router is built.
-        let _ = routes().router.merge(dashboard::files()).merge(signer::routes());
+        let _ = routes().router.merge(dashboard::files());
     }
 }

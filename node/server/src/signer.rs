@@ -1,9 +1,8 @@
 //! The dashboard's signing routes on a node. In a private mesh, they sign with the member's key; see ADR 0057.
 
+use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
-use axum::routing::{get, post};
-use axum::{Json, Router};
 use mesh30k_api::signer::{CommandRequest, Outcome, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, SignerError, Step};
@@ -16,16 +15,17 @@ use super::bearer::token;
 use super::extract::Body;
 use super::ledger::blocking;
 use super::problem::{ApiError, sentence};
+use super::routes::Routes;
 use super::state::ApiState;
 
 /// The name of the member's key, as in the CLI.
 const KEY_NAME: &str = "node";
 
-pub(super) fn routes() -> Router<ApiState> {
-    Router::new()
-        .route("/signer", get(keys))
-        .route("/signer/preview", post(|state, headers, body| handle(state, headers, body, Step::Preview)))
-        .route("/signer/execute", post(|state, headers, body| handle(state, headers, body, Step::Execute)))
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .undescribed_get("/signer", keys)
+        .undescribed_post("/signer/preview", |state, headers, body| handle(state, headers, body, Step::Preview))
+        .undescribed_post("/signer/execute", |state, headers, body| handle(state, headers, body, Step::Execute))
 }
 
 async fn keys(State(state): State<ApiState>) -> Result<Json<Option<SignerAnswer>>, ApiError> {

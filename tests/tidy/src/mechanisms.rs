@@ -108,6 +108,19 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
+        name: "the server's Routes, whose permissions are tested",
+        home: "node/server/src/routes.rs",
+        signs: &[
+            (".route(\"/", r#"router.route("/new", get(new))"#),
+            (".route(&format!", r#"router.route(&format!("{BASE}/new"), get(new))"#),
+        ],
+        exemptions: &[
+            ("cli/src/cmd/dashboard/server.rs", "requires the relay's token for every route"),
+            ("node/server/mcp/src/lib.rs", "serves /mcp, which calls the other routes"),
+            ("node/server/src/starting.rs", "reports only the progress of the start"),
+        ],
+    },
+    Mechanism {
         name: "mesh30k_terminal",
         home: "cli/terminal/",
         signs: &[
