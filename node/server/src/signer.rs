@@ -10,6 +10,7 @@ use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
+use tokio::sync::Semaphore;
 
 use super::bearer::token;
 use super::extract::Body;
@@ -20,6 +21,10 @@ use super::state::ApiState;
 
 /// The name of the member's key, as in the CLI.
 const KEY_NAME: &str = "node";
+/// Maximum number of commands in progress. Each holds a blocking thread while its own requests need another, so
+/// without a limit they could exhaust the node's thread pool.
+const COMMANDS_MAX: usize = 8;
+static COMMANDS: Semaphore = Semaphore::const_new(COMMANDS_MAX);
 
 pub(super) fn routes() -> Routes {
     Routes::new()
@@ -47,9 +52,12 @@ async fn handle(
     let Some(key) = state.access().member_key.as_ref().filter(|_| request.key == KEY_NAME) else {
         return Err(ApiError::refused("this node cannot sign with that key; run `mesh30k dashboard --key NAME`"));
     };
+    let permit = COMMANDS.acquire().await.map_err(|_| ApiError::broken())?;
     let key = SecretKey::from_seed(key.to_seed());
     let client = ApiClient::new(&state.access().address.to_string()).with_token(token(&headers));
     let handled = blocking(move || -> Result<Outcome, SignerError> {
+        // The command continues if its client disconnects.
+        let _permit = permit;
         Signer { name: request.key, wallet: Wallet::open(client, key)?, open_files: None }.handle(request.order, step)
     });
     handled.await?.map(Json).map_err(|error| ApiError::refused(sentence(&error)))
