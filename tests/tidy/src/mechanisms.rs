@@ -102,10 +102,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("Component::ParentDir", "path.components().any(|part| part == Component::ParentDir)"),
             ("starts_with(…root)", "if !path.canonicalize()?.starts_with(&self.root) {"),
         ],
-        exemptions: &[
-            ("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job"),
-            ("cli/src/cmd/node/backup/", "validates a backup, which is restored only into an empty directory"),
-        ],
+        exemptions: &[("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job")],
     },
     Mechanism {
         name: "the server's Routes, whose permissions are tested",

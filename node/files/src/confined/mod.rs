@@ -23,7 +23,7 @@ use std::path::{Component, Path};
 
 use cap_fs_ext::{DirExt as _, FollowSymlinks, OpenOptionsFollowExt as _, OpenOptionsSyncExt as _};
 use cap_std::ambient_authority;
-use cap_std::fs::{Dir, Metadata, MetadataExt as _, OpenOptions, OpenOptionsExt as _};
+use cap_std::fs::{Dir, DirBuilder, DirBuilderExt as _, Metadata, MetadataExt as _, OpenOptions, OpenOptionsExt as _};
 use rustix::fs::{Access, AtFlags, accessat};
 
 pub use self::error::ConfinedError;
@@ -33,6 +33,7 @@ type Result<T> = std::result::Result<T, ConfinedError>;
 
 /// The usual permissions of a new file, before the umask applies.
 const FILE_MODE: u32 = 0o666;
+const DIRECTORY_MODE: u32 = 0o777;
 
 /// The choices in which the users of a [`ConfinedDir`] differ.
 #[derive(Clone, Copy, Debug)]
@@ -49,6 +50,7 @@ pub struct ConfinedDir {
     dir: Dir,
     rules: Rules,
     excluded: Option<FileId>,
+    directory_mode: u32,
 }
 
 /// An open file or directory. A directory has the rules of its parent.
@@ -105,6 +107,12 @@ impl ConfinedDir {
     /// The directory does not exist.
     pub fn excluding(self, path: &Path) -> Result<Self> {
         Ok(Self { excluded: Some(FileId::at(path)?), ..self })
+    }
+
+    /// Closes the directories that it creates to other users.
+    #[must_use]
+    pub fn with_private_directories(self) -> Self {
+        Self { directory_mode: 0o700, ..self }
     }
 
     /// Opens a file or a directory for reading.
@@ -253,7 +261,12 @@ impl ConfinedDir {
 
     fn of_root(root: &Dir, rules: Rules) -> Result<Self> {
         // `root` may have been opened with `O_PATH`, which checks no permission and cannot be synced.
-        Ok(Self { dir: Dir::from_std_file(root.open(".")?.into_std()), rules, excluded: None })
+        Ok(Self {
+            dir: Dir::from_std_file(root.open(".")?.into_std()),
+            rules,
+            excluded: None,
+            directory_mode: DIRECTORY_MODE,
+        })
     }
 
     /// Splits a path into its names. All of them are checked before anything is created.
@@ -286,7 +299,7 @@ impl ConfinedDir {
     }
 
     fn ensure_subdirectory(&self, name: &OsStr) -> Result<Self> {
-        match self.dir.create_dir(name) {
+        match self.dir.create_dir_with(name, DirBuilder::new().mode(self.directory_mode)) {
             Ok(()) => self.sync()?,
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(error.into()),

@@ -6,10 +6,11 @@ use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufWriter, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
-use std::path::{Component, Path, PathBuf};
+use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::path::Path;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
+use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_files::if_present;
 use mesh30k_keys::keystore::{Passphrase, SealedError, SealedReader, SealedWriter};
 use mesh30k_ledger::types::ChainId;
@@ -96,17 +97,16 @@ pub(super) fn read_manifest(reader: &mut SealedReader<impl Read>) -> Result<Mani
 
 /// Writes the files that follow the manifest to the empty directory `dir`, and syncs them.
 pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Result<()> {
+    let root = ConfinedDir::open(dir, Rules { allows_hidden: true, is_durable: true })?.with_private_directories();
+    let creating = |name: &[u8]| format!("creating {:?} in {}", path_of(name), dir.display());
     let mut current: Option<File> = None;
     while let Some(record) = reader.next_record()? {
         match record.split_first() {
             Some((&CONTENT, bytes)) => current.as_mut().ok_or(SealedError::Damaged)?.write_all(bytes)?,
-            Some((&DIRECTORY, name)) => make_dir(&inside(dir, name)?)?,
+            Some((&DIRECTORY, name)) => root.create_directory(path_of(name)).with_context(|| creating(name))?,
             Some((&tag, name)) if tag == FILE || tag == EXECUTABLE => {
-                let path = inside(dir, name)?;
-                make_dir(path.parent().unwrap_or(dir))?;
                 let mode = if tag == EXECUTABLE { 0o700 } else { 0o600 };
-                let file = File::options().write(true).create_new(true).mode(mode).open(&path);
-                let file = file.with_context(|| format!("creating {}", path.display()))?;
+                let file = root.create_file(path_of(name), mode).with_context(|| creating(name))?;
                 current.replace(file).map_or(Ok(()), |complete| complete.sync_all())?;
             }
             _ => bail!(SealedError::Damaged),
@@ -115,10 +115,8 @@ pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Resul
     Ok(current.map_or(Ok(()), |complete| complete.sync_all())?)
 }
 
-fn inside(dir: &Path, name: &[u8]) -> Result<PathBuf> {
-    let name = Path::new(OsStr::from_bytes(name));
-    ensure!(name.components().all(|part| matches!(part, Component::Normal(_))), SealedError::Damaged);
-    Ok(dir.join(name))
+fn path_of(name: &[u8]) -> &Path {
+    Path::new(OsStr::from_bytes(name))
 }
 
 pub(super) fn make_dir(path: &Path) -> Result<()> {
@@ -135,14 +133,17 @@ mod tests {
         let dir = home.path().join("node");
         let outside = home.path().join("outside");
         let content = vec![7_u8; CHUNK_BYTES + 1];
-        for (name, is_valid) in [("a/b", true), ("a/../../outside", false), (outside.to_str().unwrap(), false)] {
+        make_dir(&dir).unwrap();
+        std::os::unix::fs::symlink("..", dir.join("up")).unwrap();
+        for name in ["a/b", "a/../../outside", "up/outside", outside.to_str().unwrap()] {
             let mut bytes = Vec::new();
             let mut writer = ArchiveWriter { sealed: SealedWriter::new(&mut bytes, None).unwrap(), files: 0 };
             writer.begin_file(Path::new(name), false).unwrap().write_all(&content).unwrap();
             writer.finish().unwrap();
             let mut reader = SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
-            assert_eq!(extract(&mut reader, &dir).is_ok(), is_valid, "{name}");
+            assert_eq!(extract(&mut reader, &dir).is_ok(), name == "a/b", "{name}");
         }
+        assert_eq!(dir.join("a").metadata().unwrap().permissions().mode() & 0o777, 0o700);
         assert!(std::fs::read(dir.join("a/b")).unwrap() == content && !outside.exists());
     }
 }
