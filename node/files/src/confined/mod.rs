@@ -24,7 +24,7 @@ use std::path::{Component, Path};
 use cap_fs_ext::{DirExt as _, FollowSymlinks, OpenOptionsFollowExt as _, OpenOptionsSyncExt as _};
 use cap_std::ambient_authority;
 use cap_std::fs::{Dir, DirBuilder, DirBuilderExt as _, Metadata, MetadataExt as _, OpenOptions, OpenOptionsExt as _};
-use rustix::fs::{Access, AtFlags, accessat};
+use rustix::fs::{Access, AtFlags, Mode, RawMode, accessat, chmodat};
 
 pub use self::error::ConfinedError;
 use crate::TEMPORARY_SUFFIX;
@@ -121,6 +121,22 @@ impl ConfinedDir {
     /// The path breaks a rule, does not exist, or cannot be opened.
     pub fn entry(&self, path: &Path) -> Result<Entry> {
         let (parent, name) = self.parent(path, Self::subdirectory)?;
+        parent.child(name)
+    }
+
+    /// Like [`Self::entry`], but first restores the owner's permission to read the last name of `path`. No untrusted
+    /// process may still be able to change the directory, because `chmod` would follow a new link.
+    ///
+    /// # Errors
+    /// The permissions cannot be changed, or as for [`Self::entry`].
+    pub fn force_entry(&self, path: &Path) -> Result<Entry> {
+        let (parent, name) = self.parent(path, Self::subdirectory)?;
+        let metadata = parent.inspect(name)?;
+        let mode = Mode::from_raw_mode(metadata.mode() as RawMode);
+        let needed = if metadata.is_dir() { Mode::RWXU } else { Mode::RUSR };
+        if !mode.contains(needed) {
+            chmodat(&parent.dir, name, mode | needed, AtFlags::empty()).map_err(io::Error::from)?;
+        }
         parent.child(name)
     }
 

@@ -160,3 +160,14 @@ proptest! {
         scene.assert_secrets_are_intact();
     }
 }
+
+#[test]
+fn forced_entry_becomes_readable_unless_it_is_a_link() {
+    let scene = Scene::new();
+    for (path, expected_mode) in [("plain", 0o700), ("plain/secret", 0o500), ("link", 0o100)] {
+        let full_path = scene.root.join(path);
+        fs::set_permissions(&full_path, Permissions::from_mode(0o100)).unwrap();
+        assert_eq!(scene.dir.force_entry(path.as_ref()).is_ok(), path != "link");
+        assert_eq!(fs::metadata(full_path).unwrap().permissions().mode() & 0o777, expected_mode, "{path}");
+    }
+}

@@ -1,12 +1,12 @@
 //! Writes the output archive of a part. All its processes have died, so its files no longer change.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File, Metadata};
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::confined::ConfinedDir;
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, LogStream, OutputIndex};
@@ -17,6 +17,7 @@ use super::inputs::open_work_dir;
 use crate::part_dir::{PartDir, grant_access};
 use crate::protocol::Launch;
 
+const OUT_DIR: &str = "out";
 /// The holes of sparse files become zeros in the archive, up to this many.
 const HOLE_BYTES_MAX: u64 = 1 << 30;
 /// What the index stores for a file besides its name, at most.
@@ -32,7 +33,6 @@ pub(super) fn write(launch: &Launch, dir: &PartDir, exit: Exit) -> Result<Exit, 
     grant_access(&dir.work())?;
     let mut selection = Selection {
         work: open_work_dir(dir)?,
-        out: dir.out(),
         index: OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() },
         bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
         hole_bytes_left: HOLE_BYTES_MAX,
@@ -65,10 +65,16 @@ fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
     }
 }
 
+fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
+    let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
+    // A file also has fewer blocks if the file system compresses it.
+    let is_sparse = missing_bytes > 0 && rustix::fs::seek(file, SeekFrom::Hole(0))? < metadata.len();
+    Ok(if is_sparse { missing_bytes } else { 0 })
+}
+
 /// The files that go into the archive, and the room that remains.
 struct Selection {
     work: ConfinedDir,
-    out: PathBuf,
     index: OutputIndex,
     bytes_left: u64,
     hole_bytes_left: u64,
@@ -78,38 +84,39 @@ struct Selection {
 impl Selection {
     fn walk(&mut self) -> io::Result<()> {
         let mut pending = Vec::new();
-        match metadata(&self.out)? {
-            Some(out) if out.is_dir() => pending.push(PathBuf::new()),
-            Some(_) => self.reject(Path::new(""), "is no longer a directory"),
-            None => {}
+        match self.work.force_entry(Path::new(OUT_DIR)) {
+            Ok(Entry::Directory(_)) => pending.push(PathBuf::new()),
+            Err(error) if error.is_not_found() => {}
+            Err(ConfinedError::Io(error)) => return Err(error),
+            _ => self.reject(Path::new(""), "is no longer a directory"),
         }
+        // Paths wait here instead of open directories, which could use up the file descriptors.
         while let Some(parent) = pending.pop() {
-            let dir = self.out.join(&parent);
-            grant_access(&dir)?;
-            for entry in fs::read_dir(dir)? {
-                let entry = entry?;
-                let path = parent.join(entry.file_name());
-                let metadata = entry.metadata()?;
-                match path.to_str().filter(|name| check_path(name).is_ok()) {
-                    None => self.reject(&path, "has a name that is too long, has a backslash or is not UTF-8"),
-                    Some(name) if metadata.is_file() => self.add(name, &metadata)?,
-                    Some(_) if metadata.is_dir() => pending.push(path),
-                    Some(_) if metadata.is_symlink() => self.reject(&path, "is a symbolic link; copy the file instead"),
-                    Some(_) => self.reject(&path, "is a device, a FIFO or a socket"),
+            let dir = self.work.directory(&Path::new(OUT_DIR).join(&parent))?;
+            for child in dir.names()? {
+                let child = child?;
+                let path = parent.join(&child);
+                let Some(name) = path.to_str().filter(|name| check_path(name).is_ok()) else {
+                    self.reject(&path, "has a name that is too long, has a backslash or is not UTF-8");
+                    continue;
+                };
+                match dir.force_entry(Path::new(&child)) {
+                    Ok(Entry::File(file)) => self.add(name, &file)?,
+                    Ok(Entry::Directory(_)) => pending.push(path),
+                    Err(ConfinedError::Symlink(_)) => self.reject(&path, "is a symbolic link; copy the file instead"),
+                    Err(ConfinedError::Special(_)) => self.reject(&path, "is a device, a FIFO or a socket"),
+                    Err(error) => return Err(error.into()),
                 }
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, name: &str, metadata: &Metadata) -> io::Result<()> {
-        let path = self.out.join(name);
-        if metadata.mode() & libc::S_IRUSR == 0 {
-            grant_access(&path)?;
-        }
+    fn add(&mut self, name: &str, file: &File) -> io::Result<()> {
+        let metadata = file.metadata()?;
         let is_executable = metadata.mode() & libc::S_IXUSR != 0;
         let index_bytes = ENTRY_BYTES + name.len() * (1 + usize::from(is_executable));
-        let hole_bytes = self.hole_bytes(name, metadata)?;
+        let hole_bytes = hole_bytes(file, &metadata)?;
         if hole_bytes > self.hole_bytes_left {
             self.reject(Path::new(name), &format!("is sparse, with {} MiB of holes; compress it", hole_bytes >> 20));
         } else if index_bytes > self.index_bytes_left {
@@ -127,14 +134,7 @@ impl Selection {
     }
 
     fn open(&self, name: &str) -> io::Result<File> {
-        Ok(self.work.file(&Path::new("out").join(name))?)
-    }
-
-    fn hole_bytes(&self, name: &str, metadata: &Metadata) -> io::Result<u64> {
-        let missing_bytes = metadata.len() - disk::stored_bytes(metadata);
-        // A file also has fewer blocks if the file system compresses it.
-        let is_sparse = missing_bytes > 0 && rustix::fs::seek(self.open(name)?, SeekFrom::Hole(0))? < metadata.len();
-        Ok(if is_sparse { missing_bytes } else { 0 })
+        Ok(self.work.file(&Path::new(OUT_DIR).join(name))?)
     }
 
     fn reject(&mut self, path: &Path, reason: &str) {
