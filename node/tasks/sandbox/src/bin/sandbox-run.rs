@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Run, Sandbox, SandboxSettings, StartGate};
@@ -152,10 +153,10 @@ fn unpack(archive: &Path, out: &Path) -> Result<u8> {
     let index = OutputIndex::read(&mut archive)?;
     io::copy(&mut (&archive).take(index.stdout_bytes), &mut io::stdout())?;
     io::copy(&mut (&archive).take(index.stderr_bytes), &mut io::stderr())?;
+    fs::create_dir_all(out)?;
+    let out = ConfinedDir::open(out, Rules { allows_hidden: true, is_durable: false })?;
     for (path, size) in index.files {
-        let path = out.join(path);
-        fs::create_dir_all(path.parent().unwrap_or(out))?;
-        io::copy(&mut (&archive).take(size), &mut File::create(path)?)?;
+        out.replace(Path::new(&path), |file| io::copy(&mut (&archive).take(size), file).map(drop))?;
     }
     Ok(index.exit.code())
 }
