@@ -62,7 +62,7 @@ struct Seller {
     price: Uftns,
 }
 
-/// Returns the submission of a task, without a token. `is_owner` is false if a spending token submits it.
+/// Returns the submission of a task, without a token. `is_owner` is false if a token or a login submits it.
 pub(super) async fn prepare(
     context: &Arc<Context>,
     mut spec: TaskSpec,
@@ -95,7 +95,7 @@ pub(super) async fn prepare(
                 // This node's own agent must not hide those of the other members.
                 agents.owner = query.owner;
             }
-            // A spending token must not choose what a short name means for the node's owner.
+            // A token or a login must not choose what a short name means for the node's owner.
             let may_pin = !services.is_private() && (is_owner || query.owner.is_none());
             if may_pin {
                 context.pin(agents).await;

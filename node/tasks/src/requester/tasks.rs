@@ -156,7 +156,8 @@ impl Tasks {
         }
         let inline = store_inputs(&self.context, inline_inputs).await?;
         let inputs = lease_own_inputs(&self.context, token, &spec, &inline).await?;
-        let mut submission = prepare(&self.context, spec, token.is_none()).await?;
+        let is_owner = token.is_none() && !spec.options.is_delegated;
+        let mut submission = prepare(&self.context, spec, is_owner).await?;
         if let Some(token) = token {
             self.check_balance(&submission)?;
             submission.token = Some((token, advance(&self.context.services, &submission.spec)));

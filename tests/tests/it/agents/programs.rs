@@ -172,6 +172,19 @@ fn host_refuses_the_token_of_another_node(host: &Host, remote: &Shell, remote_ow
     }
 }
 
+fn login_cannot_pin_a_short_name(foreign: &AttachedRow, shell: &Shell, owner: &ApiClient) {
+    let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+    let login = owner.clone().with_token(made["token"].as_str().unwrap());
+    let name = foreign.name;
+    let parts = json!([{ "stdin": owner.put_blob_bytes(b"?").unwrap() }]);
+    let program = json!({ "agent": { "name": name, "owner": foreign.owner } });
+    let spec = json!({ "id": "ef".repeat(32), "label": "", "program": program, "parts": parts, "options": {} });
+    login.post::<_, Value>("/v1/tasks", &spec).unwrap();
+    let namesake = shell.paste("namesake", &format!("exec mesh30k agent attach {name} --no-trial -- echo own"));
+    namesake.wait_for("is ready");
+    assert_eq!(shell.run_ok(&format!("run {name} --text ?")), "own\n");
+}
+
 fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
     let issue = |path: &str, request: Value| {
         let made: Value = host.owner.post(path, &request).unwrap();
@@ -226,6 +239,7 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     delegates_are_not_the_owner(host, &private);
     nested_call_is_not_the_owners(host);
     host_refuses_the_token_of_another_node(host, remote, &mesh.api(1).as_owner().unwrap());
+    login_cannot_pin_a_short_name(&shared, remote, &mesh.api(1).as_owner().unwrap());
     assert_eq!(host.file("calls"), "");
     assert_eq!(host.shell.run_ok("run private --text ?"), "yes\n");
 
