@@ -3,6 +3,7 @@
 //! Reports are additive: the reports of consecutive block ranges sum to the report of the whole range. All energy and
 //! emission figures are estimates from fuel, tokens or CPU time, except for the energy that the hosts reported.
 
+use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,7 +25,20 @@ use crate::types::{
 const HOUR_MS: u64 = 3_600_000;
 
 /// The dimensions by which paid task parts are grouped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug,
+    Clone,
+    Copy,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    BorshSerialize,
+    BorshDeserialize,
+    Serialize,
+    Deserialize,
+    JsonSchema,
+)]
 pub struct UseKey {
     /// Start of the hour (block time) in which the part was paid.
     pub hour: TimeMs,
@@ -51,7 +65,9 @@ pub struct UseKey {
 }
 
 /// Totals over paid task parts. Sums saturate instead of overflowing.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct Use {
     /// Number of parts.
     pub parts: u64,
@@ -120,7 +136,9 @@ pub struct UseRow {
 }
 
 /// The climate awards that the carbon pool funded. The pool pays when an award is queued.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
 pub struct ClimateAwards {
     /// Total that left the pool.
     pub queued_uftns: u64,
@@ -151,7 +169,7 @@ impl FundCheck {
 }
 
 /// Carbon totals for a range of blocks.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct CarbonReport {
     uses: BTreeMap<UseKey, Use>,
     awards: ClimateAwards,

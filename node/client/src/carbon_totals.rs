@@ -95,10 +95,10 @@ impl CarbonTotals {
         self.report().funds(&self.opening, &self.totals)
     }
 
-    /// Returns whether the totals come from a private member that lacks old blocks. That is normal, so its funds are
-    /// not reconciled.
+    /// Returns whether the totals come from a private member that has skipped blocks. That is normal, so its
+    /// funds are not reconciled.
     #[must_use]
-    pub fn is_pruned_private_mesh(&self) -> bool {
+    pub fn is_partial_private_mesh(&self) -> bool {
         self.missing_blocks > 0 && !self.members.is_empty()
     }
 
@@ -107,14 +107,14 @@ impl CarbonTotals {
     pub fn failures(&self) -> Vec<String> {
         let (pool, access) = self.funds();
         let mut failures = Vec::new();
-        if self.missing_blocks > 0 && !self.is_pruned_private_mesh() {
+        if self.missing_blocks > 0 && !self.is_partial_private_mesh() {
             failures.push(format!(
                 "this node is missing {} blocks, so the funds cannot be reconciled",
                 self.missing_blocks
             ));
         }
         for (name, fund) in [("carbon pool", pool), ("access fund", access)] {
-            if !fund.balances() && !self.is_pruned_private_mesh() {
+            if !fund.balances() && !self.is_partial_private_mesh() {
                 let FundCheck { opening_uftns, in_uftns, out_uftns, held_uftns } = fund;
                 failures.push(format!(
                     "the {name} holds {held_uftns} uFTNS, but should hold {opening_uftns} + {in_uftns} - {out_uftns}"

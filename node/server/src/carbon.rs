@@ -18,10 +18,6 @@ use super::ledger::blocking;
 use super::problem::ApiError;
 use super::state::ApiState;
 
-/// Maximum number of blocks per report page.
-const PAGE_BLOCKS: u64 = 500;
-/// Soft limit on the rows in a report page. A page always ends at a block boundary, so it may exceed this limit.
-const PAGE_LINES: usize = 4_000;
 /// Maximum number of accounts in the credits list.
 const CREDIT_ROWS: usize = 1_000;
 
@@ -45,27 +41,18 @@ pub(super) async fn report(
     Ok(Json(blocking(move || page(&ledger, from, sums)).await?.map_err(|error| ApiError::internal(&error))?))
 }
 
-fn page(ledger: &LedgerHandle, from: Height, mut sums: CarbonReport) -> Result<CarbonPage, StateError> {
+fn page(ledger: &LedgerHandle, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
     ledger.read(|state| {
         let tip = query::tip(state)?;
-        let mut next = from;
-        let mut missing_blocks = 0;
-        while next <= tip.height && next.0.saturating_sub(from.0) < PAGE_BLOCKS && sums.len() < PAGE_LINES {
-            let stored = ledger.store().block(next).map_err(|error| StateError::Storage(error.to_string()))?;
-            match stored {
-                Some(stored) => sums.add_block(state, &stored.block, &stored.outcomes)?,
-                None => missing_blocks += 1,
-            }
-            next = next.next();
-        }
+        let range = ledger.store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
         Ok(CarbonPage {
             from,
-            next,
+            next: range.next,
             tip: tip.height,
             time: tip.time,
-            missing_blocks,
-            uses: sums.rows().collect(),
-            awards: sums.awards(),
+            missing_blocks: range.missing_blocks(),
+            uses: range.sums.rows().collect(),
+            awards: range.sums.awards(),
             opening: ledger.genesis().pools,
             totals: query::totals(state)?,
         })

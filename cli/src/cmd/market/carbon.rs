@@ -138,9 +138,10 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
 
 fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let whole = load(session, args)?;
-    if whole.is_pruned_private_mesh() {
+    if whole.is_partial_private_mesh() {
         note(format_args!(
-            "The report leaves out {} old blocks that this node lacks. To keep all blocks, set ledger.archive.",
+            "The report leaves out {} blocks that this node lacks. Run it on a member that stays online, or see \
+             `mesh30k mesh member list` for the totals of each member.",
             whole.missing_blocks
         ));
     }

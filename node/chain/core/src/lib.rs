@@ -85,6 +85,7 @@ pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, Signed
 pub use signature_cache::SignatureCache;
 pub use snapshot::{SnapshotFailed, SnapshotView};
 pub use span::block_span;
+pub use store::carbon::CarbonRange;
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
 pub use validator::{Effect, Proposal, Validator};
 pub use watchdog::{Watchdog, run_watchdog};

@@ -1,5 +1,6 @@
 //! Persistent storage of the final state, blocks and indexes. Non-final data is never written here.
 
+pub(crate) mod carbon;
 mod copy;
 mod import;
 mod pruning;

@@ -1,5 +1,6 @@
 //! A private mesh prunes its blocks. Members still join, return and recover it.
 
+use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::types::Height;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
@@ -9,8 +10,8 @@ use super::{MESH, Member};
 fn new_member_joins_a_pruned_mesh() {
     let ana = started("ana", "init", MESH);
     prune_a_block_after(&ana, Height(0));
-    let report = ana.shell.run(&["market", "carbon", "report"]);
-    assert_eq!((report.code, report.stderr.contains("ledger.archive")), (Some(0), true), "{report:?}");
+    let totals = CarbonTotals::fetch(&ana.api()).unwrap();
+    assert_eq!(totals.missing_blocks, 0);
     let ben = started("ben", "join", &ana.invite(""));
     ben.run_remote_task("joined");
 }

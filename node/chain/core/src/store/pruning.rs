@@ -125,7 +125,7 @@ impl LedgerStore {
         }
         let from = block_key(self.pruned_below()?);
         let mut entries = WriteBatch::new();
-        let mut next = None;
+        let mut expired = Vec::new();
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
             let stored: StoredBlock =
                 decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
@@ -134,19 +134,22 @@ impl LedgerStore {
             if depth < self.retained_blocks_min || tip.time.0.abs_diff(stored.block.header.time.0) <= retention_ms {
                 break;
             }
-            next = Some(stored.block.header.height.next());
             if !self.is_own_history(&stored, own)? {
                 // Derive the keys with the function that wrote them, so that no index can be forgotten.
                 let ids: Vec<TxId> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
                 put_block(&mut entries, &stored, &ids);
             }
+            expired.push(stored);
         }
-        let Some(next) = next else { return Ok(false) };
+        let Some(next) = expired.last().map(|last| last.block.header.height.next()) else { return Ok(false) };
         let mut batch = WriteBatch::new();
+        self.roll_up_carbon(&mut batch, &expired)?;
         for (key, _) in block_entries(&entries) {
             batch.delete(Table::Blocks, key.to_vec());
         }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
+        // A carbon report must see either a block or its rollup.
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
         self.kv.write(&batch)?;
         self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
         Ok(true)

@@ -65,7 +65,7 @@ pub fn genesis(chain: &str) -> Genesis {
 }
 
 /// Returns a store that contains only the genesis.
-fn newcomer(genesis: &Genesis) -> LedgerStore {
+pub fn newcomer(genesis: &Genesis) -> LedgerStore {
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
     store
@@ -83,12 +83,17 @@ fn step_by(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey) {
 
 /// Finalises a block with one payment, 100 ms after the previous block. Returns the id of the payment.
 pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from, to): (u8, u8)) -> TxId {
+    let op = Operation::Transfer(Transfer { to: account(to), amount: Uftns(500), memo: String::new() });
+    finalise(store, genesis, validator, from, op)
+}
+
+/// Like `pay`, but for any operation.
+pub fn finalise(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, from: u8, op: Operation) -> TxId {
     let context = genesis.context();
     let epoch = query::epoch(store).unwrap();
     let validators = query::validator_set(store).unwrap();
     let tip = query::tip(store).unwrap();
     let nonce = query::next_nonce(store, &account(from)).unwrap();
-    let op = Operation::Transfer(Transfer { to: account(to), amount: Uftns(500), memo: String::new() });
     let tx = Transaction::new(&context, account(from), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
     let header = Header {
         chain: context.chain,

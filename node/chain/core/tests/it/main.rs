@@ -4,5 +4,6 @@
 mod archive;
 mod faults;
 mod invariant_violation;
+mod private_pruning;
 mod pruning;
 mod state_scan;

@@ -1,0 +1,63 @@
+//! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
+
+use mesh30k_chain_core::LedgerStore;
+use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::genesis::{Founder, Genesis};
+use mesh30k_ledger::operation::{Operation, RecordFreeWork};
+use mesh30k_ledger::query::CarbonReport;
+use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose};
+
+use crate::archive::{finalise, genesis, key, newcomer};
+
+fn private_genesis() -> Genesis {
+    let Genesis { chain, time, mut nodes, regions, .. } = genesis("lab");
+    let founder = Founder {
+        name: "pc".parse().unwrap(),
+        account_key: key(1).public(),
+        validator_key: key(9).public(),
+        registration: nodes.remove(0).registration,
+    };
+    Genesis::private(chain, time, founder, regions)
+}
+
+/// Finalises a block that adds a new row to the carbon report.
+fn record_work(store: &LedgerStore, genesis: &Genesis, batch: u64) {
+    let work = RecordFreeWork {
+        batch,
+        host: NodeId(1),
+        agent: AgentId(batch),
+        purpose: Purpose::Education,
+        method: EnergyMethod::Fuel,
+        parts: 1,
+        fuel: 0,
+        tokens: 0,
+        cpu_us: 1_000_000,
+        wall_us: 1_000_000,
+        energy_mj: 6,
+        intensity_mg_per_kwh: Some(360_000),
+    };
+    finalise(store, genesis, &key(9), 1, Operation::RecordFreeWork(work));
+}
+
+#[test]
+fn pruning_does_not_change_the_carbon_report() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis).with_retention(Some(0));
+    // More rows than one rollup holds.
+    (1..=300).for_each(|batch| record_work(&store, &genesis, batch));
+    let report = |from| {
+        let page = store.carbon_page(Height(from), CarbonReport::default()).unwrap();
+        assert_eq!(page.next, Height(301));
+        (page.missing_blocks(), page.sums)
+    };
+    let whole = report(1);
+    assert_eq!((whole.0, whole.1.total().parts), (0, 300));
+    while store.prune(None).unwrap() {
+        assert_eq!(report(1), whole);
+    }
+    assert!(store.block(Height(299)).unwrap().is_none());
+    for from in [2, 257, 299, 300, 301] {
+        let (missing_blocks, sums) = report(from);
+        assert_eq!(missing_blocks + sums.total().parts, 301 - from, "each block counts once, or as missing");
+    }
+}
