@@ -136,6 +136,8 @@ impl LedgerStore {
                 Err("the state root or the block MMR root does not match the certificate")
             }
         })?;
+        // No further block may come, and a recovery must prove the state that it starts from.
+        self.store_snapshot_proof(&certificate, commitment)?;
         // This node never executes the snapshot's block, so it must store that block's validator-set change here.
         if is_last_of_epoch && let Ok(Some(validators)) = next_validators(&restored.changes) {
             self.store_set_changes(&[ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators })])?;

@@ -25,7 +25,7 @@ pub enum MemberRecoveryError {
         "this node is not a member of the mesh, or has been removed; run `mesh30k node recover` on a current member"
     )]
     NotMember,
-    /// The node has only the genesis, or has received no block since a snapshot or an earlier recovery.
+    /// The node has only the genesis, or has received no block since an earlier recovery.
     #[error("this node has no certificate for its state at block {0}; run `mesh30k node recover` on another member")]
     NotCertified(Height),
     #[error("cannot read the ordered blocks from the Raft log")]
@@ -59,7 +59,7 @@ pub fn recover_as_member(
     let survivor = query::member(store, me)?.filter(|member| member.account_key == account_key.public());
     let survivor = survivor.ok_or(MemberRecoveryError::NotMember)?;
     let tip = query::tip(store)?;
-    let base = store.block(tip.height)?.filter(|stored| stored.commitment.state_root == tip.state_root);
+    let base = store.certified_state(tip.height)?.filter(|(_, commitment)| commitment.state_root == tip.state_root);
     let base = base.ok_or(MemberRecoveryError::NotCertified(tip.height))?;
     let mut state = Overlay::new(store.clone());
     let mut retained = Vec::new();
@@ -76,8 +76,7 @@ pub fn recover_as_member(
         }
     }
     let results = retained.iter().map(|kept| BlockResult::of(&kept.stored.certificate)).collect();
-    let recovery =
-        MemberRecovery::sign(store, (base.certificate, base.commitment), results, survivor, key.public(), account_key)?;
+    let recovery = MemberRecovery::sign(store, base, results, survivor, key.public(), account_key)?;
     if !recovery.applies_to(&state)? {
         return Err(MemberRecoveryError::NotMember);
     }

@@ -98,7 +98,7 @@ impl LedgerStore {
         Ok(lacks_early || skipped.is_some_and(|until| since <= until))
     }
 
-    fn put_misc(&self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {
+    pub(super) fn put_misc(&self, key: &[u8], value: Vec<u8>) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
         batch.put(Table::Misc, key.to_vec(), value);
         self.kv.write(&batch)

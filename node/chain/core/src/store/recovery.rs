@@ -6,13 +6,38 @@ use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, LogError, RaftLog};
 use mesh30k_consensus::storage::{DurableCallback, StoreError, Table, WriteBatch};
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality::{Certificate, Commitment};
 use mesh30k_ledger::state::ChangeSet;
+use mesh30k_ledger::types::Height;
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 
 use super::set_changes::put_set_change;
-use super::{FinalBlock, LedgerStore, POSITION_KEY, put_block, put_changes, put_tip};
+use super::{FinalBlock, LedgerStore, POSITION_KEY, corrupt, put_block, put_changes, put_tip};
+
+/// The certificate and the commitment of the last snapshot, whose block this node does not have.
+const SNAPSHOT_PROOF_KEY: &[u8] = b"ledger/snapshot-proof";
 
 impl LedgerStore {
+    pub(crate) fn store_snapshot_proof(
+        &self,
+        certificate: &Certificate,
+        commitment: Commitment,
+    ) -> Result<(), StoreError> {
+        self.put_misc(SNAPSHOT_PROOF_KEY, encode(&(certificate, commitment)))
+    }
+
+    /// Returns the proof of the state after block `height`, from that block or from a snapshot of it.
+    pub(crate) fn certified_state(&self, height: Height) -> Result<Option<(Certificate, Commitment)>, StoreError> {
+        if let Some(stored) = self.block(height)? {
+            return Ok(Some((stored.certificate, stored.commitment)));
+        }
+        let Some(bytes) = self.kv.get(Table::Misc, SNAPSHOT_PROOF_KEY)? else { return Ok(None) };
+        let (certificate, commitment): (Certificate, Commitment) =
+            decode(&bytes, bytes.len()).map_err(|error| corrupt("the proof of the last snapshot", &error))?;
+        Ok((certificate.height == height).then_some((certificate, commitment)))
+    }
+
     /// Opens the log of a Raft group that is not running.
     pub(crate) fn raft_log(&self, group: GroupId) -> Result<RaftLog, LogError> {
         RaftLog::open(Arc::clone(&self.kv), group, Durability::Synced)

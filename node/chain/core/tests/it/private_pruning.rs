@@ -1,11 +1,12 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::LedgerStore;
+use mesh30k_chain_core::{LedgerStore, recover_as_member};
+use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::operation::{Operation, RecordFreeWork};
-use mesh30k_ledger::query::CarbonReport;
-use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose};
+use mesh30k_ledger::query::{self, CarbonReport};
+use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose, Round};
 
 use crate::archive::{finalise, genesis, key, newcomer};
 
@@ -60,4 +61,22 @@ fn pruning_does_not_change_the_carbon_report() {
         let (missing_blocks, sums) = report(from);
         assert_eq!(missing_blocks + sums.total().parts, 301 - from, "each block counts once, or as missing");
     }
+}
+
+#[test]
+fn member_recovers_the_mesh_right_after_a_snapshot() {
+    let genesis = private_genesis();
+    let source = newcomer(&genesis);
+    let survivor = newcomer(&genesis);
+    record_work(&source, &genesis, 1);
+    let served = source.with_snapshot(genesis.context(), |view| {
+        let view = view.unwrap();
+        let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
+        let mut assembler = Assembler::new(manifest);
+        let pairs = assembler.on_chunk(0, &view.chunk(0).unwrap().unwrap()).unwrap();
+        survivor.install_snapshot(assembler, pairs).unwrap();
+    });
+    served.unwrap();
+    recover_as_member(&survivor, NodeId(1), &key(8), &key(1), genesis.time).unwrap();
+    assert!(query::tip(&survivor).unwrap().round > Round(0));
 }
