@@ -21,7 +21,7 @@ use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
-use mesh30k_runtime::{lanes, supervise};
+use mesh30k_runtime::lanes;
 
 use super::handle::LedgerHandle;
 use super::peers::Peers;
@@ -195,16 +195,16 @@ impl<'a> SnapshotSync<'a> {
                 None => {}
             }
         }
-        let store = self.ledger.store().clone();
+        let store = self.ledger.store();
         let Download { assembler, pairs, .. } = download;
-        // Rebuilding a large state takes seconds.
-        let written = supervise::spawn_blocking("snapshot", move || {
+        // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future, and then writes too.
+        let written = tokio::task::block_in_place(|| {
             // Store the validator-set changes first, because proofs for the new state need them.
             store.store_set_changes(&validator_set_changes)?;
             store.note_skipped(TimeMs(mesh30k_runtime::clock::wall_ms()))?;
             store.install_snapshot(assembler, pairs)
         });
-        Ok(written.await.map_err(|error| SnapshotSyncError::Storage(error.to_string()))??)
+        Ok(written?)
     }
 
     /// Requests snapshot offers from peers. Returns whether any peer is connected. Without peers, the caller must keep
