@@ -101,15 +101,13 @@ async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) 
     decode(&answer, ANSWER_BYTES_MAX).ok()
 }
 
-/// Returns whether `peer` has a later block. For a validator, the block must belong to a later epoch, or a member
-/// must have pruned the next one. Otherwise its Raft log or block sync will deliver it.
+/// Returns whether `peer` has a later block.
+///
+/// A validator stops voting to look for a snapshot, so it needs proof. The block must also belong to a later epoch, or
+/// the peer must have pruned the next one. Otherwise the Raft log or block sync will deliver it.
 async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     if ledger.validator().is_none() {
         return ask_tip(ledger.control(), peer).await > Some(own);
-    }
-    let is_member = ledger.roster().node_of(&peer).is_some();
-    if is_member && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned) {
-        return true;
     }
     let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
     let Ok(known) = place.and_then(|place| ledger.authority(place)) else { return false };
@@ -117,7 +115,13 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
     // Otherwise any member could interrupt a validator with a recovery of its own.
     let shown = shown.filter(|shown| shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)));
-    shown.is_some_and(|shown| shown.verify(known).is_ok_and(|later| later.place() > place))
+    let Some(shown) = shown else { return false };
+    let Ok(later) = shown.verify(known) else { return false };
+    if later.place() > place {
+        return true;
+    }
+    shown.certificate.is_some_and(|certificate| certificate.height > own)
+        && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned)
 }
 
 /// Asks `peer` for the height of its last final block. The answer is not verified.
