@@ -13,6 +13,11 @@ use crate::shares::{Pool, Shares};
 const PREFIX_MULTIPLIER: usize = 4;
 /// Maximum size of one peer's requests of one kind that are in progress.
 const IN_WORK_MIB_MAX: usize = 64;
+/// The undecodable messages that are tolerated, because a later version may have added their types.
+const UNSUPPORTED_LIMIT: RateLimit =
+    RateLimit { name: "unsupported", from: PeerClass::Unregistered, per_minute: 600, at_once: usize::MAX };
+/// An undecodable message counts once more for each of this many bytes.
+const UNSUPPORTED_UNIT_BYTES: usize = 64 << 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The rate and concurrency limit for one kind of message.
@@ -122,6 +127,11 @@ impl RateLimits {
     pub(crate) fn admit(&self, rate_limit: &RateLimit, remote: Remote) -> Result<Permit, RateLimitError> {
         locked(&self.0).admit(clock::now(), rate_limit, &remote)?;
         Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote, bytes: 0 })
+    }
+
+    /// Counts an undecodable message of `bytes` bytes, and returns whether the peer is still within its limit.
+    pub(crate) fn admit_unsupported(&self, remote: Remote, bytes: usize) -> bool {
+        (0..=bytes / UNSUPPORTED_UNIT_BYTES).all(|_| self.admit(&UNSUPPORTED_LIMIT, remote).is_ok())
     }
 }
 

@@ -63,10 +63,18 @@ impl Inbound {
             .inspect_err(|_| self.source.counters.rate_limited.one())
     }
 
-    /// Refuses a request, or drops a notice, that this node cannot decode. A later version may have added its type, so
-    /// this is no violation.
-    pub fn refuse_unsupported(self) {
+    /// Counts a message that this node cannot decode. A later version may have added its type, so only a flood of
+    /// them is misbehaviour.
+    pub fn count_unsupported(&self) {
         tracing::debug!(peer = %self.peer, lane = %self.source.lane, "unsupported message");
+        if !self.source.hub.rate_limits.admit_unsupported(self.remote, self.body.len()) {
+            self.blame();
+        }
+    }
+
+    /// Calls [`Self::count_unsupported`], and refuses the request or drops the notice.
+    pub fn refuse_unsupported(self) {
+        self.count_unsupported();
         if let Some(reply) = self.reply {
             reply.refuse(UNSUPPORTED);
         }

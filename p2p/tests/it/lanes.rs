@@ -261,3 +261,19 @@ async fn undeliverable_notices_are_dropped_and_counted() {
     }
     eventually("ten notices dropped", || a.control.counters().lanes["echo"].notices_dropped == 10).await;
 }
+
+#[tokio::test]
+async fn only_a_flood_of_undecodable_requests_is_misbehaviour() {
+    let (a, b) = pair(TransportKind::Memory).await;
+    let mut inbox = b.control.accept(ECHO).unwrap();
+    tokio::spawn(async move {
+        while let Some(inbound) = inbox.recv().await {
+            inbound.refuse_unsupported();
+        }
+    });
+    let unsupported = Err(RequestError::Refused { reason: mesh30k_p2p::UNSUPPORTED.to_owned() });
+    for _ in 0..601 {
+        assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, unsupported);
+    }
+    assert_eq!(b.control.counters().node.misbehaviour, 1);
+}

@@ -79,7 +79,8 @@ impl ReplicaStore {
 
     fn answer(&self, inbound: &Inbound) -> Result<Vec<u8>, Refusal> {
         let request = decode(&inbound.body, lanes::CHECKPOINT.max_body_bytes());
-        let request: Request = request.map_err(|_| Refusal::Unsupported)?;
+        let request: Request =
+            request.inspect_err(|_| inbound.count_unsupported()).map_err(|_| Refusal::Unsupported)?;
         let (Request::Verify(agent) | Request::Get(agent) | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
         let host = host_of(&roster, agent).filter(|host| roster.node_of(&inbound.peer) == Some(*host));

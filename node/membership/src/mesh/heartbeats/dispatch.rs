@@ -90,6 +90,8 @@ impl Dispatcher {
         let opened = self.post.open(&inbound.body);
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
+        } else if matches!(opened, Err(DecodeError::Body(_))) {
+            inbound.count_unsupported();
         }
         let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_STALE, rule_of).quota);
         let Inbound { peer, reply, .. } = inbound;
