@@ -53,7 +53,7 @@ pub struct ActiveFreezes {
     height: Height,
     /// At most one per scope, oldest first.
     pending: VecDeque<Pending>,
-    /// The frozen scopes whose last command since the block at `height` was a thaw.
+    /// The scopes whose last command since the block at `height` was a thaw.
     thawed: BTreeSet<Scope>,
     settled: LinkedHashSet<TxId>,
     dropped: u64,
@@ -85,9 +85,7 @@ impl ActiveFreezes {
         }
         self.settle_where(|pending| pending.order.scope == order.scope || end_us(pending.until) <= now);
         let Some(until) = order.until else {
-            if self.recorded.contains_key(&order.scope) {
-                self.thawed.insert(order.scope);
-            }
+            self.thawed.insert(order.scope);
             self.settle(order.id);
             return Merged::New;
         };
@@ -138,7 +136,8 @@ impl ActiveFreezes {
         block_time: TimeMs,
         now: MeshTimeUs,
     ) -> bool {
-        let is_halted = height == self.height && now.to_ms().since_ms(block_time) >= HALTED_AFTER_MS;
+        // A wrong clock may have postdated the last block.
+        let is_halted = height == self.height && now.to_ms().0.abs_diff(block_time.0) >= HALTED_AFTER_MS;
         is_halted && freeze.by == Freezer::Operators && self.thawed.contains(&freeze.scope)
     }
 

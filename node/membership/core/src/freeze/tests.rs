@@ -81,6 +81,9 @@ fn operators_can_thaw_their_own_freeze_while_the_ledger_is_halted() {
     let mut refrozen = active.clone();
     refrozen.on_freeze_command(order(2, Scope::Global, Some(UNTIL)), halted);
     assert!(!refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    refrozen.on_freeze_command(order(3, Scope::Global, None), halted);
+    assert!(refrozen.is_provisionally_thawed(&own, Height(1), block_time, halted));
+    assert!(active.is_provisionally_thawed(&own, Height(1), TimeMs(u64::MAX), halted), "a postdated block");
     assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
     active.on_ledger(Height(2), [own.clone()], []);
     assert!(!active.is_provisionally_thawed(&own, Height(2), block_time, halted));
