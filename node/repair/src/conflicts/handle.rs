@@ -13,7 +13,9 @@ use mesh30k_consensus::raft::GroupSet;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId, TimeMs};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::sectors::voters;
-use mesh30k_membership_core::conflict::{Case, ConflictCounts, ConflictId, ConflictRecord, ResolveCommand};
+use mesh30k_membership_core::conflict::{
+    Case, ConflictCounts, ConflictId, ConflictRecord, HandoverTally, ResolveCommand,
+};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_tasks::TaskHandle;
@@ -37,6 +39,7 @@ pub struct ConflictHandle {
     pub(super) tasks: TaskHandle,
     /// Maps each reporting node to the end of its re-execution cooldown, in monotonic microseconds.
     pub(super) cooldowns: Arc<Mutex<BTreeMap<NodeId, u64>>>,
+    pub(super) tallies: Arc<Mutex<BTreeMap<SectorId, HandoverTally>>>,
 }
 
 impl ConflictHandle {

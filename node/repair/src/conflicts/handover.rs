@@ -9,16 +9,18 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use mesh30k_ledger::types::SectorId;
+use mesh30k_ledger::types::{SectorId, TimeMs};
 use mesh30k_membership::sectors::{SharedVoterState, group_of};
 use mesh30k_membership_core::conflict::LogCopy;
 use mesh30k_runtime::supervise::spawn_blocking;
-use mesh30k_runtime::{private_file, shared_tick};
+use mesh30k_runtime::{clock, private_file, shared_tick};
 
 use super::handle::ConflictHandle;
-use super::wire::{ConflictError, PAGE_MAX, SectorRequest};
+use super::wire::{Answer, ConflictError, PAGE_MAX, SectorRequest};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a voter repeats the records that the coordinator has not accepted.
+const RESEND_MS: u64 = 30_000;
 /// Number of records per request. They must also fit in one Raft entry.
 const RECORDS_PER_REQUEST: usize = PAGE_MAX / 2;
 
@@ -27,6 +29,8 @@ struct Handover {
     file: PathBuf,
     copy: LogCopy,
     is_saved: bool,
+    /// The generation and the monotonic time of the last complete attempt.
+    sent: Option<(u32, TimeMs)>,
     /// The state of the last iteration. If its group has ended since then, it has that group's final records.
     voter_state: Option<SharedVoterState>,
 }
@@ -69,7 +73,7 @@ impl Handover {
                 LogCopy::default()
             }),
         };
-        Ok(Self { file, copy, is_saved: true, voter_state: None })
+        Ok(Self { file, copy, is_saved: true, sent: None, voter_state: None })
     }
 
     fn follow(&mut self, current: Option<SharedVoterState>) {
@@ -96,13 +100,24 @@ impl Handover {
         let generation = group_of(&hub.mesh.roster(), sector).generation;
         // Wait until the new group runs here. Before that, the old group may still add records.
         let running = self.voter_state.as_ref().map(|shared| shared.lock().state.applied().generation());
-        let Some(history) = self.copy.pending(generation).filter(|_| running == Some(generation)) else {
+        let now = clock::monotonic();
+        let is_recent = self.sent.is_some_and(|(to, at)| to == generation && now.since_ms(at) < RESEND_MS);
+        if running != Some(generation) || is_recent {
             return Ok(());
-        };
-        for page in history.chunks(RECORDS_PER_REQUEST) {
-            hub.ask_sector(sector, SectorRequest::Inherit { generation, history: page.to_vec() }).await?;
         }
-        self.copy.on_inherited(generation);
+        let pending = self.copy.pending(generation);
+        let mut unconfirmed = Vec::new();
+        for page in pending.chunks(RECORDS_PER_REQUEST) {
+            let request = SectorRequest::Inherit { generation, history: page.to_vec() };
+            let Answer::Inherited(logged) = hub.ask_sector(sector, request).await? else {
+                return Err(ConflictError::Unexpected);
+            };
+            let refused = page.iter().zip(logged).filter(|(_, is_logged)| !is_logged);
+            unconfirmed.extend(refused.map(|(case, _)| case.clone()));
+        }
+        self.is_saved &= unconfirmed.len() == pending.len();
+        self.copy.on_inherited(generation, unconfirmed);
+        self.sent = Some((generation, now));
         Ok(())
     }
 }

@@ -1,10 +1,12 @@
 //! Conflict log access on a coordinator. Reads are local, and writes go through the sector's Raft group.
 
+use std::sync::PoisonError;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival_core::event::ConflictKind;
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, NodeId, Scope, SectorId};
 use mesh30k_membership::sectors::{SharedVoterState, group_of, voters};
 use mesh30k_membership_core::conflict::{
@@ -54,8 +56,8 @@ impl LogWriter<'_> {
             }
             SectorRequest::Resolve(signed) => Answer::Case(Box::new(self.resolve(signed).await?)),
             SectorRequest::Inherit { generation, history } => {
-                self.inherit(from, generation, history).await?;
-                Answer::Taken
+                self.inherit(from, generation, &history).await?;
+                Answer::Inherited(self.read(|log| history.iter().map(|case| log.covers(case)).collect()))
             }
             SectorRequest::Reload(agent) => {
                 self.reload(Some(agent)).await?;
@@ -99,8 +101,8 @@ impl LogWriter<'_> {
         Ok(())
     }
 
-    /// Old findings cannot be checked again, so only the sector's own voters may supply them.
-    async fn inherit(&self, from: NodeId, generation: u32, history: Vec<Case>) -> Result<(), ConflictError> {
+    /// Commits the new records of a voter if it is trusted, or once a majority of the voters has sent them.
+    async fn inherit(&self, from: NodeId, generation: u32, history: &[Case]) -> Result<(), ConflictError> {
         let roster = self.hub.mesh.roster();
         let sector = self.sector;
         let is_successor = generation > 0 && generation == group_of(&roster, sector).generation;
@@ -109,7 +111,20 @@ impl LogWriter<'_> {
             return Err(ConflictError::Refused(reason));
         }
         let _turn = self.voter_state.turn().await;
-        self.commit(SectorEntry::Inherited(history)).await
+        let mut records: Vec<Case> =
+            self.read(|log| history.iter().filter(|case| !log.covers(case)).cloned().collect());
+        if !self.is_trusted(from).map_err(ConflictError::refused)? {
+            let mut tallies = self.hub.tallies.lock().unwrap_or_else(PoisonError::into_inner);
+            records = tallies.entry(sector).or_default().confirm(voters(&roster, sector), from, records);
+        }
+        if records.is_empty() { Ok(()) } else { self.commit(SectorEntry::Inherited(records)).await }
+    }
+
+    /// Returns whether `node` can decide conflicts anyway, as the coordinator or as an operator of a private mesh.
+    fn is_trusted(&self, node: NodeId) -> Result<bool, StateError> {
+        let operators = self.hub.ledger.read(|state| query::operators(state))?;
+        let member = self.hub.ledger.read(|state| query::member(state, node))?;
+        Ok(node == self.hub.mesh.me() || member.is_some_and(|member| operators.keys.contains(&member.account_key)))
     }
 
     async fn resolve(&self, signed: SignedCommand<ResolveCommand>) -> Result<Case, ConflictError> {

@@ -48,6 +48,7 @@ pub fn start(
         arrival: arrival.clone(),
         tasks: tasks.clone(),
         cooldowns: Arc::default(),
+        tallies: Arc::default(),
     };
     spawn_restarted("conflicts", (hub.clone(), dir, inbox, stop.clone()), |(hub, dir, inbox, stop)| {
         Box::pin(run(hub, dir, inbox, stop))

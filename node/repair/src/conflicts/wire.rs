@@ -61,10 +61,17 @@ pub struct CaseFilter {
 pub(super) enum Answer {
     ChallengeResponses(Vec<SignedChallengeResponse>),
     Taken,
-    Cases { matching: u64, first: Vec<Case> },
+    Cases {
+        matching: u64,
+        first: Vec<Case>,
+    },
     Case(Box<Case>),
     Chain(Vec<ConflictRecord>),
-    Reloaded { is_free: bool },
+    Reloaded {
+        is_free: bool,
+    },
+    /// Whether the log now has each record of the request.
+    Inherited(Vec<bool>),
 }
 
 /// An error from a conflict request.

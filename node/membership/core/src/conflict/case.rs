@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, Signature};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_types::command::{OperatorCommand, SignedCommand};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,6 +109,11 @@ impl Case {
     pub(super) fn new(number: u64, conflict: Conflict) -> Self {
         let decided = |(verdict, rule)| Resolution { at: conflict.at, decision: verdict, by: Decider::Rule(rule) };
         Self { number, resolution: conflict.ruling().map(decided), conflict }
+    }
+
+    /// Identifies this state of the case in any log, whatever its number there.
+    pub(super) fn content_hash(&self) -> Hash {
+        Hash::of(&encode(&(&self.conflict, &self.resolution)))
     }
 
     #[must_use]

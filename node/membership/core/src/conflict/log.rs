@@ -19,6 +19,8 @@ pub const MAX_OPEN: u32 = 16_384;
 /// Maximum number of unclosed (open or quarantining) cases. Together with [`RECORDS_KEPT`], this keeps the log within
 /// the Raft snapshot size limit even if the coordinator is malicious.
 const MAX_UNCLOSED: usize = 32_768;
+/// Upper bound on the length of a log's history.
+pub(super) const HISTORY_MAX: usize = RECORDS_KEPT as usize + 2 * MAX_UNCLOSED;
 
 /// An immutable log record: the state of a case when it was created or changed.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -154,6 +156,13 @@ impl ConflictLog {
             }
         }
         self.settle(position);
+    }
+
+    /// Returns whether this log has a case of another log, in that state or a later one.
+    #[must_use]
+    pub fn covers(&self, other: &Case) -> bool {
+        let own = self.known.get(&Hash::of(&encode(&other.conflict))).and_then(|number| self.case(*number));
+        own.is_some_and(|own| own.is_closed() || other.is_open() || own.verdict() == other.verdict())
     }
 
     /// Returns each retained state of each case, oldest first.

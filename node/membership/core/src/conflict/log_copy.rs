@@ -1,19 +1,24 @@
 //! A voter's copy of the conflict log, which outlives the sector's Raft group.
 
+use std::collections::BTreeSet;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::Hash;
 
+use super::log::HISTORY_MAX;
 use super::{Case, ConflictLog};
 
 /// The history of a conflict log, kept until the sector's next generation has inherited it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LogCopy {
-    /// The latest generation that is known to have the history.
+    /// The latest generation that has the history, except for `unconfirmed`.
     generation: u32,
     /// The number of the newest record that was copied from that generation.
     last: u64,
     history: Vec<Case>,
+    /// Earlier records that no coordinator has accepted yet.
+    unconfirmed: Vec<Case>,
 }
 
 impl LogCopy {
@@ -22,21 +27,28 @@ impl LogCopy {
     pub fn follow(&mut self, generation: u32, log: &ConflictLog) -> bool {
         let is_newer = (generation == self.generation || self.history.is_empty()) && log.last() > self.last;
         if is_newer {
-            *self = Self { generation, last: log.last(), history: log.history().cloned().collect() };
+            self.generation = generation;
+            self.last = log.last();
+            self.history = log.history().cloned().collect();
         }
         is_newer
     }
 
-    /// Returns the history that `generation` has yet to inherit, if any.
+    /// Returns the records that `generation` has yet to inherit, oldest first.
     #[must_use]
-    pub fn pending(&self, generation: u32) -> Option<&[Case]> {
-        (generation > self.generation && !self.history.is_empty()).then_some(self.history.as_slice())
+    pub fn pending(&self, generation: u32) -> Vec<Case> {
+        let history: &[Case] = if generation > self.generation { &self.history } else { &[] };
+        let mut seen = BTreeSet::new();
+        self.unconfirmed.iter().chain(history).filter(|case| seen.insert(case.content_hash())).cloned().collect()
     }
 
-    /// Records that `generation` has committed all of the pending history.
-    pub const fn on_inherited(&mut self, generation: u32) {
-        self.generation = generation;
-        self.last = 0;
+    /// Records that `generation` has committed the pending records, except for `unconfirmed`.
+    pub fn on_inherited(&mut self, generation: u32, mut unconfirmed: Vec<Case>) {
+        self.unconfirmed = unconfirmed.split_off(unconfirmed.len().saturating_sub(HISTORY_MAX));
+        if generation > self.generation {
+            self.generation = generation;
+            self.last = 0;
+        }
     }
 
     /// Returns the encoding, preceded by its checksum.

@@ -16,6 +16,7 @@
 mod case;
 mod challenge;
 mod context_poll;
+mod handover_tally;
 mod id;
 mod intake;
 mod log;
@@ -29,6 +30,7 @@ mod tests;
 pub use case::{Case, ConflictDecision, Decider, MAX_REASON_BYTES, Resolution, ResolveCommand, ResolveError};
 pub use challenge::{ChallengeResponse, SignedChallengeResponse};
 pub use context_poll::ContextPoll;
+pub use handover_tally::HandoverTally;
 pub use id::{ConflictId, ConflictIdError};
 pub use intake::{Intake, IntakeRefusal, MAX_RELOADS, REPORTER_BUDGET, SECTOR_BUDGET};
 pub use log::{

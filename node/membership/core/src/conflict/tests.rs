@@ -351,21 +351,53 @@ fn inherited_log_equals_the_original_and_ignores_an_outdated_copy() {
 fn copy_is_kept_until_the_next_generation_has_inherited_it() {
     let mut log = ConflictLog::default();
     let mut copy = LogCopy::default();
-    assert!(!copy.follow(1, &log) && copy.pending(2).is_none());
+    assert!(!copy.follow(1, &log) && copy.pending(2).is_empty());
     log.append(AT, vec![accused(1, Some(true))]);
-    assert!(copy.follow(1, &log) && copy.pending(1).is_none());
+    assert!(copy.follow(1, &log) && copy.pending(1).is_empty());
     assert!(!copy.follow(1, &ConflictLog::default()), "a restarted voter has not replayed its log yet");
 
     let mut next = ConflictLog::default();
     next.append(AT, vec![accused(2, None), accused(3, None)]);
     assert!(!copy.follow(2, &next));
-    next.inherit(AT, copy.pending(2).unwrap().to_vec());
-    copy.on_inherited(2);
-    assert!(copy.follow(2, &next) && copy.pending(2).is_none());
-    assert_eq!(copy.pending(3).unwrap().len(), 3);
+    next.inherit(AT, copy.pending(2));
+    copy.on_inherited(2, Vec::new());
+    assert!(copy.follow(2, &next) && copy.pending(2).is_empty());
+    assert_eq!(copy.pending(3).len(), 3);
 
     let mut bytes = copy.to_bytes();
     assert_eq!(LogCopy::from_bytes(&bytes), Some(copy));
     bytes[32] ^= 1;
     assert_eq!(LogCopy::from_bytes(&bytes), None);
+}
+
+#[test]
+fn single_voter_cannot_hand_over_a_quarantine_or_a_release() {
+    let voters = [1, 2, 3].map(NodeId);
+    let mut log = ConflictLog::default();
+    log.append(AT, vec![accused(1, Some(true))]);
+    let mut forged = log.clone();
+    forged.resolve(AT, decided(1, ConflictDecision::Released));
+    forged.append(AT, vec![accused(2, Some(true))]);
+    assert_eq!(forged.history().map(|case| log.covers(case)).collect::<Vec<_>>(), [true, false, false]);
+
+    let history = |log: &ConflictLog| log.history().cloned().collect::<Vec<_>>();
+    let mut tally = HandoverTally::default();
+    for forger in [3, 3, 4] {
+        assert!(tally.confirm(&voters, NodeId(forger), history(&forged)).is_empty());
+    }
+    assert_eq!(tally.confirm(&voters, NodeId(2), history(&log)), history(&log));
+    assert_eq!(tally.confirm(&voters, NodeId(3), history(&forged)), history(&log));
+}
+
+#[test]
+fn unconfirmed_records_stay_in_the_copy() {
+    let [mut old, mut new] = [(); 2].map(|()| ConflictLog::default());
+    old.append(AT, vec![accused(1, Some(true))]);
+    new.append(AT, vec![accused(2, Some(true))]);
+    let mut copy = LogCopy::default();
+    copy.follow(1, &old);
+    copy.on_inherited(2, copy.pending(2));
+    assert_eq!(copy.pending(3).len(), 1);
+    assert!(copy.follow(2, &new));
+    assert_eq!((copy.pending(2).len(), copy.pending(3).len()), (1, 2));
 }
