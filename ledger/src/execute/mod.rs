@@ -213,6 +213,7 @@ pub fn apply(state: &dyn StateRead, block: &Block, oracle: &dyn SignatureOracle)
 fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateError> {
     if working.now <= working.tip.time && working.kind().is_private() {
         equal_votes::on_rewind(working)?;
+        members::invite::on_rewind(working)?;
     }
     let epoch_begins = epochs::note(working)?;
     let mut due = Vec::new();

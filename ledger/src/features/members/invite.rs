@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::{InvitationRecord, InvitedRole, MAX_INVITATIONS};
 use crate::keys::PublicKey;
 use crate::rejection::{Done, Field, Limit, Rejection, within};
+use crate::state::StateError;
 use crate::types::{PERIOD_MS, TimeMs};
 use crate::working::{Call, ExecError, WorkingState};
 
@@ -97,6 +98,17 @@ impl RevokeInvitation {
 /// Returns the latest expiry that is plausible at `now`. A later one was set by a clock that was far ahead.
 pub(super) fn latest_plausible_expiry(now: TimeMs) -> TimeMs {
     now.plus_ms(MAX_INVITATION_MS).plus_ms(PERIOD_MS)
+}
+
+/// Deletes the invitations that had expired before block time went back. Nobody revokes an expired token, so a slow
+/// clock must not revive it.
+pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
+    for invitation in working.invitations()? {
+        if invitation.expires < working.tip.time {
+            working.remove(InvitationRecord::key(&invitation.key));
+        }
+    }
+    Ok(())
 }
 
 /// Prunes postdated invitations. If the table is still full, prunes the unusable invitation with the earliest expiry.

@@ -47,7 +47,7 @@ fn rewind_keeps_each_electorate() {
 }
 
 #[test]
-fn rewind_restores_earlier_invitations_and_voids_postdated_ones() {
+fn rewind_admits_no_expired_or_postdated_invitation() {
     let mut world = mesh(1);
     world.must(&key(1), invite(&world, 2, 1, false));
     let today = world.now();
@@ -55,7 +55,8 @@ fn rewind_restores_earlier_invitations_and_voids_postdated_ones() {
     world.must(&key(1), invite(&world, 3, 1, false));
     rewind(&mut world, today);
 
-    world.must(&key(1), admit(&world, 2, 2));
+    let expired = admit(&world, 2, 2);
+    assert_eq!(rejection(&mut world, &key(1), expired).code(), "unknown_invitation");
     let postdated = admit(&world, 3, 3);
     assert_eq!(rejection(&mut world, &key(1), postdated.clone()).code(), "deadline_too_far");
     world.must(&key(1), invite(&world, 4, 1, false));
