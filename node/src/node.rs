@@ -209,7 +209,7 @@ impl Node {
         let me = removed.run_until_cancelled(registration).await.ok_or_else(|| exclusion(&base.ledger))?;
         let groups = base.groups(me)?;
         let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
-        let (service, started) = start_member(&base, &groups, &data, profile, parts)?;
+        let (service, started) = start_member(&base, &groups, &data, profile, parts).await?;
         // This is the only place that sets either cell.
         let _ = (mesh.set(service), member.set(started.clone()));
         Ok(Self { base, groups, mesh, member: started, stop, removed, _data: data })

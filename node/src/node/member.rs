@@ -63,7 +63,7 @@ pub(super) struct MemberParts<'a> {
 }
 
 /// Starts the services of a registered node, including event delivery, sectors and tasks.
-pub(super) fn start_member(
+pub(super) async fn start_member(
     base: &BaseServices,
     groups: &GroupSet<RaftRuntime>,
     data: &DataDir,
@@ -72,15 +72,14 @@ pub(super) fn start_member(
 ) -> Result<(MeshService, Member), NodeError> {
     let MemberParts { config, api, me, identity, emulation, harness, metrics, grid, stop } = parts;
     let BaseServices { ledger, control, roster, .. } = base;
-    let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(&identity), profile);
-    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key())?;
-    let attach_service = AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?;
+    let attach_service = open_attach_service(base, data, me, &identity, profile)?;
     attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
     let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
     let service = start_mesh(base, groups, data, (me, host_key.clone()), Arc::clone(&reports), &metrics)?;
     let mesh = service.handle().clone();
+    mesh.clock().wait_until_plausible(ledger).await;
     failure_detector::start(mesh.sectors(), ledger, data.path(), stop);
     let arrival = start_arrival(base, emulation, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
@@ -132,6 +131,18 @@ pub(super) fn start_member(
         duties,
     };
     Ok((service, member))
+}
+
+fn open_attach_service(
+    BaseServices { ledger, control, .. }: &BaseServices,
+    data: &DataDir,
+    me: NodeId,
+    identity: &Arc<NodeIdentity>,
+    profile: HostProfile,
+) -> Result<AttachService, NodeError> {
+    let registrar = Registrar::new(ledger.clone(), control.clone(), Arc::clone(identity), profile);
+    let checkpoints = Checkpoints::open(data.path().join(OWN_CHECKPOINT_DIR), identity.checkpoint_key())?;
+    Ok(AttachService::open(&data.attached(), me, ledger.clone(), registrar, checkpoints)?)
 }
 
 /// Starts tasks, and the model gateway and plans that build on them.

@@ -11,7 +11,7 @@ use arc_swap::ArcSwap;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_arrival_core::clock::{ClockEstimate, Exchange, HubCorrection, MedianClock, TimeSources};
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::{debounced_ahead_us, follow_mesh_time, monotonic, wall_offset_us, wall_us};
 use mesh30k_runtime::hubs::HUBS_KEPT;
 use mesh30k_types::time::{LocalTimeUs, TimeUs, round_us};
@@ -29,6 +29,11 @@ const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
 const HUB_SOURCES_MAX: usize = HUBS_KEPT + 3;
 /// A smaller step of the local clock may be an error of measurement, and is left to the exchanges.
 const STEP_MIN_US: u64 = 50_000;
+/// The node clock is plausible if it is this close to the last block or to mesh time: two idle block intervals.
+const PLAUSIBLE_MS: u64 = 10_000;
+/// Limits the wait for a plausible clock, because a member must also start while the validators are away.
+const PLAUSIBLE_TIMEOUT_MS: u64 = 5_000;
+const PLAUSIBLE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns how far the local clock was set forward between two values of [`wall_offset_us`], if it was set.
 fn step_us(before_us: i64, after_us: i64) -> Option<i64> {
@@ -71,6 +76,12 @@ impl ClockReading {
         Self { offset_us, at: self.at.plus_us(by_us), wall_offset_us: Some(wall_offset_us), ..self }
     }
 
+    /// Returns whether `local` is close to mesh time or, while that is unknown, to the time of the last block.
+    fn is_plausible(&self, local: TimeUs, last_block: TimeMs) -> bool {
+        let reference = if self.bound_us.is_finite() { self.mesh_time(local.0).to_ms() } else { last_block };
+        reference.0.abs_diff(local.to_ms().0) <= PLAUSIBLE_MS
+    }
+
     /// Converts the local time `wall_us` to mesh time.
     #[must_use]
     pub fn mesh_time(&self, wall_us: i64) -> TimeUs {
@@ -111,6 +122,19 @@ impl MeshClock {
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.reading.load().bound_us.is_finite()
+    }
+
+    /// In a private mesh, waits a few seconds at most until mesh time has corrected a doubtful node clock. Otherwise a
+    /// member that boots with a fast clock would time out its stored tasks and start its schedules early.
+    pub async fn wait_until_plausible(&self, ledger: &dyn MeshLedger) {
+        let deadline = monotonic().plus_ms(PLAUSIBLE_TIMEOUT_MS);
+        while ledger.is_private() && monotonic() < deadline {
+            let last_block = ledger.finals().borrow().time;
+            if self.reading().is_plausible(TimeUs(wall_us()), last_block) {
+                return;
+            }
+            tokio::time::sleep(PLAUSIBLE_POLL_INTERVAL).await;
+        }
     }
 
     /// Returns the time sources whose clocks the median has outvoted, each with its clock minus mesh time in
@@ -282,5 +306,16 @@ mod tests {
         assert!(clock.is_synced());
         assert!((clock.now().0 - wall_us() - ahead_us).abs() < 20_000);
         assert!((clock.reading().corrected_us - ahead_us).abs() < 20_000, "a jump from the machine's own time");
+    }
+
+    #[test]
+    fn clock_is_doubted_until_a_block_or_mesh_time_confirms_it() {
+        let local = TimeUs(100_000_000);
+        let old_block = TimeMs(40_000);
+        let synced = |offset_us| ClockReading { offset_us, bound_us: 0.0, ..ClockReading::UNKNOWN };
+        assert!(ClockReading::UNKNOWN.is_plausible(local, TimeMs(95_000)));
+        assert!(!ClockReading::UNKNOWN.is_plausible(local, old_block));
+        assert!(synced(0.0).is_plausible(local, old_block));
+        assert!(!synced(-60e6).is_plausible(local, old_block), "the node is about to restart");
     }
 }

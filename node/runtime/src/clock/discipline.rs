@@ -42,7 +42,7 @@ impl Discipline {
             restart: None,
             debounced_us: system_offset_us,
             deviating_since: None,
-            follows_mesh: false,
+            follows_mesh: mesh_offset_us.is_some(),
             jumped_at: now,
         }
     }
@@ -137,7 +137,8 @@ mod tests {
         let mut first = Discipline::new(TimeMs(0), YEAR_US, None);
         first.on_mesh_time(TimeMs(0), 0);
         let mut second = Discipline::new(TimeMs(0), YEAR_US, first.restart.unwrap().mesh_offset_us);
-        run(&mut second, 0..100, YEAR_US);
+        // A small adjustment of the system clock must not bring its error back.
+        run(&mut second, 0..100, YEAR_US + 5_000);
         second.on_mesh_time(TimeMs(100_000), 0);
         run(&mut second, 100..200, 0);
         assert_eq!((second.offset_us, second.restart), (0, None));
