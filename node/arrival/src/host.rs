@@ -71,7 +71,7 @@ impl Host {
             latencies: AgentLatencies::default(),
             quiet: QuietSchedule::new(context.me.0),
             participants: Participants::default(),
-            actions: Actions::new(context.clock.now().wall_us),
+            actions: Actions::new(),
             staged: FifoCache::new(EVENTS_MAX),
             acting: BTreeMap::new(),
             context_hash: context_hash(&context.chain, &context.rules),

@@ -10,6 +10,7 @@ use mesh30k_arrival_core::hosted::{
 };
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, AgentId};
+use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -98,8 +99,8 @@ impl Action {
 }
 
 impl Actions {
-    pub(super) fn new(now_us: i64) -> Self {
-        Self { subscribers: Subscribers::new(now_us), events: BTreeMap::new(), polls: BTreeMap::new() }
+    pub(super) fn new() -> Self {
+        Self { subscribers: Subscribers::new(monotonic_us()), events: BTreeMap::new(), polls: BTreeMap::new() }
     }
 
     /// Returns the first copy of an action that arrived.
@@ -316,8 +317,8 @@ const fn is_unreliable(reason: MissReason) -> bool {
     matches!(reason, NoProgram | NotReady | WokeLate | Failed | NoAnswer)
 }
 
-const fn host_time(now: &Now) -> HostTime {
-    HostTime { mesh: now.mesh, wall_us: now.wall_us }
+fn host_time(now: &Now) -> HostTime {
+    HostTime { mesh: now.mesh, wall_us: now.wall_us, monotonic_us: monotonic_us() }
 }
 
 #[cfg(test)]

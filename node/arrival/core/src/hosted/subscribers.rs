@@ -41,6 +41,8 @@ const BATCH_US: i64 = 10_000;
 pub struct HostTime {
     pub mesh: MeshTimeUs,
     pub wall_us: i64,
+    /// Unlike the other two clocks, this one does not step when the node learns mesh time.
+    pub monotonic_us: u64,
 }
 
 impl HostTime {
@@ -90,18 +92,18 @@ pub trait AttachedAgents {
 /// Sans-IO state machine for the attached agents of one host in all actions.
 #[derive(Debug)]
 pub struct Subscribers {
-    started_wall_us: i64,
+    started_monotonic_us: u64,
     deliveries: BTreeMap<EventId, Delivery>,
     limits: BTreeMap<AgentId, HourlyLimit>,
     outbox: Outbox,
 }
 
 impl Subscribers {
-    /// Creates the state of a host that started at `started_wall_us`.
+    /// Creates the state of a host that started at `started_monotonic_us`.
     #[must_use]
-    pub fn new(started_wall_us: i64) -> Self {
+    pub fn new(started_monotonic_us: u64) -> Self {
         let outbox = Outbox { sessions: Sessions::default(), progress: Vec::new() };
-        Self { started_wall_us, deliveries: BTreeMap::new(), limits: BTreeMap::new(), outbox }
+        Self { started_monotonic_us, deliveries: BTreeMap::new(), limits: BTreeMap::new(), outbox }
     }
 
     /// Adds an agent to an action. Has no effect if the agent was added before, or if the event has expired.
@@ -111,8 +113,9 @@ impl Subscribers {
         }
         let delivery = self.deliveries.entry(event.id).or_insert_with(|| Delivery::new(event));
         let is_new = delivery.enrol(now.mesh, agent);
+        let until_go_us = event.target.minus_us(GO_AHEAD_US).since_us(now.mesh);
         // The node's previous process may have told the program to go.
-        if is_new && now.wall_at(event.target.minus_us(GO_AHEAD_US)) <= self.started_wall_us {
+        if is_new && now.monotonic_us.saturating_add_signed(until_go_us) <= self.started_monotonic_us {
             let miss = Miss::new(MissReason::NoAnswer, "its node restarted around the target time");
             delivery.update(agent, &mut self.outbox, |participant| participant.stop(miss));
         }

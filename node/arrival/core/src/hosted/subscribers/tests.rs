@@ -44,7 +44,7 @@ struct Scene {
 
 impl Scene {
     fn new(agents: u64, target_us: i64) -> Self {
-        let now = HostTime { mesh: MeshTimeUs(0), wall_us: AHEAD_US };
+        let now = HostTime { mesh: MeshTimeUs(0), wall_us: AHEAD_US, monotonic_us: AHEAD_US.unsigned_abs() };
         let mut scene = Self { host: Subscribers::new(0), event: event(target_us), now, after: BTreeMap::new() };
         (0..agents).for_each(|agent| scene.enrol(agent));
         scene.at(BATCH_US);
@@ -71,7 +71,8 @@ impl Scene {
     }
 
     fn at(&mut self, mesh_us: i64) -> &mut Self {
-        self.now = HostTime { mesh: MeshTimeUs(mesh_us), wall_us: mesh_us + AHEAD_US };
+        let wall_us = mesh_us + AHEAD_US;
+        self.now = HostTime { mesh: MeshTimeUs(mesh_us), wall_us, monotonic_us: wall_us.unsigned_abs() };
         self.host.poll(self.now.mesh, &OneEventPerHour);
         assert!(self.host.next_wakeup().is_none_or(|at| at > self.now.mesh), "a due timer would spin");
         self
@@ -185,7 +186,9 @@ fn impossible_start_is_not_trusted() {
 #[test]
 fn restarted_node_does_not_repeat_go() {
     let mut scene = Scene::going();
-    scene.host = Subscribers::new(scene.now.wall_us);
+    scene.host = Subscribers::new(scene.now.monotonic_us);
+    // The node started with a slow clock, which mesh time has now corrected.
+    scene.now.wall_us += 5_000_000;
     scene.enrol(0);
     assert_eq!(scene.at(T - 1).told(0), []);
     assert_eq!(scene.misses(), [MissReason::NoAnswer]);
