@@ -47,6 +47,7 @@ use crate::state::{ChangeSet, StateError, StateRead, keyspace};
 use crate::transaction::{Digester, Digests};
 use crate::types::{AccountId, BlockId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId};
 use crate::working::WorkingState;
+use crate::working::leap::Leap;
 
 /// The result of executing a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -214,6 +215,10 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
     if working.now <= working.tip.time && working.kind().is_private() {
         equal_votes::on_rewind(working)?;
         members::invite::on_rewind(working)?;
+    }
+    if let Some(leap) = Leap::of(working) {
+        working.shift_freezes(leap)?;
+        equal_votes::shift_deadlines(working, leap)?;
     }
     let epoch_begins = epochs::note(working)?;
     let mut due = Vec::new();

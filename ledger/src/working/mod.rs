@@ -6,6 +6,7 @@ mod call;
 mod deadlines;
 mod error;
 mod funds;
+pub(crate) mod leap;
 
 pub(crate) use call::Call;
 pub(crate) use error::ExecError;

@@ -2,12 +2,13 @@
 
 use std::mem::discriminant;
 
-use super::{FreezeBar, FreezeRecord};
+use super::{FreezeBar, FreezeRecord, MAX_FREEZE_MS};
 use crate::features::topology::{AgentRecord, ClusterRecord, SectorRecord};
 use crate::records::Due;
 use crate::rejection::Rejection;
 use crate::state::{StateError, decode_record};
 use crate::types::Scope;
+use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
 impl WorkingState<'_> {
@@ -77,6 +78,26 @@ impl WorkingState<'_> {
                 self.lift_freezes(&freeze.scope, &is_lifted)?;
             }
         }
+        Ok(())
+    }
+
+    /// Lets each freeze and bar keep the time that it had left before a leap.
+    pub(crate) fn shift_freezes(&mut self, leap: Leap) -> Result<(), StateError> {
+        for (key, value) in self.scan(FreezeRecord::PREFIX, usize::MAX)? {
+            let mut freezes: Vec<FreezeRecord> = decode_record(&key, &value)?;
+            for freeze in &mut freezes {
+                freeze.until = leap.reschedule(self, freeze.until, &Due::FreezeEnds(freeze.scope))?;
+            }
+            self.write(key, &freezes);
+        }
+        for (key, value) in self.scan(FreezeBar::PREFIX, usize::MAX)? {
+            let bar: FreezeBar = decode_record(&key, &value)?;
+            let until = leap.shift(bar.until);
+            self.schedule(until.plus_ms(MAX_FREEZE_MS), &Due::FreezeEnds(bar.scope));
+            self.write(key, &FreezeBar { until, ..bar });
+        }
+        let globals = self.globals_mut();
+        globals.frozen_since = globals.frozen_since.map(|since| leap.shift(since));
         Ok(())
     }
 

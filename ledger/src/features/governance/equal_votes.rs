@@ -5,11 +5,12 @@
 use std::collections::BTreeMap;
 
 use super::count::Count;
-use super::{Choice, Proposal, ProposalKind, VoteRecord, lifecycle};
+use super::{Choice, Proposal, ProposalKind, ProposalStatus, VoteRecord, lifecycle};
 use crate::features::members::MemberRecord;
 use crate::records::Due;
 use crate::state::StateError;
 use crate::types::TimeMs;
+use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
 /// Maximum number of unsettled proposals whose electorate is updated when a member is removed or time goes back.
@@ -70,7 +71,7 @@ pub(crate) fn withdraw(working: &mut WorkingState<'_>, member: &MemberRecord) ->
 }
 
 /// Moves all admissions and openings before a block whose time has gone back. Their order decides who may vote, so it
-/// is preserved. Deadlines stay, because the new time may be the wrong one.
+/// is preserved.
 pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError> {
     let mut members = working.members()?;
     let mut proposals: Vec<Proposal> = Vec::new();
@@ -90,5 +91,24 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     }
     members.iter().for_each(|member| working.write(MemberRecord::key(member.node), member));
     proposals.iter().for_each(|proposal| working.store_proposal(proposal));
+    Ok(())
+}
+
+/// Lets each vote and timelock keep the time that it had left before a leap.
+pub(crate) fn shift_deadlines(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
+    for (id, _) in lifecycle::unsettled(working, MAX_UPDATED)? {
+        let mut proposal: Proposal = working.must_read(&Proposal::key(id))?;
+        match (proposal.status, proposal.executes_at) {
+            (ProposalStatus::Active, _) => {
+                proposal.voting_ends = leap.reschedule(working, proposal.voting_ends, &Due::VotingEnds(id))?;
+            }
+            (ProposalStatus::Queued, Some(at)) => {
+                proposal.executes_at = Some(leap.reschedule(working, at, &Due::Execute(id))?);
+            }
+            _ => continue,
+        }
+        proposal.not_before = proposal.not_before.map(|time| leap.shift(time));
+        working.store_proposal(&proposal);
+    }
     Ok(())
 }

@@ -35,7 +35,7 @@ pub(super) fn count(working: &mut WorkingState<'_>, sponsor: &AccountId) -> Resu
     let key = Sponsorship::key(sponsor);
     let limit = working.parameter(Parameter::SponsoredPerMinute);
     let mut window: Sponsorship = working.read(&key)?.unwrap_or_default();
-    if working.now.since_ms(window.since) >= SPONSOR_WINDOW_MS {
+    if working.now.0.abs_diff(window.since.0) >= SPONSOR_WINDOW_MS {
         window = Sponsorship { since: working.now, count: 0 };
     }
     if window.count >= limit {

@@ -1,6 +1,6 @@
 //! Block time goes back after a wrong clock was corrected.
 
-use super::rejection;
+use super::{freeze, rejection};
 use crate::common::mesh::{admit, invite, mesh};
 use crate::common::{World, key};
 use crate::governance::set;
@@ -10,6 +10,7 @@ use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::parameters::Parameter;
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::{PERIOD_MS, ProposalId, TimeMs};
 
 const YEAR_MS: u64 = 365 * PERIOD_MS;
@@ -61,4 +62,29 @@ fn rewind_admits_no_expired_or_postdated_invitation() {
     assert_eq!(rejection(&mut world, &key(1), postdated.clone()).code(), "deadline_too_far");
     world.must(&key(1), invite(&world, 4, 1, false));
     assert_eq!(rejection(&mut world, &key(1), postdated).code(), "unknown_invitation");
+}
+
+#[test]
+fn freezes_and_votes_keep_their_remaining_time_across_leaps() {
+    let left_ms = |world: &World| {
+        let freezes = query::freezes(&world.state).unwrap();
+        let proposals = query::unsettled_proposals(&world.state, None, 1).unwrap();
+        [freezes[0].until, proposals[0].voting_ends].map(|end| end.since_ms(world.now()))
+    };
+    let mut world = mesh(2);
+    let today = world.now();
+    world.run(YEAR_MS, vec![]);
+    let fees = set(&[(Parameter::BaseFee, 1), (Parameter::BaseFeeMax, 100)]);
+    world.must(&key(1), Operation::Propose(Propose::new("fees", fees)));
+    world.must(&key(1), freeze(&world));
+    let before_ms = left_ms(&world);
+
+    world.run(YEAR_MS, vec![]);
+    assert_eq!(left_ms(&world), before_ms);
+    rewind(&mut world, today);
+    assert_eq!(left_ms(&world), before_ms);
+
+    world.run(before_ms[1].max(before_ms[0]), vec![]);
+    assert!(query::freezes(&world.state).unwrap().is_empty());
+    assert!(query::unsettled_proposals(&world.state, None, 1).unwrap().is_empty());
 }

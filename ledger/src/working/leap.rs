@@ -1,0 +1,44 @@
+//! Jumps of block time that a private mesh does not count as elapsed time.
+
+use super::WorkingState;
+use crate::records::Due;
+use crate::state::StateError;
+use crate::types::{PERIOD_MS, TimeMs};
+
+/// A shorter gap between two blocks is probably downtime. The limit is the same in both directions, so that a wrong
+/// clock and its correction cancel out.
+const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
+
+/// A jump of block time, forward or back, across which freezes and votes keep the time that they had left.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Leap {
+    from: TimeMs,
+    to: TimeMs,
+}
+
+impl Leap {
+    /// Returns the leap from the parent to the current block, if there is one.
+    pub(crate) fn of(working: &WorkingState<'_>) -> Option<Self> {
+        let from = working.tip.time;
+        let to = working.now;
+        (working.kind().is_private() && from.0.abs_diff(to.0) > LEAP_MIN_MS).then_some(Self { from, to })
+    }
+
+    /// Moves a time by the length of the leap.
+    pub(crate) const fn shift(self, time: TimeMs) -> TimeMs {
+        TimeMs(time.0.saturating_add(self.to.0).saturating_sub(self.from.0))
+    }
+
+    /// Moves a scheduled action by the length of the leap, and returns its new time.
+    pub(crate) fn reschedule(
+        self,
+        working: &mut WorkingState<'_>,
+        at: TimeMs,
+        due: &Due,
+    ) -> Result<TimeMs, StateError> {
+        let shifted = self.shift(at);
+        working.unschedule(at, due)?;
+        working.schedule(shifted, due);
+        Ok(shifted)
+    }
+}
