@@ -46,6 +46,7 @@ pub(super) struct Epochs {
     pub(super) dir: PathBuf,
     pub(super) sign_log: PathBuf,
     pub(super) snapshot_after_blocks: u64,
+    pub(super) block_gap_max_ms: u64,
     pub(super) peers: Peers,
     pub(super) control: Control,
     pub(super) feeder: mpsc::Sender<Feed>,
@@ -259,7 +260,8 @@ impl Epochs {
         let mut core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
         core.set_network_kind(self.ledger.genesis().kind());
         let (shared, woken) = shared_in_process(core.supporting(self.ledger.supported_version()));
-        let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok());
+        let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok())
+            .with_block_gap_max_ms(self.block_gap_max_ms);
         let votes = match self.votes.take() {
             Some(votes) => votes,
             None => self.control.accept(lanes::VOTE)?,

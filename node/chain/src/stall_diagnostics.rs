@@ -10,6 +10,8 @@ pub(crate) const NO_PROGRESS_MS: u64 = 15_000;
 const STALLED_MS: u64 = 60_000;
 /// Maximum clock skew between block time and the local clock, in ms. Validators enforce the same limit.
 const CLOCKS_APART_MS: u64 = mesh30k_chain_core::MAX_ORDER_AHEAD_MS;
+/// The least value of the setting `ledger.block_gap_max_s`, in ms.
+const BLOCK_GAP_MIN_MS: u64 = 3_600_000;
 
 /// A node's view of the chain's progress.
 #[derive(Clone, Copy, Debug)]
@@ -79,10 +81,12 @@ impl Progress {
             });
         }
         if still_ms > STALLED_MS {
+            let is_gap_long = !kind.is_private() && behind_ms >= BLOCK_GAP_MIN_MS;
+            let gap = if is_gap_long { long_gap(behind_ms) } else { String::new() };
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: fewer than \
                  two thirds of the validators are reachable and in agreement{}; if the others are lost \
-                 permanently, see `{command}` and docs/guides/recovery.md",
+                 permanently, see `{command}` and docs/guides/recovery.md{gap}",
                 SpanMs(still_ms),
                 blocker.and_then(missing_votes).unwrap_or_default()
             ));
@@ -98,6 +102,15 @@ impl Progress {
             format!("the last final block, {height}, is {} old by this node's clock, {why}", SpanMs(behind_ms))
         })
     }
+}
+
+/// Names the other possible cause of a stall. This node does not know the validators' settings.
+fn long_gap(age_ms: u64) -> String {
+    format!(
+        ". Validators also stop if the last block seems older than `ledger.block_gap_max_s` (a week by default), and \
+         here it seems {} old; in that case, correct their clocks, or raise that setting if they are right",
+        SpanMs(age_ms)
+    )
 }
 
 /// Describes the missing votes. A leader can split the order without signing two blocks, by withholding one from a

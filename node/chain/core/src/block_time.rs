@@ -6,6 +6,8 @@
 
 use mesh30k_ledger::types::{Height, NetworkKind, NodeId, TimeMs};
 
+/// Default limit on the time between two blocks of a public network: a week.
+pub(crate) const BLOCK_GAP_DEFAULT_MS: u64 = 604_800_000;
 /// The leader of a private mesh rewinds block time if it is further ahead of its clock than this.
 const REWIND_MIN_MS: u64 = MAX_ORDER_AHEAD_MS / 2;
 /// Time for which a follower in a private mesh refuses entries while no block becomes final. It covers several
@@ -45,6 +47,15 @@ pub struct WrongBlockTime {
 /// Returns the timestamp of a new block. `increasing` is the one that would follow its parent's.
 pub(crate) fn proposed_time(kind: NetworkKind, now: TimeMs, increasing: TimeMs) -> TimeMs {
     if kind.is_private() && increasing.since_ms(now) > REWIND_MIN_MS { now } else { increasing }
+}
+
+/// Returns whether a leader may follow the block `tip` at `now`.
+///
+/// Followers cannot detect a wrong clock that they share, and a public network cannot take a block back. So its leader
+/// distrusts a clock that is more than `gap_max_ms` past the last block. The first block may be long after the genesis.
+pub(crate) fn trusts_clock(kind: NetworkKind, now: TimeMs, tip: (Height, TimeMs), gap_max_ms: u64) -> bool {
+    let (height, time) = tip;
+    kind.is_private() || height == Height(0) || now.since_ms(time) <= gap_max_ms
 }
 
 /// A follower's check of the timestamps in Raft entries.
@@ -111,5 +122,14 @@ mod tests {
         let mut gate = TimeGate::new(NetworkKind::Public, Height(7), NOW);
         assert!(!gate.admits(NOW, Height(8), FUTURE));
         assert!(!gate.admits(NOW.plus_ms(REFUSAL_MAX_MS), Height(8), FUTURE));
+    }
+
+    #[test]
+    fn only_a_running_public_network_limits_the_gap() {
+        let trusts = |kind, height, gap_max_ms| trusts_clock(kind, NOW, (Height(height), PAST), gap_max_ms);
+        assert!(!trusts(NetworkKind::Public, 7, 1));
+        assert!(trusts(NetworkKind::Public, 7, NOW.since_ms(PAST)));
+        assert!(trusts(NetworkKind::Public, 0, 1));
+        assert!(trusts(NetworkKind::Private, 7, 1));
     }
 }

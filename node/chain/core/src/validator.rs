@@ -18,7 +18,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 use crate::app::SharedCore;
-use crate::block_time::proposed_time;
+use crate::block_time::{BLOCK_GAP_DEFAULT_MS, proposed_time, trusts_clock};
 use crate::core::{Finalized, StorageFailed, Timing};
 use crate::mempool::Mempool;
 use crate::next_nonces::with_next_nonces;
@@ -72,6 +72,7 @@ pub struct Validator<F: SignFile = DiskSignFile> {
     sign_log: Option<SignLog<F>>,
     /// The last Raft term that this validator led. The flag is true if it may sign block headers in that term.
     led_term: Option<(u64, bool)>,
+    block_gap_max_ms: u64,
 }
 
 impl<F: SignFile> Validator<F> {
@@ -83,7 +84,13 @@ impl<F: SignFile> Validator<F> {
         shared: Arc<SharedCore>,
         sign_log: Option<SignLog<F>>,
     ) -> Self {
-        Self { me, key, context, shared, sign_log, led_term: None }
+        Self { me, key, context, shared, sign_log, led_term: None, block_gap_max_ms: BLOCK_GAP_DEFAULT_MS }
+    }
+
+    /// Sets the age of a public network's last block beyond which this validator steps down instead of proposing.
+    #[must_use]
+    pub fn with_block_gap_max_ms(self, block_gap_max_ms: u64) -> Self {
+        Self { block_gap_max_ms, ..self }
     }
 
     /// Executes queued actions in order until one yields an [`Effect`] or none is left. Blocks on disk I/O while it
@@ -191,7 +198,8 @@ impl<F: SignFile> Validator<F> {
             next_due: next_due(core.state()).map_err(failed)?,
             min_interval_ms: query::parameter(core.state(), Parameter::MinBlockIntervalMs).map_err(failed)?,
         };
-        let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting();
+        let is_clock_trusted = trusts_clock(core.kind, now, core.tip_header(), self.block_gap_max_ms);
+        let may_sign = self.led_term == Some((term, true)) && core.tracker.is_voting() && is_clock_trusted;
         let pause = |until| Ok(Proposal::Wait { until });
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
         // transactions in non-final blocks. Then use the actual candidates.

@@ -75,3 +75,23 @@ fn leader_with_slow_clock_is_deposed() {
         scene.check();
     });
 }
+
+#[test]
+fn chain_resumes_after_all_clocks_were_a_year_fast() {
+    each_seed(|seed| async move {
+        let scene = Scene::new(seed).await;
+        scene.goes_on().await;
+        let set_clocks = |error_ms| {
+            for node in scene.world.nodes() {
+                scene.world.common.process(node).unwrap().clock.set_error_ms(error_ms);
+            }
+        };
+        set_clocks(365 * 24 * HOUR_MS);
+        let corrected_at_ms = now_ms() + 12_000;
+        scene.wait_for(20_000, |_| now_ms() >= corrected_at_ms).await;
+        set_clocks(0);
+        let stalled_at = scene.top();
+        scene.wait_for(60_000, |scene| scene.top() >= stalled_at + 3).await;
+        scene.check();
+    });
+}
