@@ -152,6 +152,8 @@ pub struct Approval {
     pub plan: Hash,
     /// The most that each run may spend.
     pub budget_uftns: Uftns,
+    /// The time of signing. The approval is void while this is more than a minute ahead.
+    pub signed_at: TimeMs,
     /// No run starts after this time.
     pub expires: TimeMs,
     /// The node's account, whose key has signed the other fields.

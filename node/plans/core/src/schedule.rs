@@ -113,6 +113,14 @@ impl Timetable {
         }
     }
 
+    /// Makes the ticks after `now` due again. A schedule that was activated under a fast clock counts them as handled.
+    pub fn forget_after(&mut self, now: TimeMs) {
+        self.handled.retain(|(start, _)| *start <= now);
+        if let Some((_, end)) = self.handled.last_mut() {
+            *end = now.min(*end);
+        }
+    }
+
     /// Returns the next tick that has not been handled, unless it is at or after `expires`.
     #[must_use]
     pub fn next(&self, now: TimeMs, expires: TimeMs) -> Option<TimeMs> {
@@ -228,6 +236,13 @@ mod tests {
         assert_eq!(drive(&mut hourly(), minutes(), NEVER), [1, 100_000, 2, 3]);
         assert_eq!(drive(&mut hourly(), minutes(), at(10_000)), [1, 2, 3]);
         assert_eq!(hourly().due(TimeMs(u64::MAX - 1), NEVER, |_| false), None);
+    }
+
+    #[test]
+    fn schedule_that_was_activated_in_the_future_can_resume() {
+        let mut timetable = Timetable::new(Schedule::parse("0 * * * *").unwrap(), at(500_000));
+        timetable.forget_after(at(70));
+        assert_eq!(drive(&mut timetable, 70..190, NEVER), [2, 3]);
     }
 
     #[test]

@@ -11,6 +11,8 @@ use crate::error::PlanError;
 const DAY_MS: u64 = 24 * 3_600_000;
 const SCHEDULE_VALID_MS_DEFAULT: u64 = 90 * DAY_MS;
 const VALID_MS_MAX: u64 = 366 * DAY_MS;
+/// Allows for small corrections of the clock.
+const AHEAD_MS_MAX: u64 = 60_000;
 const BUDGET_MAX: Uftns = Uftns::ftns(1_000_000);
 /// The capabilities that reach nothing but a proposal's own folder and the sandbox.
 const CONFINED_CAPABILITIES: [&str; 3] = ["fs.read", "fs.write", "sandbox"];
@@ -52,10 +54,11 @@ pub(super) fn sign(
         return Err(PlanError::Invalid(format!("an approval cannot last {valid}; choose from 1 ms to {max}")));
     }
     let expires = now.plus_ms(valid_ms);
-    let signature = key.sign(&message(plan.hash, budget_uftns, expires).0).to_string();
+    let signature = key.sign(&message(plan.hash, budget_uftns, now, expires).0).to_string();
     Ok(Approval {
         plan: plan.hash,
         budget_uftns,
+        signed_at: now,
         expires,
         signer: KeyPolicy::single(key.public()).account(),
         signature,
@@ -72,18 +75,23 @@ pub(super) fn check<'a>(
     let id = hash.short();
     let refused = |reason: &str| PlanError::Forbidden(format!("{reason}; review it with `mesh30k plan approve {id}`"));
     let approval = approval.ok_or_else(|| refused(&format!("plan {id} is not approved")))?;
-    let message = message(hash, approval.budget_uftns, approval.expires);
+    let message = message(hash, approval.budget_uftns, approval.signed_at, approval.expires);
     if !approval.signature.parse().is_ok_and(|signature| verify(&key.public(), &message.0, &signature)) {
         return Err(refused(&format!("the approval of plan {id} is not signed by this node's account")));
     }
     if now >= approval.expires {
         return Err(refused(&format!("the approval of plan {id} expired at {}", approval.expires)));
     }
+    // After a fast clock is corrected, the approval would last longer than the owner chose.
+    if approval.signed_at.since_ms(now) > AHEAD_MS_MAX {
+        return Err(refused(&format!("the approval of plan {id} is dated {}, in the future", approval.signed_at)));
+    }
     Ok(approval)
 }
 
-fn message(plan: Hash, budget: Uftns, expires: TimeMs) -> Hash {
-    Hash::derive("mesh30k plan approval v1", &[&plan.0, &budget.0.to_le_bytes(), &expires.0.to_le_bytes()])
+fn message(plan: Hash, budget: Uftns, signed_at: TimeMs, expires: TimeMs) -> Hash {
+    let terms = [budget.0, signed_at.0, expires.0].map(u64::to_le_bytes);
+    Hash::derive("mesh30k plan approval v1", &[&plan.0, terms.as_flattened()])
 }
 
 #[cfg(test)]
@@ -102,14 +110,28 @@ mod tests {
     fn signature_binds_the_plan_the_budget_the_expiry_and_the_key() {
         let key = SecretKey::from_seed([1; 32]);
         let plan = Hash::of(b"plan");
-        let signature = key.sign(&message(plan, Uftns(5), TimeMs(100)).0).to_string();
+        let signature = key.sign(&message(plan, Uftns(5), TimeMs(0), TimeMs(100)).0).to_string();
         let signer = KeyPolicy::single(key.public()).account();
-        let good = Approval { plan, budget_uftns: Uftns(5), expires: TimeMs(100), signer, signature };
+        let good =
+            Approval { plan, budget_uftns: Uftns(5), signed_at: TimeMs(0), expires: TimeMs(100), signer, signature };
         let passes = |key, plan, approval: &Approval, now| check(key, plan, Some(approval), TimeMs(now)).is_ok();
         assert!(passes(&key, plan, &good, 99) && !passes(&key, plan, &good, 100));
         assert!(!passes(&key, Hash::of(b"other"), &good, 0));
         assert!(!passes(&key, plan, &Approval { budget_uftns: Uftns(6), ..good.clone() }, 0));
         assert!(!passes(&key, plan, &Approval { expires: TimeMs(101), ..good.clone() }, 0));
         assert!(!passes(&SecretKey::from_seed([2; 32]), plan, &good, 0));
+    }
+
+    #[test]
+    fn postdated_approval_is_refused() {
+        let key = SecretKey::from_seed([1; 32]);
+        let plan = Hash::of(b"plan");
+        let signed_at = TimeMs(DAY_MS);
+        let expires = signed_at.plus_ms(DAY_MS);
+        let signature = key.sign(&message(plan, Uftns(5), signed_at, expires).0).to_string();
+        let signer = KeyPolicy::single(key.public()).account();
+        let approval = Approval { plan, budget_uftns: Uftns(5), signed_at, expires, signer, signature };
+        assert!(check(&key, plan, Some(&approval), TimeMs(DAY_MS - AHEAD_MS_MAX)).is_ok());
+        assert!(check(&key, plan, Some(&approval), TimeMs(0)).is_err());
     }
 }

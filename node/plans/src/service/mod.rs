@@ -129,7 +129,13 @@ impl Plans {
                 approval::check_login(&record.row(), &record.definition.actions)?;
             }
             let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
-            let change = |record: &mut Record| (record.approval, record.was_approved) = (Some(approval), true);
+            let change = |record: &mut Record| {
+                if let Some(timetable) = &mut record.timetable {
+                    timetable.forget_after(approval.signed_at);
+                }
+                record.approval = Some(approval);
+                record.was_approved = true;
+            };
             Ok(shared.row(&*shared.store.update(record.definition.hash, change)?))
         })
         .await
