@@ -25,6 +25,7 @@ mod labels;
 mod list;
 mod live;
 mod live_group;
+mod local_time;
 mod logs;
 mod output_dir;
 mod payer;

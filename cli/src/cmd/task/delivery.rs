@@ -20,6 +20,7 @@ use super::failures::{Failures, Tail};
 use super::group;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
+use super::local_time::local_time;
 use super::output_dir::{Consent, Origin, OutputDir};
 use super::reconnect::retrying;
 use super::report::{self, Extra};
@@ -97,7 +98,7 @@ impl Delivery {
         session: &Session,
     ) -> Result<Self> {
         let path = output.or(task.output_dir.as_deref().map(Path::new));
-        let dir = path.map(|path| OutputDir::open(path, task.created, consent)).transpose();
+        let dir = path.map(|path| OutputDir::open(path, local_time(&client, task.created)?, consent)).transpose();
         let dir = dir.map_err(|error| with_advice(&task, error))?;
         let streams = LocalStreams::open(group::is_labelled(&task))?;
         Ok(Self {

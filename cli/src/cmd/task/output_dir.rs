@@ -154,7 +154,7 @@ impl OutputDir {
         open().with_context(|| format!("cannot write to the output directory {}", path.display()))
     }
 
-    /// Prepares the directory for the files of one task.
+    /// Prepares the directory for the files of one task. `task_created` is on the system clock.
     pub(super) fn open(path: &Path, task_created: TimeMs, consent: Consent) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
