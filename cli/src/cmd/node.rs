@@ -11,7 +11,7 @@ mod recover;
 mod resources;
 mod rotate;
 mod service;
-mod timekeeping;
+pub(crate) mod timekeeping;
 mod token;
 mod update;
 
@@ -376,14 +376,14 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         // Handle shutdown signals during startup too. Startup can block until the validators register the node.
         let started = tokio::select! {
             started = RunningNode::start(config, emulation, progress) => Some(started?),
-            error = timekeeping::keep() => return Err(error),
+            error = timekeeping::keep(&config.node.data_dir) => return Err(error),
             () = shutdown_signal(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };
         let ended = tokio::select! {
             () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
-            error = timekeeping::keep() => Err(error),
+            error = timekeeping::keep(&config.node.data_dir) => Err(error),
         };
         jobs::warn_of_interruption(&node.machine().jobs());
         tokio::select! {

@@ -18,6 +18,7 @@ use mesh30k_runtime::clock::wall_ms;
 
 use super::launch::{Launch, Newcomer};
 use super::scratch::ScratchDir;
+use crate::cmd::node::timekeeping::dir_before_restart;
 use crate::exit::{RefusedError, UsageError};
 use crate::node_dir::NodeDir;
 use crate::render::Output;
@@ -38,7 +39,11 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     }
     launch.is_temporary = true;
     launch.screen.text(&format!("Joining {chain} as a temporary member"));
-    let scratch = ScratchDir::create(&launch.node.dir.clone().unwrap_or_else(std::env::temp_dir))?;
+    let resumed = dir_before_restart().map_or(Ok(None), |dir| ScratchDir::resume(&dir))?;
+    let scratch = match resumed {
+        Some(scratch) => scratch,
+        None => ScratchDir::create(&launch.node.dir.clone().unwrap_or_else(std::env::temp_dir))?,
+    };
     let network = apply(&launch, &scratch.folder, &token)?;
     launch.run(scratch.folder.clone(), &network).map_err(|error| match error.downcast_ref() {
         Some(NodeError::Removed(_)) => anyhow!(RefusedError(format!(

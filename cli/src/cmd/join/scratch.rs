@@ -25,6 +25,15 @@ pub(super) struct ScratchDir {
 }
 
 impl ScratchDir {
+    /// Takes over the directory around `data_dir` after a restart in place, so that the member keeps its keys.
+    /// Returns `None` unless that is a temporary member's directory.
+    pub(super) fn resume(data_dir: &Path) -> Result<Option<Self>> {
+        let Some(root) = root_of(data_dir).filter(|root| root.is_dir()) else { return Ok(None) };
+        let lock = datadir::lock(root)?;
+        let folder = NodeDir::at(&root.join(NODE))?;
+        Ok(Some(Self { root: root.to_owned(), folder, lock: Some(lock) }))
+    }
+
     /// Creates a directory in `parent`, and deletes those that killed members have left there.
     pub(super) fn create(parent: &Path) -> Result<Self> {
         let advice = || format!("cannot create a directory in {}; set TMPDIR or --dir", parent.display());
@@ -46,6 +55,11 @@ impl Drop for ScratchDir {
             warn_of_leftovers(delete(&self.root, lock));
         }
     }
+}
+
+fn root_of(data_dir: &Path) -> Option<&Path> {
+    let root = data_dir.parent()?;
+    (data_dir.ends_with(NODE) && root.file_name()?.to_string_lossy().starts_with(PREFIX)).then_some(root)
 }
 
 fn sweep(parent: &Path) -> Result<()> {
@@ -84,5 +98,18 @@ fn delete(root: &Path, lock: File) -> Result<()> {
 fn warn_of_leftovers(cleanup: Result<()>) {
     if let Err(error) = cleanup {
         note(format_args!("Warning: files of a temporary member may remain ({}).", sentence(&error)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_scratch_directory_is_resumed() {
+        let root = Path::new("/tmp/mesh30k-temporary-x");
+        assert_eq!(root_of(&root.join("node/.")), Some(root));
+        assert_eq!(root_of(&root.join("other")), None);
+        assert_eq!(root_of(Path::new("/home/ana/node")), None);
     }
 }
