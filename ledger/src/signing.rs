@@ -56,6 +56,7 @@ pub enum Domain {
     Application,
     Complaint,
     RaftVote,
+    Seating,
 }
 
 impl Domain {
@@ -85,6 +86,7 @@ impl Domain {
             Self::Application => "mesh30k member application v1",
             Self::Complaint => "mesh30k complaint v1",
             Self::RaftVote => "mesh30k raft vote v1",
+            Self::Seating => "mesh30k seating v1",
         }
     }
 }

@@ -70,7 +70,10 @@ pub fn remove(node: u64) -> Operation {
 }
 
 pub fn seat(nodes: &[u64]) -> Operation {
-    Operation::SeatValidators(SeatValidators { validators: nodes.iter().copied().map(NodeId).collect() })
+    Operation::SeatValidators(SeatValidators {
+        validators: nodes.iter().copied().map(NodeId).collect(),
+        approval: None,
+    })
 }
 
 pub fn claim() -> Operation {

@@ -102,6 +102,35 @@ fn rejects_invalid_invitations_and_seatings() {
 }
 
 #[test]
+fn plain_validator_cannot_move_the_seats_alone() {
+    let mut world = mesh(5);
+    world.must(&key(1), seat(&[1, 2, 3]));
+    for _ in 0..3 {
+        world.run(10, Vec::new());
+    }
+    let context = world.context;
+    let epoch = query::epoch(&world.state).unwrap();
+    let approved = |nodes: &[u64], signer: u8, epoch: Epoch| {
+        let validators: Vec<NodeId> = nodes.iter().copied().map(NodeId).collect();
+        let approval = Some(SeatValidators::approve(&context, epoch, &validators, &key(signer)));
+        SeatValidators { validators, approval }
+    };
+    let valid = approved(&[2, 3, 4], 3, epoch);
+    for invalid in [
+        SeatValidators { approval: None, ..valid.clone() },
+        SeatValidators { approval: valid.approval, ..approved(&[2, 4, 5], 3, epoch) },
+        approved(&[2, 3, 4], 2, epoch),
+        approved(&[2, 3, 4], 4, epoch),
+        approved(&[2, 3, 4], 3, Epoch(0)),
+        approved(&[2], 3, epoch),
+    ] {
+        let op = Operation::SeatValidators(invalid);
+        assert_eq!(rejection(&mut world, &key(2), op), Rejection::NotOperator(NodeId(2)));
+    }
+    world.must(&key(2), Operation::SeatValidators(valid));
+}
+
+#[test]
 fn new_validator_key_is_used_from_next_seating() {
     let mut world = mesh(2);
     let rotate = |to: u8| Operation::RotateKey(RotateKey::Validator(key(to).public()));

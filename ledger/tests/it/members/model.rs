@@ -107,6 +107,8 @@ impl Model {
                 only_if(self.validators.contains(&from) && self.next.is_none() && *machines != self.validators)?;
                 only_if(machines.len() != 2)?;
                 only_if(machines.iter().all(|machine| self.members.get(machine).is_some_and(|one| !one.is_leaving)))?;
+                let is_plain_alone = machines.len() == 1 && machines.iter().all(|it| !self.members[it].is_operator);
+                only_if(sender.is_operator || (self.validators.len() == 1 && !is_plain_alone))?;
                 self.next = Some(machines.clone());
             }
             Action::AddAgent => {}

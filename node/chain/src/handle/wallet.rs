@@ -27,13 +27,14 @@ use std::time::Duration;
 use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::operation::{Operation, SeatValidators, Transfer};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
+use mesh30k_ledger::signing::KeyedSignature;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
-use mesh30k_ledger::types::{AccountId, Height, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_runtime::clock;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -104,6 +105,15 @@ impl NodeWallet {
     #[must_use]
     pub fn account(&self) -> AccountId {
         self.0.wallet.account
+    }
+
+    /// Approves `validators` as the next validators of a private mesh.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn approve_seating(&self, validators: &[NodeId]) -> Result<KeyedSignature, StateError> {
+        let epoch = self.ledger().read(query::epoch)?;
+        Ok(SeatValidators::approve(&self.ledger().context(), epoch, validators, &self.0.wallet.key))
     }
 
     /// Returns whether the account can currently pay the fee for `op`.

@@ -57,6 +57,7 @@ mod tests {
     /// Observes once a second, and returns the last verdict. `p` is permanent, `t` is temporary, and capitals are online.
     fn watch(timer: &mut EvictionTimer, seconds: Range<u64>, letters: &str) -> Vec<NodeId> {
         let member = |(id, letter): (u64, char)| Candidate {
+            is_operator: false,
             node: NodeId(id),
             is_validator: id == 0,
             is_online: letter.is_uppercase(),

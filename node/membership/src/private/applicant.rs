@@ -131,7 +131,9 @@ impl Applicant<'_> {
             Response::Admitted(_) => Ok(Admission::Refused("the member belongs to another mesh".to_owned())),
             Response::Refused(reason) => Ok(Admission::Refused(reason)),
             Response::Removed { .. } => Ok(Admission::Removed),
-            Response::Member { .. } | Response::Unknown { .. } => Err(SendError::UnexpectedAnswer),
+            Response::Approved(_) | Response::Member { .. } | Response::Unknown { .. } => {
+                Err(SendError::UnexpectedAnswer)
+            }
         }
     }
 }

@@ -51,10 +51,11 @@ pub fn start(ledger: &LedgerHandle, control: &Control, stop: &CancellationToken)
     let kept = (ledger.clone(), control.clone(), control.accept(lanes::ADMISSION)?, removal.clone(), stop.clone());
     spawn_restarted("private-mesh", kept, |(ledger, control, inbox, removal, stop)| {
         Box::pin(async {
+            let planner = seating::SharedPlanner::default();
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = server::serve(inbox, ledger) => {}
-                () = seating::run(ledger, control) => {}
+                () = server::serve(inbox, ledger, &planner) => {}
+                () = seating::run(ledger, control, &planner) => {}
                 () = temporary::evict_absent(ledger, control) => {}
                 () = validator_key::publish(ledger) => {}
                 () = removal.run(ledger, control) => {}

@@ -53,7 +53,7 @@ impl Standing {
             Response::Removed { .. } => Some(Self::Disputes),
             // On the same branch, the member has only not seen the admission yet.
             Response::Unknown { branch } => (*branch != own_branch).then_some(Self::Disputes),
-            Response::Admitted(_) | Response::Refused(_) => None,
+            Response::Admitted(_) | Response::Refused(_) | Response::Approved(_) => None,
         }
     }
 }

@@ -1,6 +1,9 @@
 //! Keeps the validator set up to date. Every member watches the others, and the current leader submits the changes.
+//!
+//! A leader that is not an operator needs the approval of a second validator, which compares it with its own plan.
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -17,11 +20,23 @@ use super::server::can_vote;
 use super::wire::{Request, Response};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval at which the leader asks the members of a settled mesh whether they can vote.
+/// Interval at which a validator asks the members of a settled mesh whether they can vote.
 const PROBE_EVERY_MS: u64 = 15_000;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Keeps repeated requests for approval within the rate limit that they share with the probes.
+const APPROVAL_RETRY: Duration = Duration::from_secs(2);
 /// A member that lacks more blocks is still syncing.
 const LAG_BLOCKS_MAX: u64 = 32;
+
+/// The planner, which the seating loop updates and the server reads.
+#[derive(Clone, Default)]
+pub(super) struct SharedPlanner(Arc<Mutex<SeatPlanner>>);
+
+impl SharedPlanner {
+    pub(super) fn lock(&self) -> MutexGuard<'_, SeatPlanner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
 
 /// Returns all members. A member counts as online if it is this node or is connected to it.
 ///
@@ -30,12 +45,14 @@ const LAG_BLOCKS_MAX: u64 = 32;
 pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
     let (members, validators) =
         ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
+    let operators = ledger.read(query::operators)?;
     let roster = ledger.roster();
     let me = control.local_peer_id();
     let candidates = members.iter().map(|member| Candidate {
         node: member.node,
         // A member that was restored from a backup no longer has the key of its seat.
         is_validator: validators.get(member.node).is_some_and(|seat| seat.key == member.validator_key),
+        is_operator: operators.keys.contains(&member.account_key),
         is_online: roster.peer_of(member.node).is_some_and(|peer| peer == me || control.is_connected(&peer)),
         is_reachable: roster.is_reachable(member.node),
         is_leaving: member.is_leaving,
@@ -45,8 +62,7 @@ pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candid
 }
 
 /// Runs until the future is dropped.
-pub(super) async fn run(ledger: &LedgerHandle, control: &Control) {
-    let planner = SeatPlanner::default();
+pub(super) async fn run(ledger: &LedgerHandle, control: &Control, planner: &SharedPlanner) {
     let unfit = BTreeSet::new();
     let mut seating = Seating { ledger, control, planner, unfit, probed_at: clock::monotonic() };
     loop {
@@ -60,7 +76,7 @@ pub(super) async fn run(ledger: &LedgerHandle, control: &Control) {
 struct Seating<'a> {
     ledger: &'a LedgerHandle,
     control: &'a Control,
-    planner: SeatPlanner,
+    planner: &'a SharedPlanner,
     /// Members that were connected at the last probe, but could not have voted.
     unfit: BTreeSet<NodeId>,
     probed_at: TimeMs,
@@ -70,7 +86,8 @@ impl Seating<'_> {
     async fn step(&mut self) -> Result<(), StateError> {
         let me = self.ledger.roster().node_of(&self.control.local_peer_id());
         let plan = self.plan()?;
-        if me.is_none() || self.ledger.chain_status().leader != me {
+        let current = self.ledger.read(query::validator_set)?;
+        if me.is_none_or(|me| current.get(me).is_none()) || self.ledger.chain_status().leader.is_none() {
             self.unfit.clear();
             return Ok(());
         }
@@ -79,18 +96,40 @@ impl Seating<'_> {
         }
         // A set whose members cannot vote would stop the ledger, so probe before every change.
         let probed = self.probe().await?;
-        if let Some(validators) = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node))) {
-            self.submit(validators).await;
+        let plan = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node)));
+        let Some(validators) = plan.filter(|_| self.ledger.chain_status().leader == me) else { return Ok(()) };
+        let others: Vec<NodeId> = current.0.iter().map(|seat| seat.node).filter(|node| Some(*node) != me).collect();
+        if others.is_empty() || self.ledger.is_operator(&self.control.local_peer_id())? {
+            self.submit(SeatValidators { validators, approval: None }).await;
+        } else {
+            self.submit_approved(validators, others).await;
         }
         Ok(())
     }
 
-    fn plan(&mut self) -> Result<Option<Vec<NodeId>>, StateError> {
+    /// Tries the approval of each of the `others`, so that one validator cannot block a change with an invalid one.
+    async fn submit_approved(&self, validators: Vec<NodeId>, others: Vec<NodeId>) {
+        let request = Request::Approve { validators: validators.clone() };
+        for node in others {
+            let peer = self.ledger.roster().peer_of(node).filter(|peer| self.control.is_connected(peer));
+            let Some(peer) = peer else { continue };
+            if let Ok(Response::Approved(approval)) = request.send(self.control, peer, PROBE_TIMEOUT).await
+                && self.submit(SeatValidators { validators: validators.clone(), approval: Some(approval) }).await
+            {
+                return;
+            }
+        }
+        tracing::info!(rate_limited = true, ?validators, "waiting for another validator to approve the change");
+        shared_tick::sleep(APPROVAL_RETRY).await;
+    }
+
+    fn plan(&self) -> Result<Option<Vec<NodeId>>, StateError> {
         let mut members = candidates(self.ledger, self.control)?;
         let now = TimeMs(clock::wall_ms());
         members.iter_mut().for_each(|member| member.is_online &= !self.unfit.contains(&member.node));
-        self.planner.observe(now, &members);
-        Ok(self.planner.plan(now))
+        let mut planner = self.planner.lock();
+        planner.observe(now, &members);
+        Ok(planner.plan(now))
     }
 
     /// Asks the connected members whether they can vote, and returns those that it asked.
@@ -114,15 +153,16 @@ impl Seating<'_> {
         matches!(answer, Ok(Response::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
     }
 
-    async fn submit(&self, validators: Vec<NodeId>) {
-        tracing::info!(?validators, "changing the validators");
-        match self.ledger.wallet().execute(Operation::SeatValidators(SeatValidators { validators }), |_| {}).await {
-            Ok(executed) => {
-                if let Some(rejection) = executed.outcome.rejection() {
-                    tracing::warn!(%rejection, "the ledger rejected the change of validators");
-                }
-            }
+    /// Returns whether the ledger has accepted the change.
+    async fn submit(&self, seating: SeatValidators) -> bool {
+        tracing::info!(validators = ?seating.validators, "changing the validators");
+        match self.ledger.wallet().execute(Operation::SeatValidators(seating), |_| {}).await {
+            Ok(executed) => match executed.outcome.rejection() {
+                Some(rejection) => tracing::warn!(%rejection, "the ledger rejected the change of validators"),
+                None => return true,
+            },
             Err(error) => tracing::warn!(%error, "cannot change the validators; will retry"),
         }
+        false
     }
 }

@@ -8,11 +8,12 @@ use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Limit, Rejection};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
 use mesh30k_runtime::{access, clock, roster, supervise};
 use tokio::sync::Semaphore;
 
+use super::seating::SharedPlanner;
 use super::wire::{APPLY_TIMEOUT, Request, Response};
 
 /// Maximum number of applications that wait for a block. Only a valid invitation can occupy a place.
@@ -32,6 +33,8 @@ enum Undecided {
     NoQuorum,
     #[error("{PENDING_MAX} other machines are joining")]
     Busy,
+    #[error("this member sees no need for that change of validators")]
+    NotApproved,
     #[error("the mesh has its maximum of {0} members until a temporary member leaves")]
     Full(u64),
     #[error(
@@ -46,7 +49,7 @@ enum Undecided {
 }
 
 /// Serves requests until the network shuts down.
-pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
+pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner) {
     let pending = Arc::new(Semaphore::new(PENDING_MAX));
     while let Some(mut inbound) = inbox.recv().await {
         let Some(reply) = inbound.reply.take() else { continue };
@@ -59,10 +62,12 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle) {
         };
         let ledger = ledger.clone();
         let pending = Arc::clone(&pending);
+        let planner = planner.clone();
         supervise::spawn("admission", async move {
             let answer = match decode(&inbound.body, inbound.body.len()) {
                 Ok(Request::Check) => check(&ledger, &inbound.peer),
                 Ok(Request::Apply { admit, clock }) => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
+                Ok(Request::Approve { validators }) => approve(&ledger, &inbound.peer, &planner, &validators),
                 Err(error) => Err(Undecided::Malformed(error)),
             };
             drop(permit);
@@ -80,6 +85,19 @@ fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
         return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger), branch });
     }
     if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown { branch }) }
+}
+
+fn approve(
+    ledger: &LedgerHandle,
+    peer: &PeerId,
+    planner: &SharedPlanner,
+    validators: &[NodeId],
+) -> Result<Response, Undecided> {
+    let is_member = ledger.roster().node_of(peer).is_some();
+    if !is_member || !planner.lock().approves(TimeMs(clock::wall_ms()), validators) {
+        return Err(Undecided::NotApproved);
+    }
+    Ok(Response::Approved(ledger.wallet().approve_seating(validators)?))
 }
 
 fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {

@@ -6,7 +6,8 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
-use mesh30k_ledger::types::{Hash, Height, Round, TimeMs};
+use mesh30k_ledger::signing::KeyedSignature;
+use mesh30k_ledger::types::{Hash, Height, NodeId, Round, TimeMs};
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::lanes;
 
@@ -19,6 +20,8 @@ pub(super) enum Request {
     Check,
     /// Applies for membership. Repeating an accepted application is harmless. `clock` is the sender's system clock.
     Apply { admit: Box<AdmitMember>, clock: TimeMs },
+    /// Asks a validator to approve the next validators.
+    Approve { validators: Vec<NodeId> },
 }
 
 #[derive(Debug, BorshSerialize, BorshDeserialize)]
@@ -33,6 +36,8 @@ pub(super) enum Response {
     Admitted(Box<Genesis>),
     /// The ledger rejects the application, for this reason.
     Refused(String),
+    /// The answering validator approves the next validators.
+    Approved(KeyedSignature),
 }
 
 /// The reason why a member gave no usable answer. A later attempt may succeed.

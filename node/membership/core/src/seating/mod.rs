@@ -4,7 +4,7 @@
 //! [`SeatPlanner`] decides when the set changes, and [`must_stay`] tells which members the mesh cannot lose now.
 //!
 //! A validator keeps its seat while it works, and does not get it back after it was replaced. The seats therefore move
-//! to the machines that stay up.
+//! to the machines that stay up. A single validator could certify any state, so it is always an operator.
 
 #[cfg(test)]
 mod tests;
@@ -36,6 +36,7 @@ pub const PROMOTE_AFTER_MS: u64 = 60_000;
 pub struct Candidate {
     pub node: NodeId,
     pub is_validator: bool,
+    pub is_operator: bool,
     /// Whether the member is connected, has the recent blocks and is able to vote.
     pub is_online: bool,
     /// Whether other members can dial it.
@@ -74,6 +75,7 @@ impl SeatPlanner {
         let mut eligible: Vec<_> = self.members.values().filter(|(it, _)| it.is_online && !it.is_leaving).collect();
         eligible.retain(|(it, since)| it.is_validator || now.since_ms(*since) >= SETTLE_MS);
         let has_three = eligible.len() >= PRIVATE_VALIDATORS;
+        eligible.retain(|(it, _)| has_three || it.is_operator);
         let must_shrink = !has_three && self.lost_validator(now, SHRINK_AFTER_MS);
         eligible.sort_by_key(|member @ (it, since)| {
             let is_chosen_alone = must_shrink && self.is_dependable(now, member);
@@ -81,13 +83,23 @@ impl SeatPlanner {
         });
         let best = eligible.first()?;
         let is_short = self.lost_validator(now, REPLACE_AFTER_MS) || self.validators().count() < PRIVATE_VALIDATORS;
-        let must_change = self.validators().any(|(it, _)| it.is_leaving)
+        let current: BTreeSet<NodeId> = self.validators().map(|(it, _)| it.node).collect();
+        let must_change = self.validators().any(|(it, _)| it.is_leaving || (current.len() == 1 && !it.is_operator))
             || (has_three && is_short)
             || (must_shrink && self.is_dependable(now, best))
             || self.has_better_spare(now);
         let seats = if has_three { PRIVATE_VALIDATORS } else { 1 };
         let chosen: BTreeSet<NodeId> = eligible.iter().take(seats).map(|(it, _)| it.node).collect();
-        must_change.then(|| chosen.into_iter().collect())
+        (must_change && chosen != current).then(|| chosen.into_iter().collect())
+    }
+
+    /// Returns whether another validator's plan is as good as this node's own. The two may choose different spares.
+    #[must_use]
+    pub fn approves(&self, now: TimeMs, proposed: &[NodeId]) -> bool {
+        let Some(own) = self.plan(now) else { return false };
+        let kept = |plan: &[NodeId]| self.validators().filter(|(it, _)| plan.contains(&it.node)).count();
+        let is_online = |node: &NodeId| self.members.get(node).is_some_and(|(it, _)| it.is_online);
+        proposed.len() == own.len() && proposed.iter().all(is_online) && kept(proposed) >= kept(&own)
     }
 
     fn validators(&self) -> impl Iterator<Item = &(Candidate, TimeMs)> {

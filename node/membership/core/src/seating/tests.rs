@@ -20,6 +20,7 @@ impl Mesh {
         let member = |(id, letter)| Candidate {
             node: NodeId(id),
             is_validator: id == 0,
+            is_operator: true,
             is_online: true,
             is_reachable: letter != 'n',
             is_temporary: letter == 't',
@@ -45,6 +46,7 @@ impl Mesh {
         for _ in 0..ms / 1_000 {
             self.planner.observe(self.now, &self.members);
             if let Some(plan) = self.planner.plan(self.now).filter(|_| self.has_majority()) {
+                assert!(self.planner.approves(self.now, &plan));
                 let before = self.validators();
                 self.members.iter_mut().for_each(|it| it.is_validator = plan.contains(&it.node));
                 assert!(self.members.iter().all(|it| !it.is_validator || (it.is_online && !it.is_leaving)));
@@ -157,4 +159,33 @@ proptest! {
 fn temporary_members_never_change_the_validators() {
     let mut mesh = Mesh::of("nttttt");
     assert_eq!(mesh.run(2 * PROMOTE_AFTER_MS), [0]);
+}
+
+#[test]
+fn plain_member_is_never_left_as_the_only_validator() {
+    let mut pair = Mesh::of("nr");
+    pair.members[1].is_operator = false;
+    assert_eq!(pair.run(2 * PROMOTE_AFTER_MS), [0]);
+
+    let mut demoted = Mesh::of("rn");
+    demoted.members[0].is_operator = false;
+    assert_eq!(demoted.run(SEATED_MS), [1]);
+
+    let mut trio = Mesh::of("nrn");
+    trio.members[1].is_operator = false;
+    trio.run(SEATED_MS);
+    trio.members[2].is_online = false;
+    assert_eq!(trio.run(2 * SHRINK_AFTER_MS), [0, 1, 2]);
+}
+
+#[test]
+fn validator_approves_only_a_change_that_it_needs_too() {
+    let mut mesh = Mesh::of("rrrrr");
+    let approves = |mesh: &Mesh, nodes: [u64; 3]| mesh.planner.approves(mesh.now, &nodes.map(NodeId));
+    mesh.run(SEATED_MS);
+    assert!(!approves(&mesh, [1, 2, 3]));
+    mesh.members[0].is_online = false;
+    mesh.run(REPLACE_AFTER_MS);
+    assert!(approves(&mesh, [1, 2, 3]) && approves(&mesh, [1, 2, 4]));
+    assert!(!approves(&mesh, [1, 3, 4]) && !approves(&mesh, [0, 1, 3]));
 }

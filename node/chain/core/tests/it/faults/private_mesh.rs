@@ -54,6 +54,10 @@ fn registration(member: u64) -> NodeRegistration {
 impl Mesh {
     /// Starts a mesh in which member 1 is the only validator, and admits the other members.
     async fn start(seed: u64) -> Self {
+        Self::with_role(seed, InvitedRole::Member).await
+    }
+
+    async fn with_role(seed: u64, role: InvitedRole) -> Self {
         let founder = Founder {
             name: "m1".parse().unwrap(),
             account_key: key("host", 1).public(),
@@ -68,8 +72,7 @@ impl Mesh {
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
         let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };
-        let invite =
-            CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 3, role: InvitedRole::Member };
+        let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 3, role };
         mesh.execute(1, Operation::CreateInvitation(invite)).await;
         for member in 2..=MEMBERS {
             let account_key = key("host", member);
@@ -111,7 +114,7 @@ impl Mesh {
         let expected = ValidatorSet(members.iter().map(seat).collect());
         self.scene.world.common.truth.lock().unwrap().expect(self.epoch, expected);
         let validators = members.iter().copied().map(NodeId).collect();
-        self.execute(sender, Operation::SeatValidators(SeatValidators { validators })).await;
+        self.execute(sender, Operation::SeatValidators(SeatValidators { validators, approval: None })).await;
         self.wait_in_epoch(members).await;
     }
 
@@ -213,7 +216,7 @@ fn assert_snapshot_keeps_set_change(genesis: &Genesis, peer: &LedgerStore) {
 #[test]
 fn chain_survives_arbitrary_validator_changes() {
     each_seed(|seed| async move {
-        let mut mesh = Mesh::start(seed).await;
+        let mut mesh = Mesh::with_role(seed, InvitedRole::Operator).await;
         mesh.seat(1, &[1, 2, 3]).await;
         mesh.scene.world.lose(NodeId(1)).await;
         mesh.seat(2, &[2, 3, 4]).await;
