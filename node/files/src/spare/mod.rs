@@ -31,17 +31,20 @@ enum Kind {
     Key,
     /// The file must exist and be valid JSON.
     Json,
+    /// Like `Json`, but the file may be deleted or renamed.
+    OptionalJson,
     /// The owner edits the file, so only a cut within a line is certainly damage.
     Edited { may_be_deleted: bool },
 }
 
 /// The protected files. `*` matches any part of a file name.
-const PROTECTED: [(&str, Kind); 18] = [
+const PROTECTED: [(&str, Kind); 19] = [
     ("store_id", Kind::Key),
     ("keys/*.key", Kind::Key),
     ("checkpoints/own/*", Kind::Exact),
     ("branch.json", Kind::Json),
     ("genesis.json", Kind::Json),
+    ("halted.json", Kind::OptionalJson),
     ("network.json", Kind::Json),
     ("attached/agents.json", Kind::Json),
     ("attached/contexts.json", Kind::Json),

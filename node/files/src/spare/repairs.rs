@@ -117,7 +117,7 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
             AtomicFile::with(path, saved, Access::Owner)?.replace()?;
             return Ok(Some(Repair::Restored { path: path.to_owned() }));
         }
-        if kind != Kind::Json && found.as_ref().is_none_or(|found| saved.starts_with(found)) {
+        if matches!(kind, Kind::Edited { .. }) && found.as_ref().is_none_or(|found| saved.starts_with(found)) {
             let previous = copy.with_added_extension("previous");
             AtomicFile::with(&previous, saved, Access::Owner)?.replace()?;
             repair = Some(Repair::Shortened { path: path.to_owned(), previous });
@@ -136,7 +136,8 @@ fn repair_file(path: &Path, copy: &Path, kind: Kind) -> io::Result<Option<Repair
 fn is_damaged(kind: Kind, found: Option<&[u8]>, saved: &[u8]) -> bool {
     match (kind, found) {
         (Kind::Exact | Kind::Key, _) | (Kind::Json, None) => true,
-        (Kind::Json, Some(found)) => !is_well_formed(kind, found),
+        (Kind::OptionalJson, None) => false,
+        (Kind::Json | Kind::OptionalJson, Some(found)) => !is_well_formed(kind, found),
         (Kind::Edited { may_be_deleted }, None | Some([])) => !may_be_deleted,
         (Kind::Edited { .. }, Some(found)) => {
             saved.strip_prefix(found).is_some_and(|cut| !found.ends_with(b"\n") && !cut.starts_with(b"\n"))
@@ -147,7 +148,7 @@ fn is_damaged(kind: Kind, found: Option<&[u8]>, saved: &[u8]) -> bool {
 fn is_well_formed(kind: Kind, bytes: &[u8]) -> bool {
     match kind {
         Kind::Key => bytes.trim_ascii().len() == 64 && bytes.trim_ascii().iter().all(u8::is_ascii_hexdigit),
-        Kind::Json => {
+        Kind::Json | Kind::OptionalJson => {
             let unmarked = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
             serde_json::from_slice::<IgnoredAny>(unmarked).is_ok()
         }

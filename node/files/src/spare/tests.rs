@@ -66,3 +66,15 @@ fn damaged_and_linked_keys_are_not_copied() {
     repair(dir.path()).unwrap();
     assert_eq!(dir.path().join(DIR).read_dir().unwrap().count(), 0);
 }
+
+#[test]
+fn halt_report_survives_truncation_but_not_the_end_of_the_halt() {
+    let (dir, path) = protected("halted.json", "[1]");
+    for truncated in ["[", ""] {
+        fs::write(&path, truncated).unwrap();
+        repair(dir.path()).unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"[1]");
+    }
+    fs::rename(&path, path.with_extension("old")).unwrap();
+    assert!(repair(dir.path()).unwrap().is_empty() && !path.exists());
+}
