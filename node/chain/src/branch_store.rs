@@ -65,6 +65,13 @@ impl BranchStore {
         self.record.borrow().branch.id()
     }
 
+    /// Returns whether the branch `id` is this one without its last recoveries.
+    #[must_use]
+    pub fn is_ahead_of(&self, id: Hash) -> bool {
+        let record = self.record.borrow();
+        record.branch.id() != id && record.branch.prefix_with_id(id).is_some()
+    }
+
     /// Returns whether the ledger is on a losing branch, so that the node must stop.
     #[must_use]
     pub fn is_ledger_abandoned(&self) -> bool {

@@ -8,8 +8,9 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_chain::{FinalBlockTip, LedgerHandle};
-use mesh30k_ledger::types::Height;
-use mesh30k_p2p::Control;
+use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_p2p::{Control, PeerId};
+use mesh30k_runtime::shared_tick;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -18,6 +19,9 @@ use super::wire::{Request, Response};
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering first.
 const ANSWERS_WANTED: usize = 2;
+/// Bounds the delay that an unproven branch can cause.
+const FORK_CHOICE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The wait ends if no block arrives for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bounds the delay that a false height can cause.
@@ -37,22 +41,33 @@ pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
 
 /// Returns the greatest height that another member on this branch reports, or `None` if none answers.
 async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<Height> {
-    let request = Request::Check;
     let mut checks = FuturesUnordered::new();
     for node in ledger.roster().nodes.values().filter(|node| node.peer != control.local_peer_id()) {
-        checks.push(request.send(control, node.peer, CHECK_TIMEOUT));
+        checks.push(height_of(ledger, control, node.record.id, node.peer));
     }
     let mut heights = Vec::new();
     while heights.len() < ANSWERS_WANTED
-        && let Some(answer) = checks.next().await
+        && let Some(height) = checks.next().await
     {
-        if let Ok(Response::Member { height, branch, .. }) = answer
-            && branch == ledger.branch().id()
-        {
-            heights.push(height);
-        }
+        heights.extend(height);
     }
     heights.into_iter().max()
+}
+
+/// Returns the height of a member if this node follows its branch. Waits for that decision if the branch is new.
+async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer: PeerId) -> Option<Height> {
+    let answer = Request::Check.send(control, peer, CHECK_TIMEOUT).await;
+    let Ok(Response::Member { height, branch, .. }) = answer else { return None };
+    let own = ledger.branch();
+    let decided = async {
+        while own.id() != branch && !own.is_ahead_of(branch) && !own.has_forked(node) {
+            shared_tick::sleep(POLL_INTERVAL).await;
+        }
+    };
+    if timeout(FORK_CHOICE_TIMEOUT, decided).await.is_err() {
+        tracing::warn!(%node, "starting before this node has verified the recovery that a member follows");
+    }
+    (own.id() == branch).then_some(height)
 }
 
 /// Returns whether the ledger reaches `target` without stalling.

@@ -68,3 +68,20 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     let mut entries = ana.dir().read_dir().unwrap();
     assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
 }
+
+#[test]
+fn member_that_missed_a_recovery_catches_up_before_it_serves() {
+    let [ana, mut ben, mut cleo] = three_members();
+    ben.node = None;
+    // After this invitation, ana has every block that ben has.
+    ana.invite("");
+    cleo.node = None;
+    ana.prints("status", "mesh30k node recover");
+    ana.prints("node recover --yes", "recovered: ana is the only validator");
+    ana.shell.run_ok("mesh member remove cleo");
+    let removed_at = ana.api().status().unwrap().final_height;
+
+    ben.resume();
+    ben.wait_ready();
+    assert!(ben.api().status().unwrap().final_height >= removed_at);
+}
