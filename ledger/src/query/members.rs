@@ -1,8 +1,9 @@
 //! Queries about the members of a private mesh.
 
-use super::{Answer, State, list};
+use super::{Answer, LIST_MAX, State, list};
 use crate::features::members::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS, MemberRecord, Usage};
-use crate::state::{keyspace, read};
+use crate::features::topology::{NodeRecord, index};
+use crate::state::{decode_record, keyspace, read};
 use crate::types::{AccountId, NetworkKind, NodeId};
 
 /// Returns whether the network is public or a private mesh.
@@ -27,6 +28,24 @@ pub fn members(state: State<'_>) -> Answer<Vec<MemberRecord>> {
 /// Fails if the state cannot be read.
 pub fn member(state: State<'_>, node: NodeId) -> Answer<Option<MemberRecord>> {
     read(state, &MemberRecord::key(node))
+}
+
+/// Returns the transport keys of the permanent members that were removed or are leaving.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
+    let mut removed = Vec::new();
+    for (key, value) in state.scan(index::REMOVED_TRANSPORT, &[], LIST_MAX)? {
+        let temporary: Option<NodeRecord> = read(state, &index::departed(decode_record(&key, &value)?))?;
+        if temporary.is_none() {
+            removed.extend(key.strip_prefix(index::REMOVED_TRANSPORT).map(<[u8]>::to_vec));
+        }
+    }
+    for member in members(state)?.into_iter().filter(|member| member.is_leaving) {
+        removed.extend(super::node(state, member.node)?.map(|node| node.transport_key));
+    }
+    Ok(removed)
 }
 
 /// Returns the work that a member has hosted and requested. It is zero on a public network.

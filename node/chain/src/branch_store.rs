@@ -12,6 +12,7 @@ use mesh30k_keys::identity::{IdentityError, renew_validator_key};
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::types::{Hash, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
+use mesh30k_runtime::losses;
 use mesh30k_runtime::private_file::{self, FileError};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -34,6 +35,8 @@ pub(crate) struct BranchRecord {
     pub(crate) set_aside_as: Option<String>,
     /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
     pub(crate) contacts: Vec<String>,
+    /// The transport keys of the members that an abandoned ledger had removed, until the new ledger has caught up.
+    pub(crate) removed: BTreeSet<Vec<u8>>,
 }
 
 impl BranchRecord {
@@ -189,8 +192,12 @@ pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsid
     if let Some(name) = record.set_aside_as.take() {
         renew_validator_key(&data.keys())?;
         data.move_ledger_to(&name, &halt_path(data.path()))?;
+        let loss = format!(
+            "the ledger in {name} lost a fork, which undid its last transactions, including any revocations of \
+             invitations. Check `mesh30k mesh member list`"
+        );
+        losses::record(data.path(), &loss);
         private_file::save(&path, &record)?;
-        tracing::warn!(directory = %name, "set the abandoned ledger aside; syncing the winning branch");
     }
     Ok(record.contacts)
 }
@@ -222,6 +229,7 @@ mod tests {
             assert_eq!(fs::read_to_string(dir.path().join("aside/db/CURRENT")).unwrap(), "old");
         }
         assert_ne!(validator_key(), old_key);
+        assert!(losses::warning(dir.path()).is_some());
         assert!(!data.sign_log().exists() && !BranchStore::open(dir.path()).is_ledger_abandoned());
         drop(data);
         DataDir::open(dir.path()).unwrap();

@@ -45,3 +45,14 @@ fn departure_frees_the_place_and_keeps_the_work_recordable() {
     let invitations = query::invitations(&world.state).unwrap();
     assert!(invitations.iter().find(|it| it.key == token(9).public()).unwrap().admitted.is_empty());
 }
+
+#[test]
+fn is_not_listed_among_the_removed_members() {
+    let mut world = mesh_with_temporary();
+    let permanent = [3, 2].map(|node| query::node(&world.state, NodeId(node)).unwrap().unwrap().transport_key);
+    world.must(&key(1), seat(&[2]));
+    for node in 2..=4 {
+        world.must(&key(1), remove(node));
+    }
+    assert_eq!(query::removed_members(&world.state).unwrap(), permanent);
+}

@@ -45,13 +45,14 @@ fn members_replace_their_lost_operator_by_consent() {
 #[test]
 fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     let mut ana = Member::init("ana");
+    drop(ana.add("cleo"));
     let mut ben = Member::new("ben");
     ben.start("join", &ana.invite("--admin"));
     ben.wait_ready();
 
     // The sides run in turn, which has the effect of a partition.
     ben.node = None;
-    ana.invite("");
+    ana.shell.run_ok("mesh member remove cleo");
     ana.node = None;
     ben.resume();
     ben.prints("status", "mesh30k node recover");
@@ -62,8 +63,10 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     let stopped = ana.node.take().unwrap().ended();
     assert!(unwrapped(&stopped.stderr).contains("branch has lost"), "{stopped:?}");
     ana.resume();
-    ana.wait_members("ana follows", |members| matches!(members, [_, second] if second.is_validator));
+    ana.wait_members("ana follows", |members| matches!(members, [_, _, ben] if ben.is_validator));
+    ana.prints("status", "undid the removal of cleo");
     ana.wait_ready();
+    ana.shell.run_ok("mesh member remove cleo");
     ana.run_remote_task("reunited");
     let mut entries = ana.dir().read_dir().unwrap();
     assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
