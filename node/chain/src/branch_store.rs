@@ -10,7 +10,7 @@ use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, renew_validator_key};
 use mesh30k_ledger::finality::Header;
-use mesh30k_ledger::types::{Hash, NodeId, Round};
+use mesh30k_ledger::types::{Hash, MemberName, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_runtime::losses;
 use mesh30k_runtime::private_file::{self, FileError};
@@ -37,6 +37,18 @@ pub(crate) struct BranchRecord {
     pub(crate) contacts: Vec<String>,
     /// The transport keys of the members that an abandoned ledger had removed, until the new ledger has caught up.
     pub(crate) removed: BTreeSet<Vec<u8>>,
+    /// The members that have not been seen on this branch since this node's own recovery.
+    pub(crate) unseen: BTreeMap<NodeId, UnseenMember>,
+}
+
+/// A member that may have continued another branch. The ledger forgets these details when it removes the member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnseenMember {
+    pub name: MemberName,
+    /// The key from which its peer id is derived.
+    pub transport_key: Vec<u8>,
+    /// Its addresses at the time of the recovery.
+    pub addresses: Vec<String>,
 }
 
 impl BranchRecord {
@@ -97,6 +109,17 @@ impl BranchStore {
     #[must_use]
     pub fn is_unconfirmed(&self, node: NodeId) -> bool {
         self.record.borrow().unconfirmed.contains(&node)
+    }
+
+    /// Returns the members, current or removed, that have not been seen on this branch since this node recovered it.
+    #[must_use]
+    pub fn unseen(&self) -> BTreeMap<NodeId, UnseenMember> {
+        self.record.borrow().unseen.clone()
+    }
+
+    /// Takes `node` off the list of [`Self::unseen`].
+    pub fn forget_unseen(&self, node: NodeId) {
+        self.update(|record| drop(record.unseen.remove(&node)));
     }
 
     /// Returns whether an accepted recovery ends `round`. This node must then not vote in it.

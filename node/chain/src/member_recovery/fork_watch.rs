@@ -73,7 +73,10 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
         witnesses.extend(node.map(|_| theirs.clone()));
         others.push((node, theirs));
     }
-    ledger.branch().update(|record| record.unconfirmed.retain(|node| !confirmed.contains(node)));
+    ledger.branch().update(|record| {
+        record.unconfirmed.retain(|node| !confirmed.contains(node));
+        record.unseen.retain(|node, _| !confirmed.contains(node));
+    });
     let BranchStatus { height, operators, .. } = ledger.branch_status()?;
     let choice = ForkChoice {
         own: &record.branch,

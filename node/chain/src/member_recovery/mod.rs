@@ -18,7 +18,9 @@ mod fork_watch;
 mod plan;
 mod service;
 
-pub use crate::branch_store::{BranchStore, SetAsideError, record_invitation, set_aside_abandoned_ledger};
+pub use crate::branch_store::{
+    BranchStore, SetAsideError, UnseenMember, record_invitation, set_aside_abandoned_ledger,
+};
 pub use files::{Action, AskError, Reply, ask};
 pub use mesh30k_chain_core::{Branch, InvitedBranch};
 pub use plan::RecoveryPlan;

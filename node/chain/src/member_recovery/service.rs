@@ -9,7 +9,7 @@ use mesh30k_chain_core::{Finalized, MemberRecoveryError, recover_as_member};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::StateError;
+use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use mesh30k_runtime::{clock, shared_tick};
 use tokio::sync::{mpsc, oneshot};
@@ -17,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::files::{self, Action, Reply, Request};
 use super::fork_watch::{self, ForkWatch};
 use super::plan::{RecoveryPlan, Refusal, StalledMesh};
+use crate::branch_store::UnseenMember;
 use crate::chain_gap::ask_tip;
 use crate::handle::LedgerHandle;
 
@@ -188,6 +189,7 @@ pub(crate) async fn recover(
     if planned_at.is_some() && !ledger.is_operator(&ledger.control().local_peer_id())? {
         return Err(Refusal::NotOperator.into());
     }
+    let members = ledger.read(permanent_members)?;
     let now = TimeMs(clock::wall_ms());
     let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now))?;
     let (synced, on_disk) = oneshot::channel();
@@ -201,8 +203,19 @@ pub(crate) async fn recover(
     if let Err(error) = ledger.branch().adopt_applied(ledger.store()) {
         crate::stop_process(&error);
     }
+    ledger.branch().update(|record| record.unseen.extend(members));
     ledger.clear_halt();
     ledger.refresh_roster();
     tracing::warn!(%height, retained = retained.len(), "recovered the mesh; this node is now its only validator");
     Ok(())
+}
+
+fn permanent_members(state: &dyn StateRead) -> Result<Vec<(NodeId, UnseenMember)>, StateError> {
+    let mut members = Vec::new();
+    for member in query::members(state)?.into_iter().filter(|member| !member.is_temporary) {
+        let Some(node) = query::node(state, member.node)? else { continue };
+        let unseen = UnseenMember { name: member.name, transport_key: node.transport_key, addresses: node.addresses };
+        members.push((member.node, unseen));
+    }
+    Ok(members)
 }

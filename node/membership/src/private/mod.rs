@@ -19,6 +19,7 @@ mod relay;
 mod removal;
 mod seating;
 mod server;
+mod split_brain;
 mod temporary;
 mod token;
 mod validator_key;
@@ -56,6 +57,7 @@ pub fn start(ledger: &LedgerHandle, control: &Control, stop: &CancellationToken)
                 () = stop.cancelled() => {}
                 () = server::serve(inbox, ledger, &planner) => {}
                 () = seating::run(ledger, control, &planner) => {}
+                () = split_brain::watch(ledger, control) => {}
                 () = temporary::evict_absent(ledger, control) => {}
                 () = validator_key::publish(ledger) => {}
                 () = removal.run(ledger, control) => {}

@@ -88,3 +88,22 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
     ben.wait_ready();
     assert!(ben.api().status().unwrap().final_height >= removed_at);
 }
+
+#[test]
+fn sides_that_removed_each_other_do_not_both_look_healthy() {
+    let mut ana = Member::init("ana");
+    let mut ben = Member::new("ben");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+
+    ana.node = None;
+    ben.shell.run_ok("node recover --force --yes");
+    ben.shell.run_ok("mesh member remove ana");
+    ben.node = None;
+    ana.resume();
+    ana.wait_ready();
+    ana.shell.run_ok("mesh member remove ben");
+
+    ben.resume();
+    ben.prints("status", "split in two");
+}
