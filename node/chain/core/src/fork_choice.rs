@@ -4,8 +4,9 @@
 //!
 //! 1. A node follows a recovery by itself only if an operator signed it, and no member reports that operator's removal.
 //!    Any other recovery needs the consent of the node's owner, or the word of the operator that invited the node.
-//! 2. An operator's recovery wins over the chain that it replaced, and over a plain member's recovery. Otherwise the
-//!    later base block wins, and then the greater hash.
+//! 2. An operator's recovery wins over the chain that it replaced, and over a plain member's recovery. A new round of
+//!    the only validator, which starts by itself after a repair, counts as that replaced chain. Otherwise the later
+//!    base block wins, and then the greater hash.
 //! 3. A recovery loses if an operator has later blocks on another branch, where the signer is not an operator.
 //!
 //! A plain member's unproven word can thus make a node ask its owner, but can never make it change its branch.
@@ -124,8 +125,8 @@ impl ForkChoice<'_> {
     }
 }
 
-const fn rank(point: &BranchPoint) -> (bool, Height, Hash) {
-    (point.is_by_operator, point.base, point.recovery)
+const fn rank(point: &BranchPoint) -> (bool, bool, Height, Hash) {
+    (point.is_by_operator, !point.replaced.is_empty(), point.base, point.recovery)
 }
 
 #[cfg(test)]

@@ -185,6 +185,9 @@ pub(crate) async fn recover(
     if planned_at.is_some_and(|planned_at| planned_at != height) {
         return Err(Refusal::Changed.into());
     }
+    if planned_at.is_some() && ledger.branch().has_ended(ledger.read(query::tip)?.round) {
+        return Err(Refusal::AlreadyRecovered.into());
+    }
     // A recovery makes its signer an operator, so a plain member must never make one without being forced.
     if planned_at.is_some() && !ledger.is_operator(&ledger.control().local_peer_id())? {
         return Err(Refusal::NotOperator.into());

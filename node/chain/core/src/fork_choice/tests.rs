@@ -1,4 +1,4 @@
-use mesh30k_ledger::types::Round;
+use mesh30k_ledger::types::{NodeId, Round};
 use proptest::prelude::*;
 
 use super::ForkVerdict::{Follow, NeedsConsent, NoFork, Stay};
@@ -99,6 +99,15 @@ fn recovery_drops_only_later_blocks_of_the_old_round() {
     let drops = |round, height, block| recovered.drops(Round(round), Height(height), Hash([block; 32]));
     assert!(drops(0, 11, 11) && drops(0, 10, 99));
     assert!(!drops(0, 9, 9) && !drops(0, 10, 10) && !drops(1, 11, 11));
+}
+
+#[test]
+fn repaired_validator_does_not_undo_the_recovery_that_replaced_it() {
+    let repaired = branch(&[(ANA, 11)]);
+    let mut recovered = branch(&[(BEN, 10)]);
+    recovered.0[0].replaced = vec![NodeId(1)];
+    assert_eq!(node(&recovered, 100).judge(&peer(&repaired)), Stay);
+    assert_eq!(node(&repaired, 12).judge(&peer(&recovered)), Follow(recovered));
 }
 
 fn operators_branch() -> impl Strategy<Value = Branch> {
