@@ -77,6 +77,7 @@ enum EpochRole {
 }
 
 /// The reason why a role ended.
+#[allow(clippy::large_enum_variant, reason = "a role ends once, and its outcome is handled at once")]
 enum Outcome {
     Ended(Ended),
     /// No peer serves the blocks that this node needs.
