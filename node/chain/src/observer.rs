@@ -129,7 +129,7 @@ impl ObserverDriver {
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
         let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
-        if self.ledger.contradicts_checkpoint(header) {
+        if self.ledger.contradicts_checkpoint(header) || !self.is_current_round(header.round) {
             return Vec::new();
         }
         match announcement.block {
@@ -168,7 +168,7 @@ impl ObserverDriver {
             }
             if self.follower.keeps(self.observer.tip(), &block, &certificate) {
                 actions.extend(self.keep(block, certificate));
-            } else {
+            } else if self.is_current_round(block.header.round) {
                 actions.extend(self.observer.on_block(now(), from, block, certificate));
             }
             // Apply each block immediately, so that the buffer of blocks waiting for execution never fills.
@@ -272,6 +272,13 @@ impl ObserverDriver {
             Ok(place) => place,
             Err(error) => super::stop_process(&error),
         }
+    }
+
+    /// Returns whether a block of `round` can be executed now. A recovery may keep the validators' keys. A block of
+    /// another round then has a valid certificate but fails to execute, which would halt this node.
+    fn is_current_round(&self, round: Round) -> bool {
+        let (_, current) = self.place();
+        round == current
     }
 
     /// Handles a peer's validator-set proof. If the proof contains a chain restart, immediately requests the blocks

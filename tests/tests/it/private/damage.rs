@@ -203,6 +203,19 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
 }
 
 #[test]
+#[ignore = "waits for a recovery: make soak"]
+fn members_follow_a_new_round_with_the_same_validator_key() {
+    let mut ana = Member::init("ana");
+    let ben = ana.add("ben");
+    ana.node = None;
+    Damage::Deleted.apply(&ana.dir().join("signlog"));
+    ana.resume();
+    wait_until_voting(&ana);
+    let _cleo = ana.add("cleo");
+    ben.wait_validators(3);
+}
+
+#[test]
 #[ignore = "restores twice: make soak"]
 fn old_backup_follows_members_that_joined_later() {
     let mut ana = Member::init("ana");
