@@ -60,6 +60,7 @@ impl Plans {
     pub fn open(services: Services) -> io::Result<Self> {
         let services = Arc::new(services);
         let store = Store::open(&services.data_dir)?;
+        store.skip_ticks_if_restored(now())?;
         let runs = Runs::open(Arc::clone(&services))?;
         let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
         let plans = Self(Arc::new(Shared {

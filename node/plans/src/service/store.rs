@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fs, io};
 
+use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
-use mesh30k_plans_core::schedule::Timetable;
+use mesh30k_plans_core::schedule::{Due, Timetable};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -109,6 +110,25 @@ impl Store {
             }
         }
         Ok(Self { dir, folders: folders.canonicalize()?, records: Mutex::new(records) })
+    }
+
+    /// After a restore, skips the tick that each schedule would catch up with. The lost node may have run it.
+    pub(super) fn skip_ticks_if_restored(&self, now: TimeMs) -> io::Result<()> {
+        let marker = self.dir.join(OUTDATED_MARKER);
+        if !marker.try_exists()? {
+            return Ok(());
+        }
+        for record in self.all() {
+            let Some(mut timetable) = record.timetable.clone() else { continue };
+            let Some(Due::Start(tick)) = timetable.due(now, TimeMs(u64::MAX), |_| false) else { continue };
+            timetable.mark(tick);
+            let skip = |record: &mut Record| {
+                record.timetable = Some(timetable);
+                record.problem = Some(format!("skipped the run of {tick}: it may have run after the backup was made"));
+            };
+            self.update(record.definition.hash, skip).map_err(io::Error::other)?;
+        }
+        mesh30k_files::remove(&marker)
     }
 
     /// Returns the path of a folder that the node creates for a plan.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use mesh30k_api::members::MemberList;
 use mesh30k_tests::cli::unwrapped;
@@ -213,6 +214,25 @@ fn members_follow_a_new_round_with_the_same_validator_key() {
     wait_until_voting(&ana);
     let _cleo = ana.add("cleo");
     ben.wait_validators(3);
+}
+
+#[test]
+#[ignore = "waits for the next minute: make soak"]
+fn restored_schedule_does_not_repeat_a_run() {
+    let mut ana = Scene::new(Member::init("ana")).member;
+    let scheduled = ana.shell.run(&["plan", "run", "work/nightly.plan", "--cron", "* * * * *", "--yes"]);
+    assert_eq!(scheduled.code, Some(0), "{scheduled:?}");
+    ana.shell.run_ok("node backup --out ana.backup");
+    let count_runs = || ana.dir().join("plans/runs").read_dir().unwrap().count();
+    let backed_up = count_runs();
+    wait_until("a scheduled run", OUTCOME_TIMEOUT + Duration::from_secs(60), || {
+        if count_runs() > backed_up { Ok(()) } else { Err("none has started".to_owned()) }
+    });
+    ana.node = None;
+    fs::remove_dir_all(ana.dir()).unwrap();
+    ana.shell.run_ok("node restore ana.backup --only-member");
+    ana.resume();
+    ana.prints("plan list --json", "may have run after the backup");
 }
 
 #[test]

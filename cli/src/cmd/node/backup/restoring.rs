@@ -103,8 +103,9 @@ fn complete(folder: &NodeDir, manifest: &Manifest, is_alone: bool) -> Result<()>
         renew_validator_key(&keys)?;
     }
     let runs = if_present(entries(&folder.path().join(RUNS_DIR)))?;
-    for run in runs.iter().flatten().filter(|run| run.is_dir()) {
-        mesh30k_files::replace(&run.join(OUTDATED_MARKER), &[], Access::Owner)?;
+    let schedules = folder.path().join("plans/stored");
+    for dir in runs.iter().flatten().chain([&schedules]).filter(|dir| dir.is_dir()) {
+        mesh30k_files::replace(&dir.join(OUTDATED_MARKER), &[], Access::Owner)?;
     }
     // Write the configuration last, so that a node whose restore was interrupted cannot be started.
     Ok(mesh30k_files::create(&folder.config_file(), manifest.config.as_bytes(), Access::Owner)?)
