@@ -80,8 +80,10 @@ fn add_node(
     let dir = &config.node.data_dir;
     archive.add_file(Path::new(GENESIS_FILE), &config.network.genesis)?;
     // Files refer to the ledger and to blobs, so copy those later.
-    let selection = Selection { dir, is_private };
+    let replacements = spare::replacements(dir).with_context(|| format!("checking the files in {}", dir.display()))?;
+    let selection = Selection { dir, is_private, replacements };
     selection.add_tree(archive, Path::new(""))?;
+    selection.add_replacements(archive)?;
     let scratch = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).tempdir_in(dir.join(spare::DIR));
     // The data directory may be on a full or read-only disk.
     let scratch = scratch.or_else(|_| tempfile::tempdir()).context("creating a temporary directory")?;

@@ -14,7 +14,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-pub use self::repairs::{Repair, RepairError, repair};
+pub use self::repairs::{Repair, RepairError, repair, replacements};
 use crate::{Access, AtomicFile, if_present};
 
 /// The directory of the copies, in the data directory. No copies are kept until it exists.

@@ -1,6 +1,6 @@
 //! Compares the protected files with their copies, and repairs either side.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -78,6 +78,27 @@ pub fn repair(dir: &Path) -> Result<Vec<Repair>, RepairError> {
         }
     }
     Ok(repairs)
+}
+
+/// Returns the content that [`repair`] would restore, by relative path. Changes nothing, so the node may be running.
+///
+/// # Errors
+/// A file is unreadable.
+pub fn replacements(dir: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut contents = BTreeMap::new();
+    for entry in if_present(fs::read_dir(dir.join(DIR)))?.into_iter().flatten() {
+        let name = entry?.file_name().to_string_lossy().replace(SEPARATOR, "/");
+        let Some(kind) = kind_of(&name) else { continue };
+        let path = dir.join(&name);
+        let copy = copy_path(dir, &name);
+        // A writer changes the copy first. In this order, the copy is therefore never older than the file.
+        let found = if_present(fs::read(&path))?;
+        let Some(saved) = read_copy(&copy) else { continue };
+        if found.as_ref() != Some(&saved) && is_damaged(kind, found.as_deref(), &saved) && !is_external(&path, &copy)? {
+            contents.insert(PathBuf::from(name), saved);
+        }
+    }
+    Ok(contents)
 }
 
 /// Returns the relative paths of all files that may be protected, including those of which only a copy is left.

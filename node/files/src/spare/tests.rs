@@ -27,6 +27,8 @@ fn file_and_copy_repair_each_other() {
                     None => fs::remove_file(&victim).unwrap(),
                     Some(length) => fs::File::options().write(true).open(&victim).unwrap().set_len(length).unwrap(),
                 }
+                let replacement = replacements(dir.path()).unwrap().remove(Path::new(name));
+                assert_eq!(replacement.as_deref(), (victim == path).then_some(content.as_bytes()), "{name}");
                 assert_eq!(repair(dir.path()).unwrap().len(), usize::from(victim == path), "{name}");
                 assert_eq!(fs::read_to_string(&path).unwrap(), content);
             }

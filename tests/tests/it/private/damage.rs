@@ -178,6 +178,7 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     fs::write(home.join("right"), "right").unwrap();
     fs::write(home.join("wrong"), "wrong").unwrap();
     scene.member.invite("");
+    Damage::Halved.apply(&dir.join("attached/tokens.json"));
     scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
     scene.member.node = None;
     fs::rename(home.join("data"), home.join("lost")).unwrap();

@@ -1,5 +1,6 @@
 //! Selects the files of a backup. A file is included unless a rule leaves it out, so no new feature is forgotten.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,8 @@ const LEFT_OUT: &[&str] = &[
 pub(super) struct Selection<'a> {
     pub(super) dir: &'a Path,
     pub(super) is_private: bool,
+    /// The intact content of the damaged files, by relative path.
+    pub(super) replacements: BTreeMap<PathBuf, Vec<u8>>,
 }
 
 impl Selection<'_> {
@@ -57,6 +60,7 @@ impl Selection<'_> {
             // The owner may have linked parts of the directory. Deeper links may come from a task.
             let found = if name.components().count() <= 2 { path.metadata() } else { path.symlink_metadata() };
             match if_present(found).with_context(listing)? {
+                _ if self.replacements.contains_key(&name) => {}
                 Some(found) if found.is_file() => archive.add_file(&stored_as, &path)?,
                 // Each node has its own directory of blobs, and the caller adds the one of this node.
                 Some(found) if found.is_dir() && folder == Path::new("blobs") => {}
@@ -67,6 +71,18 @@ impl Selection<'_> {
                 Some(_) => note(format_args!("Warning: the backup omits the link or special file {}.", path.display())),
                 None => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Adds the spare copies of the damaged files, which [`Self::add_tree`] skips.
+    pub(super) fn add_replacements(&self, archive: &mut ArchiveWriter<impl Write>) -> Result<()> {
+        for (name, content) in &self.replacements {
+            let Some(stored_as) = self.stored_as(name) else { continue };
+            note(format_args!("Warning: {} differs from its spare copy, so the backup has the copy.", name.display()));
+            let mut file = archive.begin_file(&stored_as, false)?;
+            file.write_all(content)?;
+            file.flush()?;
         }
         Ok(())
     }
@@ -91,7 +107,9 @@ mod tests {
 
     #[test]
     fn backup_has_user_data_but_no_voting_history() {
-        let stored = |is_private, name: &str| Selection { dir: Path::new(""), is_private }.stored_as(Path::new(name));
+        let stored = |is_private, name: &str| {
+            Selection { dir: Path::new(""), is_private, replacements: BTreeMap::new() }.stored_as(Path::new(name))
+        };
         for name in ["attached/tokens.json", "conversations/a", "plans/runs/a/journal", "plans/folders/a/b.log"] {
             assert_eq!(stored(false, name), Some(PathBuf::from(name)));
         }
