@@ -40,6 +40,9 @@ const LEFT_OUT: &[&str] = &[
     "tasks/secrets",
 ];
 
+/// Users choose the file names in these directories, so no suffix has a meaning there.
+const USER_FOLDERS: [&str; 2] = ["attached/contexts", "plans/folders"];
+
 /// The files of a data directory that belong in a backup.
 pub(super) struct Selection<'a> {
     pub(super) dir: &'a Path,
@@ -90,6 +93,9 @@ impl Selection<'_> {
     /// Returns the name of a file in the backup, or `None` if it is left out.
     fn stored_as(&self, name: &Path) -> Option<PathBuf> {
         let text = name.to_string_lossy().into_owned();
+        if USER_FOLDERS.iter().any(|folder| name.starts_with(folder)) {
+            return Some(name.to_owned());
+        }
         let is_left_out = LEFT_OUT.contains(&text.as_str())
             || ["abandoned-", "recover-", "signlog"].iter().any(|prefix| text.starts_with(*prefix))
             || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
@@ -111,6 +117,9 @@ mod tests {
             Selection { dir: Path::new(""), is_private, replacements: BTreeMap::new() }.stored_as(Path::new(name))
         };
         for name in ["attached/tokens.json", "conversations/a", "plans/runs/a/journal", "plans/folders/a/b.log"] {
+            assert_eq!(stored(false, name), Some(PathBuf::from(name)));
+        }
+        for name in ["attached/contexts/a/cells.damaged", "plans/folders/a/1.part"] {
             assert_eq!(stored(false, name), Some(PathBuf::from(name)));
         }
         for name in ["signlog", "db", "db.damaged", "tasks/secrets", "old.backup"] {
