@@ -10,6 +10,7 @@ mod restoring;
 use std::fs;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -22,6 +23,7 @@ use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::Height;
 use serde_json::json;
+use tempfile::TempDir;
 
 use self::archive::{ArchiveWriter, Manifest, STORE_ID_FILE};
 use self::contents::Selection;
@@ -84,15 +86,14 @@ fn add_node(
     let selection = Selection { dir, is_private, replacements };
     selection.add_tree(archive, Path::new(""))?;
     selection.add_replacements(archive)?;
-    let scratch = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).tempdir_in(dir.join(spare::DIR));
     // The data directory may be on a full or read-only disk.
-    let scratch = scratch.or_else(|_| tempfile::tempdir()).context("creating a temporary directory")?;
-    let image = match LedgerImage::take(dir, scratch.path()) {
+    let taken = take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
+    let (_scratch, image) = match taken {
         Err(error) if !is_private => {
-            note(format_args!("Warning: the backup has no blobs: {error}."));
+            note(format_args!("Warning: the backup has no blobs: {error:#}."));
             return Ok(None);
         }
-        image => image.context("cannot back up the ledger; start the node with `mesh30k join`, and try again")?,
+        taken => taken.context("cannot back up the ledger; restart the node with `mesh30k join`, and try again")?,
     };
     if let Some(me) = image.node_of(&account_of(identity))? {
         selection.add_tree(archive, &Path::new("blobs").join(me.to_string()))?;
@@ -101,6 +102,14 @@ fn add_node(
         image.write(archive.begin_file(Path::new(LEDGER_COPY_FILE), false)?)?;
     }
     Ok(is_private.then_some(image.height))
+}
+
+/// Takes an image of the ledger in a new directory below `parent`. That directory must outlive the image.
+fn take_image(dir: &Path, parent: &Path) -> Result<(TempDir, LedgerImage)> {
+    let owner_only = fs::Permissions::from_mode(0o700);
+    let scratch = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).permissions(owner_only).tempdir_in(parent)?;
+    let image = LedgerImage::take(dir, scratch.path())?;
+    Ok((scratch, image))
 }
 
 /// Asks the node for the members of its mesh. Returns an empty list if the node is stopped.
