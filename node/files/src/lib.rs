@@ -101,13 +101,14 @@ pub fn replace(path: &Path, bytes: &[u8], access: Access) -> io::Result<()> {
     atomic.replace()
 }
 
-/// Deletes a file, and its [`spare`] copy if it has one.
+/// Deletes a file durably, and its [`spare`] copy if it has one.
 ///
 /// # Errors
 /// The file does not exist or cannot be deleted.
 pub fn remove(path: &Path) -> io::Result<()> {
     spare::discard(path)?;
-    fs::remove_file(path)
+    fs::remove_file(path)?;
+    File::open(path.with_file_name("."))?.sync_all()
 }
 
 /// Turns [`io::ErrorKind::NotFound`] into `None`.
