@@ -188,6 +188,8 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     scene.restart("a restore");
     assert!(!scene.member.api().get::<MemberList>("/v1/members").unwrap().invitations.is_empty());
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
+    // The new member replays rounds that have the same validator key.
+    scene.member.add("ben");
 }
 
 #[test]
