@@ -376,7 +376,7 @@ impl LedgerStore {
 /// Logs a failed read of the state here, because a caller that only displays a value may leave it out and continue.
 fn unreadable(error: impl std::fmt::Display) -> StateError {
     tracing::error!(rate_limited = true, %error, "cannot read the ledger; check this node's disk");
-    StateError::Storage(error.to_string())
+    StateError::Storage(format!("{error}; check the disk, stop the node, and run `mesh30k join`"))
 }
 
 impl StateRead for LedgerStore {
