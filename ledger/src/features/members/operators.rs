@@ -3,13 +3,13 @@
 //! A block caches the operator keys, and a rollback does not restore that cache. An operation must therefore call these
 //! functions last, when it can no longer be rejected.
 
-use super::{InvitationRecord, MemberRecord};
+use super::{InvitationRecord, InvitedRole, MemberRecord};
 use crate::key_policy::KeyPolicy;
 use crate::keys::PublicKey;
 use crate::operators::MAX_OPERATORS;
 use crate::rejection::{Done, Field, Limit, Missing, Rejection, within};
 use crate::state::{StateError, keyspace};
-use crate::types::AccountId;
+use crate::types::{AccountId, NodeId};
 use crate::working::{ExecError, WorkingState};
 
 /// Makes `key` an operator key, unless it already is one.
@@ -66,12 +66,14 @@ pub(crate) fn check_operator_keys(working: &WorkingState<'_>, keys: &[PublicKey]
     unknown.map_or(Ok(()), |key| Err(Rejection::Unknown(Missing::MemberKey(*key)).into()))
 }
 
-/// Revokes the invitations of all members but those with these keys. Otherwise a replaced operator could join again
-/// with its own admin invitation.
+/// Revokes the invitations that a member without one of these keys has created, and the open admin invitation with
+/// which it joined. Otherwise a replaced operator could join again as an operator.
 pub(crate) fn revoke_invitations_except(working: &mut WorkingState<'_>, keys: &[PublicKey]) -> Result<(), StateError> {
     let members = working.members()?;
+    let is_operator = |node: &NodeId| members.iter().any(|it| it.node == *node && keys.contains(&it.account_key));
     for invitation in working.invitations()? {
-        if !members.iter().any(|member| member.node == invitation.issuer && keys.contains(&member.account_key)) {
+        let admits_operators = invitation.role == InvitedRole::Operator && invitation.uses_left > 0;
+        if !is_operator(&invitation.issuer) || (admits_operators && !invitation.admitted.iter().all(is_operator)) {
             working.remove(InvitationRecord::key(&invitation.key));
         }
     }

@@ -6,6 +6,7 @@ use crate::common::{World, agents, key, register};
 use crate::governance::set;
 use mesh30k_ledger::features::governance::{Choice, Proposal, ProposalKind, ProposalStatus};
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
+use mesh30k_ledger::operators::Operators;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{PERIOD_MS, ProposalId, Scope, Uftns};
@@ -77,6 +78,21 @@ fn proposal_of_removed_operator_fails() {
     world.must(&key(2), remove(1));
     world.must(&key(2), vote(Choice::Yes));
     assert_eq!(soon(&mut world).status, ProposalStatus::Failed);
+}
+
+#[test]
+fn replaced_operator_cannot_reuse_the_token_that_admitted_it() {
+    let mut world = mesh(1);
+    world.must(&key(1), invite(&world, 2, 2, true));
+    world.must(&key(1), invite(&world, 3, 1, true));
+    world.must(&key(1), admit(&world, 2, 2));
+    world.open(&key(1), ProposalKind::Operators(Operators { threshold: 1, keys: vec![key(1).public()] }));
+    world.must(&key(1), vote(Choice::Yes));
+    world.must(&key(2), vote(Choice::Yes));
+    assert_eq!(soon(&mut world).status, ProposalStatus::Executed);
+    let op = admit(&world, 3, 2);
+    assert_eq!(rejection(&mut world, &key(2), op).code(), "unknown_invitation");
+    world.must(&key(1), admit(&world, 3, 3));
 }
 
 proptest! {
