@@ -132,7 +132,7 @@ tagged_enum! {
         31 PeriodAttested => "this node has already attested the period";
         32 ValidatorKeyInUse(key: PublicKey) => "a validator already uses key {key}; choose another key";
         33 InvitationExists => "an invitation with this key already exists; create it with a new key";
-        34 KeyRetired(key: PublicKey) => "key {key} was rotated out of its account; join with a new key";
+        34 KeyRetired(key: PublicKey) => "key {key} belonged to a former member; join with a new key";
         35 MemberLeaving(node: NodeId) => "node {node} is already leaving the mesh";
         36 ValidatorsChanging => "a change of validators is already pending; retry in the next epoch";
         37 ValidatorsSeated => "these members are already the validators";

@@ -121,8 +121,9 @@ impl AdmitMember {
         application.check_keys(&members)?;
         let Application { account_key, validator_key, .. } = *application;
         let policy = KeyPolicy::single(account_key);
-        // A former member's account still exists. A key that was rotated out must not regain control of it.
-        if *working.account_mut(&account)?.policy.get_or_insert_with(|| policy.clone()) != policy {
+        // Only a former member's account has a policy. The applicant does not prove that it holds the account's key,
+        // so it must not get the access that hosts have granted to that account.
+        if working.account_mut(&account)?.policy.replace(policy).is_some() {
             return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
         }
         let record = create_node(working, account, &application.node, true)?;

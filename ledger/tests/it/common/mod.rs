@@ -111,7 +111,7 @@ pub fn node_registration(n: u8) -> NodeRegistration {
     }
 }
 
-fn transport_key(n: u8) -> SecretKey {
+pub fn transport_key(n: u8) -> SecretKey {
     SecretKey::from_seed(Hash::of(&[n, 1]).0)
 }
 

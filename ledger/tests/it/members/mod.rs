@@ -8,7 +8,7 @@ mod usage;
 mod votes;
 
 use crate::common::mesh::{self, admit, application, invite, members, mesh, remove, revoke, seat, token};
-use crate::common::{World, agents, id_of, key, register};
+use crate::common::{World, agents, id_of, key, node_registration, register, transport_key};
 use mesh30k_ledger::export;
 use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS, MAX_INVITATIONS, MAX_MEMBERS};
 use mesh30k_ledger::features::topology::{SectorDigests, TopologyChanges};
@@ -157,6 +157,18 @@ fn applicant_cannot_reuse_keys_of_member() {
     assert_eq!(query::operators(&world.state).unwrap().keys, [key(3).public()]);
     let op = admit(&world, 3, 3);
     assert_eq!(rejection(&mut world, &key(2), op), Rejection::AlreadyDone(Done::KeysInUse));
+}
+
+#[test]
+fn applicant_cannot_claim_account_of_former_member() {
+    let mut world = mesh(2);
+    world.must(&key(1), remove(2));
+    world.must(&key(1), invite(&world, 3, 1, false));
+    let account_key = key(2).public();
+    let node = node_registration(3).sign(&world.context, &id_of(&key(2)), &transport_key(3));
+    let claim = Application { account_key, node, ..application(&world, 3, 3).application };
+    let op = Operation::AdmitMember(claim.sign(&world.context, &token(3)));
+    assert_eq!(rejection(&mut world, &key(1), op), Rejection::AlreadyDone(Done::KeyRetired(account_key)));
 }
 
 #[test]

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const MACHINES: u8 = 6;
 
-/// An action. It names machines, not nodes, because a machine that joins again gets a new node id.
+/// An action. It names machines, not nodes, because node ids depend on the order of admission.
 #[derive(Clone, Debug)]
 enum Action {
     Invite { token: u16, uses: u32, is_admin: bool },
@@ -37,6 +37,7 @@ struct Invitation {
 #[derive(Default)]
 struct Model {
     members: BTreeMap<u8, Member>,
+    removed: BTreeSet<u8>,
     invitations: BTreeMap<u16, Invitation>,
     validators: BTreeSet<u8>,
     next: Option<BTreeSet<u8>>,
@@ -94,6 +95,7 @@ impl Model {
             Action::Admit { machine, token } => {
                 let invitation = self.invitations.get_mut(&token)?;
                 only_if(invitation.admitted.len() < invitation.uses as usize && !self.members.contains_key(&machine))?;
+                only_if(!self.removed.contains(&machine))?;
                 self.last_node += 1;
                 invitation.admitted.push(self.last_node);
                 let member = Member { node: self.last_node, is_operator: invitation.is_admin, is_leaving: false };
@@ -119,6 +121,7 @@ impl Model {
     fn remove(&mut self, machine: u8) -> Option<()> {
         let node = self.members.get(&machine).filter(|member| !member.is_leaving)?.node;
         self.members.iter().find(|(other, member)| **other != machine && member.is_operator)?;
+        self.removed.insert(machine);
         self.invitations.retain(|_, invitation| {
             let is_open = invitation.admitted.len() < invitation.uses as usize;
             invitation.issuer != machine && !(is_open && invitation.admitted.contains(&node))

@@ -6,7 +6,7 @@ use mesh30k_chain::{LedgerHandle, WalletError};
 use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::{Limit, Rejection};
+use mesh30k_ledger::rejection::{Done, Limit, Rejection};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
@@ -140,11 +140,14 @@ async fn apply(
     if now.since_ms(ledger.finals().borrow().time) > CURRENT_MS {
         return Err(Undecided::NoQuorum);
     }
-    if let Err(rejection) = ledger.read(|state| admit.check(state, now))? {
-        return refuse(ledger, rejection);
-    }
-    if was_removed(ledger, peer)? {
+    let verdict = ledger.read(|state| admit.check(state, now))?;
+    // A removed machine sets its files aside after this answer, so only a valid invitation gets it.
+    let is_invited = matches!(verdict, Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_))));
+    if is_invited && was_removed(ledger, peer)? {
         return removed(ledger);
+    }
+    if let Err(rejection) = verdict {
+        return refuse(ledger, rejection);
     }
     check_clock(applicant_clock, now)?;
     let _place = pending.try_acquire().map_err(|_| Undecided::Busy)?;
