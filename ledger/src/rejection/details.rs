@@ -161,6 +161,7 @@ tagged_enum! {
         12 Invitations => "too many invitations are open; revoke one, or wait until one expires";
         13 Operators => "the mesh has too many operators; remove one, or use an invitation without `--admin`";
         70 Denials => "the safety policy is full; lift a denial first";
+        71 Proposals => "too many proposals are open; wait until a vote ends, or ask an operator to propose it";
     }
 }
 

@@ -8,13 +8,16 @@ use super::count::Count;
 use super::{Choice, Proposal, ProposalKind, ProposalStatus, VoteRecord, lifecycle};
 use crate::features::members::MemberRecord;
 use crate::records::Due;
+use crate::rejection::{Limit, Rejection};
 use crate::state::StateError;
-use crate::types::TimeMs;
+use crate::types::{AccountId, TimeMs};
 use crate::working::leap::Leap;
 use crate::working::{ExecError, WorkingState};
 
 /// Maximum number of unsettled proposals whose electorate is updated when a member is removed or time goes back.
 const MAX_UPDATED: usize = 1_000;
+/// Number of unsettled proposals from which only operators may open more.
+const MAX_UNSETTLED: usize = 100;
 
 /// Returns the number of members that may vote on a new proposal.
 pub(super) fn electorate(working: &WorkingState<'_>) -> Result<u64, StateError> {
@@ -29,6 +32,17 @@ pub(super) fn check_proposer(working: &WorkingState<'_>, proposal: &Proposal) ->
         Some(proposer) if needs_operator => working.must_be_operator(&proposer).map(drop),
         _ => Ok(()),
     }
+}
+
+/// Limits the proposals of plain members. They cost nothing, and could otherwise push an operator's proposal beyond
+/// [`MAX_UPDATED`], where the vote of a removed member would still count.
+pub(super) fn check_room(working: &WorkingState<'_>, proposer: &AccountId) -> Result<(), ExecError> {
+    if !working.kind().is_private() || working.is_operator(&working.must_be_member(proposer)?) {
+        return Ok(());
+    }
+    let found = lifecycle::unsettled(working, MAX_UPDATED)?.len() as u64;
+    let max = MAX_UNSETTLED as u64;
+    if found < max { Ok(()) } else { Err(Rejection::TooMany { what: Limit::Proposals, found, max }.into()) }
 }
 
 /// Ends the voting now if the missing votes cannot change the result. The next block then counts the votes.

@@ -1,6 +1,7 @@
 //! Opening and withdrawing a proposal.
 //!
 //! The number of open proposals is not limited, so spam cannot displace a real proposal. A deposit deters spam instead.
+//! A private mesh has no deposit, so it limits the proposals of plain members.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -93,6 +94,7 @@ impl Propose {
         let mut proposal = self.draft(working)?;
         proposal.proposer = Some(call.account);
         equal_votes::check_proposer(working, &proposal)?;
+        equal_votes::check_room(working, &call.account)?;
         proposal.deposit = self.deposit(working, &call.account)?;
         working.debit(&call.account, proposal.deposit)?;
         lifecycle::open(working, &proposal)?;

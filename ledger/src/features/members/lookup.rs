@@ -29,7 +29,7 @@ impl WorkingState<'_> {
         Ok(self.must_read(&MemberRecord::key(node))?)
     }
 
-    pub(super) fn is_operator(&self, member: &MemberRecord) -> bool {
+    pub(crate) fn is_operator(&self, member: &MemberRecord) -> bool {
         self.chain.operators.keys.contains(&member.account_key)
     }
 

@@ -70,6 +70,17 @@ fn plain_member_proposes_only_texts() {
 }
 
 #[test]
+fn plain_member_cannot_open_unlimited_proposals() {
+    let mut world = mesh(2);
+    for _ in 0..100 {
+        world.open(&key(2), ProposalKind::Text);
+    }
+    let op = Operation::Propose(Propose::new("spam", ProposalKind::Text));
+    assert_eq!(rejection(&mut world, &key(2), op).code(), "too_many");
+    world.open(&key(1), ProposalKind::Text);
+}
+
+#[test]
 fn proposal_of_removed_operator_fails() {
     let mut world = mesh(1);
     world.must(&key(1), invite(&world, 2, 1, true));
