@@ -13,7 +13,7 @@ use crate::services::Services;
 pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
     let settings = &services.native_settings;
     let members = services.ledger.read(|state| query::members(state))?;
-    let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
+    let names: Vec<&str> = members.iter().filter(|it| !it.is_temporary).map(|it| it.name.as_str()).collect();
     Ok(vec![
         consent(settings, &names),
         confinement(&services.native.enforcement().await, !settings.allow.is_empty()),

@@ -81,8 +81,8 @@ impl Executor {
         let services = &self.services;
         let node = services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         let member = services.ledger.read(|state| query::member(state, requester))?;
-        let name = member.filter(|_| services.is_private()).map(|member| member.name);
-        consent::check(&services.native_settings.allow, &services.account(), &node.account, name.as_ref())
+        let member = member.filter(|_| services.is_private());
+        consent::check(&services.native_settings.allow, &services.account(), &node.account, member.as_ref())
     }
 
     pub(super) async fn run_native(
