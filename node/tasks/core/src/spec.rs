@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::Purpose;
 use mesh30k_ledger::types::Skill;
@@ -358,7 +359,22 @@ impl TaskSpec {
             Program::Agent(_) if secrets.is_empty() => {}
             Program::Agent(_) => return Err(SpecError::AgentArguments),
         }
-        self.parts.iter().try_for_each(|part| match &program {
+        // A job copies all shared settings, so build it only for the parts that come closest to its limits.
+        let largest = self.parts.iter().max_by_key(|part| encode(&(&part.args, &part.mounts)).len());
+        let most_mounts = self.parts.iter().max_by_key(|part| part.mounts.len());
+        largest.into_iter().chain(most_mounts).try_for_each(|part| self.check_part(&program, part))?;
+        if let Program::Wasm(WasmProgram { args, env, mounts, .. })
+        | Program::Native(NativeProgram { args, env, mounts, .. }) = &mut program
+        {
+            *args = args.iter().take(1).map(|command| format!("{command:.1}")).collect();
+            env.clear();
+            mounts.clear();
+        }
+        self.parts.iter().try_for_each(|part| self.check_part(&program, part))
+    }
+
+    fn check_part(&self, program: &Program, part: &PartSpec) -> Result<(), SpecError> {
+        match program {
             Program::Wasm(program) => Ok(program.job(part).check()?),
             Program::Native(_) if self.options.prepaid.is_some() => Err(SpecError::PrepaidNative),
             Program::Native(_) if self.options.verify == Some(Verify::Always) => Err(SpecError::VerifiedNative),
@@ -369,7 +385,7 @@ impl TaskSpec {
                 Err(SpecError::AgentInput(part.stdin.size))
             }
             Program::Agent(_) => Ok(()),
-        })
+        }
     }
 }
 

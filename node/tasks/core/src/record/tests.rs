@@ -4,6 +4,7 @@ use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::JobError;
 use mesh30k_types::output::Exit;
 use mesh30k_types::test_support::{context, key};
 
@@ -11,7 +12,7 @@ use super::*;
 use crate::funds::{EscrowSize, Need, Step};
 use crate::order::Slot;
 use crate::schedule::CandidateId;
-use crate::spec::{AgentQuery, PartSpec, Program, TaskOptions, TaskSpec};
+use crate::spec::{AgentQuery, NativeProgram, PartSpec, Program, SpecError, TaskOptions, TaskSpec};
 use crate::status::PartRun;
 
 const AT: TimeMs = TimeMs(1);
@@ -273,4 +274,18 @@ fn endless_interruptions_do_not_grow_the_journal() {
         }
     }
     assert_eq!(stored, 2 * usize::from(parts::STORED_PLACEMENTS_MAX));
+}
+
+/// Copying the shared arguments for each part would take many minutes.
+#[test]
+fn checking_a_task_takes_linear_time() {
+    let mut spec = submission().spec;
+    spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned(); 25_000], ..NativeProgram::default() });
+    spec.parts = vec![spec.parts[0].clone(); 100_000];
+    spec.parts[5].args = vec!["a".repeat(100)];
+    assert_eq!(spec.check(), Ok(()));
+    spec.parts[7].args = vec!["a".repeat(10_000)];
+    assert!(matches!(spec.check(), Err(SpecError::Job(JobError::TooLarge(_)))));
+    spec.parts[7].args = vec!["\0".to_owned()];
+    assert_eq!(spec.check(), Err(SpecError::Job(JobError::Text)));
 }
