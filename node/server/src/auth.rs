@@ -5,7 +5,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::body::{Body, HttpBody as _};
+use axum::body::{Body, Bytes, HttpBody as _, to_bytes};
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method};
 use axum::middleware::Next;
@@ -178,7 +178,7 @@ pub(super) async fn authorize(
         return Err(ApiError::unauthorized(REVOKED));
     }
     if response.body().size_hint().exact().is_some() {
-        return Ok(response);
+        return guard_buffer(response, share).await;
     }
     let revoked = auth.revoked(headers, scope).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
@@ -192,6 +192,27 @@ pub(super) async fn authorize_tool(
 ) -> Result<Response, ApiError> {
     auth.check(&request)?;
     Ok(next.run(request).await)
+}
+
+/// A complete response body. The connection drops it once the last byte is written.
+struct GuardedBuffer {
+    bytes: Bytes,
+    _share: Arc<Share>,
+}
+
+impl AsRef<[u8]> for GuardedBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Charges a response that is in memory to `share`, and holds that until the response is sent.
+async fn guard_buffer(response: Response, share: Arc<Share>) -> Result<Response, ApiError> {
+    let (parts, body) = response.into_parts();
+    let bytes = to_bytes(body, usize::MAX).await.map_err(|_| ApiError::broken())?;
+    share.charge(bytes.len())?;
+    let guarded = Bytes::from_owner(GuardedBuffer { bytes, _share: share });
+    Ok(Response::from_parts(parts, Body::from(guarded)))
 }
 
 /// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look complete.
@@ -382,5 +403,22 @@ mod tests {
         assert!(streams[0].try_next().now_or_never().is_none());
         auth.tokens.log_out(None).unwrap();
         assert!(streams[0].try_next().await.is_err());
+    }
+
+    #[tokio::test]
+    async fn unread_responses_count_against_their_token() {
+        let shares = Shares::default();
+        let content = Bytes::from(vec![0_u8; 100 << 20]);
+        let respond = |token: u8| {
+            let share = shares.admit(Some(Hash([token; 32])), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+            guard_buffer(Response::new(Body::from(content.clone())), share)
+        };
+        let _unsent = respond(0).await.unwrap();
+        // Hyper drops the body as soon as it has queued the chunk.
+        let queued = respond(0).await.unwrap().into_body().into_data_stream().try_next().await.unwrap();
+        assert_eq!(respond(0).await.unwrap_err().0.status, 503);
+        respond(1).await.unwrap();
+        drop(queued);
+        respond(0).await.unwrap();
     }
 }

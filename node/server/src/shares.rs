@@ -4,8 +4,12 @@
 //! places as remain free (a dynamic threshold), so a few greedy callers leave room for the next one.
 //!
 //! Request bodies are bounded in bytes, for each caller and in total. A request waits for room before its body is read.
+//!
+//! Memory whose size is known only later, such as that of a response, has a second budget. A request that exceeds it
+//! is refused, because it would keep its memory while it waited.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use mesh30k_api::permissions::Scope;
@@ -19,6 +23,11 @@ const CALLER_BYTES_MAX: usize = 80 << 20;
 /// The same for the largest task specification.
 const JOB_CALLER_BYTES_MAX: usize = 192 << 20;
 const TOTAL_BYTES_MAX: usize = 512 << 20;
+/// The limits of the second budget.
+pub(super) const CALLER_CHARGED_BYTES_MAX: usize = 256 << 20;
+const TOTAL_CHARGED_BYTES_MAX: usize = 768 << 20;
+/// The number of connections bounds charges up to this size, so they are never refused.
+const SMALL_CHARGE_BYTES: usize = 64 << 10;
 /// The number of requests bounds bodies up to this size, so they never wait behind large ones.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 
@@ -43,6 +52,7 @@ pub(super) struct Shares {
 struct Holding {
     places: BTreeMap<Pool, usize>,
     bytes: Arc<Semaphore>,
+    charged_bytes: usize,
 }
 
 /// One request's place and bytes. Dropping it returns them.
@@ -53,6 +63,7 @@ pub(super) struct Share {
     bytes: Arc<Semaphore>,
     bytes_max: usize,
     kept: OnceLock<ReservedBytes>,
+    charged_bytes: AtomicUsize,
 }
 
 /// Bytes from the caller's budget and from the total. A small body has none.
@@ -85,11 +96,20 @@ impl Shares {
             )));
         }
         let bytes_max = if scope == Some(Scope::Jobs) { JOB_CALLER_BYTES_MAX } else { CALLER_BYTES_MAX };
-        let unused = || Holding { places: BTreeMap::new(), bytes: Arc::new(Semaphore::new(bytes_max)) };
+        let unused =
+            || Holding { places: BTreeMap::new(), bytes: Arc::new(Semaphore::new(bytes_max)), charged_bytes: 0 };
         let holding = holdings.entry(holder).or_insert_with(unused);
         holding.places.insert(pool, held + 1);
         let bytes = Arc::clone(&holding.bytes);
-        Ok(Arc::new(Share { shares: self.clone(), holder, pool, bytes, bytes_max, kept: OnceLock::new() }))
+        Ok(Arc::new(Share {
+            shares: self.clone(),
+            holder,
+            pool,
+            bytes,
+            bytes_max,
+            kept: OnceLock::new(),
+            charged_bytes: AtomicUsize::new(0),
+        }))
     }
 
     fn holdings(&self) -> MutexGuard<'_, BTreeMap<Holder, Holding>> {
@@ -116,6 +136,27 @@ impl Share {
         Ok(ReservedBytes(vec![own, total]))
     }
 
+    /// Takes `bytes` from the second budget until the request ends.
+    pub(super) fn charge(&self, bytes: usize) -> Result<(), ApiError> {
+        if bytes <= SMALL_CHARGE_BYTES {
+            return Ok(());
+        }
+        let mut holdings = self.shares.holdings();
+        let total_bytes: usize = holdings.values().map(|holding| holding.charged_bytes).sum();
+        let holding = holdings.get_mut(&self.holder).ok_or_else(ApiError::broken)?;
+        let free_bytes = (CALLER_CHARGED_BYTES_MAX - holding.charged_bytes).min(TOTAL_CHARGED_BYTES_MAX - total_bytes);
+        if bytes > free_bytes {
+            let problem = format!("this request needs {bytes} bytes of memory, but its caller has {free_bytes} left");
+            return Err(match self.holder {
+                Some(_) => ApiError::unavailable(format!("{problem}; read the earlier responses, and retry later")),
+                None => ApiError::unauthorized(format!("{problem}; send a token")),
+            });
+        }
+        holding.charged_bytes += bytes;
+        self.charged_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
     /// Keeps the `bytes` that the body really has, and returns the rest.
     pub(super) fn keep(&self, mut reserved: ReservedBytes, bytes: usize) {
         for permit in &mut reserved.0 {
@@ -130,6 +171,7 @@ impl Drop for Share {
     fn drop(&mut self) {
         let mut holdings = self.shares.holdings();
         let Some(holding) = holdings.get_mut(&self.holder) else { return };
+        holding.charged_bytes -= self.charged_bytes.load(Ordering::Relaxed);
         holding.places.entry(self.pool).and_modify(|held| *held = held.saturating_sub(1));
         if holding.places.values().all(|held| *held == 0) {
             holdings.remove(&self.holder);

@@ -13,6 +13,7 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::{Exit, OutputIndex};
+use tokio::sync::Semaphore;
 
 use crate::ledger::blocking;
 use crate::problem::ApiError;
@@ -22,6 +23,9 @@ use crate::problem::ApiError;
 const SETTLE_WAIT_MS: u64 = 20_000;
 /// Maximum length of the agent's error message in a failure reason.
 const STDERR_CHARS_MAX: usize = 1_000;
+/// Maximum number of results that are read at once. A result counts against its caller only once it is a response.
+const READS_MAX: usize = 4;
+static READS: Semaphore = Semaphore::const_new(READS_MAX);
 
 /// How a program ended, its stdout and stderr, and its output files.
 type Archive = (Exit, [Vec<u8>; 2], BTreeMap<String, Content>);
@@ -48,7 +52,8 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
 
 async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError> {
     let lease = task.output(0).await?;
-    let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
+    let permit = READS.acquire().await.map_err(|_| ApiError::broken())?;
+    let (archive, _permit) = blocking(move || (File::open(lease.path()).and_then(read_archive), permit)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
     // A result from the cache has no run.
     let run = task.parts(0, 1).into_iter().find_map(|part| part.result?.run);
