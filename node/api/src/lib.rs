@@ -35,6 +35,7 @@ pub mod heal;
 pub mod health;
 pub mod holds;
 pub mod jobs;
+pub mod json;
 pub mod live;
 pub mod market;
 pub mod members;

@@ -16,16 +16,21 @@ use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
+use mesh30k_api::json::count_values;
 use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::ApiError;
 use super::server::BODY_BYTES_MAX;
-use super::shares::Share;
+use super::shares::{CALLER_CHARGED_BYTES_MAX, Share};
 
 /// Maximum duration of a long poll.
 const WAIT_MS_MAX: u64 = 60_000;
+/// The estimated memory of a parsed JSON value, apart from its text.
+const VALUE_BYTES: usize = 64;
+/// It leaves 41 values for each of a task's 100,000 parts.
+const VALUES_MAX: usize = CALLER_CHARGED_BYTES_MAX / VALUE_BYTES;
 
 /// A JSON request body of at most `BYTES_MAX` bytes. Requiring the JSON content type prevents CSRF, because browsers send
 /// that type cross-origin only after a CORS preflight.
@@ -78,12 +83,24 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;
         if let Some((share, reserved)) = share.zip(reserved) {
             share.keep(reserved, bytes.len());
+            charge_values(&share, &bytes)?;
         }
         match serde_json::from_slice(&bytes) {
             Ok(body) => Ok(Self(body)),
             Err(error) => Err(ApiError::bad_request(format!("invalid JSON body: {error}"))),
         }
     }
+}
+
+/// Charges the memory that parsing `json` will take.
+fn charge_values(share: &Share, json: &[u8]) -> Result<(), ApiError> {
+    let values = count_values(json);
+    if values > VALUES_MAX {
+        return Err(ApiError::too_large(format!(
+            "the request body has {values} JSON values, but the limit is {VALUES_MAX}; split the request"
+        )));
+    }
+    share.charge(values * VALUE_BYTES)
 }
 
 fn is_json(headers: &HeaderMap) -> bool {
@@ -177,4 +194,20 @@ impl<T: JsonSchema> OperationInput for Segment<T> {
 /// Decodes the hexadecimal value of the request field `field`.
 pub(super) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
     hex::decode(text).map_err(|error| ApiError::bad_request(format!("`{field}` is not hexadecimal: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shares::{Pool, Shares};
+
+    #[tokio::test]
+    async fn body_of_tiny_values_is_refused_before_it_is_parsed() {
+        let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
+        let json = format!("[{}0]", "0,".repeat(VALUES_MAX));
+        let request = Request::post("/").header("content-type", "application/json").extension(share);
+        let request = request.body(axum::body::Body::from(json)).unwrap();
+        let parsed = Body::<Vec<u8>, { 64 << 20 }>::from_request(request, &()).await;
+        assert_eq!(parsed.err().unwrap().0.status, 413);
+    }
 }

@@ -3,9 +3,11 @@
 //! Models and clients often send a value in the wrong JSON type. Where only one reading is possible, accepting it saves
 //! the model a failed call. A value that already has the right type is never changed.
 
+use mesh30k_api::json::count_values;
 use rmcp::model::JsonObject;
 use serde_json::Value;
 
+use super::transport::{check_values, parse_bounded};
 use crate::error::ToolError;
 
 /// Returns `arguments` in the types of the object schema `schema`. The error names the argument that does not fit.
@@ -56,6 +58,10 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
         }
         ("object", Value::Object(fields)) => object(fields, schema, &format!("{name}.")),
         ("array", Value::Array(items)) => {
+            if schema["items"]["type"] != "string" {
+                let encoded = items.iter().filter_map(Value::as_str);
+                check_values(encoded.map(|text| count_values(text.as_bytes())).sum()).map_err(ToolError::new)?;
+            }
             let item = |(index, item)| convert(item, &schema["items"], &format!("{name}[{index}]"));
             items.into_iter().enumerate().map(item).collect()
         }
@@ -68,9 +74,9 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
 fn decoded(value: Value, wanted: &str) -> Value {
     let parsed = match (wanted, value.as_str()) {
         ("string", _) | (_, None) => None,
-        ("boolean", Some(text)) => serde_json::from_str(&text.to_lowercase()).ok(),
-        ("array", Some(text)) => serde_json::from_str(text).ok().filter(Value::is_array),
-        (_, Some(text)) => serde_json::from_str(text).ok(),
+        ("boolean", Some(text)) => parse_bounded(text.to_lowercase().as_bytes()).ok(),
+        ("array", Some(text)) => parse_bounded(text.as_bytes()).ok().filter(Value::is_array),
+        (_, Some(text)) => parse_bounded(text.as_bytes()).ok(),
     };
     parsed.unwrap_or(value)
 }
@@ -132,5 +138,16 @@ mod tests {
         ] {
             assert!(coerced(&arguments).unwrap_err().starts_with(error), "{arguments}");
         }
+    }
+
+    #[test]
+    fn json_in_strings_cannot_exceed_the_limit_on_values() {
+        let file = json!({ "text": "", "unknown": vec![0; 20_000] });
+        let text = file.to_string();
+        coerced(&json!({ "files": [text], "words": [text, text] })).unwrap();
+        coerced(&json!({ "files": [text, text] })).unwrap_err();
+        let both = json!([file, file]).to_string();
+        coerced(&json!({ "files": both })).unwrap_err();
+        assert!(parse_bounded(both.as_bytes()).unwrap_err().is_data());
     }
 }

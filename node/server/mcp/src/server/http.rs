@@ -27,8 +27,13 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
         let reason = format!("the message is incomplete, or exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
         return (StatusCode::PAYLOAD_TOO_LARGE, reason).into_response();
     };
-    // `rmcp` answers broken JSON with a parse error.
-    let message = transport::parse(&bytes).unwrap_or_default();
+    let message = match transport::parse(&bytes) {
+        Ok(message) => message,
+        // Any JSON fits a `Value`, so only the limit causes a data error.
+        Err(error) if error.is_data() => return (StatusCode::PAYLOAD_TOO_LARGE, error.to_string()).into_response(),
+        // `rmcp` answers broken JSON with a parse error.
+        Err(_) => Value::Null,
+    };
     let body = if message.is_null() { Body::from(bytes) } else { Body::from(message.to_string()) };
     if message["method"] == "notifications/cancelled" {
         call_key(&head.headers, &message["params"]["requestId"]).into_iter().for_each(|key| calls.cancel(key));

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::fd::AsFd;
 
+use mesh30k_api::json::count_values;
 use mesh30k_runtime::supervise::spawn;
 use rmcp::model::{ClientJsonRpcMessage, RequestId, ServerJsonRpcMessage};
 use rmcp::transport::Transport;
@@ -16,12 +17,29 @@ use tokio::task::JoinHandle;
 
 /// Maximum size of a client's message.
 pub const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// Maximum number of JSON values in a message. It leaves eight for each of a program's 4,096 files.
+const VALUES_MAX: usize = 32_768;
+
+/// Refuses a number of JSON values that would take too much memory.
+pub(super) fn check_values(values: usize) -> serde_json::Result<()> {
+    if values <= VALUES_MAX {
+        return Ok(());
+    }
+    let reason = format!("the message has {values} JSON values, but the limit is {VALUES_MAX}; send data as text");
+    Err(serde::de::Error::custom(reason))
+}
+
+/// Parses a client's JSON, unless it has too many values.
+pub(super) fn parse_bounded(json: &[u8]) -> serde_json::Result<Value> {
+    check_values(count_values(json))?;
+    serde_json::from_slice(json)
+}
 
 /// Parses a message. A tool call's `arguments` may be null, an empty string or list, or a string of JSON.
 pub(super) fn parse(bytes: &[u8]) -> serde_json::Result<Value> {
-    let mut message: Value = serde_json::from_slice(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
+    let mut message: Value = parse_bounded(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes))?;
     if let Some(arguments) = message.pointer_mut("/params/arguments") {
-        if let Some(decoded) = arguments.as_str().and_then(|text| serde_json::from_str(text).ok()) {
+        if let Some(decoded) = arguments.as_str().and_then(|text| parse_bounded(text.as_bytes()).ok()) {
             *arguments = decoded;
         }
         if arguments.is_null() || *arguments == "" || arguments.as_array().is_some_and(Vec::is_empty) {
