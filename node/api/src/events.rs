@@ -55,6 +55,9 @@ pub struct PlanRequest {
     /// Makes the action a context switch, and gives the size of the files that hosts must fetch before T.
     #[serde(default)]
     pub context_bytes: Option<u64>,
+    /// Fills in `selected` in the answer.
+    #[serde(default)]
+    pub list_selected: bool,
 }
 
 /// What a planned event does.
@@ -93,6 +96,9 @@ pub struct PlanAnswer {
     pub needs_us: i64,
     /// Predicted share of on-time agents as a function of lead time, shortest lead time first.
     pub curve: Vec<CurvePoint>,
+    /// All selected agents, if the request has `list_selected`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub selected: Vec<SelectedAgent>,
     /// The selected agents, unless the filters alone select them. This field and those below belong in the event.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub agents: Vec<AgentId>,
@@ -122,6 +128,14 @@ impl PlanAnswer {
             event.set_timeout(PROGRAM_TIMEOUT_US);
         }
     }
+}
+
+/// An agent that a planned event selects.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SelectedAgent {
+    pub agent: AgentId,
+    /// The class at the time of planning.
+    pub class: AgentClass,
 }
 
 /// One point of the prediction curve: a lead time and the share of agents ready at T.

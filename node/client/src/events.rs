@@ -181,6 +181,7 @@ impl EventRequest {
             minimum: self.minimum,
             context_bytes: self.context.as_ref().map(|context| context.bytes),
             sample: self.sample,
+            list_selected: false,
         }
     }
 
@@ -228,6 +229,11 @@ impl EventRequest {
 /// Fails if the request fails or the node cannot plan the event.
 pub fn plan(client: &ApiClient, order: &EventRequest) -> Result<PlanAnswer, EventsError> {
     Ok(client.post("/v1/events/plan", &order.request())?)
+}
+
+/// Like [`plan`], and lists all selected agents with their classes.
+pub(crate) fn plan_with_agents(client: &ApiClient, order: &EventRequest) -> Result<PlanAnswer, EventsError> {
+    Ok(client.post("/v1/events/plan", &PlanRequest { list_selected: true, ..order.request() })?)
 }
 
 /// Plans, signs and starts an event. The wallet's key must be an operator key or a session key.
@@ -404,6 +410,7 @@ mod tests {
             feasible,
             needs_us: 900_000,
             curve: Vec::new(),
+            selected: Vec::new(),
             agents: Vec::new(),
             programs: 0,
             names: Vec::new(),

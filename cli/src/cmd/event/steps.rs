@@ -48,7 +48,7 @@ pub(super) fn run(session: &Session, key: &str, mode: Mode, order: &EventRequest
     let noted = if missed == 0 { String::new() } else { format!(", {missed} below the threshold") };
     out.line(format!("{}: {} steps{noted}", result.state, result.steps.len()));
     let client = session.client()?;
-    for id in result.steps.iter().filter(|step| step.reach == "agents").filter_map(|step| step.event) {
+    for id in result.steps.iter().filter(|step| step.reach == "agents").flat_map(|step| step.events.iter().copied()) {
         out.line("");
         write_action(&mut out, &events::show(&client, id)?, events::agents(&client, id)?.as_deref());
     }
@@ -65,7 +65,7 @@ fn sentence(step: &StepRow) -> String {
     let reach = &step.reach;
     let counted = if reach == "agents" { "acted" } else { "reachable" };
     let classes = classes.join(",");
-    if step.event.is_none() {
+    if step.events.is_empty() {
         return format!("{reach:<8} {classes:<10} the mesh has no agents of these classes");
     }
     format!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_api::events::{CurvePoint, PlanAnswer, PlanRequest, Purpose};
+use mesh30k_api::events::{CurvePoint, PlanAnswer, PlanRequest, Purpose, SelectedAgent};
 use mesh30k_arrival_core::event::{
     ALL_AGENTS_PPM, ClassSet, DEFAULT_CONFIDENCE_PPM, Event, HIT_GRID_MS, MAX_DIRECT_HOSTS, MINIMUM_LEAD_US,
     ParentMachine, PlanInputs, Strategy, plan,
@@ -55,6 +55,7 @@ impl Orchestrator {
 
         let hit_ppm = |lead_us| ppm(inputs.predicted_hit(&report, lead_us));
         let point = |lead_ms: u32| CurvePoint { lead_ms, hit_ppm: hit_ppm(i64::from(lead_ms) * 1_000) };
+        let listed = selected.iter().filter(|_| request.list_selected);
         Ok(PlanAnswer {
             now_us: now.0,
             earliest_us: earliest.0,
@@ -65,6 +66,7 @@ impl Orchestrator {
             feasible: target >= earliest,
             needs_us,
             curve: if probed.is_empty() { Vec::new() } else { HIT_GRID_MS.map(point).to_vec() },
+            selected: listed.map(|agent| SelectedAgent { agent: agent.id, class: agent.class }).collect(),
             agents: selection.agents.clone(),
             names: names(params, &selected),
             classes: selection.classes,

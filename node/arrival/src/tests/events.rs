@@ -101,6 +101,10 @@ async fn margin_shifts_plan_and_dead_host_stays_enrolled() {
     assert!((2_000_000..4_000_000).contains(&moved_us), "a 3 s hold margin moved the plan by {moved_us} us");
     trio.rules.lock().unwrap().params = ArrivalParams::from_ledger(990_000, 0);
 
+    let listing = PlanRequest { list_selected: true, ..PlanRequest::default() };
+    let listed = trio.nodes[0].plan(&listing, Directory::default()).await.unwrap();
+    assert_eq!((listed.selected.len() as u64, after.selected.len()), (AGENTS, 0));
+
     trio.kill(3);
     let drawn = PlanRequest { sample: Some(AGENTS as u32), ..PlanRequest::default() };
     let drawn = trio.nodes[0].plan(&drawn, Directory::default()).await.unwrap().agents;

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use mesh30k_api::events::{EventReport, Recipient};
+use mesh30k_api::events::{EventReport, Recipient, SelectedAgent};
 use mesh30k_arrival_core::event::{
-    CLASSES, Cascade, CascadeForm, CascadeNext, CascadeStep, ClassSet, EventId, EventKind, QuestionKind, Reach,
-    StepResult, class_index,
+    CLASSES, Cascade, CascadeForm, CascadeNext, CascadeStep, ClassSet, DEFAULT_CONFIDENCE_PPM, EventId, EventKind,
+    MAX_NAMED_AGENTS, QuestionKind, Reach, StepResult, class_index,
 };
 use mesh30k_ledger::types::{AgentClass, AgentId};
 use serde::Serialize;
@@ -35,8 +35,8 @@ pub struct StepRow {
     pub threshold_ppm: u32,
     /// True if the threshold was reached.
     pub reached: bool,
-    /// The step's event. `None` if the mesh has no agents of the step's classes.
-    pub event: Option<EventId>,
+    /// The step's events: none if the mesh has no agents of its classes, and several if one event cannot list them all.
+    pub events: Vec<EventId>,
 }
 
 /// Result of a multi-step cascade.
@@ -71,35 +71,34 @@ pub fn cascade<E: From<OperationError>>(
         classes => ClassSet::of(classes),
     };
     // A step may be empty, but a cascade that selects nobody is refused.
-    let plan = events::plan(wallet.client(), order).map_err(OperationError::Event)?;
+    let plan = events::plan_with_agents(wallet.client(), order).map_err(OperationError::Event)?;
     let order = &EventRequest { capabilities: plan.capabilities.names().map(str::to_owned).collect(), ..order.clone() };
     let mut machine = Cascade::new(form, classes);
     let mut result = CascadeResult { form, state: String::new(), reached: false, steps: Vec::new(), report: None };
-    let mut called = Called::default();
+    // A program's class is measured, so it may change between two steps. Its class at the start decides its turn.
+    let has_fixed_turns = form == CascadeForm::PriorityFirst && (plan.programs > 0 || order.sample.is_some());
     loop {
         let step = match machine.current() {
             CascadeNext::Next(step) => step,
             CascadeNext::Stopped => break "stopped".clone_into(&mut result.state),
             CascadeNext::Done => break "done".clone_into(&mut result.state),
         };
-        let started = match start(wallet, order, &step, &called) {
-            Err(error) if is_no_match(&error) => None,
-            started => started.map_err(OperationError::Event)?,
+        let reports = if has_fixed_turns {
+            let starts = batches(&plan.selected, step.classes).into_iter().map(|ids| start_listed(wallet, order, &ids));
+            wait_in_turn(starts, wait)?
+        } else {
+            wait_in_turn([start(wallet, order, &step).map(Some)], wait)?
         };
-        if form == CascadeForm::PriorityFirst {
-            called.record(&step, started.as_ref());
-        }
-        let report = started.map(wait).transpose()?;
-        let (enrolled, ready) = report.as_ref().map_or((0, 0), |report| counts(&step, report));
+        let enrolled = reports.iter().map(|report| report.selected).sum();
+        let ready = reports.iter().map(|report| count_ready(&step, report)).sum();
         machine.on_result(enrolled, ready);
         if let Some(over) = machine.results().last() {
-            let row = row(over, report.as_ref().map(|report| report.event));
+            let row = row(over, reports.iter().map(|report| report.event).collect());
             on_step(&row);
             result.steps.push(row);
         }
-        let is_cancelled = report.as_ref().is_some_and(|report| report.state == "cancelled");
-        result.report = report.or(result.report);
-        if is_cancelled {
+        result.report = reports.into_iter().next_back().or(result.report);
+        if result.report.as_ref().is_some_and(is_cancelled) {
             "stopped".clone_into(&mut result.state);
             return Ok(result);
         }
@@ -108,69 +107,74 @@ pub fn cascade<E: From<OperationError>>(
     Ok(result)
 }
 
-/// The agents of earlier steps. A program's class is measured, so it may change between two steps.
-#[derive(Default)]
-struct Called {
-    agents: BTreeSet<AgentId>,
-    /// The classes whose steps called nobody but `agents`. Any other agent in them has missed its turn.
-    classes: Vec<AgentClass>,
-}
-
-impl Called {
-    fn record(&mut self, step: &CascadeStep, started: Option<&Started>) {
-        let listed = started.map(|started| &started.plan.agents);
-        if listed.is_none_or(|agents| !agents.is_empty()) {
-            self.agents.extend(listed.into_iter().flatten().copied());
-            self.classes.extend(classes_of(step.classes));
+/// Waits for each event before it takes the next from `starts`. Skips empty events, and stops at a cancelled one.
+fn wait_in_turn<E: From<OperationError>>(
+    starts: impl IntoIterator<Item = Result<Option<Started>, EventsError>>,
+    wait: &dyn Fn(Started) -> Result<EventReport, E>,
+) -> Result<Vec<EventReport>, E> {
+    let mut reports: Vec<EventReport> = Vec::new();
+    for started in starts {
+        let started = match started {
+            Err(error) if is_no_match(&error) => None,
+            started => started.map_err(OperationError::Event)?,
+        };
+        reports.extend(started.map(wait).transpose()?);
+        if reports.last().is_some_and(is_cancelled) {
+            break;
         }
     }
+    Ok(reports)
 }
 
-/// Starts the step's event, unless earlier steps have `called` all its agents.
-fn start(
+fn is_cancelled(report: &EventReport) -> bool {
+    report.state == "cancelled"
+}
+
+/// Splits the agents of `classes` into lists that each fit into one event.
+fn batches(selected: &[SelectedAgent], classes: ClassSet) -> Vec<BTreeSet<AgentId>> {
+    let agents: Vec<AgentId> = selected.iter().filter(|it| classes.contains(it.class)).map(|it| it.agent).collect();
+    agents.chunks(MAX_NAMED_AGENTS).map(|batch| batch.iter().copied().collect()).collect()
+}
+
+/// Starts an event for the agents of `batch` that still match `order`, in whichever class they are now.
+fn start_listed(
     wallet: &Wallet,
     order: &EventRequest,
-    step: &CascadeStep,
-    called: &Called,
+    batch: &BTreeSet<AgentId>,
 ) -> Result<Option<Started>, EventsError> {
+    // The node refuses an event that names a detached agent.
+    let any_class = EventRequest { classes: classes_of(ClassSet::MACHINES), sample: None, ..order.clone() };
+    let current = events::plan_with_agents(wallet.client(), &any_class)?.selected;
+    listed_request(order, batch, &current).map(|listed| events::start(wallet, &listed)).transpose()
+}
+
+/// Addresses `order` to the agents that are in both `batch` and `current`, if there are any.
+fn listed_request(order: &EventRequest, batch: &BTreeSet<AgentId>, current: &[SelectedAgent]) -> Option<EventRequest> {
+    let remaining = current.iter().map(|it| it.agent).filter(|agent| batch.contains(agent));
+    let to: Vec<Recipient> = remaining.map(Recipient::Id).collect();
+    // By default, T would wait for the slowest of the listed agents.
+    let usual_ppm = order.to.is_empty().then_some(DEFAULT_CONFIDENCE_PPM);
+    let confidence_ppm = order.confidence_ppm.or(usual_ppm);
+    (!to.is_empty()).then(|| EventRequest { to, confidence_ppm, classes: Vec::new(), sample: None, ..order.clone() })
+}
+
+/// Starts the step's event for the agents that are in its classes now.
+fn start(wallet: &Wallet, order: &EventRequest, step: &CascadeStep) -> Result<Started, EventsError> {
     let mut order = EventRequest { classes: classes_of(step.classes), reach: step.reach, ..order.clone() };
     if step.reach != Reach::Agents {
         // These steps only check the tree. As questions, they cannot call a program.
         order.kind = EventKind::Ask;
         order.payload = QuestionKind::State.name().into();
         order.timeout = Some(CONFIRM_WITHIN);
-        return events::start(wallet, &order).map(Some);
     }
-    if called.classes.is_empty() {
-        return events::start(wallet, &order).map(Some);
-    }
-    // The agents that an earlier sample left out have not missed their turn.
-    let with_earlier = order.sample.is_none().then(|| [called.classes.as_slice(), order.classes.as_slice()].concat());
-    for classes in with_earlier.into_iter().chain([order.classes.clone()]) {
-        let mut candidate = EventRequest { classes, ..order.clone() };
-        let listed = events::plan(wallet.client(), &candidate)?.agents;
-        if listed.is_empty() {
-            continue;
-        }
-        if !called.agents.is_empty() {
-            candidate.classes.clear();
-            candidate.to =
-                listed.into_iter().filter(|agent| !called.agents.contains(agent)).map(Recipient::Id).collect();
-            if candidate.to.is_empty() {
-                return Ok(None);
-            }
-        }
-        return events::start(wallet, &candidate).map(Some);
-    }
-    events::start(wallet, &order).map(Some)
+    events::start(wallet, &order)
 }
 
-const fn counts(step: &CascadeStep, report: &EventReport) -> (u64, u64) {
-    let ready = match step.reach {
+const fn count_ready(step: &CascadeStep, report: &EventReport) -> u64 {
+    match step.reach {
         Reach::Agents => report.acted.saturating_sub(report.failed),
         Reach::Clusters | Reach::Sectors => report.armed_by_target,
-    };
-    (report.selected, ready)
+    }
 }
 
 fn classes_of(set: ClassSet) -> Vec<AgentClass> {
@@ -179,7 +183,7 @@ fn classes_of(set: ClassSet) -> Vec<AgentClass> {
     classes
 }
 
-fn row(over: &StepResult, event: Option<EventId>) -> StepRow {
+fn row(over: &StepResult, events: Vec<EventId>) -> StepRow {
     let reach = match over.step.reach {
         Reach::Agents => "agents",
         Reach::Clusters => "clusters",
@@ -193,6 +197,35 @@ fn row(over: &StepResult, event: Option<EventId>) -> StepRow {
         ready_ppm: over.ready_ppm,
         threshold_ppm: over.step.threshold_ppm,
         reached: over.reached,
-        event,
+        events,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_arrival_core::event::Strategy;
+
+    use super::*;
+
+    fn in_class(class: AgentClass, ids: std::ops::Range<u64>) -> Vec<SelectedAgent> {
+        ids.map(|id| SelectedAgent { agent: AgentId(id), class }).collect()
+    }
+
+    #[test]
+    fn agents_that_change_class_are_called_once_in_their_first_class() {
+        let order = EventRequest { sample: Some(10_000), ..EventRequest::cascade(Strategy::Hold) };
+        let at_start = [in_class(AgentClass::D, 0..5_000), in_class(AgentClass::A, 5_000..10_000)].concat();
+        // The classes have swapped, agent 0 has detached, and agent 10,000 is new.
+        let current = [in_class(AgentClass::A, 1..5_000), in_class(AgentClass::D, 5_000..10_001)].concat();
+        let mut called = Vec::new();
+        for class in [AgentClass::D, AgentClass::C, AgentClass::A] {
+            for batch in batches(&at_start, ClassSet::of(&[class])) {
+                let request = listed_request(&order, &batch, &current).unwrap();
+                assert!(request.to.len() <= MAX_NAMED_AGENTS && request.classes.is_empty() && request.sample.is_none());
+                assert!(listed_request(&order, &batch, &[]).is_none(), "an empty list would call everyone");
+                called.extend(request.to);
+            }
+        }
+        assert_eq!(called, Vec::from_iter((1..10_000).map(AgentId).map(Recipient::Id)));
     }
 }
