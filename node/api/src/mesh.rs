@@ -82,6 +82,8 @@ pub struct ClusterLayout {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct AgentRow {
     pub agent: AgentId,
+    /// The name given by the owner, if the agent is attached.
+    pub name: Option<AgentName>,
     pub class: AgentClass,
     /// The node that hosts the agent.
     pub host: NodeId,

@@ -189,6 +189,7 @@ fn list(session: &Session, query: &str) -> Result<Output> {
             let state = if row.frozen { "frozen" } else { row.state.as_str() };
             vec![
                 row.agent.to_string(),
+                or_dash(row.name),
                 row.class.to_string(),
                 row.cluster.to_string(),
                 row.host.to_string(),
@@ -199,7 +200,7 @@ fn list(session: &Session, query: &str) -> Result<Output> {
             ]
         })
         .collect();
-    out.table(&["agent", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 5, 6, 7], rows);
+    out.table(&["agent", "name", "class", "cluster", "node", "state", "score", "one-way", "work"], &[0, 6, 7, 8], rows);
     Ok(out)
 }
 

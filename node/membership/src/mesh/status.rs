@@ -127,6 +127,7 @@ impl MeshHandle {
         let record = view.get(agent.id);
         AgentRow {
             agent: agent.id,
+            name: record.and_then(|record| record.name),
             class: agent.class,
             host: agent.node,
             cluster: agent.cluster,

@@ -46,6 +46,7 @@ fn words_find_the_agents_of_another_member() {
     exits(&ana, 2, &attach(&format!("wordy --description {}", "x".repeat(513))), &["513", "512"]);
     assert!(ok(&ana, "mesh30k agent show ocr").contains("Reads scanned invoices"));
     assert!(ok(&ana, "mesh30k mesh agents secret").contains("diary@ana"));
+    assert!(ok(&ana, "mesh30k mesh agents").contains("diary"));
 
     ok(&ben, "for word in diary scanned; do until mesh30k mesh agents $word | grep -q @ana; do :; done; done");
     let table = ok(&ben, "mesh30k mesh agents read the secret invoice");
