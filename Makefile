@@ -48,7 +48,7 @@ test: build-tests verify ## check format, lints and rustdoc, run all tests, then
 	@# Flush the build output now, so that it does not delay the first nodes' writes.
 	@$(STAGE) sync sync
 	@# --tests skips building the examples, which clippy has checked. .config/nextest.toml explains the thread count.
-	@$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((2 * $(CPUS)))
+	@$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((3 * $(CPUS)))
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
