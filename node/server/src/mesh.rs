@@ -6,7 +6,7 @@ use mesh30k_api::mesh::{AgentRow, FoundRow, HistoryAnswer, MeshLayout, MeshTree,
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Region, SectorId};
 use mesh30k_membership::mesh::{AgentFilter, StatisticsBy};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::{Capabilities, Query, Resolution, SortKey};
+use mesh30k_membership_core::registry::{Capabilities, Query, Record, Resolution, SortKey};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -22,7 +22,7 @@ const AGENT_ROWS_MAX: usize = 50_000;
 
 /// Default number of search results.
 pub(super) const FOUND_ROWS: usize = 10;
-pub(super) const FOUND_ROWS_MAX: usize = 10_000;
+const FOUND_ROWS_MAX: usize = 10_000;
 
 /// Query parameters of `GET /v1/mesh/find`.
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -109,11 +109,9 @@ pub(super) async fn find(
     let query = query(params)?;
     let mesh = &state.member()?.mesh;
     let Some(text) = text else { return Ok(Json(mesh.found(&query).await)) };
-    let n = query.n;
-    let capabilities = query.capabilities.union(Capabilities::ATTACHED);
-    let named = mesh.found(&Query { capabilities, n: FOUND_ROWS_MAX, ..query }).await;
-    let matches = |row: &FoundRow| row.name.is_some_and(|name| name.as_str().to_lowercase().contains(&text));
-    Ok(Json(named.into_iter().filter(matches).take(n).collect()))
+    let query = Query { capabilities: query.capabilities.union(Capabilities::ATTACHED), ..query };
+    let matches = |record: &Record| record.name.is_some_and(|name| name.as_str().to_lowercase().contains(&text));
+    Ok(Json(mesh.found_where(&query, matches).await))
 }
 
 /// Returns counts, scores and latencies for the whole mesh, per sector or per cluster.

@@ -7,7 +7,7 @@ use mesh30k_membership_core::registry::{Capabilities, Query, SortKey};
 use mesh30k_tasks_core::keywords::Keywords;
 
 use super::extract::Params;
-use super::mesh::{FOUND_ROWS, FOUND_ROWS_MAX};
+use super::mesh::FOUND_ROWS;
 use super::problem::ApiError;
 use super::state::ApiState;
 
@@ -19,7 +19,7 @@ pub(super) async fn agents(
     let rows_max = search.n.unwrap_or(FOUND_ROWS).min(SEARCH_ROWS_MAX);
     let keywords = search.words.as_deref().filter(|words| !words.trim().is_empty()).map(Keywords::of);
     let capabilities = search.skill.map_or(Capabilities(0), |skill| skill.capabilities()).union(Capabilities::ATTACHED);
-    let query = Query { capabilities, n: FOUND_ROWS_MAX, order: SortKey::Price, ..Query::default() };
+    let query = Query { capabilities, n: usize::MAX, order: SortKey::Price, ..Query::default() };
     let mut listed = member.mesh.found(&query).await;
     listed.retain(|row| row.name.is_some());
     let mut found = listed.len();

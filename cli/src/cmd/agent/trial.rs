@@ -7,7 +7,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use mesh30k_api::agents::{AttachedRow, TrialAnswer, TrialRequest};
 use mesh30k_api::councils::CouncilRequest;
-use mesh30k_client::operations::{FindRequest, find};
+use mesh30k_api::mesh::AgentRow;
+use mesh30k_client::operations::{FOUND_MAX, FindRequest, find};
 use mesh30k_client::{ApiClient, councils};
 use mesh30k_ledger::types::Capabilities;
 use mesh30k_plans_core::action::{Action, Hazard};
@@ -98,17 +99,24 @@ fn show_actions(owner: &ApiClient, row: &AttachedRow) -> Result<()> {
 
 /// Waits until the agent is listed in the registry, so that tasks can find it.
 pub(super) fn wait_listed(client: &ApiClient, row: &AttachedRow) -> Result<Readiness> {
-    let wanted = if row.on_event { Capabilities::ACTUATE } else { row.skill.capabilities() };
-    let capabilities = wanted.names().map(str::to_owned).collect();
-    let order = FindRequest { capabilities, n: Some(10_000), ..FindRequest::default() };
     for _ in 0..POLLS_MAX {
-        if find(client, &order)?.iter().any(|found| (found.agent, found.name) == (row.agent, Some(row.name))) {
+        if is_listed(client, row)? {
             return Ok(Readiness::Ready);
         }
         thread::sleep(POLL_INTERVAL);
     }
     note("The agent is not listed as active yet; see `mesh30k status`.");
     Ok(Readiness::Unlisted)
+}
+
+/// Searches only the agent's cluster, because the mesh may have more agents of this name than one search returns.
+fn is_listed(client: &ApiClient, row: &AttachedRow) -> Result<bool> {
+    let placed: Vec<AgentRow> = client.get(&format!("/v1/mesh/agents?agent={}", row.agent))?;
+    let Some(cluster) = placed.first().map(|placed| placed.cluster) else { return Ok(false) };
+    let wanted = if row.on_event { Capabilities::ACTUATE } else { row.skill.capabilities() };
+    let capabilities = wanted.names().map(str::to_owned).collect();
+    let order = FindRequest { capabilities, cluster: Some(cluster), n: Some(FOUND_MAX), ..FindRequest::default() };
+    Ok(find(client, &order)?.iter().any(|found| (found.agent, found.name) == (row.agent, Some(row.name))))
 }
 
 /// Runs one trial task, free of charge. The node discards any state that it saves.

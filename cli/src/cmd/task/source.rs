@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::tasks::{AgentQuery, NativeProgram, Program, TaskSpec};
 use mesh30k_client::ApiClient;
+use mesh30k_client::operations::{FOUND_MAX, FindRequest, find};
 use mesh30k_client::tasks::{agent_task, task, wasm_task};
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::Hash;
@@ -176,7 +177,10 @@ pub(super) fn missing_agent_hint(client: &ApiClient, program: &Program) -> Optio
     let Program::Agent(AgentQuery { name: Some(wanted), .. }) = program else { return None };
     let wanted = wanted.to_string();
     // The caller reports the node's refusal, with or without a hint.
-    let names = client.sellers(None).ok()?.into_iter().filter_map(|row| Some(row.name?.to_string()));
+    let cheapest = client.sellers(None).ok()?;
+    let by_name = FindRequest { name: Some(wanted.clone()), n: Some(FOUND_MAX), ..FindRequest::default() };
+    let namesakes = find(client, &by_name).ok()?;
+    let names = cheapest.into_iter().chain(namesakes).filter_map(|row| Some(row.name?.to_string()));
     match names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min() {
         Some((0, _)) => None,
         Some((1..=TYPING_ERRORS_MAX, name)) => Some(format!("Did you mean the agent `{name}`?")),

@@ -22,6 +22,7 @@ pub fn delegate(client: &ApiClient, wanted: &FindRequest, task: &mut TaskSpec) -
     let options = &mut task.options;
     let n = if name.is_none() && options.hosts.is_empty() && options.excluded_host.is_none() { 1 } else { FOUND_MAX };
     let mut wanted = FindRequest { n: Some(n), ..wanted.clone() };
+    wanted.name = name.map(|name| name.to_string()).or(wanted.name);
     wanted.capabilities.push(capability);
     let fits = |row: &FoundRow| (name.is_none() || row.name == name) && options.allows(row.host);
     let best = find(client, &wanted)?.into_iter().find(fits).ok_or(OperationError::NoMatchingAgent)?;

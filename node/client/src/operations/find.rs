@@ -3,19 +3,21 @@
 use mesh30k_api::mesh::FoundRow;
 use mesh30k_api::search::AgentSearch;
 use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AgentClass, Region, SectorId};
+use mesh30k_ledger::types::{AgentClass, ClusterId, Region, SectorId};
 
 use crate::market::escaped;
 use crate::{ApiClient, ClientError};
 
 /// The most results that a node returns for one search.
-pub(super) const FOUND_MAX: usize = 10_000;
+pub const FOUND_MAX: usize = 10_000;
 
 /// Filters and sort key of an agent search.
 #[derive(Clone, Debug, Default)]
 pub struct FindRequest {
     /// Names of the required capabilities. An agent must have all of them.
     pub capabilities: Vec<String>,
+    /// Text that the agent's name must contain, ignoring case.
+    pub name: Option<String>,
     /// Maximum number of results. `None` uses the node's default.
     pub n: Option<usize>,
     /// Maximum impedance score.
@@ -24,6 +26,7 @@ pub struct FindRequest {
     /// Region of the agent's host.
     pub region: Option<Region>,
     pub sector: Option<SectorId>,
+    pub cluster: Option<ClusterId>,
     /// An agent state such as `offline`, or `any`. Defaults to `active`.
     pub state: Option<String>,
     /// Selects only agents whose energy source is not the grid.
@@ -52,7 +55,7 @@ pub fn search_path(search: &AgentSearch) -> String {
 }
 
 impl ApiClient {
-    /// Lists the active attached agents, cheapest first.
+    /// Lists up to 10,000 active attached agents, cheapest first. To look for a name, use [`find`].
     pub fn sellers(&self, skill: Option<Skill>) -> Result<Vec<FoundRow>, ClientError> {
         let capabilities = ["attached".to_owned()].into_iter().chain(skill.map(|skill| skill.to_string())).collect();
         let sort = Some("price".to_owned());
@@ -66,11 +69,13 @@ impl FindRequest {
         let all = (!self.capabilities.is_empty()).then(|| self.capabilities.join(","));
         let fields = [
             text("capability", all),
+            self.name.as_deref().map(|name| format!("name={}", escaped(name))),
             text("n", self.n.map(|n| n.to_string())),
             text("max_score", self.max_score.map(|score| score.to_string())),
             text("class", self.class.map(|class| class.to_string())),
             text("region", self.region.map(|region| region.to_string())),
             text("sector", self.sector.map(|sector| sector.0.to_string())),
+            self.cluster.map(|cluster| format!("cluster={cluster}")),
             text("state", self.state.clone()),
             text("green", self.green.then(|| "true".to_owned())),
             text("sort", self.sort.clone()),
@@ -97,5 +102,8 @@ mod tests {
         let order =
             FindRequest { capabilities, n: Some(3), sector: Some(SectorId(4)), green: true, ..Default::default() };
         assert_eq!(order.path(), "/v1/mesh/find?capability=compute,in_fer&n=3&sector=4&green=true");
+        let cluster = Some(ClusterId { sector: SectorId(3), index: 2 });
+        let named = FindRequest { name: Some("a-b".to_owned()), cluster, ..FindRequest::default() };
+        assert_eq!(named.path(), "/v1/mesh/find?name=a%2Db&cluster=3-2");
     }
 }

@@ -9,7 +9,7 @@ mod find;
 
 pub use cascade::{CascadeResult, StepRow, cascade};
 pub use delegate::delegate;
-pub use find::{FindRequest, find, search_path};
+pub use find::{FOUND_MAX, FindRequest, find, search_path};
 
 use mesh30k_api::problem::NO_AGENTS_MATCH;
 

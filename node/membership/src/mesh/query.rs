@@ -6,7 +6,7 @@ use mesh30k_api::mesh::{FoundRow, StatisticsRow};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, ClusterId, Scope};
 use mesh30k_membership_core::agent_state::AgentState;
-use mesh30k_membership_core::registry::{Breadth, Query, Record, Search, Summary};
+use mesh30k_membership_core::registry::{Breadth, Query, Record, RegistryView, Search, Summary};
 
 use super::handle::MeshHandle;
 use super::status::word;
@@ -27,15 +27,19 @@ impl MeshHandle {
     ///
     /// In a large mesh, these are the best of the first sectors that have `query.n` matches.
     pub async fn found(&self, query: &Query) -> Vec<FoundRow> {
+        self.found_where(query, |_| true).await
+    }
+
+    /// Like [`Self::found`], but only agents that pass `accept` match and count towards `query.n`.
+    pub async fn found_where(&self, query: &Query, accept: impl Fn(&Record) -> bool + Send + Sync) -> Vec<FoundRow> {
         let search = Search { query: query.clone(), ..Search::default() };
-        let registry = self
-            .search(&search, &mut Breadth::Narrow, |registry| registry.find(query, self.now()).len() >= query.n)
-            .await;
+        let suffices = |registry: &RegistryView| registry.find_where(query, self.now(), &accept).len() >= query.n;
+        let registry = self.search(&search, &mut Breadth::Narrow, suffices).await;
         let roster = self.roster();
         let now = self.now();
         let owner = |record: &Record| roster.nodes.get(&record.host).map(|node| node.record.account);
         let state = |record: &Record| registry.state(record.agent, now).unwrap_or(record.state);
-        let records = registry.find(query, now);
+        let records = registry.find_where(query, now, &accept);
         records.iter().filter_map(|record| Some(found_row(record, owner(record)?, state(record)))).collect()
     }
 

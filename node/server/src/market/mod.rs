@@ -26,9 +26,6 @@ use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
 
-/// Maximum number of attached agents whose prices one request looks up.
-const AGENTS_MAX: usize = 10_000;
-
 type Answer<T> = Result<Json<T>, ApiError>;
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -81,7 +78,7 @@ async fn listing(
 /// Returns the prices of the active attached agents. A node that has not joined the mesh knows none.
 async fn agent_prices(state: &ApiState) -> AgentPrices {
     let Ok(member) = state.member() else { return AgentPrices::new() };
-    let attached = Query { capabilities: Capabilities::ATTACHED, n: AGENTS_MAX, ..Query::default() };
+    let attached = Query { capabilities: Capabilities::ATTACHED, n: usize::MAX, ..Query::default() };
     let rows = member.mesh.found(&attached).await.into_iter();
     rows.filter_map(|row| Some(((row.owner, row.name?.to_string()), row.price_uftns))).collect()
 }

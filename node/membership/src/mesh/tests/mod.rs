@@ -57,6 +57,10 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
         Some(all),
         "a node without a replica fetches the sector"
     );
+    let best = mesh30k_membership_core::registry::Query { n: 1, state: None, ..Default::default() };
+    let first = nodes[0].handle().found(&best).await[0].agent;
+    let others = nodes[0].handle().found_where(&best, |record| record.agent != first).await;
+    assert!(others.len() == 1 && others[0].agent != first, "the filter applies before the limit");
 
     let (term, dead) = agreed_coordinator(&nodes).unwrap();
     let position = nodes.iter().position(|node| node.handle().me() == dead).unwrap();
