@@ -10,6 +10,9 @@ use mesh30k_ledger::types::{BlockId, Hash, Height, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use serde::{Deserialize, Serialize};
 
+/// The `statements` in the signed terms of a forced recovery. Any other recovery has zero there.
+pub(crate) const FORCED: Hash = Hash([1; 32]);
+
 /// The summary of a verified recovery.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, Serialize, Deserialize)]
 pub struct BranchPoint {
@@ -21,6 +24,8 @@ pub struct BranchPoint {
     pub signer: PublicKey,
     /// Whether the survivor was an operator after the base block.
     pub is_by_operator: bool,
+    /// Whether the survivor chose to override validators that may still work.
+    pub is_forced: bool,
     /// The last block that the old validators certified.
     pub base: Height,
     /// The last block that the recovery keeps.
@@ -43,6 +48,7 @@ impl BranchPoint {
             round: terms.round,
             signer: recovery.survivor.account_key,
             is_by_operator: recovery.is_by_operator(),
+            is_forced: terms.statements == FORCED,
             base: terms.base.height,
             last: terms.last().height,
             kept: std::iter::once(terms.base.block).chain(retained).collect(),

@@ -4,18 +4,23 @@
 //!
 //! 1. A node follows a recovery by itself only if an operator signed it, and no member reports that operator's removal.
 //!    Any other recovery needs the consent of the node's owner, or the word of the operator that invited the node.
-//! 2. An operator's recovery wins over the chain that it replaced, and over a plain member's recovery. A new round of
-//!    the only validator, which starts by itself after a repair, counts as that replaced chain. Otherwise the later
-//!    base block wins, and then the greater hash.
+//! 2. An operator's recovery wins over a plain member's. A branch that an operator has forced wins over one that none
+//!    has. Between two forced branches, the later base block wins, and then the greater hash. Between two others, the
+//!    one with more blocks since the fork wins, and the blocks of a side that kept its validators count four times.
 //! 3. A recovery loses if an operator has later blocks on another branch, where the signer is not an operator.
 //!
 //! A plain member's unproven word can thus make a node ask its owner, but can never make it change its branch.
+//! Heights only grow, and a node reads its own last. Two nodes therefore never yield to each other.
 
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{Hash, Height};
 use serde::{Deserialize, Serialize};
 
 use crate::branch::{Branch, BranchPoint, BranchStatus};
+
+/// The weight of a block on a side that kept its validators. That side wins if both sides kept running, but a validator
+/// that returns with a few unknown blocks does not undo a recovery that has long been in use.
+const INCUMBENT_WEIGHT: u64 = 4;
 
 /// The chain that an operator had when it invited this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +38,8 @@ pub struct PeerBranch {
     pub branch: Branch,
     /// What the peer says about its chain.
     pub status: BranchStatus,
+    /// The last block for which a member has shown a certificate. It is zero for a guest, and if there is no fork.
+    pub proven_height: Height,
     /// Whether the peer is an operator on this node's ledger.
     pub is_operator: bool,
     /// Whether the branch was verified from this node's current validators. Former ones could forge a base block.
@@ -78,19 +85,58 @@ impl ForkChoice<'_> {
         // A node that is behind the base block may regard a removed machine as an operator.
         let is_overruled =
             own.is_some_and(|own| peer.is_operator && self.height >= own.base && peer.status.disowns(own));
-        let Some(theirs) = peer.branch.0.get(shared) else {
+        let loses_to = |theirs: &Branch| is_overruled || self.loses_to(theirs, peer.proven_height);
+        if peer.branch.0.len() == shared {
             return match own {
                 Some(own) if peer.status.height <= own.last => ForkVerdict::NoFork,
-                Some(_) if is_overruled && self.invitation().is_none() => ForkVerdict::Follow(peer.branch.clone()),
+                Some(_) if self.invitation().is_none() && loses_to(&peer.branch) => {
+                    ForkVerdict::Follow(peer.branch.clone())
+                }
                 Some(_) => ForkVerdict::Stay,
                 None => ForkVerdict::NoFork,
             };
-        };
-        if !is_overruled && own.is_some_and(|own| rank(own) > rank(theirs)) {
+        }
+        if !loses_to(&peer.branch) {
             return ForkVerdict::Stay;
         }
-        let trusted = self.trusted_count(peer, shared);
-        if trusted > shared { ForkVerdict::Follow(peer.branch.prefix(trusted)) } else { ForkVerdict::NeedsConsent }
+        let trusted = peer.branch.prefix(self.trusted_count(peer, shared));
+        if trusted.0.len() > shared && loses_to(&trusted) {
+            ForkVerdict::Follow(trusted)
+        } else {
+            ForkVerdict::NeedsConsent
+        }
+    }
+
+    /// Applies rule 2 to another branch, which has reached `their_height`.
+    fn loses_to(&self, branch: &Branch, their_height: Height) -> bool {
+        let shared = self.own.shared_with(branch);
+        let own = self.own.0.get(shared);
+        let theirs = branch.0.get(shared);
+        let is_outranked = own.map(rank) < theirs.map(rank);
+        let first_points = || own.into_iter().chain(theirs);
+        if self.invitation().is_some() || first_points().any(|point| !point.is_by_operator) {
+            return is_outranked;
+        }
+        let is_forced = |side: &Branch| side.0.iter().skip(shared).any(|point| point.is_forced && point.is_by_operator);
+        match (is_forced(self.own), is_forced(branch)) {
+            (true, true) => is_outranked,
+            (true, false) => false,
+            (false, true) => true,
+            // This node still downloads the blocks before the fork, so it does not know the length of its side.
+            (false, false) if own.is_some_and(|own| self.height < own.base) => false,
+            (false, false) => {
+                let fork = first_points().map(|point| point.last).min().unwrap_or(self.height);
+                let own_weight = weight(own, fork, self.height_of_own_side());
+                let their_weight = weight(theirs, fork, their_height);
+                own_weight < their_weight || (own_weight == their_weight && is_outranked)
+            }
+        }
+    }
+
+    /// Includes the other members on this branch, so that a node does not change sides only because it lags.
+    fn height_of_own_side(&self) -> Height {
+        let allies = self.witnesses.iter().filter(|witness| witness.branch == *self.own);
+        allies.map(|ally| ally.status.height).fold(self.height, Ord::max)
     }
 
     fn invitation(&self) -> Option<InvitedBranch> {
@@ -123,6 +169,14 @@ impl ForkChoice<'_> {
         let is_proof_newer = peer.extends_own_chain && self.height < point.base;
         is_proof_newer || self.operators.contains(&point.signer)
     }
+}
+
+/// Weighs the blocks after `fork` on a side that begins with the recovery `first`, if any. The new round of a repaired
+/// only validator replaces nobody.
+fn weight(first: Option<&BranchPoint>, fork: Height, height: Height) -> u64 {
+    let blocks = height.0.saturating_sub(fork.0);
+    let is_incumbent = first.is_none_or(|point| point.replaced.is_empty());
+    if is_incumbent { blocks.saturating_mul(INCUMBENT_WEIGHT) } else { blocks }
 }
 
 const fn rank(point: &BranchPoint) -> (bool, bool, Height, Hash) {

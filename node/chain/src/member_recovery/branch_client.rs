@@ -8,10 +8,12 @@ use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Epoch, Round};
+use mesh30k_ledger::types::{Epoch, Height, Round};
+use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::lanes;
 
+use super::service::RecoverError;
 use crate::handle::LedgerHandle;
 use crate::validator_set_proof;
 use crate::wire::{SyncAnswer, SyncRequest};
@@ -40,11 +42,23 @@ pub(super) async fn fetch(
     ledger: &LedgerHandle,
     peer: PeerId,
     status: BranchStatus,
-) -> Result<Option<PeerBranch>, StateError> {
+) -> Result<Option<PeerBranch>, RecoverError> {
     let own = ledger.branch().record().branch;
     let is_operator = ledger.is_operator(&peer)?;
+    let is_member = ledger.roster().node_of(&peer).is_some();
     if let Some(branch) = own.prefix_with_id(status.branch) {
-        return Ok(Some(PeerBranch { branch, status, is_operator, extends_own_chain: false }));
+        let missed = own.0.get(branch.0.len());
+        let mut proven_height = Height(0);
+        if let Some(point) = missed.filter(|point| is_member && !point.is_forced && status.height > point.last) {
+            let start = replaced_by(ledger, point)?;
+            let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
+            if let Ok(Some((shown, height))) = proven
+                && shown == branch
+            {
+                proven_height = height;
+            }
+        }
+        return Ok(Some(PeerBranch { branch, status, proven_height, is_operator, extends_own_chain: false }));
     }
     let here = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
     let mut starts = vec![ledger.authority(here)?];
@@ -56,8 +70,9 @@ pub(super) async fn fetch(
         for start in starts {
             let extends_own_chain = start.place() == here;
             let proven = prove(ledger.control(), peer, &own, start).await;
-            if let Some(branch) = proven.filter(|branch| branch.id() == status.branch) {
-                return Some(PeerBranch { branch, status, is_operator, extends_own_chain });
+            if let Some((branch, height)) = proven.filter(|(branch, _)| branch.id() == status.branch) {
+                let proven_height = if is_member { height } else { Height(0) };
+                return Some(PeerBranch { branch, status, proven_height, is_operator, extends_own_chain });
             }
         }
         None
@@ -65,8 +80,16 @@ pub(super) async fn fetch(
     Ok(tokio::time::timeout(PROOF_TIMEOUT, search).await.ok().flatten())
 }
 
+/// Returns the last validator set before the recovery `point` that this node knows. Earlier ones could forge a chain.
+fn replaced_by(ledger: &LedgerHandle, point: &BranchPoint) -> Result<Authority, RecoverError> {
+    let changes = ledger.store().validator_set_changes()?;
+    let earlier = changes.iter().map(ValidatorSetChange::leads_to).filter(|(_, round)| *round < point.round);
+    Ok(ledger.authority(earlier.max().unwrap_or((Epoch(0), Round(0))))?)
+}
+
 /// Verifies the peer's validator-set changes after `authority`, which is a validator set of the branch `own`.
-async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Authority) -> Option<Branch> {
+/// Returns the peer's branch and its last certified block.
+async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Authority) -> Option<(Branch, Height)> {
     let (_, round) = authority.place();
     let mut points: Vec<BranchPoint> = own.0.iter().filter(|point| point.round <= round).cloned().collect();
     while points.len() <= RECOVERIES_MAX {
@@ -75,8 +98,8 @@ async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Aut
         authority = shown.verify(authority).ok()?;
         let verified = shown.validator_set_changes.iter().skip_while(|change| change.leads_to() <= known);
         points.extend(verified.filter_map(BranchPoint::of));
-        if shown.certificate.is_some() {
-            return Some(Branch(points));
+        if let Some(certificate) = &shown.certificate {
+            return Some((Branch(points), certificate.height));
         }
         if authority.place() == known {
             break;

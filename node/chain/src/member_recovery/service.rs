@@ -194,7 +194,9 @@ pub(crate) async fn recover(
     }
     let members = ledger.read(permanent_members)?;
     let now = TimeMs(clock::wall_ms());
-    let retained = tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now))?;
+    let is_forced = planned_at.is_none();
+    let retained =
+        tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now, is_forced))?;
     let (synced, on_disk) = oneshot::channel();
     ledger.store().flush(Box::new(move |result| drop(synced.send(result))));
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {

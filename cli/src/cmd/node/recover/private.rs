@@ -96,7 +96,7 @@ impl Takeover {
         };
         note("Checking that the mesh has stopped, and which members are reachable...");
         let plan = ask(None)?;
-        describe(&plan);
+        describe(&plan, self.force);
         ensure!(
             self.yes || is_confirmed("Recover the mesh?")?,
             "nothing was changed; to recover without a question, pass --yes"
@@ -134,7 +134,7 @@ fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T
     outcome
 }
 
-fn describe(plan: &RecoveryPlan) {
+fn describe(plan: &RecoveryPlan, is_forced: bool) {
     let RecoveryPlan { height, survivor, becomes_operator, replaced, .. } = plan;
     note(format_args!("This machine is at block {height}. Recovery will:"));
     let operator = if *becomes_operator { ", and an operator" } else { "" };
@@ -145,8 +145,10 @@ fn describe(plan: &RecoveryPlan) {
     note(format_args!("- keep every block that {survivor} has, and undo later ones, including removals of members"));
     note(if *becomes_operator {
         "Each other member must accept this. An operator that returns overrules it, unless you have removed it."
+    } else if is_forced {
+        "The other members follow when they next reach this machine, even if they have kept working without it."
     } else {
-        "The other members follow when they next reach this machine."
+        "The other members follow, unless they have kept working without this machine. It then returns to their ledger."
     });
     note("If a missing validator is only switched off, start it instead.");
 }

@@ -10,13 +10,14 @@ const BEN: PublicKey = PublicKey([2; 32]);
 const CLEO: PublicKey = PublicKey([3; 32]);
 static ORIGINAL: Branch = Branch(Vec::new());
 
-/// Returns the branch of these recoveries, each given by its signer and base block.
+/// Returns the branch of these forced recoveries, each given by its signer and base block.
 fn branch(recoveries: &[(PublicKey, u8)]) -> Branch {
     let point = |(round, &(signer, base)): (u32, &(PublicKey, u8))| BranchPoint {
         recovery: Hash::of(&[signer.0[0], base]),
         round: Round(round),
         signer,
         is_by_operator: signer != CLEO,
+        is_forced: true,
         base: Height(base.into()),
         last: Height(base.into()),
         kept: vec![Hash([base; 32])],
@@ -32,7 +33,57 @@ fn node(own: &Branch, height: u64) -> ForkChoice<'_> {
 /// Returns a plain member at block 100.
 fn peer(branch: &Branch) -> PeerBranch {
     let status = BranchStatus { branch: branch.id(), height: Height(100), operators: vec![ANA, BEN] };
-    PeerBranch { branch: branch.clone(), status, is_operator: false, extends_own_chain: true }
+    PeerBranch {
+        branch: branch.clone(),
+        status,
+        proven_height: Height(100),
+        is_operator: false,
+        extends_own_chain: true,
+    }
+}
+
+fn peer_at(branch: &Branch, height: u64) -> PeerBranch {
+    let mut peer = peer(branch);
+    peer.status.height = Height(height);
+    peer.proven_height = Height(height);
+    peer
+}
+
+/// Returns a branch on which `signer` has replaced a validator that seemed lost.
+fn unforced(signer: PublicKey, base: u8) -> Branch {
+    let mut recovered = branch(&[(signer, base)]);
+    recovered.0[0].is_forced = false;
+    recovered.0[0].replaced = vec![NodeId(1)];
+    recovered
+}
+
+#[test]
+fn isolated_operator_yields_to_the_side_that_kept_working() {
+    let stale = unforced(ANA, 10);
+    for (working, height) in [(Branch::default(), 50), (unforced(BEN, 9), 500)] {
+        assert_eq!(node(&working, height).judge(&peer(&stale)), Stay);
+        assert_eq!(node(&stale, 100).judge(&peer_at(&working, height)), Follow(working));
+    }
+    assert_eq!(ForkChoice { witnesses: &[peer(&ORIGINAL)], ..node(&ORIGINAL, 5) }.judge(&peer(&stale)), Stay);
+}
+
+#[test]
+fn recovery_in_use_survives_a_few_old_blocks_and_a_false_height() {
+    let recovered = unforced(ANA, 10);
+    let liar = PeerBranch { proven_height: Height(15), ..peer_at(&ORIGINAL, u64::MAX) };
+    assert_eq!(node(&recovered, 100).judge(&liar), Stay);
+    assert_eq!(node(&recovered, 0).judge(&liar), Stay);
+    assert_eq!(node(&ORIGINAL, 15).judge(&peer(&recovered)), Follow(recovered));
+}
+
+#[test]
+fn forced_recovery_wins_over_any_number_of_blocks() {
+    let mut forced_later = branch(&[(ANA, 10), (ANA, 11)]);
+    forced_later.0[0].is_forced = false;
+    for forced in [branch(&[(ANA, 10)]), forced_later] {
+        assert_eq!(node(&forced, 12).judge(&peer_at(&ORIGINAL, u64::MAX)), Stay);
+        assert_eq!(node(&ORIGINAL, u64::MAX).judge(&peer_at(&forced, 12)), Follow(forced));
+    }
 }
 
 #[test]
@@ -103,23 +154,39 @@ fn recovery_drops_only_later_blocks_of_the_old_round() {
 
 #[test]
 fn repaired_validator_does_not_undo_the_recovery_that_replaced_it() {
-    let repaired = branch(&[(ANA, 11)]);
-    let mut recovered = branch(&[(BEN, 10)]);
-    recovered.0[0].replaced = vec![NodeId(1)];
-    assert_eq!(node(&recovered, 100).judge(&peer(&repaired)), Stay);
+    let mut repaired = unforced(ANA, 11);
+    repaired.0[0].replaced.clear();
+    let recovered = unforced(BEN, 10);
+    assert_eq!(node(&recovered, 100).judge(&peer_at(&repaired, 12)), Stay);
     assert_eq!(node(&repaired, 12).judge(&peer(&recovered)), Follow(recovered));
 }
 
 fn operators_branch() -> impl Strategy<Value = Branch> {
     let recovery = (prop::sample::select(vec![ANA, BEN]), 10_u8..13);
-    prop::collection::vec(recovery, 0..3).prop_map(|recoveries| branch(&recoveries))
+    (prop::collection::vec(recovery, 0..3), any::<[(bool, bool); 2]>()).prop_map(|(recoveries, kinds)| {
+        let mut branch = branch(&recoveries);
+        for (point, (is_forced, replaces)) in branch.0.iter_mut().zip(kinds) {
+            point.is_forced = is_forced;
+            point.replaced.extend(replaces.then_some(NodeId(1)));
+            point.recovery.0[0] = u8::from(is_forced);
+        }
+        branch
+    })
 }
 
 proptest! {
     #[test]
-    fn exactly_one_side_of_a_fork_yields(left in operators_branch(), right in operators_branch(), is_operator: bool) {
-        let judge = |own: &Branch, theirs: &Branch| node(own, 100).judge(&PeerBranch { is_operator, ..peer(theirs) });
-        let verdicts = [judge(&left, &right), judge(&right, &left)];
+    fn exactly_one_side_of_a_fork_yields(
+        left in operators_branch(),
+        right in operators_branch(),
+        left_height in 13_u64..40,
+        right_height in 13_u64..40,
+        is_operator in any::<bool>(),
+    ) {
+        let verdicts = [
+            node(&left, left_height).judge(&PeerBranch { is_operator, ..peer_at(&right, right_height) }),
+            node(&right, right_height).judge(&PeerBranch { is_operator, ..peer_at(&left, left_height) }),
+        ];
         if left == right {
             prop_assert_eq!(verdicts, [NoFork, NoFork]);
         } else {

@@ -1,7 +1,8 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::{LedgerStore, recover_as_member};
+use mesh30k_chain_core::{Branch, LedgerStore, recover_as_member};
 use mesh30k_consensus::finality::snapshot::Assembler;
+use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::operation::{Operation, RecordFreeWork};
@@ -77,6 +78,19 @@ fn member_recovers_the_mesh_right_after_a_snapshot() {
         survivor.install_snapshot(assembler, pairs).unwrap();
     });
     served.unwrap();
-    recover_as_member(&survivor, NodeId(1), &key(8), &key(1), genesis.time).unwrap();
+    recover_as_member(&survivor, NodeId(1), &key(8), &key(1), genesis.time, false).unwrap();
     assert!(query::tip(&survivor).unwrap().round > Round(0));
+}
+
+#[test]
+fn recovery_proves_whether_it_was_forced() {
+    let genesis = private_genesis();
+    for is_forced in [false, true] {
+        let store = newcomer(&genesis);
+        record_work(&store, &genesis, 1);
+        recover_as_member(&store, NodeId(1), &key(8), &key(1), genesis.time, is_forced).unwrap();
+        let changes = store.validator_set_changes().unwrap();
+        Authority::resume(&genesis, &[]).pass(&changes[0]).unwrap();
+        assert_eq!(Branch::of(&changes).0[0].is_forced, is_forced);
+    }
 }
