@@ -10,6 +10,7 @@ use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, renew_validator_key};
 use mesh30k_ledger::finality::Header;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{Hash, MemberName, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_runtime::losses;
@@ -35,10 +36,19 @@ pub(crate) struct BranchRecord {
     pub(crate) set_aside_as: Option<String>,
     /// The members' addresses when a ledger was last abandoned. An empty ledger has none.
     pub(crate) contacts: Vec<String>,
-    /// The transport keys of the members that an abandoned ledger had removed, until the new ledger has caught up.
-    pub(crate) removed: BTreeSet<Vec<u8>>,
+    /// The members that an abandoned ledger had removed, until the new ledger has caught up.
+    pub(crate) removed: Vec<Removal>,
     /// The members that have not been seen on this branch since this node's own recovery.
     pub(crate) unseen: BTreeMap<NodeId, UnseenMember>,
+}
+
+/// The removal of a member on an abandoned ledger.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    /// Identifies the machine. Node ids may differ between branches.
+    pub(crate) transport_key: Vec<u8>,
+    /// The key that signed it, if its block came after the fork and this node had that block.
+    pub(crate) signer: Option<PublicKey>,
 }
 
 /// A member that may have continued another branch. The ledger forgets these details when it removes the member.

@@ -8,11 +8,12 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, MemberName, TimeMs};
 use mesh30k_p2p::PeerId;
-use mesh30k_runtime::{clock, losses};
+use mesh30k_runtime::clock;
 
 use super::branch_client::{ask_status, fetch};
 use super::plan::Refusal;
 use super::service::RecoverError;
+use super::undone_removals;
 use crate::handle::LedgerHandle;
 
 /// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
@@ -40,7 +41,7 @@ impl ForkWatch {
         if drops_tip(ledger, &ledger.branch().record().branch)? {
             follow(ledger, ledger.branch().record().branch)?;
         }
-        report_undone_removals(ledger)?;
+        undone_removals::settle(ledger).await?;
         let connected: BTreeSet<PeerId> = ledger.control().peers().iter().map(|info| info.peer).collect();
         let has_arrival = !connected.is_subset(&self.connected);
         self.connected = connected;
@@ -165,7 +166,7 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
     let can_continue = branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)? && ledger.halted().is_none();
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
-    let removed = ledger.read(query::removed_members)?;
+    let removed = tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
     ledger.branch().update(|record| {
         record.switch_to(branch);
         if !can_continue {
@@ -176,29 +177,6 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
         }
     });
     ledger.branch().set_forks(BTreeMap::new());
-    Ok(())
-}
-
-/// Names the members that an abandoned ledger had removed, once this node is on the winning branch.
-///
-/// The node does not repeat the removals itself, because a removed operator may have made them.
-fn report_undone_removals(ledger: &LedgerHandle) -> Result<(), StateError> {
-    let removed = ledger.branch().record().removed;
-    let tip = ledger.read(query::tip)?;
-    let is_current = tip.height > Height(0) && ledger.block_age_ms() < HEALTHY_INTERVAL_MS;
-    if removed.is_empty() || !is_current || ledger.branch().has_ended(tip.round) {
-        return Ok(());
-    }
-    for member in ledger.read(query::members)?.into_iter().filter(|member| !member.is_leaving) {
-        let node = ledger.read(|state| query::node(state, member.node))?;
-        if node.is_some_and(|node| removed.contains(&node.transport_key)) {
-            let name = member.name;
-            let loss =
-                format!("a fork undid the removal of {name}. Repeat it with `mesh30k mesh member remove {name}`");
-            tokio::task::block_in_place(|| losses::record(ledger.disk().path(), &loss));
-        }
-    }
-    ledger.branch().update(|record| record.removed.clear());
     Ok(())
 }
 

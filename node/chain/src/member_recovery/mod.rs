@@ -17,6 +17,7 @@ mod files;
 mod fork_watch;
 mod plan;
 mod service;
+mod undone_removals;
 
 pub use crate::branch_store::{
     BranchStore, SetAsideError, UnseenMember, record_invitation, set_aside_abandoned_ledger,

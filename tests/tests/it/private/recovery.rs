@@ -63,10 +63,10 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     let stopped = ana.node.take().unwrap().ended();
     assert!(unwrapped(&stopped.stderr).contains("branch has lost"), "{stopped:?}");
     ana.resume();
-    ana.wait_members("ana follows", |members| matches!(members, [_, _, ben] if ben.is_validator));
-    ana.prints("status", "undid the removal of cleo");
+    for member in [&ana, &ben] {
+        member.wait_members("cleo is removed again", |members| matches!(members, [_, ben] if ben.is_validator));
+    }
     ana.wait_ready();
-    ana.shell.run_ok("mesh member remove cleo");
     ana.run_remote_task("reunited");
     let mut entries = ana.dir().read_dir().unwrap();
     assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");

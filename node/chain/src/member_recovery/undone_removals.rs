@@ -1,0 +1,97 @@
+//! Repeats the removals that a lost fork has undone.
+//!
+//! A transaction cannot be replayed on another branch, because its nonce and expiry no longer fit. Each operator of the
+//! losing side therefore signs the removal again, if its first signer is still an operator on the winning branch.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesh30k_chain_core::Branch;
+use mesh30k_ledger::keys::PublicKey;
+use mesh30k_ledger::operation::{Operation, RemoveMember};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Height, NodeId};
+use mesh30k_runtime::losses;
+
+use super::service::RecoverError;
+use crate::branch_store::Removal;
+use crate::handle::LedgerHandle;
+use crate::stall_diagnostics::NO_PROGRESS_MS;
+
+/// Bounds the time for which validators that leave out a removal can delay `mesh30k node recover`.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the removals on this node's ledger, whose branch `own` has lost to `winner`. Blocks.
+pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> Result<Vec<Removal>, RecoverError> {
+    let removed = ledger.read(query::removed_members)?;
+    if removed.is_empty() {
+        return Ok(Vec::new());
+    }
+    let shared = own.shared_with(winner);
+    let fork = own.0.get(shared).into_iter().chain(winner.0.get(shared)).map(|point| point.base).min();
+    let signers = fork.map_or_else(|| Ok(BTreeMap::new()), |fork| signers_after(ledger, fork))?;
+    let mut removals = Vec::new();
+    for transport_key in removed {
+        let gone = ledger.read(|state| query::removed_node(state, &transport_key))?;
+        let leaving = ledger.read(|state| query::node_of_transport(state, &transport_key))?;
+        let signer = gone.or(leaving).and_then(|node| signers.get(&node).copied());
+        removals.push(Removal { transport_key, signer });
+    }
+    Ok(removals)
+}
+
+/// Returns the key that removed each member after block `fork`. Pruning keeps at least this node's own removals.
+fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId, PublicKey>, RecoverError> {
+    let mut signers = BTreeMap::new();
+    for height in fork.next().0..=ledger.read(query::tip)?.height.0 {
+        let Some(stored) = ledger.store().block(Height(height))? else { continue };
+        for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
+            if let Operation::RemoveMember(removal) = &signed.tx.op
+                && let [signature] = signed.signatures.as_slice()
+                && outcome.is_executed()
+            {
+                signers.insert(removal.node, signature.key);
+            }
+        }
+    }
+    Ok(signers)
+}
+
+/// Repeats or reports each undone removal, once this node has caught up with the winning branch.
+pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
+    let removed = ledger.branch().record().removed;
+    let tip = ledger.read(query::tip)?;
+    let is_current = tip.height > Height(0) && ledger.block_age_ms() < NO_PROGRESS_MS;
+    if removed.is_empty() || !is_current || ledger.branch().has_ended(tip.round) {
+        return Ok(());
+    }
+    let is_operator = ledger.is_operator(&ledger.control().local_peer_id())?;
+    // Judge all removals first, because one of them may remove the signer of another.
+    let operators = ledger.read(query::operators)?.keys;
+    for member in ledger.read(query::members)?.into_iter().filter(|member| !member.is_leaving) {
+        let Some(node) = ledger.read(|state| query::node(state, member.node))? else { continue };
+        let Some(removal) = removed.iter().find(|removal| removal.transport_key == node.transport_key) else {
+            continue;
+        };
+        if is_operator && removal.signer.is_some_and(|signer| operators.contains(&signer)) {
+            let operation = Operation::RemoveMember(RemoveMember { node: member.node });
+            let wallet = ledger.wallet();
+            let executed = tokio::time::timeout(SUBMIT_TIMEOUT, wallet.execute(operation, |_| {})).await;
+            if !matches!(executed, Ok(Ok(_))) {
+                tracing::warn!(rate_limited = true, node = %member.node, "cannot repeat a removal yet; will retry");
+                return Ok(());
+            }
+        }
+        if ledger.read(|state| query::member(state, member.node))?.is_some_and(|member| !member.is_leaving) {
+            let name = member.name;
+            let loss = format!(
+                "a fork undid the removal of {name}. If it is still a member, run `mesh30k mesh member remove {name}` \
+                 on an operator"
+            );
+            tokio::task::block_in_place(|| losses::record(ledger.disk().path(), &loss));
+        }
+        ledger.branch().update(|record| record.removed.retain(|other| other.transport_key != node.transport_key));
+    }
+    ledger.branch().update(|record| record.removed.clear());
+    Ok(())
+}
