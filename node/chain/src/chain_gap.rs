@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 use super::handle::LedgerHandle;
 use super::observer::Feed;
 use super::peers::Peers;
+use super::snapshot_sync::authority_here;
 use super::validator_set_proof;
 use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
@@ -107,7 +108,7 @@ async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) 
 /// the peer must have pruned the next one. Otherwise the Raft log or block sync will deliver it.
 async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     if ledger.validator().is_none() {
-        return ask_tip(ledger.control(), peer).await > Some(own);
+        return credible_tip(ledger, peer).await > Some(own);
     }
     let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
     let Ok(known) = place.and_then(|place| ledger.authority(place)) else { return false };
@@ -122,6 +123,17 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
     }
     shown.certificate.is_some_and(|certificate| certificate.height > own)
         && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned)
+}
+
+/// Asks a peer of a private mesh for its last block. Anyone can be a guest, so a guest must prove its answer.
+pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
+    if ledger.roster().node_of(&peer).is_some() {
+        return ask_tip(ledger.control(), peer).await;
+    }
+    let known = authority_here(ledger).unwrap_or_else(|error| crate::stop_process(&error));
+    let request = validator_set_proof::ask(ledger.control(), peer, known.place());
+    let shown = tokio::time::timeout(TIP_TIMEOUT, request).await.ok()??;
+    shown.proven_height(known, &ledger.branch().record().branch)
 }
 
 /// Asks `peer` for the height of its last final block. The answer is not verified.

@@ -16,7 +16,7 @@ use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::{clock, shared_tick};
 
-use crate::chain_gap::ask_tip;
+use crate::chain_gap::credible_tip;
 use crate::handle::LedgerHandle;
 use crate::member_recovery::{self, RecoverError};
 use crate::peers::Peers;
@@ -51,7 +51,7 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) -> FenceExit {
     let mut watch = FenceWatch::new(fence, clock::monotonic());
     loop {
         let connected: BTreeSet<PeerId> = peers.connected().map(|info| info.peer).collect();
-        let ask = |peer: PeerId| async move { ask_tip(ledger.control(), peer).await.map(|tip| (peer, tip)) };
+        let ask = |peer: PeerId| async move { credible_tip(ledger, peer).await.map(|tip| (peer, tip)) };
         let answers = join_all(connected.into_iter().map(ask)).await;
         // A node that keeps up fetches the reported blocks in this time.
         shared_tick::sleep(POLL_INTERVAL).await;

@@ -27,7 +27,7 @@ use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::requests::Requests;
 use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
-use super::{manifest_parts, validator_set_proof};
+use super::{chain_gap, manifest_parts, validator_set_proof};
 
 /// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -101,6 +101,7 @@ impl From<SnapshotFailed> for SnapshotSyncError {
 /// The result of a request.
 enum RequestResult {
     Near(PeerId),
+    Stranger(PeerId),
     Offer(PeerId, Result<Box<Offer>, SnapshotSyncError>),
     Chunk { content: Hash, ask: ChunkRequest<PeerId>, answer: Result<Vec<u8>, ChunkOutcome> },
 }
@@ -220,14 +221,20 @@ impl<'a> SnapshotSync<'a> {
             }
             connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
         }
+        let own = self.ledger.chain_status().tip.height;
         for peer in self.offers.to_ask(monotonic(), connected) {
             let ledger = self.ledger.clone();
             let control = self.control.clone();
             let far = self.far;
             let followed = Arc::clone(&self.followed);
+            let is_stranger = self.peers.is_inbound_guest(&peer);
             self.requests.start(RequestResult::Offer(peer, Err(SnapshotSyncError::Defect)), async move {
+                if is_stranger && chain_gap::credible_tip(&ledger, peer).await <= Some(own) {
+                    return RequestResult::Stranger(peer);
+                }
                 match offer_of(&ledger, &control, peer, far, &followed).await {
                     Ok(Some(offer)) => RequestResult::Offer(peer, Ok(Box::new(offer))),
+                    Ok(None) if is_stranger => RequestResult::Stranger(peer),
                     Ok(None) => RequestResult::Near(peer),
                     Err(error) => RequestResult::Offer(peer, Err(error)),
                 }
@@ -266,7 +273,7 @@ impl<'a> SnapshotSync<'a> {
     fn on_result(&mut self, heard: RequestResult) {
         match heard {
             // A stranger's unverified claim must not end the search.
-            RequestResult::Near(peer) if self.peers.is_inbound_guest(&peer) => self.offers.exclude(peer),
+            RequestResult::Stranger(peer) => self.offers.exclude(peer),
             RequestResult::Near(peer) => self.offers.on_near(monotonic(), peer),
             RequestResult::Offer(peer, Ok(offer)) => self.offers.on_offer(monotonic(), peer, *offer),
             RequestResult::Offer(peer, Err(SnapshotSyncError::Busy)) => self.offers.on_busy(monotonic(), peer),
@@ -407,7 +414,7 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
 /// Returns the validator set that this node currently trusts.
 ///
 /// There is no fallback to the genesis set, because its retired keys could certify a forged chain.
-fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
+pub(crate) fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
     let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
     ledger.authority(place)
 }

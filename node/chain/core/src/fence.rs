@@ -38,7 +38,7 @@ pub struct FenceSurvey {
     pub is_only_validator: bool,
     /// The highest answer of a known member.
     pub member_height: Option<Height>,
-    /// The highest answer of any other peer, which may have joined after `height`.
+    /// The highest proven block of any other peer, which may have joined after `height`.
     pub guest_height: Option<Height>,
     /// Whether a permanent member did not answer.
     pub has_absent_member: bool,

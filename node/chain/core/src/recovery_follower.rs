@@ -15,6 +15,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Epoch, Height, NodeId, Round};
 use mesh30k_ledger::validator_set_change::{BlockResult, ValidatorSetChange};
 
+use crate::branch::Branch;
 use crate::store::LedgerStore;
 
 /// A peer's proof of the current validator set. It contains consecutive validator-set changes and a certificate signed
@@ -81,6 +82,22 @@ impl ValidatorSetProof {
             return Err(ValidatorSetProofError::NotInUse { epoch, round });
         }
         Ok(authority)
+    }
+
+    /// Returns the last block on `branch` whose existence the proof shows, starting from the validator set `authority`.
+    #[must_use]
+    pub fn proven_height(&self, authority: Authority, branch: &Branch) -> Option<Height> {
+        let known = authority.place();
+        self.verify(authority).ok()?;
+        let mut height = None;
+        for change in self.validator_set_changes.iter().skip_while(|change| change.leads_to() <= known) {
+            // Any former member can sign a recovery, and then certify any height.
+            if !branch.admits(change) {
+                return change.restart_terms().map(|terms| terms.base.height);
+            }
+            height = Some(change.last().height);
+        }
+        self.certificate.as_ref().map(|certificate| certificate.height).or(height)
     }
 
     /// Returns whether a node with this final state must ignore the proof, because it contains a recovery that drops a

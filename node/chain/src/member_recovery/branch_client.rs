@@ -21,7 +21,7 @@ use crate::wire::{SyncAnswer, SyncRequest};
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const STATUS_BYTES_MAX: usize = 4 << 10;
 /// Timeout for all validator-set proofs of one peer.
-const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of recoveries that one peer can make this node hold.
 const RECOVERIES_MAX: usize = 1_024;
 /// The distances at which to look for an epoch that both branches share. Most forks are recent.

@@ -1,16 +1,17 @@
 //! Fork detection: compares this node's branch with its peers', and follows the winner.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_chain_core::{Branch, BranchStatus, ForkChoice, ForkVerdict};
+use mesh30k_chain_core::{Branch, BranchStatus, ForkChoice, ForkVerdict, PeerBranch};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, MemberName, TimeMs};
-use mesh30k_p2p::PeerId;
+use mesh30k_p2p::{Direction, PeerId};
 use mesh30k_runtime::clock;
 
-use super::branch_client::{ask_status, fetch};
+use super::branch_client::{PROOF_TIMEOUT, ask_status, fetch};
 use super::plan::Refusal;
 use super::service::RecoverError;
 use super::undone_removals;
@@ -22,6 +23,8 @@ const HEALTHY_INTERVAL_MS: u64 = 15_000;
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
 /// An idle ledger makes a block every 5 s.
 const SILENCE_MS: u64 = 6_000;
+/// The time in which a guest that has dialled this node must name and prove its branch.
+const GUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of addresses that outlive an abandoned ledger.
 const CONTACTS_MAX: usize = 32;
 
@@ -56,11 +59,43 @@ impl ForkWatch {
 }
 
 /// Applies the fork choice rule to all peers. Returns whether any of them names another branch.
+///
+/// The members are judged first, so that a guest cannot delay that. A guest may have joined while this node was away.
 pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError> {
+    let before = ledger.branch().id();
+    let (has_disagreement, guests) = tokio::join!(compare_with(ledger, Vec::new()), recoveries_of_guests(ledger));
+    let has_disagreement = has_disagreement?;
+    let guests = guests?;
+    if guests.is_empty() || ledger.branch().id() != before {
+        return Ok(has_disagreement);
+    }
+    compare_with(ledger, guests).await
+}
+
+/// Returns the guests' branches that have a proven recovery which this node lacks.
+async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, RecoverError> {
+    let ask = |peer: PeerId| async move {
+        let status = ask_status(ledger.control(), peer).await;
+        match status.filter(|status| ledger.branch().record().branch.prefix_with_id(status.branch).is_none()) {
+            Some(status) => fetch(ledger, peer, status).await,
+            None => Ok(None),
+        }
+    };
+    let mut requests = Vec::new();
+    for guest in ledger.control().guests() {
+        // A new member's contacts are guests to it, and must prove the whole history.
+        let limit = if guest.direction == Direction::Inbound { GUEST_TIMEOUT } else { PROOF_TIMEOUT };
+        requests.push(tokio::time::timeout(limit, ask(guest.peer)));
+    }
+    join_all(requests).await.into_iter().flatten().filter_map(Result::transpose).collect()
+}
+
+/// Like [`compare`], for the members and these branches of guests.
+async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<bool, RecoverError> {
     let record = ledger.branch().record();
     let own_id = record.branch.id();
     let roster = ledger.roster();
-    let statuses = survey(ledger, &record.branch).await;
+    let statuses = survey(ledger, &record.branch, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
     let fetches = statuses.into_iter().map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
     let fetched = join_all(fetches).await;
@@ -74,6 +109,7 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
         witnesses.extend(node.map(|_| theirs.clone()));
         others.push((node, theirs));
     }
+    others.extend(guests.into_iter().map(|theirs| (None, theirs)));
     ledger.branch().update(|record| {
         record.unconfirmed.retain(|node| !confirmed.contains(node));
         record.unseen.retain(|node, _| !confirmed.contains(node));
@@ -121,12 +157,12 @@ fn consent_warning(name: &MemberName) -> String {
     )
 }
 
-/// Asks the connected peers for their status. Guests may be members that joined while this node was away.
-async fn survey(ledger: &LedgerHandle, own: &Branch) -> Vec<(PeerId, BranchStatus)> {
+/// Asks the connected members for their status, or all members if there is a new recovery.
+async fn survey(ledger: &LedgerHandle, own: &Branch, has_new_recovery: bool) -> Vec<(PeerId, BranchStatus)> {
     let control = ledger.control();
-    let connected: BTreeSet<PeerId> = control.peers().into_iter().chain(control.guests()).map(|it| it.peer).collect();
+    let connected: BTreeSet<PeerId> = control.peers().into_iter().map(|it| it.peer).collect();
     let mut answers = ask_all(ledger, connected.clone()).await;
-    if answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
+    if has_new_recovery || answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
         // Any member may know that the signer of the new recovery was removed, so dial the others too.
         let mut others: BTreeSet<PeerId> = ledger.roster().nodes.values().map(|node| node.peer).collect();
         others.retain(|peer| !connected.contains(peer) && *peer != control.local_peer_id());

@@ -1,11 +1,12 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::{Branch, LedgerStore, recover_as_member};
+use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, recover_as_member};
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::features::escrow::EnergyMethod;
+use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::{Founder, Genesis};
-use mesh30k_ledger::operation::{Operation, RecordFreeWork};
+use mesh30k_ledger::operation::{CreateInvitation, Operation, RecordFreeWork};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose, Round};
 
@@ -93,4 +94,29 @@ fn recovery_proves_whether_it_was_forced() {
         Authority::resume(&genesis, &[]).pass(&changes[0]).unwrap();
         assert_eq!(Branch::of(&changes).0[0].is_forced, is_forced);
     }
+}
+
+#[test]
+fn height_needs_a_certificate_on_an_accepted_branch() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    record_work(&store, &genesis, 1);
+    recover_as_member(&store, NodeId(1), &key(8), &key(1), genesis.time, false).unwrap();
+    invite(&store, &genesis, 8);
+    let validator_set_changes = store.validator_set_changes().unwrap();
+    let accepted = Branch::of(&validator_set_changes);
+    let certificate = store.block(Height(2)).unwrap().map(|stored| stored.certificate);
+    let mut proof = ValidatorSetProof { validator_set_changes, certificate };
+    let start = || Authority::resume(&genesis, &[]);
+    assert_eq!(proof.proven_height(start(), &accepted), Some(Height(2)));
+    assert_eq!(proof.proven_height(start(), &Branch::default()), Some(Height(1)));
+    proof.certificate.as_mut().unwrap().height = Height(1_000);
+    assert_eq!(proof.proven_height(start(), &accepted), None);
+}
+
+/// Finalises an operator's invitation with the key number `validator`.
+fn invite(store: &LedgerStore, genesis: &Genesis, validator: u8) {
+    let expires = genesis.time.plus_ms(60_000);
+    let invitation = CreateInvitation { key: key(7).public(), expires, uses: 1, role: InvitedRole::Operator };
+    finalise(store, genesis, &key(validator), 1, Operation::CreateInvitation(invitation));
 }
