@@ -151,9 +151,10 @@ impl ForkChoice<'_> {
             vouched = vouched.max(prefix.0.len());
         }
         let later = peer.branch.0.iter().enumerate().skip(vouched);
-        // This node's ledger says nothing about the operators after the first recovery that it lacks.
         let trusted = later.take_while(|(index, point)| {
-            let is_signer_known = *index > shared || self.knows_operator(peer, point);
+            // Validators that collude can certify false operators, so a known operator must vouch for a new one.
+            let is_proof_newer = *index > shared || (peer.extends_own_chain && self.height < point.base);
+            let is_signer_known = self.operators.contains(&point.signer) || (peer.is_operator && is_proof_newer);
             let mut dissenters = self.witnesses.iter().filter(|it| it.branch.shared_with(&peer.branch) == *index);
             is_signer_known && self.is_eligible(point) && !dissenters.any(|witness| witness.status.disowns(point))
         });
@@ -163,11 +164,6 @@ impl ForkChoice<'_> {
     fn is_eligible(&self, point: &BranchPoint) -> bool {
         let keeps_invitation = self.invitation().is_none_or(|invited| point.last >= invited.height);
         point.is_by_operator && keeps_invitation && !self.abandoned.contains(&point.recovery)
-    }
-
-    fn knows_operator(&self, peer: &PeerBranch, point: &BranchPoint) -> bool {
-        let is_proof_newer = peer.extends_own_chain && self.height < point.base;
-        is_proof_newer || self.operators.contains(&point.signer)
     }
 }
 

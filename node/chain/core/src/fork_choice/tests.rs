@@ -127,8 +127,17 @@ fn deceived_member_returns_on_an_operators_word_and_stays() {
 fn unknown_operator_must_be_certified_by_current_validators() {
     let recovered = branch(&[(BEN, 10)]);
     let behind = ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 5) };
-    assert_eq!(behind.judge(&PeerBranch { extends_own_chain: false, ..peer(&recovered) }), NeedsConsent);
-    assert_eq!(behind.judge(&peer(&recovered)), Follow(recovered));
+    let operator = PeerBranch { is_operator: true, ..peer(&recovered) };
+    assert_eq!(behind.judge(&PeerBranch { extends_own_chain: false, ..operator.clone() }), NeedsConsent);
+    assert_eq!(behind.judge(&operator), Follow(recovered));
+}
+
+#[test]
+fn plain_validators_cannot_certify_a_new_operator() {
+    let honest = ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 5) };
+    assert_eq!(honest.judge(&peer(&branch(&[(BEN, 10)]))), NeedsConsent);
+    let appended = branch(&[(ANA, 8), (BEN, 10)]);
+    assert_eq!(honest.judge(&peer(&appended)), Follow(appended.prefix(1)));
 }
 
 #[test]
