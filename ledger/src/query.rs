@@ -21,7 +21,7 @@ pub use governance::{
 };
 pub use intensity::{credit_accounts, emergencies, intensity, location, reported_zones};
 pub use market::{all_prepaid, awards, bought_program, listings, purchases};
-pub use members::{invitations, member, members, network_kind, removed_members, usage};
+pub use members::{invitations, member, members, membership_digest, network_kind, removed_members, usage};
 pub use safety::{freeze, freeze_bars, freezes, policy};
 pub use simulation::{Simulation, simulate_proposal};
 pub use tasks::{

@@ -1,10 +1,12 @@
 //! Queries about the members of a private mesh.
 
 use super::{Answer, LIST_MAX, State, list};
+use crate::codec::encode;
+use crate::features::governance::Proposal;
 use crate::features::members::{InvitationRecord, MAX_INVITATIONS, MAX_MEMBERS, MemberRecord, Usage};
 use crate::features::topology::{NodeRecord, index};
 use crate::state::{decode_record, keyspace, read};
-use crate::types::{AccountId, NetworkKind, NodeId};
+use crate::types::{AccountId, Hash, NetworkKind, NodeId};
 
 /// Returns whether the network is public or a private mesh.
 ///
@@ -46,6 +48,33 @@ pub fn removed_members(state: State<'_>) -> Answer<Vec<Vec<u8>>> {
         removed.extend(super::node(state, member.node)?.map(|node| node.transport_key));
     }
     Ok(removed)
+}
+
+/// Returns a hash of the records that decide who is, or can become, a member or an operator.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn membership_digest(state: State<'_>) -> Answer<Hash> {
+    let mut parts = vec![encode(&network_kind(state)?), encode(&super::operators(state)?)];
+    for prefix in [
+        MemberRecord::PREFIX,
+        InvitationRecord::PREFIX,
+        Proposal::PREFIX,
+        Proposal::UNSETTLED,
+        index::NODE_OF_ACCOUNT,
+        index::NODE_OF_TRANSPORT,
+        index::REMOVED_TRANSPORT,
+    ] {
+        parts.push(encode(&state.scan(prefix, &[], LIST_MAX)?));
+    }
+    for (key, value) in state.scan(NodeRecord::PREFIX, &[], LIST_MAX)? {
+        let node: NodeRecord = decode_record(&key, &value)?;
+        // An account stores its keys only from its first transaction on. Until then, its id is their hash.
+        let policy = super::account(state, &node.account)?.and_then(|account| account.policy);
+        let keys = policy.map_or(node.account, |policy| policy.account());
+        parts.push(encode(&(key, node.id, node.account, node.transport_key, keys)));
+    }
+    Ok(Hash::of(&encode(&parts)))
 }
 
 /// Returns the work that a member has hosted and requested. It is zero on a public network.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, renew_validator_key};
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::types::{Hash, MemberName, NodeId, Round};
+use mesh30k_ledger::types::{Hash, Height, MemberName, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_runtime::losses;
 use mesh30k_runtime::private_file::{self, FileError};
@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::halt_path;
+use crate::snapshot_trust::RefusedSnapshot;
 
 const BRANCH_FILE: &str = "branch.json";
 
@@ -30,6 +31,8 @@ pub(crate) struct BranchRecord {
     /// The first recovery of each branch that this node has left.
     pub(crate) abandoned: Vec<Hash>,
     pub(crate) invited: Option<InvitedBranch>,
+    /// The member whose ledger the owner has accepted, and this node's height then. It may supply one snapshot.
+    pub(crate) accepted: Option<(NodeId, Height)>,
     /// The members that may still validate another branch, because they have not been seen on this one.
     pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// The directory to which the next start must move the ledger.
@@ -76,12 +79,18 @@ pub struct BranchStore {
     record: watch::Sender<BranchRecord>,
     /// A warning for each member that was on another branch at the last comparison.
     forks: ArcSwap<BTreeMap<NodeId, String>>,
+    refused_snapshot: ArcSwapOption<RefusedSnapshot>,
 }
 
 impl BranchStore {
     pub(crate) fn open(dir: &Path) -> Self {
         let path = dir.join(BRANCH_FILE);
-        Self { record: watch::Sender::new(load(&path)), path, forks: ArcSwap::default() }
+        Self {
+            record: watch::Sender::new(load(&path)),
+            path,
+            forks: ArcSwap::default(),
+            refused_snapshot: ArcSwapOption::empty(),
+        }
     }
 
     /// Returns the id of the branch.
@@ -178,6 +187,14 @@ impl BranchStore {
             }
             has_changed
         });
+    }
+
+    pub(crate) fn refused_snapshot(&self) -> Option<Arc<RefusedSnapshot>> {
+        self.refused_snapshot.load_full()
+    }
+
+    pub(crate) fn set_refused_snapshot(&self, refused: RefusedSnapshot) {
+        self.refused_snapshot.store(Some(Arc::new(refused)));
     }
 
     pub(crate) fn set_forks(&self, forks: BTreeMap<NodeId, String>) {

@@ -96,7 +96,7 @@ async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, fee
 }
 
 /// Asks `peer` for up to `count` blocks above height `after`.
-async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) -> Option<SyncAnswer> {
+pub(crate) async fn ask_blocks(control: &Control, peer: PeerId, after: Height, count: u64) -> Option<SyncAnswer> {
     let request = SyncRequest::Blocks { from: after.next(), to: Height(after.0.saturating_add(count)) };
     let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(&request)), STUCK_AFTER).await.ok()?;
     decode(&answer, ANSWER_BYTES_MAX).ok()

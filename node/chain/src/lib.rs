@@ -61,6 +61,7 @@ mod requests;
 pub mod retry_policy;
 mod snapshot_server;
 mod snapshot_sync;
+mod snapshot_trust;
 mod sponsor;
 mod stall_diagnostics;
 mod start;

@@ -27,7 +27,7 @@ use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::requests::Requests;
 use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
-use super::{chain_gap, manifest_parts, validator_set_proof};
+use super::{chain_gap, manifest_parts, snapshot_trust, validator_set_proof};
 
 /// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,6 +69,8 @@ pub(crate) enum SnapshotSyncError {
     Recovery,
     #[error("the peer is on a branch of the chain that this node does not follow")]
     OtherBranch,
+    #[error("the snapshot changes the membership, and no operator has confirmed it")]
+    Unconfirmed,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
@@ -198,6 +200,11 @@ impl<'a> SnapshotSync<'a> {
         }
         let store = self.ledger.store();
         let Download { assembler, pairs, .. } = download;
+        let sources = self.offers.sources(content);
+        let allowed = snapshot_trust::allows(self.ledger, assembler.manifest().manifest(), &pairs, &sources).await;
+        if !allowed.map_err(SnapshotFailed::State)? {
+            return Err(SnapshotSyncError::Unconfirmed);
+        }
         // Rebuilding a large state takes seconds. Do not await it: a recovery cancels this future, and then writes too.
         let written = tokio::task::block_in_place(|| {
             // Store the validator-set changes first, because proofs for the new state need them.

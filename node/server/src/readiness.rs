@@ -72,7 +72,7 @@ impl ApiState {
 
     /// Describes the fork if another member has recovered the mesh without this node.
     fn fork(&self, members: &[MemberRow]) -> Option<String> {
-        if let Some(warning) = self.ledger().branch().fork_warning() {
+        if let Some(warning) = self.ledger().branch().fork_warning().or_else(|| self.ledger().snapshot_warning()) {
             return Some(warning);
         }
         let name = &members.iter().find(|member| self.has_forked(member.node))?.name;

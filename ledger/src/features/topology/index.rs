@@ -3,8 +3,8 @@
 use crate::state::keyspace::key;
 use crate::types::{AccountId, NodeId};
 
-const NODE_OF_ACCOUNT: &[u8] = b"to";
-const NODE_OF_TRANSPORT: &[u8] = b"tx";
+pub(crate) const NODE_OF_ACCOUNT: &[u8] = b"to";
+pub(crate) const NODE_OF_TRANSPORT: &[u8] = b"tx";
 /// The transport keys of the members that were removed from a private mesh.
 pub(crate) const REMOVED_TRANSPORT: &[u8] = b"tR";
 /// The last node record of each temporary member that has left.

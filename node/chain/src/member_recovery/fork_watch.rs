@@ -185,6 +185,8 @@ pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<()
     let peer = peer.ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
     let status = ask_status(ledger.control(), peer).await.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
     let theirs = fetch(ledger, peer, status).await?.ok_or(Refusal::NoAnswer(name))?;
+    let accepted = ledger.roster().node_of(&peer).map(|node| (node, ledger.chain_status().tip.height));
+    ledger.branch().update(|record| record.accepted = accepted);
     follow(ledger, theirs.branch)
 }
 

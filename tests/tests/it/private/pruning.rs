@@ -39,6 +39,26 @@ fn absent_validator_returns_to_a_pruned_mesh_and_recovers_it() {
     started("dan", "join", &ana.invite("")).run_remote_task("recovered");
 }
 
+#[test]
+#[ignore = "waits for two stall timeouts: make soak"]
+fn snapshot_with_new_members_needs_an_operator_or_consent() {
+    let mut ana = started("ana", "init", MESH);
+    let ben = started("ben", "join", &ana.invite(""));
+    let cleo = started("cleo", "join", &ana.invite(""));
+    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    let token = ana.invite("");
+    ana.node = None;
+    let left_at = height(&ben).next();
+    drop(started("dan", "join", &token));
+    for member in [&ben, &cleo] {
+        prune_a_block_after(member, left_at);
+    }
+    ana.resume();
+    ana.prints("status", "no operator has confirmed it");
+    ana.shell.run_ok("node recover --accept ben --yes");
+    ana.wait_members("ana has the snapshot", |members| members.len() == 4);
+}
+
 fn started(name: &'static str, command: &str, argument: &str) -> Member {
     let mut member = Member::new(name);
     member.start(command, &format!("{argument} --set ledger.retention_s=1 --set ledger.snapshot_after_blocks=4"));

@@ -120,3 +120,14 @@ fn invite(store: &LedgerStore, genesis: &Genesis, validator: u8) {
     let invitation = CreateInvitation { key: key(7).public(), expires, uses: 1, role: InvitedRole::Operator };
     finalise(store, genesis, &key(validator), 1, Operation::CreateInvitation(invitation));
 }
+
+#[test]
+fn membership_digest_ignores_work_but_not_invitations() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    let before = query::membership_digest(&store).unwrap();
+    record_work(&store, &genesis, 1);
+    assert_eq!(query::membership_digest(&store).unwrap(), before);
+    invite(&store, &genesis, 9);
+    assert_ne!(query::membership_digest(&store).unwrap(), before);
+}
