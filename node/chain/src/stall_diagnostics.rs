@@ -41,7 +41,8 @@ impl Progress {
     /// Returns a message with the problem and its remedy, or `None` if the chain is healthy.
     pub(crate) fn complaint(&self, kind: NetworkKind, blocker: Option<&Blocker>) -> Option<String> {
         let Self { now, height, block_time, still_ms, has_advanced } = *self;
-        let command = if kind.is_private() { "mesh30k node recover" } else { RECOVER_COMMAND };
+        // `status` reports unreachable validators separately. Only a forced recovery replaces reachable ones.
+        let command = if kind.is_private() { "mesh30k node recover --force" } else { RECOVER_COMMAND };
         if let Some(Blocker::SplitOrder { proposer, height }) = blocker {
             return Some(format!(
                 "no block has become final on this node for {}: validator {proposer} gave the validators different \
@@ -81,7 +82,15 @@ impl Progress {
             });
         }
         if still_ms > STALLED_MS {
-            let is_gap_long = !kind.is_private() && behind_ms >= BLOCK_GAP_MIN_MS;
+            if kind.is_private() {
+                return Some(format!(
+                    "no block has become final on this node for {}, and the last is block {height}{}; check the \
+                     validators. If they run but make no blocks, run `{command}` on an operator",
+                    SpanMs(still_ms),
+                    blocker.and_then(missing_votes).unwrap_or_default()
+                ));
+            }
+            let is_gap_long = behind_ms >= BLOCK_GAP_MIN_MS;
             let gap = if is_gap_long { long_gap(behind_ms) } else { String::new() };
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: fewer than \
@@ -149,6 +158,13 @@ mod tests {
         }
         assert_eq!(started(0, 59_000, false), None);
         assert!(started(0, 61_000, false).unwrap().contains("no block after 1 min 1 s"));
+    }
+
+    #[test]
+    fn stalled_private_mesh_names_the_command_that_replaces_reachable_validators() {
+        let now = TimeMs(HOUR_MS);
+        let progress = Progress { now, height: Height(7), block_time: now, still_ms: 61_000, has_advanced: true };
+        assert!(progress.complaint(NetworkKind::Private, None).unwrap().contains("node recover --force"));
     }
 
     #[test]

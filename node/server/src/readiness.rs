@@ -22,7 +22,13 @@ impl ApiState {
     /// nodes fail their readiness probes too.
     pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
-        let mut missing = about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}")));
+        let remedy = if ledger.genesis().kind().is_private() {
+            " If the validators are at fault, run `mesh30k node recover --force` on an operator."
+        } else {
+            ""
+        };
+        let mut missing =
+            about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}{remedy}")));
         let readable =
             ledger.read(|state| query::validator_set(state)).and_then(|_| ledger.read(|state| query::members(state)));
         match readable.and_then(|_| ledger.outdated()) {
