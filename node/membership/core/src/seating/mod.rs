@@ -79,7 +79,7 @@ impl SeatPlanner {
         let must_shrink = !has_three && self.lost_validator(now, SHRINK_AFTER_MS);
         eligible.sort_by_key(|member @ (it, since)| {
             let is_chosen_alone = must_shrink && self.is_dependable(now, member);
-            (Reverse((is_chosen_alone, it.is_reachable, it.is_validator)), *since, it.node)
+            (Reverse((is_chosen_alone, it.is_reachable, it.is_validator, it.is_operator)), *since, it.node)
         });
         let best = eligible.first()?;
         let is_short = self.lost_validator(now, REPLACE_AFTER_MS) || self.validators().count() < PRIVATE_VALIDATORS;

@@ -189,3 +189,11 @@ fn validator_approves_only_a_change_that_it_needs_too() {
     assert!(approves(&mesh, [1, 2, 3]) && approves(&mesh, [1, 2, 4]));
     assert!(!approves(&mesh, [1, 3, 4]) && !approves(&mesh, [0, 1, 3]));
 }
+
+#[test]
+fn free_seats_go_to_operators_first() {
+    let mut mesh = Mesh::of("rrrrr");
+    mesh.members[1].is_operator = false;
+    mesh.members[2].is_operator = false;
+    assert_eq!(mesh.run(SEATED_MS), [0, 3, 4]);
+}
