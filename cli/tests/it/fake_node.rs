@@ -19,7 +19,7 @@ pub(crate) struct FakeNode {
 impl FakeNode {
     /// Starts a server that matches request paths by prefix. Unmatched requests get an error response.
     pub(crate) fn start(mut answers: Vec<(&'static str, Value)>) -> Self {
-        answers.push(("/v1/members", json!({"members": [], "invitations": []})));
+        answers.push(("/v1/members", json!({"members": [], "invitations": [], "unconfirmed": []})));
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let api = format!("http://{}", listener.local_addr().unwrap());
         let (remember, asked) = sync_channel(RECORDED_MAX);

@@ -5,13 +5,15 @@ use mesh30k_ledger::types::{AccountId, MemberName, NodeId, Region, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Response of `GET /v1/members`. Both lists are empty on a public network.
+/// Response of `GET /v1/members`. All lists are empty on a public network.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct MemberList {
     /// The members, in the order in which they joined.
     pub members: Vec<MemberRow>,
     /// The invitations that can still be used.
     pub invitations: Vec<InvitationRecord>,
+    /// The other members that have not been seen to have this member list. They may still serve a removed machine.
+    pub unconfirmed: Vec<NodeId>,
 }
 
 /// A member of a private mesh: one machine and its account.

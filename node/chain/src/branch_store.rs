@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore};
+use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore, MemberListAcks};
 use mesh30k_config::datadir::{DataDir, DataDirError};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_keys::identity::{IdentityError, renew_validator_key};
@@ -80,6 +80,7 @@ pub struct BranchStore {
     /// A warning for each member that was on another branch at the last comparison.
     forks: ArcSwap<BTreeMap<NodeId, String>>,
     refused_snapshot: ArcSwapOption<RefusedSnapshot>,
+    acks: Mutex<MemberListAcks>,
 }
 
 impl BranchStore {
@@ -90,6 +91,7 @@ impl BranchStore {
             path,
             forks: ArcSwap::default(),
             refused_snapshot: ArcSwapOption::empty(),
+            acks: Mutex::default(),
         }
     }
 
@@ -187,6 +189,16 @@ impl BranchStore {
             }
             has_changed
         });
+    }
+
+    /// Returns those of the current `members` that have not been seen to have this member list.
+    #[must_use]
+    pub fn unacknowledged(&self, members: &BTreeSet<NodeId>) -> Vec<NodeId> {
+        self.acks().missing(members)
+    }
+
+    pub(crate) fn acks(&self) -> MutexGuard<'_, MemberListAcks> {
+        self.acks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn refused_snapshot(&self) -> Option<Arc<RefusedSnapshot>> {

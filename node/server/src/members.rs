@@ -18,7 +18,10 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let now = ledger.finals().borrow().time;
     let mut invitations = ledger.read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
-    Ok(Json(MemberList { members: rows(&state).map_err(internal)?, invitations }))
+    let members = rows(&state).map_err(internal)?;
+    let mut unconfirmed = ledger.branch().unacknowledged(&members.iter().map(|member| member.node).collect());
+    unconfirmed.retain(|node| state.node() != Some(*node));
+    Ok(Json(MemberList { members, invitations, unconfirmed }))
 }
 
 pub(super) async fn pool(State(state): State<ApiState>) -> Result<Json<PoolUsage>, ApiError> {

@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Subcommand;
 use mesh30k_api::members::{MemberList, MemberRow, ledger_outage};
 use mesh30k_api::pool::PoolUsage;
@@ -24,6 +24,8 @@ use crate::units::carbon;
 
 /// Time to wait for a validator's seat to move, which completes its removal.
 const HANDOVER_TIMEOUT_MS: u64 = 20_000;
+/// Time to wait for the online members to confirm a removal.
+const CONFIRM_TIMEOUT_MS: u64 = 6_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// List and remove the members of a private mesh.
@@ -81,7 +83,7 @@ pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError
 }
 
 fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
-    let MemberList { members, invitations } = list;
+    let MemberList { members, invitations, .. } = list;
     let mut out = Output::new(&ListJson { list, pool: pool.as_ref().ok() });
     let row = |member: &MemberRow| {
         let state = match (member.is_self, member.is_online, member.is_reachable) {
@@ -170,12 +172,38 @@ fn remove(session: &Session, members: &[MemberRow], text: &str) -> Result<Output
         }
         thread::sleep(POLL_INTERVAL);
     }
-    let mut out = Output::new(&serde_json::json!({ "node": node, "name": name }));
+    // A node that has removed itself can no longer ask anyone.
+    let unconfirmed = if member.is_self { members.to_vec() } else { await_confirmations(session)? };
+    let unconfirmed: Vec<&str> = unconfirmed.iter().filter(|it| it.node != node).map(|it| it.name.as_str()).collect();
+    let mut out = Output::new(&serde_json::json!({ "node": node, "name": name, "unconfirmed": unconfirmed }));
     out.line(format!("removed {name}"));
+    if !unconfirmed.is_empty() {
+        out.note(format!(
+            "Not confirmed by {}. A member still serves {name} until it reaches one that has the removal. If you \
+             distrust {name}, reconnect or stop those members, and check `mesh30k mesh member list` on each.",
+            unconfirmed.join(", ")
+        ));
+    }
     out.hint(if member.is_temporary {
         "Its token stays valid. To keep the machine out, run `mesh30k invite --revoke ID`."
     } else {
         "The machine keeps what it has already received. It needs a new invitation to join again."
     });
     Ok(out)
+}
+
+/// Waits briefly until the online members have the current member list. Returns all that have not confirmed it.
+fn await_confirmations(session: &Session) -> Result<Vec<MemberRow>> {
+    let client = session.client()?;
+    let began = monotonic();
+    loop {
+        let list = client.get::<MemberList>("/v1/members");
+        let MemberList { mut members, unconfirmed, .. } =
+            list.context("the member was removed, but the node did not say which members have the removal")?;
+        members.retain(|member| unconfirmed.contains(&member.node));
+        if members.iter().all(|member| !member.is_online) || monotonic().since_ms(began) > CONFIRM_TIMEOUT_MS {
+            return Ok(members);
+        }
+        thread::sleep(POLL_INTERVAL);
+    }
 }

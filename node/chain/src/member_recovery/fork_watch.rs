@@ -7,7 +7,7 @@ use futures::future::join_all;
 use mesh30k_chain_core::{Branch, BranchStatus, ForkChoice, ForkVerdict, PeerBranch};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{Height, MemberName, TimeMs};
+use mesh30k_ledger::types::{Height, MemberName, NodeId, TimeMs};
 use mesh30k_p2p::{Direction, PeerId};
 use mesh30k_runtime::clock;
 
@@ -19,7 +19,7 @@ use crate::handle::LedgerHandle;
 
 /// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
 const HEALTHY_INTERVAL_MS: u64 = 15_000;
-/// Interval of the comparison while no blocks arrive, or while a peer is on another branch.
+/// Interval of the comparison while no blocks arrive, or while a member is on another branch or lacks the member list.
 const TROUBLED_INTERVAL_MS: u64 = 3_000;
 /// An idle ledger makes a block every 5 s.
 const SILENCE_MS: u64 = 6_000;
@@ -38,7 +38,7 @@ pub(super) struct ForkWatch {
 }
 
 impl ForkWatch {
-    /// Compares the branches if that is due, or if a member has connected.
+    /// Compares the branches if that is due, if a member has connected, or if the member list has changed.
     pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
         // A block may have become final just after a recovery was accepted.
         if drops_tip(ledger, &ledger.branch().record().branch)? {
@@ -49,8 +49,18 @@ impl ForkWatch {
         let has_arrival = !connected.is_subset(&self.connected);
         self.connected = connected;
         let is_silent = ledger.still_ms() >= SILENCE_MS || ledger.chain_status().tip.height == Height(0);
-        let interval_ms = if is_silent || self.has_disagreement { TROUBLED_INTERVAL_MS } else { HEALTHY_INTERVAL_MS };
-        if has_arrival || self.compared_at.is_none_or(|at| clock::monotonic().since_ms(at) >= interval_ms) {
+        let (members, tip) = ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
+        let members: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
+        let has_new_list = ledger.branch().acks().observe(members.clone(), tip.height);
+        let is_connected =
+            |node: NodeId| ledger.roster().peer_of(node).is_some_and(|peer| self.connected.contains(&peer));
+        let awaits_ack = ledger.branch().unacknowledged(&members).into_iter().any(is_connected);
+        let is_troubled = is_silent || awaits_ack || self.has_disagreement;
+        let interval_ms = if is_troubled { TROUBLED_INTERVAL_MS } else { HEALTHY_INTERVAL_MS };
+        if has_arrival
+            || has_new_list
+            || self.compared_at.is_none_or(|at| clock::monotonic().since_ms(at) >= interval_ms)
+        {
             self.has_disagreement = compare(ledger).await?;
             self.compared_at = Some(clock::monotonic());
         }
@@ -105,7 +115,10 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
     for (peer, theirs) in fetched {
         let Some(theirs) = theirs? else { continue };
         let node = roster.node_of(&peer);
-        confirmed.extend(node.filter(|_| theirs.status.branch == own_id));
+        if let Some(node) = node.filter(|_| theirs.status.branch == own_id) {
+            confirmed.insert(node);
+            ledger.branch().acks().on_report(node, theirs.status.height);
+        }
         witnesses.extend(node.map(|_| theirs.clone()));
         others.push((node, theirs));
     }

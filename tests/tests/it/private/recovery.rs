@@ -81,7 +81,8 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
     cleo.node = None;
     ana.prints("status", "mesh30k node recover");
     ana.prints("node recover --yes", "recovered: ana is the only validator");
-    ana.shell.run_ok("mesh member remove cleo");
+    let removal = ana.shell.run(&["mesh", "member", "remove", "cleo"]);
+    assert!(removal.code == Some(0) && unwrapped(&removal.stderr).contains("Not confirmed by ben."), "{removal:?}");
     let removed_at = ana.api().status().unwrap().final_height;
 
     ben.resume();
