@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::halt_path;
-use crate::snapshot_trust::RefusedSnapshot;
+use crate::snapshot_trust::{KnownMember, RefusedSnapshot};
 
 const BRANCH_FILE: &str = "branch.json";
 
@@ -32,7 +32,9 @@ pub(crate) struct BranchRecord {
     pub(crate) abandoned: Vec<Hash>,
     pub(crate) invited: Option<InvitedBranch>,
     /// The member whose ledger the owner has accepted, and this node's height then. It may supply one snapshot.
-    pub(crate) accepted: Option<(NodeId, Height)>,
+    pub(crate) accepted: Option<(MemberName, Height)>,
+    /// The members on an abandoned ledger, until the new ledger has caught up.
+    pub(crate) former_members: Vec<KnownMember>,
     /// The members that may still validate another branch, because they have not been seen on this one.
     pub(crate) unconfirmed: BTreeSet<NodeId>,
     /// The directory to which the next start must move the ledger.

@@ -7,10 +7,12 @@
 use futures::future::join_all;
 use mesh30k_consensus::finality::snapshot::{Manifest, Pair};
 use mesh30k_ledger::query;
-use mesh30k_ledger::state::{MemoryState, StateError};
+use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
 use mesh30k_ledger::types::{Height, MemberName};
 use mesh30k_ledger::validator_set_change::BlockResult;
 use mesh30k_p2p::PeerId;
+use mesh30k_runtime::roster;
+use serde::{Deserialize, Serialize};
 
 use crate::chain_gap::ask_blocks;
 use crate::handle::LedgerHandle;
@@ -25,6 +27,38 @@ pub(crate) struct RefusedSnapshot {
     source: Option<MemberName>,
 }
 
+/// A member, as this node last knew it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownMember {
+    pub(crate) name: MemberName,
+    transport_key: Vec<u8>,
+    is_operator: bool,
+}
+
+impl KnownMember {
+    pub(crate) fn peer(&self) -> Option<PeerId> {
+        roster::peer_of(&self.transport_key)
+    }
+}
+
+/// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until the new one is
+/// current. Otherwise validators could make a node forget its operators by winning a fork.
+pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
+    let former = ledger.branch().record().former_members;
+    if former.is_empty() { ledger.read(members_in) } else { Ok(former) }
+}
+
+fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
+    let operators = query::operators(state)?;
+    let mut members = Vec::new();
+    for member in query::members(state)? {
+        let Some(node) = query::node(state, member.node)? else { continue };
+        let is_operator = operators.keys.contains(&member.account_key);
+        members.push(KnownMember { name: member.name, transport_key: node.transport_key, is_operator });
+    }
+    Ok(members)
+}
+
 /// Returns whether this node may install the snapshot with these `pairs`, which `sources` offer.
 pub(crate) async fn allows(
     ledger: &LedgerHandle,
@@ -32,19 +66,18 @@ pub(crate) async fn allows(
     pairs: &[Pair],
     sources: &[PeerId],
 ) -> Result<bool, StateError> {
-    let members = ledger.read(query::members)?;
+    let members = known_members(ledger)?;
     let own_height = ledger.chain_status().tip.height;
     let record = ledger.branch().record();
     // A new member knows at most the founder, which may be gone. A public network has no members.
     if members.len() <= 1 || record.invited.is_some_and(|invited| own_height < invited.height) {
         return Ok(true);
     }
-    let roster = ledger.roster();
-    let accepted = record.accepted.filter(|(_, at)| *at == own_height).and_then(|(node, _)| roster.peer_of(node));
-    let mut trusted = Vec::from_iter(accepted);
-    for info in ledger.control().peers() {
-        if ledger.is_operator(&info.peer)? {
-            trusted.push(info.peer);
+    let accepted = record.accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
+    let mut trusted = Vec::new();
+    for member in &members {
+        if member.is_operator || accepted.as_ref() == Some(&member.name) {
+            trusted.extend(member.peer().filter(|peer| ledger.control().is_connected(peer)));
         }
     }
     if trusted.iter().any(|peer| sources.contains(peer))
@@ -56,12 +89,16 @@ pub(crate) async fn allows(
     if join_all(trusted.into_iter().map(|peer| has_block(ledger, peer, result))).await.contains(&true) {
         return Ok(true);
     }
-    let source = members.into_iter().find(|it| roster.peer_of(it.node).is_some_and(|peer| sources.contains(&peer)));
+    let source = members.into_iter().find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
     ledger.branch().set_refused_snapshot(RefusedSnapshot { own_height, source: source.map(|member| member.name) });
     Ok(false)
 }
 
 fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateError> {
+    // The replayed state is old, and may list operators that were removed long ago.
+    if !ledger.branch().record().former_members.is_empty() {
+        return Ok(false);
+    }
     let mut offered = MemoryState::new();
     offered.apply(pairs.iter().cloned().map(|(key, value)| (key, Some(value))).collect());
     Ok(query::membership_digest(&offered)? == ledger.read(query::membership_digest)?)

@@ -16,6 +16,7 @@ use super::plan::Refusal;
 use super::service::RecoverError;
 use super::undone_removals;
 use crate::handle::LedgerHandle;
+use crate::snapshot_trust::known_members;
 
 /// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
 const HEALTHY_INTERVAL_MS: u64 = 15_000;
@@ -192,13 +193,13 @@ async fn ask_all(ledger: &LedgerHandle, peers: BTreeSet<PeerId>) -> Vec<(PeerId,
 
 /// Follows the branch of the member `name`, because this node's owner says so.
 pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<(), RecoverError> {
-    let member = ledger.read(query::members)?.into_iter().find(|member| member.name == name);
-    let peer = member.and_then(|member| ledger.roster().peer_of(member.node));
+    let member = known_members(ledger)?.into_iter().find(|member| member.name == name);
+    let peer = member.and_then(|member| member.peer());
     let peer = peer.filter(|peer| *peer != ledger.control().local_peer_id());
     let peer = peer.ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
     let status = ask_status(ledger.control(), peer).await.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
-    let theirs = fetch(ledger, peer, status).await?.ok_or(Refusal::NoAnswer(name))?;
-    let accepted = ledger.roster().node_of(&peer).map(|node| (node, ledger.chain_status().tip.height));
+    let theirs = fetch(ledger, peer, status).await?.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
+    let accepted = Some((name, ledger.chain_status().tip.height));
     ledger.branch().update(|record| record.accepted = accepted);
     follow(ledger, theirs.branch)
 }
@@ -217,6 +218,7 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
     let can_continue = branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)? && ledger.halted().is_none();
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
+    let members = known_members(ledger)?;
     let removed = tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
     ledger.branch().update(|record| {
         record.switch_to(branch);
@@ -224,6 +226,7 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
             record.set_aside_as = Some(format!("abandoned-{}", clock::wall_ms()));
             record.contacts = contacts;
             record.removed.extend(removed);
+            record.former_members = members;
             record.invited = None;
         }
     });

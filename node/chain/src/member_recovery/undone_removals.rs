@@ -57,12 +57,17 @@ fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId,
     Ok(signers)
 }
 
-/// Repeats or reports each undone removal, once this node has caught up with the winning branch.
+/// Repeats or reports each undone removal, once this node has caught up with the winning branch. It then also
+/// forgets the members of the abandoned ledger.
 pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
     let removed = ledger.branch().record().removed;
     let tip = ledger.read(query::tip)?;
     let is_current = tip.height > Height(0) && ledger.block_age_ms() < NO_PROGRESS_MS;
-    if removed.is_empty() || !is_current || ledger.branch().has_ended(tip.round) {
+    if !is_current || ledger.branch().has_ended(tip.round) {
+        return Ok(());
+    }
+    ledger.branch().update(|record| record.former_members.clear());
+    if removed.is_empty() {
         return Ok(());
     }
     let is_operator = ledger.is_operator(&ledger.control().local_peer_id())?;
