@@ -40,8 +40,9 @@ mod units;
 mod voters;
 mod when;
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
+use std::sync::LazyLock;
 
 use clap::{Parser, Subcommand};
 use exit::ExitCode;
@@ -146,6 +147,9 @@ enum Command {
     Openapi(cmd::describe::Openapi),
 }
 
+/// The command line as it was given. [`main`] copies it before it overwrites the secrets in [`std::env::args_os`].
+static ARGUMENTS: LazyLock<Vec<OsString>> = LazyLock::new(|| std::env::args_os().collect());
+
 fn main() -> std::process::ExitCode {
     // The node starts this binary as its sandbox. The worker confines itself, so it must start before any thread.
     if std::env::args_os().nth(1).is_some_and(|word| word == "sandbox-worker") {
@@ -154,8 +158,7 @@ fn main() -> std::process::ExitCode {
     if std::env::args_os().nth(1).is_some_and(|word| word == mesh30k_native::HELPER_ARGUMENT) {
         mesh30k_native::helper_main();
     }
-    let arguments: Vec<_> = std::env::args_os().collect();
-    let cli = match help::parse(&arguments) {
+    let cli = match help::parse(&ARGUMENTS) {
         Ok(cli) => cli,
         Err(error) => {
             return match error.print() {

@@ -48,7 +48,7 @@ fn exec(restart: Restart, data_dir: &Path) -> Error {
         Err(error) => return error.into(),
     };
     let mut command = Command::new(program);
-    command.args(env::args_os().skip(1)).env(DIR_VARIABLE, data_dir).env_remove(OFFSET_VARIABLE);
+    command.args(crate::ARGUMENTS.iter().skip(1)).env(DIR_VARIABLE, data_dir).env_remove(OFFSET_VARIABLE);
     command.envs(restart.mesh_offset_us.map(|offset_us| (OFFSET_VARIABLE, offset_us.to_string())));
     flush_log();
     command.exec().into()
