@@ -7,6 +7,7 @@
 //! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
 //! - [`tasks`] runs paid tasks, and [`audit`] checks their payments against the ledger.
 //! - [`internet`] simulates NAT routers and faulty links with network namespaces.
+//! - [`clock`] sets the system clock of one node.
 //! - [`dice`] makes seeded random choices.
 //! - [`wait`] polls a condition until a deadline. Tests do not sleep anywhere else.
 //!
@@ -16,6 +17,7 @@
 pub mod audit;
 pub mod chain;
 pub mod cli;
+pub mod clock;
 pub mod dice;
 pub mod guide;
 pub mod history;

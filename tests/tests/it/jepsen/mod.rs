@@ -8,7 +8,6 @@
 
 mod checker;
 mod client;
-mod clock;
 mod cluster;
 mod damage;
 mod history;

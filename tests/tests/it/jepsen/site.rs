@@ -10,11 +10,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use mesh30k_client::ApiClient;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
+use mesh30k_tests::clock::FakeClock;
 use mesh30k_tests::internet::Machine;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause};
 use rustix::process::Signal;
 
-use super::clock::FakeClock;
 use crate::chaos::full_disk::{READ_ONLY_MIB, RESUME_MIB, SmallDisk};
 
 const API: &str = "http://127.0.0.1:7400";

@@ -1,9 +1,7 @@
 //! Nodes whose system clocks are wrong. Only the nodes run under libfaketime; the commands see the true time.
 
-use std::fs;
-use std::process::Command;
-
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_tests::clock::FakeClock;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::Member;
@@ -11,33 +9,22 @@ use crate::native::Lab;
 
 const YEAR_S: i64 = 365 * 86_400;
 
-fn set_clock(member: &Member, error_s: i64) {
-    let draft = member.shell.home().join("clock.new");
-    fs::write(&draft, format!("{error_s:+}\n")).unwrap();
-    fs::rename(draft, member.shell.home().join("clock")).unwrap();
-}
-
-/// Restarts the node with a clock that [`set_clock`] controls.
-fn boot(member: &mut Member, error_s: i64) {
+/// Restarts the node with a clock that has this error, and returns the clock.
+fn boot(member: &mut Member, error_s: i64) -> FakeClock {
     member.node = None;
-    set_clock(member, error_s);
-    let preload = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
-    let library = String::from_utf8(preload.expect("apt-get install faketime").stdout).unwrap();
-    let library = library.trim_end();
-    let file = member.shell.home().join("clock");
-    let command = format!(
-        "exec env LD_PRELOAD='{library}' FAKETIME_TIMESTAMP_FILE='{}' FAKETIME_CACHE_DURATION=1 \
-         FAKETIME_DONT_FAKE_MONOTONIC=1 mesh30k join",
-        file.display()
-    );
+    let clock = FakeClock::new(member.shell.home().join("clock"));
+    clock.set(error_s);
+    let command = format!("exec env {} mesh30k join", clock.variables());
     member.node = Some(member.shell.paste("node", &command));
+    clock
 }
 
 /// Waits until the node is ready, and its clock and its last block have this error.
 #[track_caller]
 fn wait_ready_at(member: &Member, error_s: i64) {
     wait_until(&format!("{} is ready at {error_s:+} s", member.name), OUTCOME_TIMEOUT, || {
-        let status = member.api().status().map_err(|error| error.to_string())?;
+        let node = member.node.as_ref().unwrap();
+        let status = member.api().status().map_err(|error| format!("{error}\n{}", node.said()))?;
         let expected_ms = wall_ms().saturating_add_signed(error_s * 1_000);
         let is_on_time = [status.clock, status.final_time].iter().all(|time| time.0.abs_diff(expected_ms) < 20_000);
         if is_on_time && status.not_ready.is_empty() { Ok(()) } else { Err(format!("{status:?}")) }
@@ -64,13 +51,14 @@ fn mesh_survives_a_validator_that_boots_a_year_ahead() {
 #[ignore = "takes four minutes: make soak"]
 fn mesh_survives_steps_of_one_and_of_all_clocks() {
     let mut lab = Lab::start();
+    let mut clocks = Vec::new();
     for (member, error_s) in lab.members.iter_mut().zip([0, 0, YEAR_S]) {
-        boot(member, error_s);
+        clocks.push(boot(member, error_s));
         wait_ready_at(member, 0);
     }
     for wrong_s in [YEAR_S, -YEAR_S] {
         for error_s in [wrong_s, 0] {
-            lab.members.iter().for_each(|member| set_clock(member, error_s));
+            clocks.iter().for_each(|clock| clock.set(error_s));
             lab.members.iter().for_each(|member| wait_ready_at(member, error_s));
         }
         lab.members[0].invite("");

@@ -4,14 +4,17 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-pub(super) struct FakeClock {
+/// The system clock of the programs that run with its [`variables`](Self::variables).
+#[derive(Debug)]
+pub struct FakeClock {
     library: String,
     offset_file: PathBuf,
 }
 
 impl FakeClock {
     /// Creates a clock that is correct.
-    pub(super) fn new(offset_file: PathBuf) -> Self {
+    #[must_use]
+    pub fn new(offset_file: PathBuf) -> Self {
         let preload = Command::new("faketime").args(["-m", "-f", "+0", "printenv", "LD_PRELOAD"]).output();
         let library = String::from_utf8(preload.expect("apt-get install faketime").stdout).unwrap();
         let clock = Self { library: library.trim().to_owned(), offset_file };
@@ -20,20 +23,21 @@ impl FakeClock {
     }
 
     /// Returns the arguments with which `env` runs a program on this clock.
-    pub(super) fn variables(&self) -> String {
+    #[must_use]
+    pub fn variables(&self) -> String {
         let options = "FAKETIME_CACHE_DURATION=1 FAKETIME_DONT_FAKE_MONOTONIC=1";
         format!("LD_PRELOAD='{}' FAKETIME_TIMESTAMP_FILE='{}' {options}", self.library, self.offset_file.display())
     }
 
     /// Steps the clock. A running program sees that within two seconds.
-    pub(super) fn set(&self, offset_s: i64) {
+    pub fn set(&self, offset_s: i64) {
         let draft = self.offset_file.with_extension("new");
         fs::write(&draft, format!("{offset_s:+}\n")).unwrap();
         fs::rename(draft, &self.offset_file).unwrap();
     }
 
     /// Removes the shared memory that some versions of libfaketime leave after SIGKILL.
-    pub(super) fn clean_up_after(pid: u32) {
+    pub fn clean_up_after(pid: u32) {
         for name in ["faketime_shm", "sem.faketime_sem"] {
             let _ = fs::remove_file(format!("/dev/shm/{name}_{pid}"));
         }
