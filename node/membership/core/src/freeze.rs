@@ -9,9 +9,9 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hashlink::LinkedHashSet;
-use mesh30k_ledger::features::freeze::{FreezeBar, FreezeCommand, FreezeRecord, Freezer};
+use mesh30k_ledger::features::freeze::{FreezeBar, FreezeCommand, FreezeRecord, Freezer, MAX_FREEZE_MS};
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::types::{AgentId, ClusterId, Height, Scope, TimeMs, TxId};
+use mesh30k_ledger::types::{AgentId, ClusterId, Height, PERIOD_MS, Scope, TimeMs, TxId};
 use mesh30k_types::time::MeshTimeUs;
 
 mod view;
@@ -26,6 +26,9 @@ pub const MAX_PENDING_COMMANDS: usize = 256;
 pub const MAX_SETTLED_COMMANDS: usize = 4_096;
 /// A ledger counts as halted if its last block is this old. An idle ledger makes three blocks in this time.
 const HALTED_AFTER_MS: u64 = 15_000;
+/// A recorded freeze that seems overdue by more than this holds until the next block. The clock has probably jumped,
+/// and the ledger of a private mesh carries a freeze across a jump of more than 30 days.
+const OVERDUE_MAX_MS: u64 = 30 * PERIOD_MS - MAX_FREEZE_MS;
 
 /// The effect of applying a command or a ledger update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -167,8 +170,10 @@ impl ActiveFreezes {
     #[must_use]
     pub fn scope(&self, scope: Scope, now: MeshTimeUs) -> Option<FreezeRecord> {
         let pending = self.pending.iter().find(|pending| pending.order.scope == scope).map(Pending::freeze);
-        let freezes = pending.into_iter().chain(self.recorded.get(&scope).cloned());
-        freezes.max_by_key(|freeze| freeze.until).filter(|freeze| end_us(freeze.until) > now)
+        let recorded = self.recorded.get(&scope);
+        let last = pending.into_iter().chain(recorded.cloned()).max_by_key(|freeze| freeze.until);
+        let overdue = recorded.filter(|freeze| now.to_ms().since_ms(freeze.until) > OVERDUE_MAX_MS);
+        last.filter(|freeze| end_us(freeze.until) > now).or_else(|| overdue.cloned())
     }
 
     /// Returns one freeze for each scope that is frozen at `now`, sorted by scope.

@@ -37,6 +37,18 @@ fn freeze_covers_its_scope_until_expiry() {
 }
 
 #[test]
+fn recorded_freeze_holds_after_a_leap_until_the_ledger_decides() {
+    let mut active = ActiveFreezes::new();
+    active.on_ledger(Height(1), [frozen(Scope::Global)], []);
+    assert!(active.list(end_us(UNTIL)).is_empty());
+
+    let leapt = end_us(NOW.to_ms().plus_ms(30 * PERIOD_MS));
+    assert!(active.is_frozen(AgentId(7), CLUSTER, leapt));
+    active.on_ledger(Height(2), [], []);
+    assert!(active.list(leapt).is_empty());
+}
+
+#[test]
 fn ledger_is_authoritative_and_duplicates_are_ignored() {
     let mut active = ActiveFreezes::new();
     let freeze = order(1, Scope::Global, Some(UNTIL));
