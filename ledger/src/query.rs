@@ -195,7 +195,7 @@ lookups! {
     account(id: &AccountId) -> Account = keyspace::account(id);
     /// Looks up an escrow.
     escrow(id: &EscrowId) -> Escrow = Escrow::key(id);
-    /// Looks up a mandate's usage. `None` if it is unused or has expired.
+    /// Looks up a mandate's usage. `None` if it is unused, or has expired on a public network.
     mandate(id: &Hash) -> MandateRecord = MandateRecord::key(id);
     /// Looks up a region's emergencies and signals.
     emergency(region: Region) -> EmergencyRecord = EmergencyRecord::key(region);

@@ -10,7 +10,8 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires.
+/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires. A private mesh
+/// keeps it, because block time can go back there, and the mandate would then have its whole limit again.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct MandateRecord {
     /// Funds that are locked or spent.
@@ -52,7 +53,7 @@ pub(crate) fn draw(
         return Err(Rejection::MandateExceeded { needed: amount, left, limit: terms.limit }.into());
     }
     working.write(MandateRecord::key(&id), &MandateRecord { used: Uftns(used.0.saturating_add(amount.0)) });
-    if before.is_none() {
+    if before.is_none() && !working.kind().is_private() {
         working.schedule(terms.expires, &Due::MandateExpires(id));
     }
     Ok(id)

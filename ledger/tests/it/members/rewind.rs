@@ -1,11 +1,13 @@
 //! Block time goes back after a wrong clock was corrected.
 
 use super::{freeze, rejection};
-use crate::common::mesh::{admit, invite, mesh};
-use crate::common::{World, key};
+use crate::common::mesh::{admit, claim, invite, mesh};
+use crate::common::tasks::{mandate_terms, open_with};
+use crate::common::{World, id_of, key};
 use crate::governance::set;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
+use mesh30k_ledger::features::escrow::MandateTerms;
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::operation::{Operation, Propose, Vote};
@@ -62,6 +64,21 @@ fn rewind_admits_no_expired_or_postdated_invitation() {
     assert_eq!(rejection(&mut world, &key(1), postdated.clone()).code(), "deadline_too_far");
     world.must(&key(1), invite(&world, 4, 1, false));
     assert_eq!(rejection(&mut world, &key(1), postdated).code(), "unknown_invitation");
+}
+
+#[test]
+fn rewind_does_not_renew_the_limit_of_a_mandate() {
+    let mut world = mesh(2);
+    world.must(&key(1), claim());
+    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(&world) };
+    let mandate = terms.sign(&world.context, &[&key(1)]);
+    world.must(&key(2), open_with(&world, &mandate, 3));
+    let today = world.now();
+    world.run(terms.expires.since_ms(today), vec![]);
+    rewind(&mut world, today);
+
+    let again = open_with(&world, &mandate, 1);
+    assert_eq!(rejection(&mut world, &key(2), again).code(), "mandate_exceeded");
 }
 
 #[test]
