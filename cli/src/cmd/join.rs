@@ -23,6 +23,7 @@ use mesh30k_runtime::clock::wall_ms;
 pub(crate) use self::launch::Launch;
 use self::source::Source;
 use super::node::NodeArgs;
+use super::node::timekeeping::dir_before_restart;
 use crate::claim;
 use crate::damage;
 use crate::diagnosis::checks;
@@ -64,7 +65,11 @@ pub(crate) struct Join {
 }
 
 impl Join {
-    pub(crate) fn run(self, session: &Session) -> Result<Output> {
+    pub(crate) fn run(mut self, session: &Session) -> Result<Output> {
+        if self.network.is_none() && self.node.dir.is_none() {
+            // Another node may have become the default since this process first started.
+            self.node.dir = dir_before_restart();
+        }
         if (self.network.is_none() || self.node.dir.is_some())
             && let Some(folder) = JoinedNode::folder_or(self.node.dir.as_deref())?
         {

@@ -63,8 +63,10 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
     if let Some(other) = known.as_ref().filter(|genesis| genesis.context() != token.context) {
         bail!(folder.other_network(other));
     }
+    // The other members may be restarting too, and an application would wait for them until it times out.
+    let is_restart = dir_before_restart().is_some_and(|dir| dir == folder.path());
     let genesis = match known {
-        Some(genesis) if folder.holder().is_some() => genesis,
+        Some(genesis) if is_restart || folder.holder().is_some() => genesis,
         known => wait_for_admission(launch, folder, token, known)?,
     };
     let members = BootstrapNode { name: "members".to_owned(), addresses: token.addresses().collect() };

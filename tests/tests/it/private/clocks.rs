@@ -1,6 +1,7 @@
 //! Nodes whose system clocks are wrong. Only the nodes run under libfaketime; the commands see the true time.
 
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::clock::FakeClock;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
@@ -39,6 +40,8 @@ fn mesh_survives_a_validator_that_boots_a_year_ahead() {
     wait_ready_at(&ben, YEAR_S);
     boot(&mut ana, 0);
     wait_ready_at(&ben, 0);
+    let said = unwrapped(&ben.node.as_ref().unwrap().said());
+    assert_eq!(said.matches("invitation accepted").count(), 1, "a restart must not apply again: {said}");
     ana.invite("");
 
     boot(&mut ben, -300);
