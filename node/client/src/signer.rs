@@ -35,6 +35,8 @@ pub enum SignerError {
     NotOperator(String),
     #[error("this file is not a freeze or thaw command")]
     NotACommand,
+    #[error("in a private mesh, the dashboard cannot propose or vote on this change; run `{0}`")]
+    NeedsCli(String),
     /// A value is malformed, or the ledger would reject the command.
     #[error("{0}")]
     Invalid(String),

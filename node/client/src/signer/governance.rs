@@ -21,6 +21,7 @@ impl Signer {
         step: Step,
     ) -> Result<Outcome> {
         let kind = kind_of(change)?;
+        self.check_kind(&kind, "mesh30k gov propose --help")?;
         let effects = match self.wallet.client().simulate_proposal(kind.clone())? {
             ProposalSimulation::Succeeds(effects) => effects,
             ProposalSimulation::Fails { reason, .. } => return Err(SignerError::Invalid(reason)),
@@ -46,7 +47,9 @@ impl Signer {
         let name = &self.name;
         let choice = vote.choice;
         let proposal = vote.proposal;
-        let mut lines = self.wallet.client().proposal(proposal)?.row.changes;
+        let detail = self.wallet.client().proposal(proposal)?;
+        self.check_kind(&detail.kind, &format!("mesh30k gov vote {proposal} {choice}"))?;
+        let mut lines = detail.row.changes;
         lines.push(format!(
             "Key {name} votes {choice} on proposal {proposal}. You can change the vote until voting ends."
         ));
@@ -63,6 +66,14 @@ impl Signer {
             None => (format!("No delegate votes for key {name} on {topics} any more."), "Revoked the delegation"),
         };
         self.transact(Operation::DelegateVotes(DelegateVotes { to, topic }), vec![preview], done, step)
+    }
+
+    /// Refuses a change that needs the CLI. In a private mesh, one vote can decide a proposal at once.
+    fn check_kind(&self, kind: &ProposalKind, command: &str) -> Result<()> {
+        if is_routine(kind) || !self.wallet.client().status()?.kind.is_private() {
+            return Ok(());
+        }
+        Err(SignerError::NeedsCli(command.to_owned()))
     }
 
     /// Simulates `op`, so that a rejection costs no fee. Then returns `preview` with the fee, or executes `op`.
@@ -82,6 +93,16 @@ impl Signer {
         let row = self.wallet.execute(op, FINAL_TIMEOUT)?;
         let created: String = row.created.iter().map(|id| format!(" {id}")).collect();
         Ok(format!("{done}{created}: final in block {}.", block(row.height)).into())
+    }
+}
+
+/// Returns whether a change cannot affect who controls a mesh. Many parameters can: the voting rules decide who becomes
+/// an operator, a fee can prevent a removal, and an unknown protocol version stops every node.
+fn is_routine(kind: &ProposalKind) -> bool {
+    match kind {
+        ProposalKind::Text | ProposalKind::Treasury(_) => true,
+        ProposalKind::Parameter(changes) => changes.iter().all(|change| change.parameter.is_tunable()),
+        _ => false,
     }
 }
 

@@ -1,5 +1,6 @@
 //! People and MCP clients find agents by their descriptions.
 
+use mesh30k_ledger::types::AccountId;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
@@ -35,6 +36,27 @@ fn login_cannot_make_a_private_agent_act(operator: &Member) {
     });
 }
 
+fn login_cannot_change_who_controls_the_mesh(operator: &Member) {
+    ok(operator, "mesh30k gov propose operators --add ben");
+    let owner = operator.api().as_owner().unwrap();
+    let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+    let login = owner.with_token(made["token"].as_str().unwrap());
+    let sign = |order: Value| login.post::<_, Value>("/signer/execute", &json!({ "key": "node", "order": order }));
+    let vote = |choice: &str| json!({ "vote": { "proposal": 1, "choice": choice, "reason": "" } });
+    let propose = |pair: &str| {
+        let change = json!({ "parameters": ["hold_margin_ms=40", pair] });
+        json!({ "propose": { "title": "Tuning", "description": "", "change": change } })
+    };
+    for order in [vote("yes"), vote("no"), propose("quorum_ppm=600000"), propose("protocol_version=2")] {
+        let refusal = sign(order).unwrap_err().to_string();
+        assert!(refusal.contains("the dashboard cannot propose or vote"), "{refusal}");
+    }
+    sign(propose("arrival_p_ppm=980000")).unwrap();
+    let delegate = AccountId([7; 20]).to_string();
+    let refusal = sign(json!({ "delegate": { "to": delegate } })).unwrap_err().to_string();
+    assert!(refusal.contains("private mesh"), "{refusal}");
+}
+
 #[test]
 fn words_find_the_agents_of_another_member() {
     let ana = started("ana", "init", "lab");
@@ -58,6 +80,7 @@ fn words_find_the_agents_of_another_member() {
     let resources = call_tool(&ben, "resources", &json!({ "member": "ana" }));
     assert!(resources["found"] == 1 && resources["machines"][0]["usage"]["total"].is_object(), "{resources}");
     login_cannot_make_a_private_agent_act(&ana);
+    login_cannot_change_who_controls_the_mesh(&ana);
 
     exits(&ben, MESH_FAILED, "mesh30k run run --best --text private", &["name an agent"]);
     let owner = ben.api().as_owner().unwrap();
