@@ -59,8 +59,8 @@ async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> 
     Ok(Json(state.member()?.plans.revoke(id).await?))
 }
 
-async fn run(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<StartAnswer> {
-    Ok(Json(state.member()?.plans.start(id).await?))
+async fn run(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<StartAnswer> {
+    Ok(Json(state.member()?.plans.start(id, matches!(caller, Caller::Owner)).await?))
 }
 
 fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {

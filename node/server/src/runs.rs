@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::{Answers, Routes};
@@ -101,10 +102,11 @@ async fn pause(State(state): State<ApiState>, Segment(id): Segment<String>) -> A
 
 async fn resume(
     State(state): State<ApiState>,
+    caller: Caller,
     Segment(id): Segment<String>,
     Body(request): Body<ResumeRequest>,
 ) -> Answer<RunRow> {
-    Ok(Json(state.member()?.plans.resume(&find(&state, &id)?, request).await?))
+    Ok(Json(state.member()?.plans.resume(&find(&state, &id)?, request, matches!(caller, Caller::Owner)).await?))
 }
 
 async fn cancel(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {

@@ -131,13 +131,17 @@ impl Plans {
             }
             let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
             let change = |record: &mut Record| {
+                // The store is locked here, so a concurrent revocation is not overwritten.
+                record.check_caller(is_owner)?;
                 if let Some(timetable) = &mut record.timetable {
                     timetable.forget_after(approval.signed_at);
                 }
                 record.approval = Some(approval);
                 record.was_approved = true;
+                record.is_revoked = false;
+                Ok(())
             };
-            Ok(shared.row(&*shared.store.update(record.definition.hash, change)?))
+            Ok(shared.row(&*shared.store.try_update(record.definition.hash, change)?))
         })
         .await
     }

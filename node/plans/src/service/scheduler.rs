@@ -41,7 +41,7 @@ impl Plans {
     /// # Errors
     /// As for [`Run::pause`]. Also fails if the budget is already spent, if the run waits for something else, or if it has
     /// failed and its approval is revoked or another run of its schedule is active.
-    pub async fn resume(&self, run: &Run, request: ResumeRequest) -> Result<RunRow, PlanError> {
+    pub async fn resume(&self, run: &Run, request: ResumeRequest, is_owner: bool) -> Result<RunRow, PlanError> {
         let row = run.row();
         if is_active(&row) {
             return run.resume(request).await;
@@ -50,7 +50,7 @@ impl Plans {
         let _approvals = self.0.approvals.lock().await;
         if row.state == RunState::Failed {
             let plan = row.plan;
-            self.blocking(move |shared| shared.check_not_revoked(plan)).await?;
+            self.blocking(move |shared| shared.check_not_revoked(plan, is_owner)).await?;
         }
         if let Some(other) = self.blocking(move |shared| shared.rival_of(&row)).await {
             let id = other.id.short();
@@ -65,7 +65,7 @@ impl Plans {
     async fn handle(&self, plan: Hash, due: Due) {
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
-            Due::Start(tick) => match self.start_run(plan, run_id(plan, tick)).await {
+            Due::Start(tick) => match self.start_run(plan, run_id(plan, tick), true).await {
                 // The tick stays due, so the next poll tries again.
                 Err(PlanError::Unavailable(reason)) => return self.record(plan, None, Some(reason)).await,
                 started => (tick, started.err().map(|error| error.to_string())),

@@ -29,15 +29,16 @@ impl Plans {
     /// Starts a run, or activates the plan's schedule in place of that of an earlier version.
     ///
     /// # Errors
-    /// Fails unless an approval or the policy covers the plan, and its inputs and actions are unchanged.
-    pub async fn start(&self, id: String) -> Result<StartAnswer, PlanError> {
+    /// Fails unless an approval or the policy covers the plan, and its inputs and actions are unchanged. The
+    /// policy covers a revoked plan only if `is_owner`.
+    pub async fn start(&self, id: String, is_owner: bool) -> Result<StartAnswer, PlanError> {
         let record = self.blocking(move |shared| shared.store.find(&id)).await?;
         let hash = record.definition.hash;
         let schedule = record.definition.schedule.clone();
         let Some(schedule) = schedule else {
             let mut id = Hash([0; 32]);
             getrandom::fill(&mut id.0).map_err(|error| PlanError::Unavailable(format!("no random id: {error}")))?;
-            let run = Some(self.start_run(hash, id).await?);
+            let run = Some(self.start_run(hash, id, is_owner).await?);
             return Ok(StartAnswer { plan: self.blocking(move |shared| shared.row(&record)).await, run });
         };
         let slot = self.slot(true).await?;
@@ -51,11 +52,12 @@ impl Plans {
         .await
     }
 
-    pub(super) async fn start_run(&self, hash: Hash, id: Hash) -> Result<RunRow, PlanError> {
+    pub(super) async fn start_run(&self, hash: Hash, id: Hash, is_owner: bool) -> Result<RunRow, PlanError> {
         let slot = self.slot(true).await?;
         let admitted = self.blocking(move |shared| (shared.admit(hash), drop(slot)).0);
         let plan = admitted.await?;
         let _approvals = self.0.approvals.lock().await;
+        self.blocking(move |shared| shared.store.get(hash)?.check_caller(is_owner)).await?;
         let Permission { budget, why } = self.blocking(move |shared| shared.current_permission(hash)).await?;
         Ok(self.0.runs.start(id, plan, budget, why).await?.row())
     }
@@ -91,10 +93,14 @@ impl Shared {
         self.permission(&self.policy()?, &*self.store.get(hash)?)
     }
 
-    /// Fails if the plan's approval was revoked, unless the policy covers the plan. Blocks.
-    pub(super) fn check_not_revoked(&self, hash: Hash) -> Result<(), PlanError> {
+    /// Fails if the plan's approval was revoked, unless the owner asks and the policy covers the plan. Blocks.
+    pub(super) fn check_not_revoked(&self, hash: Hash, is_owner: bool) -> Result<(), PlanError> {
+        if !is_owner {
+            // This also refuses an evicted plan, which may have been revoked.
+            return self.store.get(hash)?.check_caller(is_owner);
+        }
         // A run has its own copy of its plan, and stays usable after the store has evicted the original.
-        let is_revoked = self.store.get(hash).is_ok_and(|record| record.was_approved && record.approval.is_none());
+        let is_revoked = self.store.get(hash).is_ok_and(|record| record.is_revoked);
         if is_revoked { self.current_permission(hash).map(drop) } else { Ok(()) }
     }
 

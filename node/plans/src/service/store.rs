@@ -44,6 +44,8 @@ pub(super) struct Record {
     pub(super) replaces: Option<Hash>,
     /// Stays true after the approval is revoked, because the folder may hold results.
     pub(super) was_approved: bool,
+    /// True from a revocation until the next approval, even if only the policy had covered the plan.
+    pub(super) is_revoked: bool,
     pub(super) approval: Option<Approval>,
     /// Set while the schedule is active.
     pub(super) timetable: Option<Timetable>,
@@ -87,6 +89,17 @@ impl Record {
     /// Returns whether a token has proposed the plan and the owner has never approved it.
     pub(super) const fn is_proposal(&self) -> bool {
         self.proposed_by.is_some() && !self.was_approved
+    }
+
+    /// Fails if the plan is revoked, unless the caller is the owner. A dashboard login cannot undo a revocation.
+    pub(super) fn check_caller(&self, is_owner: bool) -> Result<(), PlanError> {
+        if is_owner || !self.is_revoked {
+            return Ok(());
+        }
+        let id = self.definition.hash.short();
+        Err(PlanError::Forbidden(format!(
+            "a dashboard login cannot approve or run a revoked plan; review it with `mesh30k plan approve {id}`"
+        )))
     }
 }
 
@@ -196,9 +209,21 @@ impl Store {
 
     /// Changes a record durably.
     pub(super) fn update(&self, hash: Hash, change: impl FnOnce(&mut Record)) -> Result<Arc<Record>, PlanError> {
+        self.try_update(hash, |record| {
+            change(record);
+            Ok(())
+        })
+    }
+
+    /// Changes a record durably, unless `change` fails.
+    pub(super) fn try_update(
+        &self,
+        hash: Hash,
+        change: impl FnOnce(&mut Record) -> Result<(), PlanError>,
+    ) -> Result<Arc<Record>, PlanError> {
         let mut records = self.lock();
         let mut record = Record::clone(records.get(&hash).ok_or_else(|| unknown(&hash.short()))?);
-        change(&mut record);
+        change(&mut record)?;
         self.save(&mut records, record)
     }
 
@@ -223,7 +248,9 @@ impl Store {
             self.remove(&mut records, hash)?;
             return Ok(old);
         }
-        self.save(&mut records, Record { approval: None, timetable: None, problem: None, ..Record::clone(&old) })
+        let revoked =
+            Record { is_revoked: true, approval: None, timetable: None, problem: None, ..Record::clone(&old) };
+        self.save(&mut records, revoked)
     }
 
     fn remove(&self, records: &mut Records, hash: Hash) -> Result<(), PlanError> {

@@ -219,6 +219,7 @@ impl Shared {
             proposed_by: by.map(|proposer| proposer.name),
             replaces: program.replaces,
             was_approved: false,
+            is_revoked: false,
             approval: None,
             timetable: None,
             problem: None,

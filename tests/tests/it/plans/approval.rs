@@ -39,6 +39,7 @@ fn only_approved_plans_run() {
     tokens_can_only_propose(&scene);
     login_cannot_reach_files(&scene);
     login_and_token_together_are_not_the_owner(&scene);
+    login_cannot_undo_a_revocation(&scene);
     schedule_survives_restarts(&mut scene);
     resumed_run_does_not_overlap_its_schedule(&mut scene);
 }
@@ -82,6 +83,21 @@ fn revocation_stops_runs(scene: &Scene) {
     assert_eq!(waiting["state"], "cancelled");
     let resume = format!("/v1/runs/{}/resume", failed["id"].as_str().unwrap());
     refused(&scene.owner, &resume, &json!({}), "is not approved");
+}
+
+/// The policy covers this plan, so it runs without an approval.
+fn login_cannot_undo_a_revocation(scene: &Scene) {
+    let made = post(&scene.owner, "/v1/logins", &json!({}));
+    let login = scene.owner.clone().with_token(made["token"].as_str().unwrap());
+    let plan = scene.submit(r#"file.join(from=["undone"], check=false);"#);
+    let failed = scene.ended(&scene.run(&plan));
+    post(&scene.owner, &format!("{plan}/revoke"), &json!({}));
+    let resume = format!("/v1/runs/{}/resume", failed["id"].as_str().unwrap());
+    for path in [format!("{plan}/approve"), format!("{plan}/run"), resume] {
+        refused(&login, &path, &json!({}), "cannot approve or run a revoked plan");
+    }
+    scene.approve(&plan);
+    post(&login, &format!("{plan}/approve"), &json!({}));
 }
 
 fn paths_stay_in_the_folder(scene: &Scene) {
