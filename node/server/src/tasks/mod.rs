@@ -153,10 +153,10 @@ async fn retry(
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    // It may be the tool call of a plan whose approval the owner has revoked.
-    if matches!(caller, Caller::Login) && task.is_at_most_once() {
+    // It may be a step of a plan whose approval the owner has revoked.
+    if matches!(caller, Caller::Login) && (task.is_at_most_once() || task.is_native()) {
         return Err(ApiError::refused(
-            "a dashboard login cannot repeat a call that has effects; retry it with the CLI",
+            "a dashboard login cannot repeat a native job or a call that has effects; retry it with the CLI",
         ));
     }
     // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.

@@ -74,6 +74,12 @@ impl Task {
         matches!(self.0.task.submission.spec.program, Program::Wasm(_))
     }
 
+    /// Returns whether the task runs a native program.
+    #[must_use]
+    pub fn is_native(&self) -> bool {
+        matches!(self.0.task.submission.spec.program, Program::Native(_))
+    }
+
     /// Returns up to `limit` parts, from the index `from`.
     #[must_use]
     pub fn parts(&self, from: u32, limit: usize) -> Vec<PartRow> {

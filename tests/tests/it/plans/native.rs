@@ -2,6 +2,7 @@
 
 use mesh30k_plans_core::api::PlanDetail;
 use mesh30k_tests::mesh::TestMesh;
+use serde_json::{Value, json};
 
 use crate::tasks::Requester;
 
@@ -23,4 +24,12 @@ fn step_runs_the_program_that_an_earlier_step_has_built() {
 
     user.ok("plan run --yes job/job.plan");
     assert_eq!(user.read("job/words.txt"), b"A\nB\n");
+
+    let owner = mesh.api(1).as_owner().unwrap();
+    let listed: Value = owner.get("/v1/tasks").unwrap();
+    let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+    let login = owner.with_token(made["token"].as_str().unwrap());
+    let retry = format!("/v1/tasks/{}/retry", listed["tasks"][0]["id"].as_str().unwrap());
+    let refusal = login.post::<_, Value>(&retry, &json!({})).unwrap_err().to_string();
+    assert!(refusal.contains("a dashboard login cannot repeat"), "{refusal}");
 }
