@@ -179,6 +179,8 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     fs::write(home.join("wrong"), "wrong").unwrap();
     scene.member.invite("");
     Damage::Halved.apply(&dir.join("attached/tokens.json"));
+    fs::write(home.join("work/ask.plan"), r#"human.confirm(question="Go?");"#).unwrap();
+    scene.member.shell.run_ok("plan run work/ask.plan --yes --detach");
     scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
     scene.member.node = None;
     fs::rename(home.join("data"), home.join("lost")).unwrap();
@@ -190,20 +192,29 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");
+    scene.member.prints("plan list", "a restore has paused the run");
 }
 
 #[test]
 fn only_member_rebuilds_its_database_and_states_the_loss() {
     let mut ana = Member::init("ana");
+    ana.shell.run_ok("agent attach numbers --save --no-trial -- seq 50000");
+    let task = ana.shell.run_ok("run numbers --text x --detach");
+    ana.shell.run_ok(&format!("task wait {}", task.trim()));
     wait_until("the ledger has a copy", OUTCOME_TIMEOUT, || {
         fs::metadata(ana.dir().join("spare.d/ledger")).map_err(|error| error.to_string())
     });
     ana.node = None;
     Damage::Deleted.apply(&ana.dir().join("db/CURRENT"));
+    fs::remove_dir_all(ana.dir().join("blobs")).unwrap();
     ana.resume();
     wait_until_voting(&ana);
     ana.prints("invite", "mesh30k_");
     ana.prints("status", "database was rebuilt");
+    wait_until("the lost output is reported", OUTCOME_TIMEOUT, || {
+        let said = unwrapped(&ana.shell.run(&["task", "result", task.trim()]).stderr);
+        if said.contains("run the task again") && !said.contains("keeps the task") { Ok(()) } else { Err(said) }
+    });
 }
 
 #[test]
