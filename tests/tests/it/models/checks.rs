@@ -50,7 +50,7 @@ fn checks_block_and_flag_answers_and_only_the_owners_open_the_breaker() {
     let mesh = TestMesh::start(2, 1, 4);
     let home = tempfile::tempdir().unwrap();
     let shell = guide::shell(home.path(), &mesh);
-    let server = StandIn::start(&shell, "--model leaky --model smollm2");
+    let server = StandIn::start(&shell, "--model leaky --model smollm2 --model diary");
     let on_host = |options: &str| server.attach(&shell, &format!("--api $NODE2 --no-trial --price 0.1 {options}"));
     let _agents =
         [on_host(&format!("--model leaky --block 'regex={PATTERN}'")), on_host("--model smollm2 --flag regex=w7")];
@@ -81,6 +81,13 @@ fn checks_block_and_flag_answers_and_only_the_owners_open_the_breaker() {
     client.wait_for(&leaky, 2, "[DONE]");
     let log = on_node_2("agent logs leaky");
     assert!(log.contains("circuit breaker is open") && log.contains("circuit breaker is closed"), "{log}");
+
+    let _diary = server.attach(&shell, "--no-trial --model diary --allow owner");
+    let refusal = "does not allow calls from tokens";
+    client.wait_for("diary", 2, refusal);
+    shell.run_ok("agent attach private-judge --allow owner --save --no-trial -- echo pass");
+    let said = client.chat("smollm2", 2, &json!([{ "block": { "agent": "private-judge" } }]));
+    assert!(said.contains(refusal), "{said}");
 }
 
 #[track_caller]
