@@ -47,6 +47,10 @@ fn executable_bit_survives(user: &Member) {
     write(user, "bin/plain", "");
     ok(user, "chmod +x bin/script; mesh30k run --host ana --mount bin --out built -- bin/script");
     ok(user, "mesh30k node blob get $(mesh30k node blob put built) --out copy");
+    let pin = format!("mesh30k node blob pin {}", ok(user, "mesh30k node blob put built"));
+    ok(user, &format!("{pin} --remove"));
+    exits(user, 2, &pin, &["--recursive"]);
+    ok(user, &format!("{pin} --recursive"));
     assert_eq!(ok(user, "find built copy -type f -perm -u+x"), "built/script copy/script");
 }
 
