@@ -318,7 +318,10 @@ impl Driver {
     /// Returns the status if no new call may start.
     fn paused(&self) -> Option<Status> {
         if self.record.is_paused {
-            return Some(Status::of(RunState::Paused).because("the owner or a restore has paused the run"));
+            return Some(
+                Status::of(RunState::Paused)
+                    .because("the owner paused the run, or its journal was restored or truncated"),
+            );
         }
         if let Some(failure) = self.interpreter.unreadable() {
             let reason = format!("{failure}; `mesh30k plan resume` reads it again");

@@ -2,10 +2,16 @@
 //!
 //! Each record has an [`AuditEntry`] and the full [`Event`]. The entry has the hash of the event and of the entry before
 //! it. Clients get only the entries, because events contain results and therefore secrets.
+//!
+//! A truncated journal looks like one whose last write never happened, and its run would repeat effects. So a second
+//! file holds a high-water mark: the number of entries that have been synced.
 
-use std::io;
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
 
+use mesh30k_files::if_present;
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
@@ -14,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 const FILE: &str = "journal";
+const MARK_FILE: &str = "synced";
 const FORMAT: Format = Format { name: "run", version: 2 };
 
 #[derive(Serialize, Deserialize)]
@@ -38,6 +45,7 @@ pub(super) struct RunJournal {
     number: u64,
     hash: Hash,
     pending: Vec<Record>,
+    mark_path: PathBuf,
 }
 
 /// Reads entries and verifies their chain.
@@ -57,7 +65,7 @@ impl RunJournal {
     /// Creates an empty journal in `dir`.
     pub(super) fn create(dir: &Path, run: Hash) -> Result<Self, JournalError> {
         let journal = Journal::create(dir.join(FILE), FORMAT, &[])?;
-        Ok(Self { journal, number: 0, hash: run, pending: Vec::new() })
+        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark_path: dir.join(MARK_FILE) })
     }
 
     /// Opens the journal in `dir`, and passes its events to `apply`.
@@ -65,11 +73,21 @@ impl RunJournal {
         let mut audit = AuditReader::open(dir, Cursor::start(run))?;
         audit.replay(apply)?;
         let Cursor { number, hash, .. } = audit.cursor;
-        Ok(Self { journal: audit.reader.into_journal()?, number, hash, pending: Vec::new() })
+        let journal = audit.reader.into_journal()?;
+        Ok(Self { journal, number, hash, pending: Vec::new(), mark_path: dir.join(MARK_FILE) })
+    }
+
+    /// Returns whether the journal in `dir` once had more than `entries` entries on disk. A missing or incomplete mark
+    /// proves nothing, because a power loss can leave one.
+    pub(super) fn was_longer(dir: &Path, entries: u64) -> io::Result<bool> {
+        let bytes = if_present(fs::read(dir.join(MARK_FILE)))?;
+        let mark = bytes.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
+        Ok(mark.is_some_and(|mark| u64::from_le_bytes(mark) > entries))
     }
 
     pub(super) fn remove(dir: &Path) -> io::Result<()> {
-        std::fs::remove_file(dir.join(FILE))
+        if_present(fs::remove_file(dir.join(MARK_FILE)))?;
+        if_present(fs::remove_file(dir.join(FILE))).map(drop)
     }
 
     pub(super) const fn last_hash(&self) -> Hash {
@@ -93,11 +111,22 @@ impl RunJournal {
     pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), JournalError> {
         if is_durable {
             self.journal.append_durably(&self.pending)?;
+            // The entries are stored, so an error must not make the caller write them again.
+            if let Err(error) = self.write_mark() {
+                let path = self.mark_path.display();
+                tracing::warn!(rate_limited = true, %path, %error, "cannot record the length of a run's journal");
+            }
         } else if !self.pending.is_empty() {
             self.journal.append(&self.pending)?;
         }
         self.pending = Vec::new();
         Ok(())
+    }
+
+    /// Overwrites the mark in place. It needs no sync, because an older mark is still a lower bound.
+    fn write_mark(&self) -> io::Result<()> {
+        let mut file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.mark_path)?;
+        file.write_all(&self.number.to_le_bytes())
     }
 }
 
@@ -138,6 +167,21 @@ mod tests {
 
     fn answer(question: u64) -> Event {
         Event::Answered { question, answer: "\t\n".to_owned() }
+    }
+
+    #[test]
+    fn mark_counts_only_synced_entries() {
+        let dir = tempfile::tempdir().unwrap();
+        let was_longer = |entries| RunJournal::was_longer(dir.path(), entries).unwrap();
+        let mut journal = RunJournal::create(dir.path(), RUN).unwrap();
+        assert!(!was_longer(0));
+        for is_durable in [true, true, false] {
+            journal.push(TimeMs(1), String::new(), &answer(1));
+            journal.commit(is_durable).unwrap();
+        }
+        assert!(was_longer(1) && !was_longer(2));
+        RunJournal::remove(dir.path()).unwrap();
+        assert!(!was_longer(0));
     }
 
     #[test]

@@ -159,14 +159,17 @@ impl Runs {
         let dir = self.context.dir_of(id);
         let mut record = RunRecord::default();
         let mut expected = None;
+        let mut entries = 0;
         let journal = RunJournal::open(&dir, id, |at, event| {
             if let Event::Started { definition, .. } = event {
                 expected = Some(definition);
             }
             record.apply(at, event);
+            entries += 1;
         });
+        let may_be_truncated = !matches!(RunJournal::was_longer(&dir, entries), Ok(false));
         let is_readable_or_missing = journal.as_ref().err().is_none_or(JournalError::is_not_found);
-        if is_readable_or_missing && expected.is_none() {
+        if is_readable_or_missing && expected.is_none() && !may_be_truncated {
             // The node stopped before the run had started, or while it deleted the run.
             return drop(fs::remove_dir_all(dir));
         }
@@ -174,7 +177,8 @@ impl Runs {
         let (hash, name) = stored.as_ref().map(|(it, _)| (it.hash, it.name.clone())).unwrap_or_default();
         let restored = journal.map_err(|error| Failure::internal(error.to_string())).and_then(|journal| {
             let (definition, file_hash) = stored?;
-            if expected != Some(file_hash) {
+            let expected = expected.ok_or_else(|| Failure::internal("its journal has lost all records"))?;
+            if expected != file_hash {
                 return Err(Failure::internal(format!("{PLAN_FILE} is damaged")));
             }
             Ok((journal, Prepared::restore(&self.context.services, definition)?))
@@ -184,7 +188,7 @@ impl Runs {
                 let is_active = record.ended.is_none();
                 let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
                 if is_active {
-                    pause_if_outdated(&mut driver, &dir);
+                    pause_if_outdated(&mut driver, &dir, may_be_truncated);
                 }
                 self.launch(driver, inbox, Some(Arc::clone(writing)));
             }
@@ -272,16 +276,16 @@ impl Runs {
 }
 
 /// Pauses a run whose journal may lack its last records, because it would repeat their effects.
-fn pause_if_outdated(driver: &mut Driver, dir: &Path) {
+fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
     let marker = dir.join(OUTDATED_MARKER);
-    if matches!(marker.try_exists(), Ok(false)) {
+    if !may_be_truncated && matches!(marker.try_exists(), Ok(false)) {
         return;
     }
     driver
         .log("paused, because the journal was restored or truncated; later steps may already have run", Event::Paused);
     driver.commit();
     if driver.disk_problem().is_ok()
-        && let Err(error) = fs::remove_file(&marker)
+        && let Err(error) = mesh30k_files::if_present(fs::remove_file(&marker))
     {
         tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
     }

@@ -50,27 +50,34 @@ pub(super) fn survive(scene: &mut Scene, rounds: u32, kills: u32) {
 
 /// A random kill rarely hits a write, so this cuts the journals of finished runs where such a kill would.
 pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
-    let runs = ["done", "undone", "changed", "damaged"].map(|path| {
+    let runs = ["done", "undone", "changed", "damaged", "truncated"].map(|path| {
         scene.user.write(path, "old,");
         let run = scene.run(&format!(r#"file.write(from="new", path="{path}", append=true);"#), Uftns::ZERO);
         let dir = scene.mesh.node(NODE).config.with_file_name(format!("data/plans/runs/{run}"));
         let summary = dir.join("summary.json");
         wait_until("the run has ended", OUTCOME_TIMEOUT, || fs::remove_file(&summary).map_err(|it| it.to_string()));
-        // The header and the first two records.
-        let kept: String = fs::read_to_string(dir.join("journal")).unwrap().split_inclusive('\n').take(3).collect();
+        // The header and the first two records. The truncated journal has also lost the start of its write.
+        let lines = if path == "truncated" { 2 } else { 3 };
+        let kept: String = fs::read_to_string(dir.join("journal")).unwrap().split_inclusive('\n').take(lines).collect();
         fs::write(dir.join("journal"), if path == "damaged" { kept.replacen("budget", "gadget", 1) } else { kept })
             .unwrap();
+        // A kill never leaves a high-water mark beyond the end of the journal.
+        if path != "truncated" {
+            fs::remove_file(dir.join("synced")).unwrap();
+        }
         run
     });
     scene.user.write("undone", "old,");
     scene.user.write("changed", "other");
     scene.crash();
 
-    let states = [RunState::Done, RunState::Done, RunState::Waiting, RunState::Failed];
+    let states = [RunState::Done, RunState::Done, RunState::Waiting, RunState::Failed, RunState::Paused];
     let rows: Vec<_> = runs.into_iter().zip(states).map(|(run, state)| scene.wait_for(run, state).run).collect();
     assert_eq!(["done", "undone", "changed"].map(|path| scene.read(path)), ["old,new", "old,new", "other"]);
+    assert_eq!(scene.read("truncated"), "old,new");
     assert!(rows[3].reason.as_ref().unwrap().contains("record 1 of the journal"), "{rows:?}");
     assert_eq!(scene.command(runs[3], "cancel", &json!({})).unwrap().state, RunState::Cancelled);
+    scene.command(runs[4], "cancel", &json!({})).unwrap();
 }
 
 fn plan(rounds: u32) -> String {
