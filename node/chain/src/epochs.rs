@@ -202,7 +202,7 @@ impl Epochs {
         let seat = seat.filter(|_| !self.ledger.branch().has_ended(epochal.round));
         let is_fenced = self.ledger.store().fence()?.is_some();
         if is_fenced && self.ledger.silent().is_none() {
-            let advice = "it waits for the other members. If none exists any more, run `mesh30k node recover`";
+            let advice = "it waits for the other members. If they are all lost, run `mesh30k node recover`";
             self.ledger.set_silent(Some(&format!("{}; {advice}", fencing::CAUSE)));
         }
         match seat.filter(|_| !is_fenced) {

@@ -93,8 +93,8 @@ impl ApiState {
         let branch = self.ledger().branch();
         let name = &members.iter().find(|member| !member.is_online && branch.is_unconfirmed(member.node))?.name;
         Some(format!(
-            "a recovery replaced the validator {name}, which has not been seen to follow it and may still run the old \
-             ledger; reconnect {name}, or run `mesh30k mesh member remove {name}` if it is permanently lost"
+            "a recovery replaced the validator {name}, which is offline and may still run the old ledger; \
+             reconnect {name}, or run `mesh30k mesh member remove {name}` if it is permanently lost"
         ))
     }
 

@@ -87,12 +87,12 @@ impl Shares {
             if holder.is_none() {
                 // The owner's client reads without a token until it gets status 401, and then uses the owner's reserve.
                 return Err(ApiError::unauthorized(format!(
-                    "callers without a token have their share of {held} concurrent requests; send a token"
+                    "callers without a token have reached their limit of {held} concurrent requests; send a token"
                 )));
             }
             return Err(ApiError::unavailable(format!(
-                "this caller has its share of {held} concurrent requests of this kind, and {used} of {shared} shared \
-                 places are in use; retry later"
+                "this caller has reached its limit of {held} concurrent requests of this kind ({used} of {shared} \
+                 shared slots are in use); retry later"
             )));
         }
         let bytes_max = if scope == Some(Scope::Jobs) { JOB_CALLER_BYTES_MAX } else { CALLER_BYTES_MAX };

@@ -124,7 +124,7 @@ impl Blob {
             Self::Pin { hash, pin, recursive, .. } => {
                 let row = node.fetch_blob(&hash, None)?;
                 let advice = format!(
-                    "blob {hash} lists other files, which its readers would get too; add --recursive if it is a \
+                    "blob {hash} lists other files, and sharing it would share them; add --recursive if it is a \
                      directory, or store it as a file with `mesh30k node blob put FILE`"
                 );
                 ensure!(recursive || !row.is_directory || row.pin.is_some(), UsageError(advice));
