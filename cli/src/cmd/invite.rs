@@ -1,6 +1,6 @@
 //! `mesh30k invite`: creates or revokes an invitation to a private mesh.
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::status::{AddressScope, Status};
@@ -84,6 +84,9 @@ impl Invite {
         }
         let genesis = session.client()?.genesis()?;
         let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
+        // The digest covers admin invitations, so read it after this one is on the ledger.
+        let current: MemberList = session.client()?.get("/v1/members")?;
+        let operator_digest = current.operator_digest.context("the node runs an older version; restart it")?;
         let token = InvitationToken {
             context: genesis.context(),
             secret,
@@ -91,6 +94,7 @@ impl Invite {
             is_temporary: self.temporary,
             checkpoint,
             branch: branch.id(),
+            operator_digest,
             contacts,
         };
         let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));
@@ -113,7 +117,12 @@ fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
     let contact = |member: &MemberRow| {
         let texts = if member.is_self { &own } else { &member.addresses };
         let addresses = texts.iter().filter_map(|text| text.parse().ok()).take(InvitationToken::ADDRESSES_MAX);
-        Some(Contact { peer: member.peer_id.parse().ok()?, addresses: addresses.collect() })
+        Some(Contact {
+            name: member.name.clone(),
+            is_operator: member.is_operator,
+            peer: member.peer_id.parse().ok()?,
+            addresses: addresses.collect(),
+        })
     };
     let contacts = online.into_iter().filter_map(contact).filter(|contact| !contact.addresses.is_empty());
     contacts.take(InvitationToken::CONTACTS_MAX).collect()

@@ -1,7 +1,7 @@
 //! `GET /v1/members`: the members and open invitations of a private mesh.
 
 use mesh30k_ledger::features::members::{InvitationRecord, Usage};
-use mesh30k_ledger::types::{AccountId, MemberName, NodeId, Region, TimeMs};
+use mesh30k_ledger::types::{AccountId, Hash, MemberName, NodeId, Region, TimeMs};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,8 @@ pub struct MemberList {
     pub invitations: Vec<InvitationRecord>,
     /// The other members that have not been seen to have this member list. They may still serve a removed machine.
     pub unconfirmed: Vec<NodeId>,
+    /// A hash of the records that decide who is, or can become, an operator. `None` on a public network.
+    pub operator_digest: Option<Hash>,
 }
 
 /// A member of a private mesh: one machine and its account.

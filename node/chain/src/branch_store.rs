@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::halt_path;
-use crate::snapshot_trust::{KnownMember, RefusedSnapshot};
+use crate::snapshot_trust::{KnownMember, RefusedSnapshot, TokenTrust};
 
 const BRANCH_FILE: &str = "branch.json";
 
@@ -31,6 +31,8 @@ pub(crate) struct BranchRecord {
     /// The first recovery of each branch that this node has left.
     pub(crate) abandoned: Vec<Hash>,
     pub(crate) invited: Option<InvitedBranch>,
+    /// What the last invitation token says about the operators.
+    pub(crate) token: Option<TokenTrust>,
     /// The member whose ledger the owner has accepted, and this node's height then. It may supply one snapshot.
     pub(crate) accepted: Option<(MemberName, Height)>,
     /// The members on an abandoned ledger, until the new ledger has caught up.
@@ -230,6 +232,20 @@ fn load(path: &Path) -> BranchRecord {
 /// Fails if the file cannot be written.
 pub fn record_invitation(dir: &Path, invited: InvitedBranch) -> Result<(), FileError> {
     private_file::save(&dir.join(BRANCH_FILE), &BranchRecord { invited: Some(invited), ..BranchRecord::default() })
+}
+
+/// Tells the stopped node in `dir` whom to trust until it has caught up with a token. The node need not be new.
+///
+/// # Errors
+/// Fails if the file cannot be written.
+pub fn record_token_trust(dir: &Path, token: TokenTrust) -> Result<(), FileError> {
+    let path = dir.join(BRANCH_FILE);
+    let record = load(&path);
+    // A repeated command must also start the node if the disk is full.
+    if record.token.as_ref() == Some(&token) {
+        return Ok(());
+    }
+    private_file::save(&path, &BranchRecord { token: Some(token), ..record })
 }
 
 /// The reason why an abandoned ledger cannot be set aside. The next start continues the work.

@@ -3,12 +3,16 @@
 //! A node executes each block, so validators cannot change the members through one. A snapshot rests on their
 //! certificate alone. If it changes the membership, a known operator must therefore have the same block.
 //! Otherwise the node uses block sync, or asks its owner if the blocks are pruned.
+//!
+//! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It cannot know the
+//! plain members, so it needs no confirmation for a snapshot that has the token's operator digest.
 
 use futures::future::join_all;
+use mesh30k_chain_core::operator_digest;
 use mesh30k_consensus::finality::snapshot::{Manifest, Pair};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
-use mesh30k_ledger::types::{Height, MemberName};
+use mesh30k_ledger::types::{Hash, Height, MemberName};
 use mesh30k_ledger::validator_set_change::BlockResult;
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::roster;
@@ -29,21 +33,62 @@ pub(crate) struct RefusedSnapshot {
 
 /// A member, as this node last knew it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KnownMember {
+pub struct KnownMember {
     pub(crate) name: MemberName,
-    transport_key: Vec<u8>,
+    peer_id: Vec<u8>,
     is_operator: bool,
 }
 
 impl KnownMember {
-    pub(crate) fn peer(&self) -> Option<PeerId> {
-        roster::peer_of(&self.transport_key)
+    /// Describes the member `name`, which runs on the machine `peer`.
+    #[must_use]
+    pub fn new(name: MemberName, peer: PeerId, is_operator: bool) -> Self {
+        Self { name, peer_id: peer.to_bytes(), is_operator }
     }
+
+    pub(crate) fn peer(&self) -> Option<PeerId> {
+        PeerId::from_bytes(&self.peer_id).ok()
+    }
+}
+
+/// What an operator has stated in an invitation token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenTrust {
+    /// The inviter's last final block.
+    pub height: Height,
+    /// The [`operator_digest()`] of the inviter's ledger.
+    pub operator_digest: Hash,
+    /// The members that the token names.
+    pub contacts: Vec<KnownMember>,
+}
+
+impl TokenTrust {
+    /// Returns the contacts and the other members of an `older` ledger, whose operators may have been removed since.
+    fn merged_with(self, mut older: Vec<KnownMember>) -> Vec<KnownMember> {
+        older.retain(|member| self.contacts.iter().all(|contact| contact.name != member.name));
+        let demoted = older.into_iter().map(|member| KnownMember { is_operator: false, ..member });
+        self.contacts.into_iter().chain(demoted).collect()
+    }
+}
+
+/// Returns the token if it is newer than this node's ledger. An abandoned ledger may have been newer still.
+fn newer_token(ledger: &LedgerHandle) -> Option<TokenTrust> {
+    let record = ledger.branch().record();
+    let own_height = ledger.chain_status().tip.height;
+    record.token.filter(|token| own_height < token.height && record.former_members.is_empty())
+}
+
+/// Returns whether a token that is newer than this node's ledger names `peer` as an operator.
+pub(crate) fn is_operator_in_token(ledger: &LedgerHandle, peer: PeerId) -> bool {
+    newer_token(ledger).is_some_and(|token| token.contacts.iter().any(|it| it.is_operator && it.peer() == Some(peer)))
 }
 
 /// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until the new one is
 /// current. Otherwise validators could make a node forget its operators by winning a fork.
 pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
+    if let Some(token) = newer_token(ledger) {
+        return Ok(token.merged_with(ledger.read(members_in)?));
+    }
     let former = ledger.branch().record().former_members;
     if former.is_empty() { ledger.read(members_in) } else { Ok(former) }
 }
@@ -54,7 +99,8 @@ fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
     for member in query::members(state)? {
         let Some(node) = query::node(state, member.node)? else { continue };
         let is_operator = operators.keys.contains(&member.account_key);
-        members.push(KnownMember { name: member.name, transport_key: node.transport_key, is_operator });
+        let Some(peer) = roster::peer_of(&node.transport_key) else { continue };
+        members.push(KnownMember::new(member.name, peer, is_operator));
     }
     Ok(members)
 }
@@ -69,8 +115,8 @@ pub(crate) async fn allows(
     let members = known_members(ledger)?;
     let own_height = ledger.chain_status().tip.height;
     let record = ledger.branch().record();
-    // A new member knows at most the founder, which may be gone. A public network has no members.
-    if members.len() <= 1 || record.invited.is_some_and(|invited| own_height < invited.height) {
+    // A founder that was restored from its first backup knows nobody to ask. A public network has no members.
+    if members.iter().all(|member| member.peer() == Some(ledger.control().local_peer_id())) {
         return Ok(true);
     }
     let accepted = record.accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
@@ -101,6 +147,9 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
     }
     let mut offered = MemoryState::new();
     offered.apply(pairs.iter().cloned().map(|(key, value)| (key, Some(value))).collect());
+    if let Some(token) = newer_token(ledger) {
+        return Ok(operator_digest(&offered)? == token.operator_digest);
+    }
     Ok(query::membership_digest(&offered)? == ledger.read(query::membership_digest)?)
 }
 
@@ -120,11 +169,31 @@ impl LedgerHandle {
         }
         let remedy = match &refused.source {
             Some(name) => format!("run `mesh30k node recover --accept {name}` if you trust {name}"),
-            None => "another member that this machine knows".to_owned(),
+            None => "stop this node and run `mesh30k join TOKEN` with a new token".to_owned(),
         };
         Some(format!(
             "this machine can catch up only from a snapshot that changes the members, invitations or proposals, and no \
              operator has confirmed it; start another operator, or {remedy}"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_p2p::keypair_from_seed;
+
+    use super::*;
+
+    fn member(name: &str, seed: u8, is_operator: bool) -> KnownMember {
+        let peer = keypair_from_seed([seed; 32]).unwrap().public().to_peer_id();
+        KnownMember::new(name.parse().unwrap(), peer, is_operator)
+    }
+
+    #[test]
+    fn token_overrides_the_operators_and_names_of_an_older_ledger() {
+        let token =
+            TokenTrust { height: Height(9), operator_digest: Hash::ZERO, contacts: vec![member("ben", 3, true)] };
+        let known = token.merged_with(vec![member("ana", 1, true), member("ben", 2, false)]);
+        assert_eq!(known, [member("ben", 3, true), member("ana", 1, false)]);
     }
 }

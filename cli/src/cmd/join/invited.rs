@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::diagnosis::{FindingKind as Kind, Severity};
-use mesh30k_chain::member_recovery::{InvitedBranch, record_invitation};
+use mesh30k_chain::member_recovery::{InvitedBranch, KnownMember, TokenTrust, record_invitation, record_token_trust};
 use mesh30k_config::{BootstrapNode, NetworkDescription, NetworkFile};
 use mesh30k_ledger::features::members::Application;
 use mesh30k_ledger::genesis::Genesis;
@@ -79,7 +79,15 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
             Some(token.checkpoint)
         }
     };
+    if folder.holder().is_none() {
+        record_token_trust(folder.path(), trust_of(token))?;
+    }
     Ok(NetworkFile::new(description)?)
+}
+
+fn trust_of(token: &InvitationToken) -> TokenTrust {
+    let contacts = token.contacts.iter().map(|it| KnownMember::new(it.name.clone(), it.peer, it.is_operator));
+    TokenTrust { height: token.checkpoint.height, operator_digest: token.operator_digest, contacts: contacts.collect() }
 }
 
 /// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.

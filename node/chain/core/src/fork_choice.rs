@@ -40,7 +40,7 @@ pub struct PeerBranch {
     pub status: BranchStatus,
     /// The last block for which a member has shown a certificate. It is zero for a guest, and if there is no fork.
     pub proven_height: Height,
-    /// Whether the peer is an operator on this node's ledger.
+    /// Whether the peer is an operator on this node's ledger, or in a newer invitation token.
     pub is_operator: bool,
     /// Whether the branch was verified from this node's current validators. Former ones could forge a base block.
     pub extends_own_chain: bool,

@@ -43,6 +43,7 @@ mod mempool;
 mod next_nonces;
 mod nonces;
 mod offers;
+mod operator_digest;
 mod order;
 mod rebroadcast_timer;
 mod recovery;
@@ -76,6 +77,7 @@ pub use member_list_acks::MemberListAcks;
 pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
+pub use operator_digest::operator_digest;
 pub use order::order;
 pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{

@@ -20,9 +20,10 @@ mod service;
 mod undone_removals;
 
 pub use crate::branch_store::{
-    BranchStore, SetAsideError, UnseenMember, record_invitation, set_aside_abandoned_ledger,
+    BranchStore, SetAsideError, UnseenMember, record_invitation, record_token_trust, set_aside_abandoned_ledger,
 };
+pub use crate::snapshot_trust::{KnownMember, TokenTrust};
 pub use files::{Action, AskError, Reply, ask};
-pub use mesh30k_chain_core::{Branch, InvitedBranch};
+pub use mesh30k_chain_core::{Branch, InvitedBranch, operator_digest};
 pub use plan::RecoveryPlan;
 pub(crate) use service::{RecoverError, RecoveryOrder, apply, recover, serve};

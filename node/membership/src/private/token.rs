@@ -10,7 +10,7 @@ use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{ChainId, Hash, TimeMs};
+use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
 use mesh30k_p2p::{Multiaddr, PeerId};
 
 const PREFIX: &str = "mesh30k_";
@@ -35,6 +35,8 @@ pub struct InvitationToken {
     pub checkpoint: Checkpoint,
     /// The id of the inviter's branch. The new node follows its recoveries without asking for consent.
     pub branch: Hash,
+    /// A hash of who is, or can become, an operator. A snapshot with another one needs an operator's confirmation.
+    pub operator_digest: Hash,
     /// At most [`Self::CONTACTS_MAX`] members.
     pub contacts: Vec<Contact>,
 }
@@ -42,6 +44,9 @@ pub struct InvitationToken {
 /// A member to which a new machine can apply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contact {
+    pub name: MemberName,
+    /// Whether the new node accepts a snapshot that this member confirms.
+    pub is_operator: bool,
     pub peer: PeerId,
     /// At most [`InvitationToken::ADDRESSES_MAX`] addresses, without a `/p2p/` suffix.
     pub addresses: Vec<Multiaddr>,
@@ -67,7 +72,16 @@ struct Encoded {
     is_temporary: bool,
     checkpoint: Checkpoint,
     branch: Hash,
-    contacts: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+    operator_digest: Hash,
+    contacts: Vec<EncodedContact>,
+}
+
+#[derive(BorshSerialize, BorshDeserialize)]
+struct EncodedContact {
+    name: MemberName,
+    is_operator: bool,
+    peer: Vec<u8>,
+    addresses: Vec<Vec<u8>>,
 }
 
 impl InvitationToken {
@@ -108,12 +122,33 @@ fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
 impl fmt::Display for InvitationToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
-            context: ChainContext { chain, genesis }, secret, expires, is_temporary, checkpoint, branch, ..
+            context: ChainContext { chain, genesis },
+            secret,
+            expires,
+            is_temporary,
+            checkpoint,
+            branch,
+            operator_digest,
+            ..
         } = *self;
-        let contact = |it: &Contact| (it.peer.to_bytes(), it.addresses.iter().map(Multiaddr::to_vec).collect());
+        let contact = |it: &Contact| EncodedContact {
+            name: it.name.clone(),
+            is_operator: it.is_operator,
+            peer: it.peer.to_bytes(),
+            addresses: it.addresses.iter().map(Multiaddr::to_vec).collect(),
+        };
         let contacts = self.contacts.iter().map(contact).collect();
-        let mut bytes =
-            encode(&Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, contacts });
+        let mut bytes = encode(&Encoded {
+            secret,
+            chain,
+            genesis,
+            expires,
+            is_temporary,
+            checkpoint,
+            branch,
+            operator_digest,
+            contacts,
+        });
         bytes.extend(checksum(&bytes));
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -136,11 +171,16 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, contacts } =
+        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, operator_digest, contacts } =
             decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
-        let contact = |(peer, addresses): (Vec<u8>, Vec<Vec<u8>>)| {
+        let contact = |EncodedContact { name, is_operator, peer, addresses }: EncodedContact| {
             let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
-            Some(Contact { peer: PeerId::from_bytes(&peer).ok()?, addresses: addresses.collect::<Option<_>>()? })
+            Some(Contact {
+                name,
+                is_operator,
+                peer: PeerId::from_bytes(&peer).ok()?,
+                addresses: addresses.collect::<Option<_>>()?,
+            })
         };
         let contacts: Option<_> = contacts.into_iter().take(Self::CONTACTS_MAX).map(contact).collect();
         Ok(Self {
@@ -150,6 +190,7 @@ impl FromStr for InvitationToken {
             is_temporary,
             checkpoint,
             branch,
+            operator_digest,
             contacts: contacts.ok_or(TokenError::Format)?,
         })
     }
@@ -172,7 +213,8 @@ mod tests {
             is_temporary: seed > 127,
             checkpoint: format!("7:{0}:1:{0}", Hash([seed; 32])).parse().unwrap(),
             branch: Hash::of(&[seed]),
-            contacts: vec![Contact { peer, addresses }],
+            operator_digest: Hash::of(&[seed, 1]),
+            contacts: vec![Contact { name: "ana".parse().unwrap(), is_operator: seed > 63, peer, addresses }],
         }
     }
 

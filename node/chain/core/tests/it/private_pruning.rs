@@ -1,6 +1,6 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, recover_as_member};
+use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, operator_digest, recover_as_member};
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::features::escrow::EnergyMethod;
@@ -8,6 +8,7 @@ use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::genesis::{Founder, Genesis};
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RecordFreeWork};
 use mesh30k_ledger::query::{self, CarbonReport};
+use mesh30k_ledger::state::{MemoryState, StateRead as _};
 use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose, Round};
 
 use crate::archive::{finalise, genesis, key, newcomer};
@@ -130,4 +131,31 @@ fn membership_digest_ignores_work_but_not_invitations() {
     assert_eq!(query::membership_digest(&store).unwrap(), before);
     invite(&store, &genesis, 9);
     assert_ne!(query::membership_digest(&store).unwrap(), before);
+}
+
+#[test]
+fn operator_digest_covers_only_admin_invitations() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    let before = operator_digest(&store).unwrap();
+    let expires = genesis.time.plus_ms(60_000);
+    let plain = CreateInvitation { key: key(6).public(), expires, uses: 1, role: InvitedRole::Member };
+    finalise(&store, &genesis, &key(9), 1, Operation::CreateInvitation(plain));
+    assert_eq!(operator_digest(&store).unwrap(), before);
+    invite(&store, &genesis, 9);
+    assert_ne!(operator_digest(&store).unwrap(), before);
+}
+
+#[test]
+fn operator_digest_detects_an_alias_of_an_operator() {
+    // The founder's member record, its node record, and the index entry of its account.
+    for prefix in [b"tm", b"tn", b"to"] {
+        let mut state = MemoryState::new();
+        state.apply(private_genesis().initial_changes().unwrap());
+        let before = operator_digest(&state).unwrap();
+        let (mut alias, value) = state.scan(prefix, &[], 1).unwrap().remove(0);
+        *alias.last_mut().unwrap() ^= 2;
+        state.apply([(alias, Some(value))].into());
+        assert_ne!(operator_digest(&state).unwrap(), before);
+    }
 }
