@@ -41,7 +41,10 @@ impl ApiState {
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
         missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
         let members = super::members::rows(self).unwrap_or_default();
-        if let Some(outage) = ledger_outage(&members) {
+        // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing about an outage.
+        if let Some(warning) = ledger.snapshot_warning().filter(|_| ledger.branch().fork_warning().is_none()) {
+            missing.push((Kind::Paused, warning));
+        } else if let Some(outage) = ledger_outage(&members) {
             missing.push(self.fork(&members).map_or((Kind::Paused, outage), |fork| (Kind::Unreachable, fork)));
         } else if let Some(stalled) = ledger.stalled() {
             missing.extend(about(Kind::Unreachable, self.unreached()));
@@ -78,7 +81,7 @@ impl ApiState {
 
     /// Describes the fork if another member has recovered the mesh without this node.
     fn fork(&self, members: &[MemberRow]) -> Option<String> {
-        if let Some(warning) = self.ledger().branch().fork_warning().or_else(|| self.ledger().snapshot_warning()) {
+        if let Some(warning) = self.ledger().branch().fork_warning() {
             return Some(warning);
         }
         let name = &members.iter().find(|member| self.has_forked(member.node))?.name;

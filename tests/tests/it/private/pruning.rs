@@ -59,10 +59,37 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     ana.wait_members("ana has the snapshot", |members| members.len() == 4);
 }
 
+#[test]
+#[ignore = "waits for two stall timeouts: make soak"]
+fn joining_without_the_inviter_needs_consent_only_if_the_operators_differ() {
+    let ana = started("ana", "init", MESH);
+    let ben = started("ben", "join", &ana.invite(""));
+    let cleo = started("cleo", "join", &ana.invite(""));
+    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    let outdated = ana.invite("");
+    ana.invite("--admin");
+    let current = ana.invite("");
+    drop(ana);
+    for member in [&ben, &cleo] {
+        prune_a_block_after(member, height(member));
+    }
+    let _dan = started("dan", "join", &current);
+
+    let eve = starting("eve", "join", &outdated);
+    eve.prints("doctor", "no operator has confirmed it");
+    eve.shell.run_ok("node recover --accept ben --yes");
+    eve.wait_ready();
+}
+
 fn started(name: &'static str, command: &str, argument: &str) -> Member {
+    let member = starting(name, command, argument);
+    member.wait_ready();
+    member
+}
+
+fn starting(name: &'static str, command: &str, argument: &str) -> Member {
     let mut member = Member::new(name);
     member.start(command, &format!("{argument} --set ledger.retention_s=1 --set ledger.snapshot_after_blocks=4"));
-    member.wait_ready();
     member
 }
 
