@@ -69,6 +69,12 @@ pub struct UnseenMember {
 }
 
 impl BranchRecord {
+    /// Ends the trust that was only needed to catch up. A consent would otherwise apply again after a lost fork.
+    pub(crate) fn on_caught_up(&mut self) {
+        self.former_members.clear();
+        self.accepted = None;
+    }
+
     pub(crate) fn switch_to(&mut self, branch: Branch) {
         let shared = self.branch.shared_with(&branch);
         self.abandoned.extend(self.branch.0.get(shared).map(|point| point.recovery));
@@ -289,6 +295,14 @@ mod tests {
     use mesh30k_keys::identity::NodeIdentity;
 
     use super::*;
+
+    #[test]
+    fn consent_ends_when_the_node_has_caught_up() {
+        let accepted = Some(("ben".parse().unwrap(), Height(7)));
+        let mut record = BranchRecord { accepted, ..BranchRecord::default() };
+        record.on_caught_up();
+        assert_eq!(record.accepted, None);
+    }
 
     #[test]
     fn abandoned_ledger_is_kept_and_its_validator_key_is_retired() {

@@ -14,7 +14,7 @@ use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_runtime::losses;
 
 use super::service::RecoverError;
-use crate::branch_store::Removal;
+use crate::branch_store::{BranchRecord, Removal};
 use crate::handle::LedgerHandle;
 use crate::stall_diagnostics::NO_PROGRESS_MS;
 
@@ -66,7 +66,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
     if !is_current || ledger.branch().has_ended(tip.round) {
         return Ok(());
     }
-    ledger.branch().update(|record| record.former_members.clear());
+    ledger.branch().update(BranchRecord::on_caught_up);
     if removed.is_empty() {
         return Ok(());
     }
