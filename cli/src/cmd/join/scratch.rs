@@ -59,7 +59,8 @@ impl Drop for ScratchDir {
 
 fn root_of(data_dir: &Path) -> Option<&Path> {
     let root = data_dir.parent()?;
-    (data_dir.ends_with(NODE) && root.file_name()?.to_string_lossy().starts_with(PREFIX)).then_some(root)
+    let has_prefix = root.file_name()?.to_string_lossy().starts_with(PREFIX);
+    (has_prefix && data_dir.ends_with(NODE)).then_some(root)
 }
 
 fn sweep(parent: &Path) -> Result<()> {
