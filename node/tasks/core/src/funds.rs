@@ -143,9 +143,10 @@ impl Funds {
     }
 
     /// Returns the escrows that the task must cancel before it is settled, each with the time when it was signed.
+    /// No time is after `now`: otherwise a task would wait for as long as a wrong clock was ahead.
     #[must_use]
-    pub fn to_close(&self) -> Vec<(EscrowId, TimeMs)> {
-        self.escrows.iter().map(|(id, escrow)| (*id, escrow.signed)).collect()
+    pub fn to_close(&self, now: TimeMs) -> Vec<(EscrowId, TimeMs)> {
+        self.escrows.iter().map(|(id, escrow)| (*id, escrow.signed.min(now))).collect()
     }
 
     /// Finds an escrow that has opened unnoticed. `room` is the amount that may still be locked.
@@ -207,7 +208,7 @@ impl Funds {
     /// that a part does not lose its escrow while it runs.
     fn free_slot(&self, least: Uftns, now: TimeMs) -> Option<(Slot, Uftns)> {
         let is_usable = |escrow: &Escrow| {
-            escrow.is_open && escrow.size.amount >= least && now.since_ms(escrow.signed) < ESCROW_MS / 2
+            escrow.is_open && escrow.size.amount >= least && now.0.abs_diff(escrow.signed.0) < ESCROW_MS / 2
         };
         let free = self.escrows.iter().filter(|(_, escrow)| is_usable(escrow)).filter_map(|(id, escrow)| {
             let mut slots = (0..escrow.size.slots).map(|index| Slot { escrow: *id, index });
@@ -304,6 +305,18 @@ mod tests {
                 Step::Take(_, Uftns(0))
             ));
         }
+    }
+
+    #[test]
+    fn postdated_escrow_is_not_used_and_not_awaited() {
+        let free = Need { least: Uftns::ZERO, wanted: Uftns::ZERO };
+        let size = EscrowSize { amount: Uftns::ZERO, reserve: Uftns::ZERO, slots: 9 };
+        let mut funds = Funds::default();
+        funds.on_signed(Hash::ZERO, size, NOW.plus_ms(365 * 86_400_000));
+        assert_eq!(funds.to_close(NOW), [(Hash::ZERO, NOW)]);
+        funds.on_opened(&Hash::ZERO);
+        let step = funds.step(free, Uftns::ZERO, 9, |amount| Ok(reserve(amount)), NOW).unwrap();
+        assert!(!matches!(step, Step::Take(..)), "{step:?}");
     }
 
     proptest! {

@@ -107,7 +107,7 @@ impl Funding {
     /// Waits for an opening that is in progress, and then cancels every escrow.
     async fn close_escrows(&self) {
         let _turn = self.task.funding.lock().await;
-        let escrows = self.task.record().funds.to_close();
+        let escrows = self.task.record().funds.to_close(now());
         join_all(escrows.into_iter().map(|(id, signed_at)| self.drive(Payer::cancel(id, signed_at)))).await;
     }
 

@@ -130,7 +130,7 @@ impl Node {
         if self.record.is_settled() || self.payers.keys().any(|role| is_of_task(*role)) {
             return;
         }
-        let escrows = self.record.funds.to_close();
+        let escrows = self.record.funds.to_close(self.chain.now);
         if is_running {
             self.log(Event::Ended { state: TaskState::Cancelled, failure: None });
         } else if !escrows.is_empty() {
