@@ -84,9 +84,9 @@ impl Invite {
         }
         let genesis = session.client()?.genesis()?;
         let (checkpoint, branch) = checkpoint::newest(session, &genesis)?;
-        // The digest covers admin invitations, so read it after this one is on the ledger.
+        // The digest covers the invitations, so read it after this one is on the ledger.
         let current: MemberList = session.client()?.get("/v1/members")?;
-        let operator_digest = current.operator_digest.context("the node runs an older version; restart it")?;
+        let admission_digest = current.admission_digest.context("the node runs an older version; restart it")?;
         let token = InvitationToken {
             context: genesis.context(),
             secret,
@@ -94,7 +94,7 @@ impl Invite {
             is_temporary: self.temporary,
             checkpoint,
             branch: branch.id(),
-            operator_digest,
+            admission_digest,
             contacts,
         };
         let mut out = Output::new(&serde_json::json!({ "token": token.to_string(), "id": key, "expires": expires }));

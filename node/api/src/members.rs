@@ -14,8 +14,8 @@ pub struct MemberList {
     pub invitations: Vec<InvitationRecord>,
     /// The other members that have not been seen to have this member list. They may still serve a removed machine.
     pub unconfirmed: Vec<NodeId>,
-    /// A hash of the records that decide who is, or can become, an operator. `None` on a public network.
-    pub operator_digest: Option<Hash>,
+    /// A hash of the records that decide who is, or can become, a member. `None` on a public network.
+    pub admission_digest: Option<Hash>,
 }
 
 /// A member of a private mesh: one machine and its account.

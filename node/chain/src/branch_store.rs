@@ -31,7 +31,7 @@ pub(crate) struct BranchRecord {
     /// The first recovery of each branch that this node has left.
     pub(crate) abandoned: Vec<Hash>,
     pub(crate) invited: Option<InvitedBranch>,
-    /// What the last invitation token says about the operators.
+    /// What the last invitation token says about the members.
     pub(crate) token: Option<TokenTrust>,
     /// The member whose ledger the owner has accepted, and this node's height then. It may supply one snapshot.
     pub(crate) accepted: Option<(MemberName, Height)>,

@@ -4,11 +4,11 @@
 //! certificate alone. If it changes the membership, a known operator must therefore have the same block.
 //! Otherwise the node uses block sync, or asks its owner if the blocks are pruned.
 //!
-//! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It cannot know the
-//! plain members, so it needs no confirmation for a snapshot that has the token's operator digest.
+//! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It needs no
+//! confirmation for a snapshot that has the token's admission digest, apart from its own admission.
 
 use futures::future::join_all;
-use mesh30k_chain_core::operator_digest;
+use mesh30k_chain_core::{admission_digest, undo_admission};
 use mesh30k_consensus::finality::snapshot::{Manifest, Pair};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
@@ -56,8 +56,8 @@ impl KnownMember {
 pub struct TokenTrust {
     /// The inviter's last final block.
     pub height: Height,
-    /// The [`operator_digest()`] of the inviter's ledger.
-    pub operator_digest: Hash,
+    /// The [`admission_digest()`] of the inviter's ledger.
+    pub admission_digest: Hash,
     /// The members that the token names.
     pub contacts: Vec<KnownMember>,
 }
@@ -148,7 +148,13 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
     let mut offered = MemoryState::new();
     offered.apply(pairs.iter().cloned().map(|(key, value)| (key, Some(value))).collect());
     if let Some(token) = newer_token(ledger) {
-        return Ok(operator_digest(&offered)? == token.operator_digest);
+        // A returning member is part of the token's digest, and a new member is not.
+        if admission_digest(&offered)? == token.admission_digest {
+            return Ok(true);
+        }
+        let own_peer = ledger.control().local_peer_id();
+        undo_admission(&mut offered, ledger.wallet().account(), |key| roster::peer_of(key) == Some(own_peer))?;
+        return Ok(admission_digest(&offered)? == token.admission_digest);
     }
     Ok(query::membership_digest(&offered)? == ledger.read(query::membership_digest)?)
 }
@@ -192,7 +198,7 @@ mod tests {
     #[test]
     fn token_overrides_the_operators_and_names_of_an_older_ledger() {
         let token =
-            TokenTrust { height: Height(9), operator_digest: Hash::ZERO, contacts: vec![member("ben", 3, true)] };
+            TokenTrust { height: Height(9), admission_digest: Hash::ZERO, contacts: vec![member("ben", 3, true)] };
         let known = token.merged_with(vec![member("ana", 1, true), member("ben", 2, false)]);
         assert_eq!(known, [member("ben", 3, true), member("ana", 1, false)]);
     }

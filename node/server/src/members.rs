@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_api::pool::PoolUsage;
-use mesh30k_chain::member_recovery::operator_digest;
+use mesh30k_chain::member_recovery::admission_digest;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_membership::private::{candidates, only_relay};
@@ -22,9 +22,9 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let members = rows(&state).map_err(internal)?;
     let mut unconfirmed = ledger.branch().unacknowledged(&members.iter().map(|member| member.node).collect());
     unconfirmed.retain(|node| state.node() != Some(*node));
-    let digest = ledger.genesis().kind().is_private().then(|| ledger.read(operator_digest));
+    let digest = ledger.genesis().kind().is_private().then(|| ledger.read(admission_digest));
     let digest = digest.transpose().map_err(internal)?;
-    Ok(Json(MemberList { members, invitations, unconfirmed, operator_digest: digest }))
+    Ok(Json(MemberList { members, invitations, unconfirmed, admission_digest: digest }))
 }
 
 pub(super) async fn pool(State(state): State<ApiState>) -> Result<Json<PoolUsage>, ApiError> {

@@ -87,7 +87,11 @@ fn apply(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) -> Resu
 
 fn trust_of(token: &InvitationToken) -> TokenTrust {
     let contacts = token.contacts.iter().map(|it| KnownMember::new(it.name.clone(), it.peer, it.is_operator));
-    TokenTrust { height: token.checkpoint.height, operator_digest: token.operator_digest, contacts: contacts.collect() }
+    TokenTrust {
+        height: token.checkpoint.height,
+        admission_digest: token.admission_digest,
+        contacts: contacts.collect(),
+    }
 }
 
 /// Applies until a member decides or the token expires. `known` is the saved genesis if this machine has joined before.

@@ -25,6 +25,7 @@
 //! - A storage failure is fatal ([`StorageFailed`]), and a violated ledger invariant halts the validator.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod admission_digest;
 mod app;
 mod archive;
 mod block_time;
@@ -43,7 +44,6 @@ mod mempool;
 mod next_nonces;
 mod nonces;
 mod offers;
-mod operator_digest;
 mod order;
 mod rebroadcast_timer;
 mod recovery;
@@ -58,6 +58,7 @@ mod store;
 mod validator;
 mod watchdog;
 
+pub use admission_digest::{admission_digest, undo_admission};
 pub use app::{Hooks, LedgerApp, SharedCore, Worker};
 pub use archive::{ArchiveError, Archived, History, HistoryError, MAX_ARCHIVE_LINE_BYTES};
 pub use block_time::{MAX_ORDER_AHEAD_MS, WrongBlockTime};
@@ -77,7 +78,6 @@ pub use member_list_acks::MemberListAcks;
 pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
-pub use operator_digest::operator_digest;
 pub use order::order;
 pub use rebroadcast_timer::RebroadcastTimer;
 pub use recovery::{

@@ -24,6 +24,6 @@ pub use crate::branch_store::{
 };
 pub use crate::snapshot_trust::{KnownMember, TokenTrust};
 pub use files::{Action, AskError, Reply, ask};
-pub use mesh30k_chain_core::{Branch, InvitedBranch, operator_digest};
+pub use mesh30k_chain_core::{Branch, InvitedBranch, admission_digest};
 pub use plan::RecoveryPlan;
 pub(crate) use service::{RecoverError, RecoveryOrder, apply, recover, serve};

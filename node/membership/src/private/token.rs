@@ -35,8 +35,8 @@ pub struct InvitationToken {
     pub checkpoint: Checkpoint,
     /// The id of the inviter's branch. The new node follows its recoveries without asking for consent.
     pub branch: Hash,
-    /// A hash of who is, or can become, an operator. A snapshot with another one needs an operator's confirmation.
-    pub operator_digest: Hash,
+    /// A hash of who is, or can become, a member. A snapshot with another one needs an operator's confirmation.
+    pub admission_digest: Hash,
     /// At most [`Self::CONTACTS_MAX`] members.
     pub contacts: Vec<Contact>,
 }
@@ -72,7 +72,7 @@ struct Encoded {
     is_temporary: bool,
     checkpoint: Checkpoint,
     branch: Hash,
-    operator_digest: Hash,
+    admission_digest: Hash,
     contacts: Vec<EncodedContact>,
 }
 
@@ -128,7 +128,7 @@ impl fmt::Display for InvitationToken {
             is_temporary,
             checkpoint,
             branch,
-            operator_digest,
+            admission_digest,
             ..
         } = *self;
         let contact = |it: &Contact| EncodedContact {
@@ -146,7 +146,7 @@ impl fmt::Display for InvitationToken {
             is_temporary,
             checkpoint,
             branch,
-            operator_digest,
+            admission_digest,
             contacts,
         });
         bytes.extend(checksum(&bytes));
@@ -171,7 +171,7 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, operator_digest, contacts } =
+        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, admission_digest, contacts } =
             decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let contact = |EncodedContact { name, is_operator, peer, addresses }: EncodedContact| {
             let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
@@ -190,7 +190,7 @@ impl FromStr for InvitationToken {
             is_temporary,
             checkpoint,
             branch,
-            operator_digest,
+            admission_digest,
             contacts: contacts.ok_or(TokenError::Format)?,
         })
     }
@@ -213,7 +213,7 @@ mod tests {
             is_temporary: seed > 127,
             checkpoint: format!("7:{0}:1:{0}", Hash([seed; 32])).parse().unwrap(),
             branch: Hash::of(&[seed]),
-            operator_digest: Hash::of(&[seed, 1]),
+            admission_digest: Hash::of(&[seed, 1]),
             contacts: vec![Contact { name: "ana".parse().unwrap(), is_operator: seed > 63, peer, addresses }],
         }
     }

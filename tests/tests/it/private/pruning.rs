@@ -61,7 +61,7 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
 
 #[test]
 #[ignore = "waits for two stall timeouts: make soak"]
-fn joining_without_the_inviter_needs_consent_only_if_the_operators_differ() {
+fn joining_without_the_inviter_needs_consent_only_if_the_membership_differs() {
     let ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));

@@ -1,15 +1,16 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, operator_digest, recover_as_member};
+use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, admission_digest, recover_as_member, undo_admission};
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::features::escrow::EnergyMethod;
-use mesh30k_ledger::features::members::InvitedRole;
+use mesh30k_ledger::features::members::{Application, InvitedRole};
 use mesh30k_ledger::genesis::{Founder, Genesis};
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RecordFreeWork};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{MemoryState, StateRead as _};
-use mesh30k_ledger::types::{AgentId, Height, NodeId, Purpose, Round};
+use mesh30k_ledger::types::{AgentId, Hash, Height, NodeId, Purpose, Round};
 
 use crate::archive::{finalise, genesis, key, newcomer};
 
@@ -133,29 +134,71 @@ fn membership_digest_ignores_work_but_not_invitations() {
     assert_ne!(query::membership_digest(&store).unwrap(), before);
 }
 
-#[test]
-fn operator_digest_covers_only_admin_invitations() {
-    let genesis = private_genesis();
-    let store = newcomer(&genesis);
-    let before = operator_digest(&store).unwrap();
+/// Finalises an invitation for two plain members, with the key number `seed`.
+fn invite_members(store: &LedgerStore, genesis: &Genesis, seed: u8) {
     let expires = genesis.time.plus_ms(60_000);
-    let plain = CreateInvitation { key: key(6).public(), expires, uses: 1, role: InvitedRole::Member };
-    finalise(&store, &genesis, &key(9), 1, Operation::CreateInvitation(plain));
-    assert_eq!(operator_digest(&store).unwrap(), before);
-    invite(&store, &genesis, 9);
-    assert_ne!(operator_digest(&store).unwrap(), before);
+    let plain = CreateInvitation { key: key(seed).public(), expires, uses: 2, role: InvitedRole::Member };
+    finalise(store, genesis, &key(9), 1, Operation::CreateInvitation(plain));
+}
+
+/// Admits a machine with invitation 6. All of its keys have the number `seed`.
+fn admit(store: &LedgerStore, genesis: &Genesis, seed: u8) {
+    let public = key(seed).public();
+    let mut registration = genesis.nodes[0].registration.clone();
+    registration.transport_key = public.0.to_vec();
+    let node = registration.sign(&genesis.context(), &KeyPolicy::single(public).account(), &key(seed));
+    let application = Application { name: "new".parse().unwrap(), account_key: public, validator_key: public, node };
+    finalise(store, genesis, &key(9), 1, Operation::AdmitMember(application.sign(&genesis.context(), &key(6))));
+}
+
+/// Returns the digest that a joining machine with these key numbers computes.
+fn digest_for(store: &LedgerStore, account_seed: u8, transport_seed: u8) -> Hash {
+    let pairs = store.scan(&[], &[], usize::MAX).unwrap();
+    let mut state = MemoryState::new();
+    state.apply(pairs.into_iter().map(|(key, value)| (key, Some(value))).collect());
+    let account = KeyPolicy::single(key(account_seed).public()).account();
+    let own_transport = key(transport_seed).public().0;
+    undo_admission(&mut state, account, |transport| transport == own_transport.as_slice()).unwrap();
+    admission_digest(&state).unwrap()
 }
 
 #[test]
-fn operator_digest_detects_an_alias_of_an_operator() {
-    // The founder's member record, its node record, and the index entry of its account.
-    for prefix in [b"tm", b"tn", b"to"] {
+fn admission_digest_covers_all_invitations() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    let without = admission_digest(&store).unwrap();
+    invite_members(&store, &genesis, 6);
+    let with_plain = admission_digest(&store).unwrap();
+    assert_ne!(with_plain, without);
+    invite(&store, &genesis, 9);
+    assert_ne!(admission_digest(&store).unwrap(), with_plain);
+}
+
+#[test]
+fn joining_machine_accepts_only_its_own_admission() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    invite_members(&store, &genesis, 6);
+    let in_token = admission_digest(&store).unwrap();
+    record_work(&store, &genesis, 1);
+    admit(&store, &genesis, 20);
+    assert_eq!(digest_for(&store, 20, 20), in_token);
+    assert_ne!(digest_for(&store, 20, 21), in_token, "another machine has its account");
+    assert_ne!(digest_for(&store, 21, 20), in_token, "another account has its machine");
+    admit(&store, &genesis, 21);
+    assert_ne!(digest_for(&store, 20, 20), in_token);
+}
+
+#[test]
+fn admission_digest_detects_an_alias_of_an_operator() {
+    // The founder's member record, its node record, and its index entries.
+    for prefix in [b"tm", b"tn", b"to", b"tx"] {
         let mut state = MemoryState::new();
         state.apply(private_genesis().initial_changes().unwrap());
-        let before = operator_digest(&state).unwrap();
+        let before = admission_digest(&state).unwrap();
         let (mut alias, value) = state.scan(prefix, &[], 1).unwrap().remove(0);
         *alias.last_mut().unwrap() ^= 2;
         state.apply([(alias, Some(value))].into());
-        assert_ne!(operator_digest(&state).unwrap(), before);
+        assert_ne!(admission_digest(&state).unwrap(), before);
     }
 }
