@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use mesh30k_chain_core::{LedgerStore, Mempool, SharedCore, SignatureCache, StoredBlock};
+use mesh30k_chain_core::{LedgerStore, MemberRates, Mempool, SharedCore, SignatureCache, StoredBlock};
 use mesh30k_consensus::finality::HaltReport;
 use mesh30k_consensus::raft::Group;
 use mesh30k_ledger::checkpoint::Checkpoint;
@@ -108,6 +108,7 @@ struct Inner {
     roster: SharedRoster,
     signatures: Arc<SignatureCache>,
     pool: Mutex<Mempool>,
+    member_rates: Mutex<MemberRates>,
     pool_changed: Notify,
     submissions: SubmissionQueue,
     outbox: Outbox,
@@ -169,6 +170,7 @@ impl LedgerHandle {
             roster: parts.roster,
             signatures: Arc::new(SignatureCache::default()),
             pool: Mutex::new(Mempool::default()),
+            member_rates: Mutex::default(),
             pool_changed: Notify::new(),
             submissions: parts.submissions,
             outbox: Outbox::default(),

@@ -185,7 +185,13 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
         // Only relayed transactions are forwarded, and only when they enter the mempool, so they cannot loop.
         let may_relay =
             || !ledger.shared_roster().hubs().is_ordinary() && ledger.roster().node_of(&inbound.peer).is_some();
-        let origin = if matches!(message, TxMessage::Relay(_)) && may_relay() { Origin::Relayed } else { Origin::Peer };
+        let sender = ledger.roster().node_of(&inbound.peer);
+        let is_validator = sender.is_some_and(|node| ledger.shared_roster().validators().contains(&node));
+        let origin = match &message {
+            TxMessage::Relay(_) if may_relay() => Origin::Relayed,
+            _ if is_validator => Origin::Validator,
+            _ => Origin::Peer,
+        };
         match message {
             TxMessage::Submit(batch) | TxMessage::Relay(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => {
                 inbound.blame()

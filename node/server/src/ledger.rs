@@ -136,7 +136,7 @@ fn submit_problem(error: &SubmitError) -> ApiError {
     match error {
         SubmitError::Rejected(_) | SubmitError::Unverified => ApiError::refused(sentence(error)),
         SubmitError::Pool(MempoolError::NonceTaken { .. }) => ApiError::conflict(sentence(error)),
-        SubmitError::Pool(MempoolError::Full | MempoolError::AccountFull { .. }) => {
+        SubmitError::Pool(MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited) => {
             ApiError::unavailable(sentence(error))
         }
         SubmitError::Pool(_) => ApiError::refused(sentence(error)),

@@ -1,6 +1,8 @@
 //! Transaction admission: batch validation, insertion into the mempool, and forwarding.
 
-use mesh30k_chain_core::MempoolError;
+use std::sync::PoisonError;
+
+use mesh30k_chain_core::{MempoolError, RateBucket};
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
@@ -47,6 +49,9 @@ pub(crate) enum Origin {
     Here,
     /// Forwarded by a peer, which is responsible for delivering it to the validators.
     Peer,
+    /// Like `Peer`, but from a validator, which has applied the member's rate limit. A leader that refused such a
+    /// transaction would be accused of censorship.
+    Validator,
     /// Sent by an ordinary node that uses this node as its hub. This node must forward it.
     Relayed,
 }
@@ -101,28 +106,46 @@ impl LedgerHandle {
             Ok(assessed) => assessed,
             Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
         };
+        let buckets: Vec<_> = batch.iter().map(|signed| self.rate_bucket(signed, origin)).collect();
+        let arrived = clock::monotonic();
         let mut fresh = Vec::new();
         let mut pool = self.pool();
-        let mut keep = |signed: SignedTransaction, assessed: Result<Option<Assessment>, SubmitError>| {
+        let mut rates = self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, bucket: Option<RateBucket>| {
             let id = signed.id();
-            if let Some(assessment) = assessed?
-                && pool.insert(now, id, signed.clone(), &assessment)?
-            {
+            let Some(assessment) = assessed else { return Ok(id) };
+            if bucket.is_some_and(|bucket| !rates.allows(bucket, arrived)) {
+                return Err(SubmitError::Pool(MempoolError::RateLimited));
+            }
+            if pool.insert(now, id, signed.clone(), &assessment)? {
+                if let Some(bucket) = bucket {
+                    rates.charge(bucket, assessment.bytes, arrived);
+                }
                 fresh.push(signed);
             }
             Ok(id)
         };
-        let answers = batch.into_iter().zip(assessed).map(|(signed, assessed)| keep(signed, assessed)).collect();
+        let checked = batch.into_iter().zip(assessed).zip(buckets);
+        let answers = checked.map(|((signed, assessed), bucket)| keep(signed, assessed?, bucket?)).collect();
+        drop(rates);
         self.0.metrics.count_drops("pool", pool.take_evicted());
         drop(pool);
         if !fresh.is_empty() {
-            if origin != Origin::Peer {
+            if matches!(origin, Origin::Here | Origin::Relayed) {
                 self.0.outbox.put(fresh);
                 self.0.outbox_filled.notify_one();
             }
             self.0.pool_changed.notify_one();
         }
         answers
+    }
+
+    /// Returns the rate limit that applies to a transaction, if any.
+    fn rate_bucket(&self, signed: &SignedTransaction, origin: Origin) -> Result<Option<RateBucket>, StateError> {
+        if origin == Origin::Validator || !self.genesis().kind().is_private() {
+            return Ok(None);
+        }
+        self.read(|state| RateBucket::of(state, &signed.tx.account))
     }
 
     /// Validates each transaction against the ledger. The result is `None` for those already in the mempool.
@@ -150,7 +173,7 @@ impl LedgerHandle {
                 bad.map(|key| key.map(|key| Rejection::BadSignature(key).into())).collect()
             }
             // Peers must forward only verified transactions. After one invalid signature, reject the rest of the batch.
-            Origin::Peer | Origin::Relayed => {
+            Origin::Peer | Origin::Validator | Origin::Relayed => {
                 let signed = count_signed(&fresh, oracle);
                 (0..fresh.len()).map(|at| (at >= signed).then_some(SubmitError::Unverified)).collect()
             }

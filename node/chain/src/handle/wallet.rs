@@ -235,7 +235,9 @@ impl NodeWallet {
                     SubmitError::Rejected(Rejection::Replayed { .. })
                     | SubmitError::Pool(MempoolError::NonceTaken { .. }),
                 ) => Duration::ZERO,
-                Err(SubmitError::Pool(MempoolError::Full | MempoolError::AccountFull { .. })) => CHECK_INTERVAL,
+                Err(SubmitError::Pool(
+                    MempoolError::Full | MempoolError::AccountFull { .. } | MempoolError::RateLimited,
+                )) => CHECK_INTERVAL,
                 Err(error) => return Err(WalletError::of_refusal(self.account(), error)),
             };
             drop(reservation);

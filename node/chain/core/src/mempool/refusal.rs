@@ -3,6 +3,7 @@
 use mesh30k_ledger::types::Uftns;
 
 use super::{ACCOUNT_TRANSACTIONS_MAX, POOL_TRANSACTIONS_MAX, VALIDITY_MAX_MS};
+use crate::member_rates::RATE_KB_PER_S;
 
 /// Maximum time until a transaction expires, in hours.
 const VALIDITY_MAX_H: u64 = VALIDITY_MAX_MS / 3_600_000;
@@ -22,6 +23,9 @@ pub enum MempoolError {
          some are final"
     )]
     AccountFull { waiting: usize },
+    /// A plain member of a private mesh has exceeded its byte rate.
+    #[error("this member has exceeded its limit of {RATE_KB_PER_S} kB of transactions per second; try again shortly")]
+    RateLimited,
     /// Another transaction with this nonce is pending.
     #[error("another transaction from this account with nonce {nonce} is already pending")]
     NonceTaken { nonce: u64 },

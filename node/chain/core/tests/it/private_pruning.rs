@@ -1,6 +1,8 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
-use mesh30k_chain_core::{Branch, LedgerStore, ValidatorSetProof, admission_digest, recover_as_member, undo_admission};
+use mesh30k_chain_core::{
+    Branch, LedgerStore, RateBucket, ValidatorSetProof, admission_digest, recover_as_member, undo_admission,
+};
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::features::escrow::EnergyMethod;
@@ -201,4 +203,15 @@ fn admission_digest_detects_an_alias_of_an_operator() {
         state.apply([(alias, Some(value))].into());
         assert_ne!(admission_digest(&state).unwrap(), before);
     }
+}
+
+#[test]
+fn only_plain_members_have_a_rate_limit() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    invite_members(&store, &genesis, 6);
+    admit(&store, &genesis, 20);
+    let [operator, plain] = [1, 20].map(|seed| KeyPolicy::single(key(seed).public()).account());
+    assert_eq!(RateBucket::of(&store, &operator).unwrap(), None);
+    assert_eq!(RateBucket::of(&store, &plain).unwrap(), Some(RateBucket::Member(plain)));
 }
