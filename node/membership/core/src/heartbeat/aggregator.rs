@@ -7,7 +7,9 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_types::time::MeshTimeUs;
 
 use super::pending::Pending;
-use super::{BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, SignedHostBatch, VerifiedBatch};
+use super::{
+    BatchKind, EARLY_US, HEARTBEAT_INTERVAL_US, MAX_BATCH_BYTES, MAX_ENTRY_BATCHES, SignedHostBatch, VerifiedBatch,
+};
 
 /// Minimum interval between forwards. A cluster lead forwards batches immediately, up to ten times per second.
 pub const FORWARD_GAP_US: i64 = 100_000;
@@ -29,6 +31,14 @@ pub enum AggregatorAction {
     },
     /// Report to the coordinator that a suspected host is sending heartbeats again.
     Cleared { host: NodeId },
+}
+
+/// Returns whether an aggregator could have forwarded these batches. Check this before their signatures, because one
+/// message has room for thousands of copies of a batch.
+#[must_use]
+pub fn is_plausible_forward(batches: &[SignedHostBatch]) -> bool {
+    let mut hosts = BTreeSet::new();
+    batches.len() <= MAX_ENTRY_BATCHES && batches.iter().all(|signed| hosts.insert(signed.batch.host))
 }
 
 #[derive(Clone, Copy, Debug)]

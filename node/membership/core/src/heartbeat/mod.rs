@@ -21,7 +21,9 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use aggregator::{AggregatorAction, FORWARD_EVERY_US, FORWARD_GAP_US, HeartbeatAggregator, SUSPECT_AFTER_US};
+pub use aggregator::{
+    AggregatorAction, FORWARD_EVERY_US, FORWARD_GAP_US, HeartbeatAggregator, SUSPECT_AFTER_US, is_plausible_forward,
+};
 pub use batch::{
     AgentReport, BatchError, BatchKind, HostBatch, MAX_BATCH_BYTES, MAX_DELAY_US, MAX_REPORTS, SignedHostBatch,
     VerifiedBatch,

@@ -40,6 +40,13 @@ fn batch_signature_binds_key_chain_and_content() {
 }
 
 #[test]
+fn forward_has_at_most_one_batch_per_host() {
+    assert!(is_plausible_forward(&[]));
+    assert!(is_plausible_forward(&[signed(full(1, 5)), signed(full(2, 5))]));
+    assert!(!is_plausible_forward(&[signed(full(1, 5)), signed(full(1, 6))]));
+}
+
+#[test]
 fn largest_batches_fit_message_size_limit() {
     let name = Some("x".repeat(mesh30k_types::agent_name::NAME_BYTES_MAX).parse().unwrap());
     let hosts: BTreeSet<NodeId> = (1..=3).map(NodeId).collect();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
-use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch};
+use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plausible_forward};
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
@@ -229,11 +229,15 @@ impl Dispatcher {
         match notice {
             ControlNotice::Batch { sector, batch } => self.on_batch(from, sector, batch),
             ControlNotice::Forward { cluster, tenure, batches } => {
+                let Some(voter_state) = self.sectors.voter_state(cluster.sector) else { return };
+                if !is_plausible_forward(&batches) {
+                    self.post.metrics().count_drops("control-oversized", 1);
+                    return;
+                }
                 let now = self.post.now();
                 let holds = self.sectors.check_tenure(cluster, from, tenure, now);
                 let verified: Vec<VerifiedBatch> =
                     batches.into_iter().filter_map(|batch| self.verified(batch)).collect();
-                let Some(voter_state) = self.sectors.voter_state(cluster.sector) else { return };
                 {
                     let coordinator = &mut voter_state.lock().coordinator;
                     match holds {
@@ -319,7 +323,7 @@ impl Dispatcher {
         match signed.verify(self.post.context(), &key) {
             Ok(batch) => Some(batch),
             Err(error) => {
-                tracing::warn!(%error, "rejected heartbeat batch from host");
+                tracing::warn!(rate_limited = true, %error, "rejected heartbeat batch from host");
                 self.post.metrics().count_drops("control-unsigned", 1);
                 None
             }
