@@ -316,6 +316,9 @@ impl TaskHandle {
             .map_err(|error| Failure::declined(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
         let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
+        if self.services.is_leaving(from.id)? {
+            return Err(Failure::declined("the requester was removed from the mesh"));
+        }
         match call {
             TaskCall::Offer { program, mounts } => {
                 self.host.offer(from.id, program, mounts).await.map(TaskAnswer::Offer)

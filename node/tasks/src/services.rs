@@ -25,6 +25,7 @@ use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::Sandbox;
 use mesh30k_tasks_core::order::reference_rate;
+use mesh30k_types::failure::Failure;
 use tokio_util::sync::CancellationToken;
 
 use crate::attached::{Attached, Tokens};
@@ -90,6 +91,15 @@ impl Services {
 
     pub(crate) fn node(&self, id: NodeId) -> Option<NodeRecord> {
         self.ledger.roster().nodes.get(&id).map(|node| node.record.clone())
+    }
+
+    /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
+    pub(crate) fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
+        if !self.is_private() {
+            return Ok(false);
+        }
+        let member = self.ledger.read(|state| query::member(state, id))?;
+        Ok(member.is_some_and(|member| member.is_leaving))
     }
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.

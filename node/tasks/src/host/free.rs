@@ -10,7 +10,6 @@ use std::time::Duration;
 use mesh30k_blobs::{Lease, Ticket};
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::features::topology::NodeRecord;
-use mesh30k_ledger::query;
 use mesh30k_ledger::types::{NodeId, Uftns};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
@@ -366,8 +365,6 @@ impl Host {
 
     /// Returns whether a node was removed. It may still be registered, until others have replaced it as a validator.
     pub(super) fn is_removed(&self, node: NodeId) -> Result<bool, Failure> {
-        let ledger = &self.services.ledger;
-        let member = ledger.read(|state| query::member(state, node))?;
-        Ok(ledger.roster().is_removed(node) || member.is_some_and(|member| member.is_leaving))
+        Ok(self.services.ledger.roster().is_removed(node) || self.services.is_leaving(node)?)
     }
 }

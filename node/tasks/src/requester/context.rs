@@ -76,6 +76,9 @@ impl Context {
     pub(super) async fn call(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
         let peer = self.services.ledger.roster().peer_of(node);
         let peer = peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
+        if self.services.is_leaving(node)? {
+            return Err(CallError::Unreachable(format!("node {node} was removed from the mesh")));
+        }
         let bytes = self.services.control.request(peer, lanes::TASK, Bytes::from(encode(call)), timeout).await;
         let bytes = bytes.map_err(|error| {
             CallError::Unreachable(match error {

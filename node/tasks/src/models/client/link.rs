@@ -65,6 +65,9 @@ impl Link {
         }
         let peer = self.services.ledger.roster().peer_of(host);
         let peer = peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
+        if self.services.is_leaving(host).map_err(LinkError::Refused)? {
+            return Err(LinkError::Unreachable("the node was removed from the mesh".to_owned()));
+        }
         let body = Bytes::from(encode(&request));
         let deadline = Instant::now() + timeout;
         let bytes = loop {

@@ -107,6 +107,9 @@ impl ModelHost {
     pub(super) async fn answer(self: &Arc<Self>, from: Option<NodeId>, request: Request) -> Result<Response, Failure> {
         let unknown = || Failure::unavailable("the requester is not registered");
         let id = from.ok_or_else(unknown)?;
+        if id != self.services.me() && self.services.is_leaving(id)? {
+            return Err(Failure::declined("the requester was removed from the mesh"));
+        }
         let node = || self.services.node(id).ok_or_else(unknown);
         Ok(match request {
             Request::Describe(Subject::Models) => Response::Models(self.describe_models(&node()?)),
