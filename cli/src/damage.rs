@@ -2,6 +2,7 @@
 //!
 //! Small files have spare copies. Journals have none, and a truncated one looks like the result of a crash. So a node
 //! that stops cleanly leaves an inventory of their sizes, and the next start names each one that has shrunk.
+//! After a crash, the high-water marks of tasks and conversations give the sizes. Runs check their own marks.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use mesh30k_config::datadir::{self, DataDirError};
 use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_runtime::losses;
+use mesh30k_tasks::HighWaterMark;
 
 use crate::claim::{self, Claim};
 use crate::node_dir::NodeDir;
@@ -21,6 +23,8 @@ const INVENTORY_FILE: &str = "spare.d/inventory.json";
 pub(crate) const RUNS_DIR: &str = "plans/runs";
 /// The directories that the inventory covers.
 const INVENTORIED: [&str; 3] = ["conversations", RUNS_DIR, "tasks"];
+/// The directories whose journals have a high-water mark in bytes.
+const MARKED: [&str; 2] = ["conversations", "tasks"];
 
 /// File sizes in bytes, by path in the data directory.
 type Inventory = BTreeMap<PathBuf, u64>;
@@ -69,7 +73,7 @@ pub(crate) fn write_inventory(dir: &Path) -> io::Result<()> {
             let metadata = entry.metadata()?;
             if metadata.is_dir() {
                 pending.push(name);
-            } else if !name.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
+            } else if !is_mark(&name) && !name.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
                 inventory.insert(name, metadata.len());
             }
         }
@@ -77,28 +81,58 @@ pub(crate) fn write_inventory(dir: &Path) -> io::Result<()> {
     mesh30k_files::replace(&dir.join(INVENTORY_FILE), &serde_json::to_vec(&inventory)?, Access::Owner)
 }
 
+fn is_mark(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == HighWaterMark::EXTENSION)
+}
+
+/// Returns the sizes up to which the journals were synced.
+fn read_marks(dir: &Path) -> io::Result<Inventory> {
+    let mut sizes = Inventory::new();
+    for folder in MARKED {
+        for entry in if_present(fs::read_dir(dir.join(folder)))?.into_iter().flatten() {
+            let name = Path::new(folder).join(entry?.file_name());
+            if is_mark(&name)
+                && let Some(bytes) = HighWaterMark::read(&dir.join(&name))?
+            {
+                sizes.insert(name.with_extension("journal"), bytes);
+            }
+        }
+    }
+    Ok(sizes)
+}
+
 /// Reports the files that have shrunk, and deletes the inventory, which a running node makes obsolete.
 fn check_inventory(dir: &Path) -> io::Result<()> {
     let path = dir.join(INVENTORY_FILE);
-    let Some(bytes) = if_present(fs::read(&path))? else { return Ok(()) };
-    let Ok(inventory) = serde_json::from_slice::<Inventory>(&bytes) else {
-        note(format_args!("Warning: {} is damaged, so the sizes of the journals were not checked.", path.display()));
-        return fs::remove_file(path);
-    };
+    let mut inventory = read_marks(dir)?;
+    match if_present(fs::read(&path))?.map(|bytes| serde_json::from_slice::<Inventory>(&bytes)) {
+        Some(Ok(sizes)) => {
+            for (name, bytes) in sizes {
+                // The mark is greater if the journal was truncated while the node ran.
+                let known_bytes = inventory.entry(name).or_default();
+                *known_bytes = bytes.max(*known_bytes);
+            }
+        }
+        Some(Err(_)) => note(format_args!("Warning: {} is damaged, so some sizes were not checked.", path.display())),
+        None => {}
+    }
     for (name, old_bytes) in inventory {
         let found_bytes = if_present(fs::metadata(dir.join(&name)))?.map_or(0, |found| found.len());
         if found_bytes >= old_bytes {
             continue;
         }
         let lost_bytes = old_bytes - found_bytes;
-        let loss = format!("{} lost {lost_bytes} of its {old_bytes} bytes while the node was stopped", name.display());
+        let loss = format!("{} lost {lost_bytes} of its {old_bytes} bytes", name.display());
         note(format_args!("Warning: {loss}."));
         losses::record(dir, &loss);
         if name.starts_with(RUNS_DIR) {
             if_present(mesh30k_files::replace(&dir.join(name).with_file_name(OUTDATED_MARKER), &[], Access::Owner))?;
+        } else {
+            // Otherwise each start would report the loss again.
+            HighWaterMark::beside(&dir.join(name)).remove();
         }
     }
-    fs::remove_file(path)
+    if_present(fs::remove_file(path)).map(drop)
 }
 
 #[cfg(test)]
@@ -118,6 +152,21 @@ mod tests {
             check_inventory(dir.path()).unwrap();
             assert_eq!(losses::warning(dir.path()).is_some(), is_lost);
             assert_eq!(run.join(OUTDATED_MARKER).exists(), is_lost);
+        }
+    }
+
+    #[test]
+    fn journal_that_is_truncated_after_a_crash_is_reported_once() {
+        for folder in MARKED {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir(dir.path().join(folder)).unwrap();
+            let journal = dir.path().join(folder).join("1.journal");
+            HighWaterMark::beside(&journal).raise(4);
+            for (content, is_reported) in [("a\nb\nc", false), ("a\nb\n", false), ("a\n", true), ("a\n", false)] {
+                fs::write(&journal, content).unwrap();
+                check_inventory(dir.path()).unwrap();
+                assert_eq!(fs::remove_file(dir.path().join(losses::FILE)).is_ok(), is_reported);
+            }
         }
     }
 }

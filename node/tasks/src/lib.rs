@@ -44,6 +44,7 @@ pub mod checkpoints;
 mod diagnosis;
 mod executor;
 mod handle;
+mod high_water_mark;
 mod history;
 mod host;
 mod kill_switch;
@@ -60,6 +61,7 @@ mod verifier;
 pub mod wire;
 
 pub use handle::{StartError, TaskHandle, start};
+pub use high_water_mark::HighWaterMark;
 pub use history::History;
 pub use host::HostedPart;
 pub use machine::Machine;

@@ -9,6 +9,7 @@ use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEnt
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::{clock, supervise};
+use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_types::agent_name::AgentName;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
@@ -54,6 +55,7 @@ struct Slot {
     state: Mutex<Arc<Conversation>>,
     /// `None` once the conversation is deleted. Only blocking threads lock it.
     transcript: Mutex<Option<Transcript>>,
+    mark: HighWaterMark,
     turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Semaphore,
 }
@@ -118,6 +120,7 @@ impl ConversationStore {
         let locked = self.lock(token, name, None).await?;
         self.with_slots(move |slots| {
             let mut transcript = lock(&locked.slot.transcript);
+            locked.slot.mark.remove();
             transcript.as_ref().ok_or_else(|| not_found(name))?.delete()?;
             *transcript = None;
             slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
@@ -164,10 +167,11 @@ impl ConversationStore {
 }
 
 impl Slot {
-    fn new(state: Conversation, transcript: Transcript) -> Arc<Self> {
+    fn new(state: Conversation, transcript: Transcript, path: &Path) -> Arc<Self> {
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
-        Arc::new(Self { state, transcript, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
+        let mark = HighWaterMark::beside(path);
+        Arc::new(Self { state, transcript, mark, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
     }
 
     fn state(&self) -> Arc<Conversation> {
@@ -232,6 +236,7 @@ impl Locked {
                 )));
             }
             transcript.append_durably(&entries)?;
+            slot.mark.raise(transcript.bytes());
             let mut state = lock(&slot.state);
             entries.iter().for_each(|entry| Arc::make_mut(&mut state).apply(entry));
             Ok(())
@@ -270,9 +275,11 @@ fn create(
     }
     let id = id_of(token, name);
     let first = entry(Change::Created { name, token, partners });
-    let transcript =
-        Transcript::create(folder.join(format!("{id}.{EXTENSION}")), FORMAT, std::slice::from_ref(&first))?;
-    let slot = Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript);
+    let path = folder.join(format!("{id}.{EXTENSION}"));
+    let transcript = Transcript::create(path.clone(), FORMAT, std::slice::from_ref(&first))?;
+    let bytes = transcript.bytes();
+    let slot = Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript, &path);
+    slot.mark.raise(bytes);
     slots.readable.insert(id, Arc::clone(&slot));
     Ok(slot)
 }
@@ -289,7 +296,7 @@ fn load(folder: &Path) -> io::Result<Slots> {
         }
         match replay(path.clone()) {
             Ok((state, transcript)) => {
-                drop(slots.readable.insert(id_of(state.token, state.name), Slot::new(state, transcript)))
+                drop(slots.readable.insert(id_of(state.token, state.name), Slot::new(state, transcript, &path)))
             }
             Err(error) => {
                 tracing::error!(%error, "cannot load a conversation");
@@ -410,5 +417,17 @@ mod tests {
         assert!(matches!(first, Err(ConversationError::Busy(_))));
         drop(running);
         futures::future::try_join_all(waiting).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn transcript_has_a_mark_until_it_is_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ConversationStore::new(folder.path().into());
+        let row = start(&store, None, "a").await.unwrap().state().row();
+        let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
+        let mark = path.with_extension(HighWaterMark::EXTENSION);
+        assert_eq!(HighWaterMark::read(&mark).unwrap(), Some(path.metadata().unwrap().len()));
+        store.delete(None, row.name).await.unwrap();
+        assert!(!mark.exists());
     }
 }

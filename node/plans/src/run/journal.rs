@@ -6,16 +6,15 @@
 //! A truncated journal looks like one whose last write never happened, and its run would repeat effects. So a second
 //! file holds a high-water mark: the number of entries that have been synced.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::{fs, io};
 
 use mesh30k_files::if_present;
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
 use mesh30k_plans_core::record::Event;
+use mesh30k_tasks::HighWaterMark;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
@@ -45,7 +44,7 @@ pub(super) struct RunJournal {
     number: u64,
     hash: Hash,
     pending: Vec<Record>,
-    mark_path: PathBuf,
+    mark: HighWaterMark,
 }
 
 /// Reads entries and verifies their chain.
@@ -65,7 +64,7 @@ impl RunJournal {
     /// Creates an empty journal in `dir`.
     pub(super) fn create(dir: &Path, run: Hash) -> Result<Self, JournalError> {
         let journal = Journal::create(dir.join(FILE), FORMAT, &[])?;
-        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark_path: dir.join(MARK_FILE) })
+        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark: HighWaterMark::new(dir.join(MARK_FILE)) })
     }
 
     /// Opens the journal in `dir`, and passes its events to `apply`.
@@ -74,15 +73,13 @@ impl RunJournal {
         audit.replay(apply)?;
         let Cursor { number, hash, .. } = audit.cursor;
         let journal = audit.reader.into_journal()?;
-        Ok(Self { journal, number, hash, pending: Vec::new(), mark_path: dir.join(MARK_FILE) })
+        Ok(Self { journal, number, hash, pending: Vec::new(), mark: HighWaterMark::new(dir.join(MARK_FILE)) })
     }
 
     /// Returns whether the journal in `dir` once had more than `entries` entries on disk. A missing or incomplete mark
     /// proves nothing, because a power loss can leave one.
     pub(super) fn was_longer(dir: &Path, entries: u64) -> io::Result<bool> {
-        let bytes = if_present(fs::read(dir.join(MARK_FILE)))?;
-        let mark = bytes.and_then(|bytes| <[u8; 8]>::try_from(bytes).ok());
-        Ok(mark.is_some_and(|mark| u64::from_le_bytes(mark) > entries))
+        Ok(HighWaterMark::read(&dir.join(MARK_FILE))?.is_some_and(|synced| synced > entries))
     }
 
     pub(super) fn remove(dir: &Path) -> io::Result<()> {
@@ -111,22 +108,12 @@ impl RunJournal {
     pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), JournalError> {
         if is_durable {
             self.journal.append_durably(&self.pending)?;
-            // The entries are stored, so an error must not make the caller write them again.
-            if let Err(error) = self.write_mark() {
-                let path = self.mark_path.display();
-                tracing::warn!(rate_limited = true, %path, %error, "cannot record the length of a run's journal");
-            }
+            self.mark.raise(self.number);
         } else if !self.pending.is_empty() {
             self.journal.append(&self.pending)?;
         }
         self.pending = Vec::new();
         Ok(())
-    }
-
-    /// Overwrites the mark in place. It needs no sync, because an older mark is still a lower bound.
-    fn write_mark(&self) -> io::Result<()> {
-        let mut file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&self.mark_path)?;
-        file.write_all(&self.number.to_le_bytes())
     }
 }
 

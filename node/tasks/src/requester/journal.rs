@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader, Unsynced};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::PartSpec;
 use serde::{Deserialize, Serialize};
+
+use crate::high_water_mark::HighWaterMark;
 
 /// The file name extension of journals. The rest of the name is the task's id.
 pub(super) const EXTENSION: &str = "journal";
@@ -35,12 +37,36 @@ pub(super) struct TaskJournal(Mutex<Writer>);
 #[derive(Debug)]
 struct Writer {
     journal: Journal<Record>,
+    mark: Arc<HighWaterMark>,
     /// The events that have happened but could not be written. They precede every later one, because replaying a journal
     /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
     backlog: VecDeque<Record>,
 }
 
+/// Events that survive a crash of the process, but not yet a power loss.
+#[derive(Debug)]
+pub(super) struct UnsyncedEvents {
+    unsynced: Unsynced,
+    journal_bytes: u64,
+    mark: Arc<HighWaterMark>,
+}
+
+impl UnsyncedEvents {
+    /// Waits until these and all earlier events are on disk.
+    pub(super) fn sync(&self) -> Result<(), JournalError> {
+        self.unsynced.sync()?;
+        self.mark.raise(self.journal_bytes);
+        Ok(())
+    }
+}
+
 impl Writer {
+    fn append(&mut self, records: &[Record]) -> Result<UnsyncedEvents, JournalError> {
+        self.flush()?;
+        let unsynced = self.journal.append(records)?;
+        Ok(UnsyncedEvents { unsynced, journal_bytes: self.journal.bytes(), mark: Arc::clone(&self.mark) })
+    }
+
     fn flush(&mut self) -> Result<(), JournalError> {
         while let Some(oldest) = self.backlog.front() {
             self.journal.append(std::slice::from_ref(oldest))?;
@@ -62,13 +88,15 @@ impl TaskJournal {
             records.push(Record::Parts(further.by_ref().take(PARTS_PER_RECORD).collect()));
         }
         drop(further);
+        let mark = HighWaterMark::beside(&path);
         let journal = Journal::create(path, FORMAT, &records)?;
+        mark.raise(journal.bytes());
         for record in records {
             if let Record::Parts(parts) = record {
                 submission.spec.parts.extend(parts);
             }
         }
-        Ok((Self::new(journal), submission))
+        Ok((Self::new(journal, mark), submission))
     }
 
     /// Reads a journal, and folds its events into the state that `start` returns.
@@ -77,6 +105,7 @@ impl TaskJournal {
         start: impl FnOnce(&Submission) -> S,
         apply: impl Fn(&mut S, Entry),
     ) -> Result<(Self, Submission, S), JournalError> {
+        let mark = HighWaterMark::beside(&path);
         let mut reader = Reader::open(path, FORMAT, Position::default())?;
         let mut submission = next_submission(&mut reader)?;
         let mut next = reader.next_record()?;
@@ -90,7 +119,7 @@ impl TaskJournal {
             apply(&mut state, *entry);
             next = reader.next_record()?;
         }
-        Ok((Self::new(reader.into_journal()?), submission, state))
+        Ok((Self::new(reader.into_journal()?, mark), submission, state))
     }
 
     /// Reads only the first record, which may be intact in a damaged journal.
@@ -98,11 +127,9 @@ impl TaskJournal {
         next_submission(&mut Reader::open(path, FORMAT, Position::default())?)
     }
 
-    /// Appends an event. It survives a crash of the process, and after [`Unsynced::sync`] also a power loss.
-    pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<Unsynced, JournalError> {
-        let mut writer = self.lock();
-        writer.flush()?;
-        writer.journal.append(&[Record::Event(Box::new((at, event.clone())))])
+    /// Appends an event. It survives a crash of the process, and after [`UnsyncedEvents::sync`] also a power loss.
+    pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<UnsyncedEvents, JournalError> {
+        self.lock().append(&[Record::Event(Box::new((at, event.clone())))])
     }
 
     /// Appends an event. If that fails, the event is written before the next one.
@@ -114,21 +141,20 @@ impl TaskJournal {
 
     /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
     pub(super) fn sync(&self) -> Result<(), JournalError> {
-        let mut writer = self.lock();
-        writer.flush()?;
-        let written = writer.journal.append(&[])?;
-        drop(writer);
+        let written = self.lock().append(&[])?;
         written.sync()
     }
 
     pub(super) fn remove(&self) {
-        if let Err(error) = self.lock().journal.delete() {
+        let writer = self.lock();
+        writer.mark.remove();
+        if let Err(error) = writer.journal.delete() {
             tracing::warn!(%error, "cannot remove a task's journal");
         }
     }
 
-    const fn new(journal: Journal<Record>) -> Self {
-        Self(Mutex::new(Writer { journal, backlog: VecDeque::new() }))
+    fn new(journal: Journal<Record>, mark: HighWaterMark) -> Self {
+        Self(Mutex::new(Writer { journal, mark: Arc::new(mark), backlog: VecDeque::new() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
@@ -242,5 +268,23 @@ mod tests {
         assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));
         std::fs::write(&path, text.replacen("label", "libel", 1)).unwrap();
         assert_eq!(listed(), (TimeMs(9), None), "only the owner sees a task whose token is unknown");
+    }
+
+    #[test]
+    fn mark_covers_only_synced_events_and_is_removed_with_the_journal() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = TaskJournal::create(dir.path(), submission()).unwrap().0;
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let mark = path.with_extension(HighWaterMark::EXTENSION);
+        let is_covered = || HighWaterMark::read(&mark).unwrap() == Some(path.metadata().unwrap().len());
+        assert!(is_covered());
+        journal.append(TimeMs(1), &fee(1)).unwrap();
+        assert!(!is_covered());
+        journal.sync().unwrap();
+        assert!(is_covered());
+        let late = journal.append(TimeMs(1), &fee(2)).unwrap();
+        journal.remove();
+        late.sync().unwrap();
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     }
 }

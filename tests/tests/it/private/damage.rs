@@ -150,7 +150,9 @@ fn damage_each_file(member: Member) {
             damage.apply(&path);
             scene.restart(&case);
             let user_data = ["agents", "checkpoints/own", "keys", "plans/runs", "plans/stored", "tasks"];
-            if !before.is_empty() && user_data.iter().any(|folder| kind.starts_with(*folder)) {
+            // A high-water mark holds no data.
+            let has_data = !before.is_empty() && path.extension().is_none_or(|extension| extension != "synced");
+            if has_data && user_data.iter().any(|folder| kind.starts_with(*folder)) {
                 let is_named = scene.said().contains(path.file_name().unwrap().to_str().unwrap());
                 assert!(is_named || fs::read(&path).is_ok_and(|now| now == before), "{case}: {}", scene.said());
             }

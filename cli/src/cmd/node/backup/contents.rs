@@ -10,6 +10,7 @@ use mesh30k_config::datadir::{CONFIG_FILE, GENESIS_FILE};
 use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_keys::identity::VALIDATOR_KEY_FILE;
 use mesh30k_runtime::losses;
+use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::checkpoints::{OWN_CHECKPOINT_DIR, REPLICA_DIR};
 
 use super::archive::ArchiveWriter;
@@ -100,6 +101,8 @@ impl Selection<'_> {
             || ["abandoned-", "recover-", "signlog"].iter().any(|prefix| text.starts_with(*prefix))
             || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
             || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)))
+            // A mark that is copied after its journal could exceed that copy.
+            || name.extension().is_some_and(|extension| extension == HighWaterMark::EXTENSION)
             || (!self.is_private && name.ends_with(VALIDATOR_KEY_FILE));
         // Own checkpoints become replicas. The restored node compares them with other nodes' and uses the newest.
         let as_replica = name.strip_prefix(OWN_CHECKPOINT_DIR).map(|agent| Path::new(REPLICA_DIR).join(agent));
@@ -122,7 +125,7 @@ mod tests {
         for name in ["attached/contexts/a/cells.damaged", "plans/folders/a/1.part"] {
             assert_eq!(stored(false, name), Some(PathBuf::from(name)));
         }
-        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "old.backup"] {
+        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "tasks/a.synced", "old.backup"] {
             assert_eq!(stored(true, name), None);
         }
         assert!(stored(true, "keys/validator.key").is_some() && stored(false, "keys/validator.key").is_none());
