@@ -5,6 +5,7 @@
 
 mod archive;
 mod contents;
+mod grants;
 mod restoring;
 
 use std::fs;

@@ -188,7 +188,9 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     fs::rename(home.join("data"), home.join("lost")).unwrap();
     let refused = scene.member.shell.run(&["node", "restore", "ana.backup", "--passphrase-file", "wrong"]);
     assert!(unwrapped(&refused.stderr).contains("passphrase is wrong") && !dir.exists(), "{refused:?}");
-    scene.member.shell.run_ok("node restore ana.backup --passphrase-file right --only-member");
+    let restored =
+        unwrapped(&scene.member.shell.run_ok("node restore ana.backup --passphrase-file right --only-member"));
+    assert!(restored.contains("token revoke editor") && restored.contains("plan nightly"), "{restored}");
     scene.restart("a restore");
     assert!(!scene.member.api().get::<MemberList>("/v1/members").unwrap().invitations.is_empty());
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));

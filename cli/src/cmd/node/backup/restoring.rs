@@ -12,9 +12,12 @@ use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, if_present};
 use mesh30k_keys::identity::{VALIDATOR_KEY_FILE, renew_validator_key};
 use mesh30k_keys::keystore::SealedReader;
+use mesh30k_ledger::types::TimeMs;
+use mesh30k_runtime::clock;
 use serde_json::json;
 
 use super::archive::{self, Manifest, STORE_ID_FILE};
+use super::grants::{self, PLANS_DIR};
 use crate::claim;
 use crate::confirm::is_confirmed;
 use crate::damage::RUNS_DIR;
@@ -63,13 +66,21 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
 }
 
 fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
-    let mut out =
-        Output::new(&json!({ "config": folder.config_file().to_string_lossy(), "start": folder.start_command() }));
+    let grants = grants::list(folder.path(), TimeMs(clock::wall_ms()))
+        .inspect_err(|error| note(format_args!("Warning: cannot list the restored tokens and approvals: {error:#}")))
+        .ok();
+    let config = folder.config_file();
+    let row = json!({ "config": config.to_string_lossy(), "start": folder.start_command(), "grants": grants });
+    let mut out = Output::new(&row);
     out.line("Verified and restored. The node fetches later blocks and agent state from other nodes, if any has them.");
     out.line("Everything else is as it was at the backup: revoke again any token or approval that you revoked since.");
+    for grant in grants.iter().flatten() {
+        out.line(format!("- {}; to revoke it, run `{}`", grant.description, grant.revoke));
+    }
     out.line("Unfinished tasks continue. Unfinished runs of plans are paused, because they could repeat effects.");
     out.line(if is_alone {
-        "The mesh continues from the last block of the backup."
+        "The mesh continues from the last block of the backup. Invitations that you revoked since work again; \
+         check them with `mesh30k mesh member list`."
     } else if is_private {
         "The node votes again once it has reached the other members. If there are none, run `mesh30k node recover`."
     } else {
@@ -103,7 +114,7 @@ fn complete(folder: &NodeDir, manifest: &Manifest, is_alone: bool) -> Result<()>
         renew_validator_key(&keys)?;
     }
     let runs = if_present(entries(&folder.path().join(RUNS_DIR)))?;
-    let schedules = folder.path().join("plans/stored");
+    let schedules = folder.path().join(PLANS_DIR);
     for dir in runs.iter().flatten().chain([&schedules]).filter(|dir| dir.is_dir()) {
         mesh30k_files::replace(&dir.join(OUTDATED_MARKER), &[], Access::Owner)?;
     }
