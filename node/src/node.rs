@@ -130,7 +130,7 @@ pub struct Node {
     member: Member,
     stop: CancellationToken,
     removed: CancellationToken,
-    _data: DataDir,
+    data: DataDir,
 }
 
 impl Node {
@@ -212,7 +212,7 @@ impl Node {
         let (service, started) = start_member(&base, &groups, &data, profile, parts).await?;
         // This is the only place that sets either cell.
         let _ = (mesh.set(service), member.set(started.clone()));
-        Ok(Self { base, groups, mesh, member: started, stop, removed, _data: data })
+        Ok(Self { base, groups, mesh, member: started, stop, removed, data })
     }
 
     #[must_use]
@@ -250,6 +250,9 @@ impl Node {
         }
         self.groups.stop_all().await;
         self.base.control.shutdown().await;
+        if let Err(error) = tokio::task::block_in_place(|| database::flush_copy(&self.base.ledger, self.data.path())) {
+            tracing::warn!(?error, "cannot write the last blocks to the spare copy of the ledger");
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_chain_core::{History, LedgerStore};
@@ -24,6 +25,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 const WRITE_BYTES_PER_S: u64 = 64 << 10;
 /// Number of empty blocks after which the copy is renewed anyway. An idle mesh makes them in ten minutes.
 const EMPTY_BLOCKS_MAX: u64 = 120;
+
+/// Keeps a slow periodic copy from replacing the newer one that is written at shutdown.
+static WRITING: Mutex<()> = Mutex::new(());
 
 /// Writes a copy of the ledger.
 pub(super) fn write(store: &LedgerStore, history: History, out: impl Write) -> Result<(), DatabaseError> {
@@ -76,6 +80,19 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
     }
 }
 
+/// Brings a private mesh's copy in the data directory `dir` up to date, without the rate limit. Blocks.
+///
+/// # Errors
+/// The ledger cannot be read, or the copy cannot be written. The old copy then stays.
+pub fn flush_copy(ledger: &LedgerHandle, dir: &Path) -> Result<(), DatabaseError> {
+    let height = ledger.finals().borrow().height;
+    let is_current = read(&dir.join(LEDGER_COPY_FILE)).is_ok_and(|(copied, _)| copied >= height);
+    if ledger.genesis().kind().is_private() && !is_current {
+        renew(ledger.store(), dir, None, height)?;
+    }
+    Ok(())
+}
+
 /// Writes a new copy if one is due, and returns its size in bytes.
 fn renew(
     store: &LedgerStore,
@@ -88,6 +105,7 @@ fn renew(
     {
         return Ok(None);
     }
+    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
     fs::create_dir_all(dir.join(spare::DIR))?;
     let file = AtomicFile::begin(&dir.join(LEDGER_COPY_FILE), Access::Owner)?;
     write(store, History::StateOnly, BufWriter::new(file.file()))?;

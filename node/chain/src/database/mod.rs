@@ -10,6 +10,7 @@ mod image;
 mod inspect;
 mod opening;
 
+pub use copy::flush_copy;
 pub(crate) use copy::keep_current;
 pub use error::DatabaseError;
 pub use image::LedgerImage;

@@ -222,6 +222,23 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
 }
 
 #[test]
+#[ignore = "rebuilds the database: make soak"]
+fn only_member_keeps_its_last_transactions_after_a_clean_stop() {
+    let mut ana = Member::init("ana");
+    for _ in 0..3 {
+        ana.invite("");
+    }
+    let invitations = |member: &Member| member.api().get::<MemberList>("/v1/members").unwrap().invitations.len();
+    let before = invitations(&ana);
+    ana.node.take().unwrap().interrupt();
+    Damage::Deleted.apply(&ana.dir().join("db/CURRENT"));
+    ana.resume();
+    wait_until_voting(&ana);
+    ana.prints("status", "database was rebuilt");
+    assert_eq!(invitations(&ana), before);
+}
+
+#[test]
 #[ignore = "waits for a recovery: make soak"]
 fn members_follow_a_new_round_with_the_same_validator_key() {
     let mut ana = Member::init("ana");
