@@ -32,7 +32,7 @@ pub(crate) struct Folder {
 }
 
 impl Folder {
-    /// Opens the folder at `path`, which must be the result of [`Self::resolve`].
+    /// Opens the folder at `path`, which must be the result of [`Self::resolve`] or a name in [`FOLDERS_DIR`].
     pub(crate) fn open(services: &Services, path: &Path) -> Result<Self, Failure> {
         Self::open_outside(&services.data_dir, path)
     }
@@ -47,6 +47,9 @@ impl Folder {
 
     fn open_outside(data_dir: &Path, path: &Path) -> Result<Self, Failure> {
         let data_dir = data_dir.canonicalize().map_err(|error| inaccessible("open", path, &error))?;
+        let absolute =
+            if path.is_absolute() { path.to_owned() } else { Self::resolve(&data_dir.join(FOLDERS_DIR))?.join(path) };
+        let path = absolute.as_path();
         if path.starts_with(&data_dir) && path.parent() != Some(&data_dir.join(FOLDERS_DIR)) {
             let detail = format!("{path:?} is in the node's data directory; move the plan to another folder");
             return Err(Failure::invalid(detail));
@@ -203,5 +206,15 @@ mod tests {
         };
         walk(&directory, "a", &mut visit).unwrap();
         assert_eq!(found, [("b/c".to_owned(), 0o600, "new".to_owned())]);
+    }
+
+    #[test]
+    fn name_refers_to_a_folder_in_the_data_directory() {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join(FOLDERS_DIR).join("a");
+        fs::create_dir_all(&path).unwrap();
+        fs::write(path.join("file"), "").unwrap();
+        assert!(Folder::open_outside(data.path(), Path::new("a")).unwrap().read("file").unwrap().is_some());
+        assert!(Folder::open_outside(data.path(), Path::new("../..")).is_err());
     }
 }

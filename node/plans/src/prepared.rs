@@ -25,7 +25,8 @@ pub(crate) struct Definition {
     pub(crate) source: String,
     /// The actions that the plan uses, as they were when it was checked.
     pub(crate) actions: Vec<Action>,
-    /// The absolute path of the plan's folder.
+    /// The absolute path of the plan's folder, or only its name if the node has created it. The hash covers this field,
+    /// and must not change when the data directory moves.
     pub(crate) folder: PathBuf,
     /// What each `file.read` finds, by path: a file, a directory, or null if the path does not exist.
     pub(crate) inputs: BTreeMap<String, Value>,

@@ -197,7 +197,7 @@ impl Shared {
 
     fn row_under(&self, policy: &Result<Policy, PlanError>, record: &Record) -> PlanRow {
         let permission = policy.as_ref().map_err(Clone::clone).and_then(|policy| self.permission(policy, record));
-        let mut row = PlanRow { may_run: permission.is_ok(), ..record.row() };
+        let mut row = PlanRow { may_run: permission.is_ok(), folder: self.store.folder_of(record), ..record.row() };
         match (&record.timetable, &record.approval, permission) {
             (Some(timetable), Some(approval), Ok(_)) => {
                 row.next_run = timetable.next(now(), approval.expires);

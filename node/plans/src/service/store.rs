@@ -149,6 +149,17 @@ impl Store {
         self.folders.join(format!("{:.32}", id.to_string()))
     }
 
+    /// Returns the form in which a [`Definition`] stores the folder at the absolute `path`.
+    pub(super) fn portable_folder(&self, path: &Path) -> PathBuf {
+        let name = path.file_name().filter(|_| path.parent() == Some(self.folders.as_path()));
+        name.map_or_else(|| path.to_owned(), PathBuf::from)
+    }
+
+    /// Returns the absolute path of a plan's folder.
+    pub(super) fn folder_of(&self, record: &Record) -> PathBuf {
+        self.folders.join(&record.definition.folder)
+    }
+
     /// Returns the records, newest first.
     pub(super) fn all(&self) -> Vec<Arc<Record>> {
         let mut all: Vec<_> = self.lock().values().cloned().collect();
@@ -262,7 +273,7 @@ impl Store {
             }
         }
         if let Some(old) = records.remove(&hash) {
-            self.remove_folder(records, &old.definition.folder);
+            self.remove_folder(records, &self.folder_of(&old));
         }
         Ok(())
     }
@@ -274,7 +285,7 @@ impl Store {
 
     fn remove_folder(&self, records: &Records, folder: &Path) {
         if folder.parent() == Some(&self.folders)
-            && records.values().all(|it| it.definition.folder != folder)
+            && records.values().all(|it| self.folder_of(it) != folder)
             && let Err(error) = fs::remove_dir_all(folder)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -350,5 +361,13 @@ mod tests {
         fs::create_dir(store.path(Hash::ZERO, SIMULATION)).unwrap();
         assert!(store.simulation(Hash::ZERO).is_err());
         assert!(store.remove(&mut Records::new(), Hash::ZERO).is_err());
+    }
+
+    #[test]
+    fn stored_folder_does_not_name_the_data_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        assert_eq!(store.portable_folder(&store.folder(Hash::ZERO)), PathBuf::from("0".repeat(32)));
+        assert_eq!(store.portable_folder(Path::new("/home/ana")), Path::new("/home/ana"));
     }
 }

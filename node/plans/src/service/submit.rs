@@ -182,7 +182,7 @@ impl Shared {
     /// Answers a repeated proposal once the owner has used its folder, which may now hold results that are private.
     fn taken_over(&self, folder: &Path) -> Option<Result<PlanDetail, PlanError>> {
         let mut records = self.store.all();
-        records.retain(|record| record.definition.folder == folder);
+        records.retain(|record| self.store.folder_of(record) == folder);
         if records.iter().all(|record| record.is_proposal()) {
             return None;
         }
@@ -208,7 +208,8 @@ impl Shared {
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
         let by_path = if schedule.is_some() { program.inputs.clone() } else { BTreeSet::new() };
         let actions = program.actions().into_values().cloned().collect();
-        let mut definition = Definition { hash: Hash([0; 32]), name, source, actions, folder: path, inputs, schedule };
+        let folder = self.store.portable_folder(&path);
+        let mut definition = Definition { hash: Hash([0; 32]), name, source, actions, folder, inputs, schedule };
         definition.hash = hash_of(&definition, &by_path);
         let record = Record {
             definition: definition.clone(),
