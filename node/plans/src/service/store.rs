@@ -324,7 +324,10 @@ fn victim(records: &Records, new: &Record, runs: &BTreeMap<Hash, bool>) -> Resul
     }
     let idle = rivals.into_iter().filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
     let is_approved = |it: &Record| it.approval.as_ref().is_some_and(|approval| approval.expires > new.created);
-    let least_used = idle.min_by_key(|(hash, it)| (is_approved(it), runs.contains_key(hash), it.created));
+    // Eviction deletes a folder that the node has created, and with it the files that runs have written.
+    let may_have_results = |it: &Record| it.was_approved && it.definition.folder.is_relative();
+    let least_used =
+        idle.min_by_key(|(hash, it)| (is_approved(it), may_have_results(it), runs.contains_key(hash), it.created));
     least_used.map(|(hash, _)| Some(*hash)).ok_or_else(|| {
         PlanError::Conflict(if new.is_proposal() {
             format!("{limit} proposals are waiting, which is the limit; ask the node's owner to approve or revoke one")
@@ -369,5 +372,33 @@ mod tests {
         let store = Store::open(dir.path()).unwrap();
         assert_eq!(store.portable_folder(&store.folder(Hash::ZERO)), PathBuf::from("0".repeat(32)));
         assert_eq!(store.portable_folder(Path::new("/home/ana")), Path::new("/home/ana"));
+    }
+
+    #[test]
+    fn plan_with_results_in_the_data_directory_is_not_evicted_first() {
+        let record = |number: usize| Record {
+            definition: Definition {
+                hash: Hash::of(&number.to_le_bytes()),
+                name: String::new(),
+                source: String::new(),
+                actions: Vec::new(),
+                folder: PathBuf::from(if number == 0 { "created" } else { "/home/ana" }),
+                inputs: BTreeMap::new(),
+                schedule: None,
+            },
+            by_path: BTreeSet::new(),
+            hazard: Hazard::None,
+            budget: Uftns::ZERO,
+            created: TimeMs(number as u64),
+            proposed_by: None,
+            replaces: None,
+            was_approved: true,
+            is_revoked: false,
+            approval: None,
+            timetable: None,
+            problem: None,
+        };
+        let records: Records = (0..PLANS_MAX).map(record).map(|it| (it.definition.hash, Arc::new(it))).collect();
+        assert_eq!(victim(&records, &record(PLANS_MAX), &BTreeMap::new()).unwrap(), Some(record(1).definition.hash));
     }
 }
