@@ -5,20 +5,24 @@
 //! After a crash, the high-water marks of tasks and conversations give the sizes. Runs check their own marks.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::{Context as _, Result};
 use mesh30k_config::datadir::{self, DataDirError};
 use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present, spare};
-use mesh30k_runtime::losses;
+use mesh30k_runtime::{losses, shared_tick};
 use mesh30k_tasks::HighWaterMark;
 
 use crate::claim::{self, Claim};
 use crate::node_dir::NodeDir;
 use crate::output::note;
 
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INVENTORY_FILE: &str = "spare.d/inventory.json";
 pub(crate) const RUNS_DIR: &str = "plans/runs";
 /// The directories that the inventory covers.
@@ -47,6 +51,33 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
         note(format_args!("Warning: cannot delete the temporary files in {}: {error}", dir.display()));
     }
     check_inventory(dir).with_context(|| format!("checking the journals in {}", dir.display()))
+}
+
+/// Restores the lock file of the running node whenever it is deleted or emptied. Without it, other commands take the
+/// node for stopped, and would repair its files or restore it a second time.
+pub(crate) async fn keep_locked(dir: &Path) -> Infallible {
+    let mut held = None;
+    let mut has_failed = false;
+    loop {
+        shared_tick::sleep(LOCK_CHECK_INTERVAL).await;
+        let outcome = restore_lock(dir, &mut held);
+        if !has_failed && let Err(error) = &outcome {
+            note(format_args!("Warning: other commands may take this node for stopped: {error:#}"));
+        }
+        has_failed = outcome.is_err();
+    }
+}
+
+fn restore_lock(dir: &Path, held: &mut Option<File>) -> Result<()> {
+    if datadir::holder(dir).is_some() {
+        return Ok(());
+    }
+    match datadir::lock(dir) {
+        // This process still has the lock, but the file has lost the PID.
+        Err(DataDirError::InUse { pid: None, .. }) => fs::write(dir.join("lock"), format!("{}\n", std::process::id()))?,
+        lock => *held = Some(lock?),
+    }
+    Ok(())
 }
 
 /// Deletes what interrupted backups and copies have left.
@@ -167,6 +198,20 @@ mod tests {
                 check_inventory(dir.path()).unwrap();
                 assert_eq!(fs::remove_file(dir.path().join(losses::FILE)).is_ok(), is_reported);
             }
+        }
+    }
+
+    #[test]
+    fn deleted_or_emptied_lock_file_is_restored() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let _original = datadir::lock(dir.path()).unwrap();
+        let mut held = None;
+        for is_deleted in [false, true] {
+            let damaged = if is_deleted { fs::remove_file(&path) } else { fs::write(&path, "") };
+            damaged.unwrap();
+            restore_lock(dir.path(), &mut held).unwrap();
+            assert_eq!(datadir::holder(dir.path()), Some(std::process::id()));
         }
     }
 }

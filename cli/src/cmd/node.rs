@@ -380,7 +380,10 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             () = shutdown_signal(&mut interrupt, &mut terminate) => None,
         };
         let Some(node) = started else { return Ok(()) };
+        // The future may hold the lock, so it must outlive the shutdown.
+        let mut locked = std::pin::pin!(damage::keep_locked(&config.node.data_dir));
         let ended = tokio::select! {
+            never = &mut locked => match never {},
             () = shutdown_signal(&mut interrupt, &mut terminate) => Ok(()),
             removed = node.removed() => Err(anyhow::Error::from(removed)),
             error = timekeeping::keep(&config.node.data_dir) => Err(error),

@@ -4,6 +4,7 @@ use std::fmt;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
@@ -127,7 +128,7 @@ impl ApiClient {
             .and_then(|file| {
                 Ok((file.metadata()?.uid(), serde_json::from_str::<OwnerToken>(&io::read_to_string(file)?)?))
             })
-            .map_err(|error| no_token(&format!("{} cannot be read ({error})", path.display())))?;
+            .map_err(|error| unreadable(&path, &error))?;
         if !owner.is_for(&self.base) {
             let path = path.display();
             let base = &self.base;
@@ -146,12 +147,30 @@ fn authorized<B>(request: RequestBuilder<B>, token: Option<&str>) -> RequestBuil
     }
 }
 
+/// Explains why the owner token at `path` cannot be read.
+fn unreadable(path: &Path, error: &io::Error) -> ClientError {
+    let is_lost = match error.kind() {
+        // Through a tunnel, the directory is missing too.
+        io::ErrorKind::NotFound => path.parent().is_some_and(Path::is_dir),
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => true,
+        _ => false,
+    };
+    let path = path.display();
+    if !is_lost {
+        return no_token(&format!("{path} cannot be read ({error})"));
+    }
+    unauthorized(format!("the owner token {path} is missing or damaged; restart the node to create a new one"))
+}
+
 fn no_token(reason: &str) -> ClientError {
-    let detail = format!(
+    unauthorized(format!(
         "this request needs a token, but {reason}; run this on the node's machine as the user that runs the node, or \
          run `mesh30k node token owner` there, set {API_TOKEN_VARIABLE} to its output and pass --api; \
          {HOW_TO_GET_ACCESS}"
-    );
+    ))
+}
+
+fn unauthorized(detail: String) -> ClientError {
     let kind = UNAUTHORIZED.to_owned();
     let title = "Unauthorized".to_owned();
     ClientError::Refused(Problem { kind, title, status: 401, detail, failure_code: None })
@@ -161,7 +180,6 @@ fn no_token(reason: &str) -> ClientError {
 mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::net::{SocketAddr, TcpListener};
-    use std::path::Path;
 
     use serde_json::json;
 
@@ -211,5 +229,17 @@ mod tests {
         for limited in [client.clone().without_token(), client.with_token("spender")] {
             assert_eq!(ask(&limited).unwrap_err(), "refused");
         }
+    }
+
+    #[test]
+    fn restart_is_advised_only_for_a_lost_token_on_this_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        let advises_restart = |name: &str, kind: io::ErrorKind| {
+            unreadable(&folder.path().join(name), &io::Error::from(kind)).to_string().contains("restart the node")
+        };
+        assert!(advises_restart("token", io::ErrorKind::NotFound));
+        assert!(advises_restart("token", io::ErrorKind::UnexpectedEof));
+        assert!(!advises_restart("token", io::ErrorKind::PermissionDenied));
+        assert!(!advises_restart("remote/token", io::ErrorKind::NotFound));
     }
 }
