@@ -14,6 +14,8 @@ use crate::error::ToolError;
 /// A directory that contains one of these files is a node's data directory.
 const NODE_FILES: [&str; 2] = [OWNER_TOKEN_FILE, "keys/account.key"];
 const SECRET_EXTENSIONS: [&str; 2] = ["key", "token"];
+/// The first bytes of a node's backup. It contains the node's keys, and may have any name.
+const BACKUP_MAGIC: &[u8] = b"mesh30k backup ";
 const RULES: Rules = Rules { allows_hidden: false, is_durable: false };
 
 /// The local files that tools may use.
@@ -81,6 +83,9 @@ impl Confined {
         let file = self.open_root()?.file(&self.below)?;
         let mut bytes = Vec::new();
         file.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
+        if bytes.starts_with(BACKUP_MAGIC) {
+            return Err(std::io::Error::other("a node's backup contains its keys, and is never allowed").into());
+        }
         Ok(bytes)
     }
 
@@ -174,5 +179,13 @@ mod tests {
             [true, true, false, false]
         );
         assert_eq!(file.read(99).unwrap(), b"one");
+    }
+
+    #[test]
+    fn backup_is_refused_under_any_name() {
+        let home = tempfile::tempdir().unwrap();
+        let directories = setup(home.path());
+        fs::write(home.path().join("project/monday"), "mesh30k backup 2\nkeys").unwrap();
+        assert!(directories.confine(Path::new("monday")).unwrap().read(99).is_err());
     }
 }
