@@ -272,10 +272,22 @@ impl Store {
                 return Err(PlanError::Unavailable(format!("cannot delete plan {}: {error}", hash.short())));
             }
         }
-        if let Some(old) = records.remove(&hash) {
-            self.remove_folder(records, &self.folder_of(&old));
+        let Some(old) = records.remove(&hash) else { return Ok(()) };
+        let folder = self.folder_of(&old);
+        if !old.was_approved {
+            self.remove_folder(records, &folder);
+        } else if self.is_unused(records, &folder) && folder.exists() {
+            // Runs may have written results. Under its old name, a later proposal could reuse and delete the folder.
+            let kept = folder.with_extension(format!("evicted-{}", old.created.0));
+            fs::rename(&folder, kept)
+                .map_err(|error| PlanError::Unavailable(format!("cannot rename {}: {error}", folder.display())))?;
         }
         Ok(())
+    }
+
+    /// Returns whether the node has created this folder, and no stored plan uses it.
+    fn is_unused(&self, records: &Records, folder: &Path) -> bool {
+        folder.parent() == Some(&self.folders) && records.values().all(|it| self.folder_of(it) != folder)
     }
 
     /// Deletes a folder if the node has created it and no stored plan uses it.
@@ -284,8 +296,7 @@ impl Store {
     }
 
     fn remove_folder(&self, records: &Records, folder: &Path) {
-        if folder.parent() == Some(&self.folders)
-            && records.values().all(|it| self.folder_of(it) != folder)
+        if self.is_unused(records, folder)
             && let Err(error) = fs::remove_dir_all(folder)
             && error.kind() != io::ErrorKind::NotFound
         {
@@ -324,10 +335,7 @@ fn victim(records: &Records, new: &Record, runs: &BTreeMap<Hash, bool>) -> Resul
     }
     let idle = rivals.into_iter().filter(|(hash, it)| it.timetable.is_none() && runs.get(hash) != Some(&true));
     let is_approved = |it: &Record| it.approval.as_ref().is_some_and(|approval| approval.expires > new.created);
-    // Eviction deletes a folder that the node has created, and with it the files that runs have written.
-    let may_have_results = |it: &Record| it.was_approved && it.definition.folder.is_relative();
-    let least_used =
-        idle.min_by_key(|(hash, it)| (is_approved(it), may_have_results(it), runs.contains_key(hash), it.created));
+    let least_used = idle.min_by_key(|(hash, it)| (is_approved(it), runs.contains_key(hash), it.created));
     least_used.map(|(hash, _)| Some(*hash)).ok_or_else(|| {
         PlanError::Conflict(if new.is_proposal() {
             format!("{limit} proposals are waiting, which is the limit; ask the node's owner to approve or revoke one")
@@ -375,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn plan_with_results_in_the_data_directory_is_not_evicted_first() {
+    fn eviction_keeps_the_results_of_a_plan() {
         let record = |number: usize| Record {
             definition: Definition {
                 hash: Hash::of(&number.to_le_bytes()),
@@ -398,7 +406,12 @@ mod tests {
             timetable: None,
             problem: None,
         };
-        let records: Records = (0..PLANS_MAX).map(record).map(|it| (it.definition.hash, Arc::new(it))).collect();
-        assert_eq!(victim(&records, &record(PLANS_MAX), &BTreeMap::new()).unwrap(), Some(record(1).definition.hash));
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        fs::create_dir(store.folders.join("created")).unwrap();
+        fs::write(store.folders.join("created/result"), "42").unwrap();
+        *store.lock() = (0..PLANS_MAX).map(record).map(|it| (it.definition.hash, Arc::new(it))).collect();
+        store.insert(record(PLANS_MAX), None, &BTreeMap::new()).unwrap();
+        assert_eq!(fs::read_to_string(store.folders.join("created.evicted-0/result")).unwrap(), "42");
     }
 }
