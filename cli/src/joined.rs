@@ -46,8 +46,12 @@ struct Record {
 impl Record {
     /// Returns the records of all machines, newest first. A user without a home directory has none.
     fn list() -> Result<Vec<Self>> {
+        Self::read_all(Self::files()?)
+    }
+
+    fn read_all(files: impl IntoIterator<Item = PathBuf>) -> Result<Vec<Self>> {
         let mut records = Vec::new();
-        for file in Self::files()? {
+        for file in files {
             records.extend(Self::read(file)?);
         }
         records.sort_by_key(|record| Reverse(record.sequence));
@@ -200,8 +204,8 @@ impl JoinedNode {
         let dir = data_home()?.join(RECORDS);
         fs::create_dir_all(&dir).with_context(|| format!("creating {}", dir.display()))?;
         let file = record_file(&self.folder)?;
-        remove_record(&file)?;
-        let earlier = Record::list()?;
+        // The old record may be damaged. It stays until it is replaced, so that a crash here does not lose the node.
+        let earlier = Record::read_all(Record::files()?.into_iter().filter(|other| *other != file))?;
         let sequence = earlier.first().map_or(0, |newest| newest.sequence.saturating_add(1));
         let record = Record { node: self.clone(), machine: Some(Machine::this().clone()), sequence, file };
         replace(&record.file, &serde_json::to_string_pretty(&record)?)?;
