@@ -1,7 +1,7 @@
 //! A private mesh prunes its blocks. Members still join, return and recover it.
 
 use mesh30k_client::carbon_totals::CarbonTotals;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::{MESH, Member};
@@ -49,8 +49,13 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     let token = ana.invite("");
     ana.node = None;
     let left_at = height(&ben).next();
-    drop(started("dan", "join", &token));
-    for member in [&ben, &cleo] {
+    let dan = started("dan", "join", &token);
+    // While ana has a seat, it would catch up from the Raft log.
+    wait_until("dan replaces ana", OUTCOME_TIMEOUT, || {
+        let seats = ben.api().validators().unwrap().validators;
+        if seats.iter().all(|seat| seat.node != NodeId(1)) { Ok(()) } else { Err(format!("{seats:?}")) }
+    });
+    for member in [&ben, &cleo, &dan] {
         prune_a_block_after(member, left_at);
     }
     ana.resume();
