@@ -82,22 +82,20 @@ impl Progress {
             });
         }
         if still_ms > STALLED_MS {
+            let votes = blocker.and_then(missing_votes).unwrap_or_default();
             if kind.is_private() {
                 return Some(format!(
-                    "no block has become final on this node for {}, and the last is block {height}{}; check the \
+                    "no block has become final on this node for {}, and the last is block {height}{votes}; check the \
                      validators. If they run but make no blocks, run `{command}` on an operator",
-                    SpanMs(still_ms),
-                    blocker.and_then(missing_votes).unwrap_or_default()
+                    SpanMs(still_ms)
                 ));
             }
-            let is_gap_long = behind_ms >= BLOCK_GAP_MIN_MS;
-            let gap = if is_gap_long { long_gap(behind_ms) } else { String::new() };
+            let gap = if behind_ms >= BLOCK_GAP_MIN_MS { long_gap(behind_ms) } else { String::new() };
             return Some(format!(
                 "no block has become final on this node for {}, and the last is block {height}: fewer than \
-                 two thirds of the validators are reachable and in agreement{}; if the others are lost \
+                 two thirds of the validators are reachable and in agreement{votes}; if the others are lost \
                  permanently, see `{command}` and docs/guides/recovery.md{gap}",
-                SpanMs(still_ms),
-                blocker.and_then(missing_votes).unwrap_or_default()
+                SpanMs(still_ms)
             ));
         }
         (behind_ms > STALLED_MS).then(|| {
