@@ -35,7 +35,6 @@ pub mod heal;
 pub mod health;
 pub mod holds;
 pub mod jobs;
-pub mod json;
 pub mod live;
 pub mod market;
 pub mod members;
@@ -66,3 +65,5 @@ pub mod trends;
 pub mod tuning;
 pub mod validators;
 pub mod work;
+
+pub use mesh30k_tasks_core::json;

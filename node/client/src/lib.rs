@@ -53,6 +53,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::problem::Problem;
+use mesh30k_tasks_core::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::config::ConfigBuilder;
@@ -217,7 +218,7 @@ impl ApiClient {
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {
         let bytes = self.bytes(path, answer)?;
-        serde_json::from_slice(&bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+        parse_untrusted(&bytes).map_err(|error| self.unexpected(path, &error.to_string()))
     }
 
     /// Returns the body of a successful response, or converts the failure to a `ClientError`.

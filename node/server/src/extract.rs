@@ -81,20 +81,18 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
             None => None,
         };
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;
+        let invalid = |error: serde_json::Error| ApiError::bad_request(format!("invalid JSON body: {error}"));
+        let values = count_values(&bytes).map_err(invalid)?;
         if let Some((share, reserved)) = share.zip(reserved) {
             share.keep(reserved, bytes.len());
-            charge_values(&share, &bytes)?;
+            charge_values(&share, values)?;
         }
-        match serde_json::from_slice(&bytes) {
-            Ok(body) => Ok(Self(body)),
-            Err(error) => Err(ApiError::bad_request(format!("invalid JSON body: {error}"))),
-        }
+        serde_json::from_slice(&bytes).map(Self).map_err(invalid)
     }
 }
 
-/// Charges the memory that parsing `json` will take.
-fn charge_values(share: &Share, json: &[u8]) -> Result<(), ApiError> {
-    let values = count_values(json);
+/// Charges the memory that parsing this many JSON values will take.
+fn charge_values(share: &Share, values: usize) -> Result<(), ApiError> {
     if values > VALUES_MAX {
         return Err(ApiError::too_large(format!(
             "the request body has {values} JSON values, but the limit is {VALUES_MAX}; split the request"

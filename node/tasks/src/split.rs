@@ -9,6 +9,7 @@ use std::io::{self, BufRead, Chain, Cursor, Read as _};
 use std::num::NonZeroUsize;
 
 use memchr::memchr_iter;
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::failure::Failure;
 
 /// The most bytes that are read past the part size to complete a record. It also limits a CSV header.
@@ -255,7 +256,7 @@ fn recognise(head: &[u8]) -> Option<Content> {
         }
         [b'>', ..] if is_sequence(second) => Some(Content::Fasta),
         [b'{' | b'[', ..] => {
-            let is_open = serde_json::from_slice::<serde_json::Value>(first).is_err_and(|error| error.is_eof());
+            let is_open = parse_untrusted::<serde_json::Value>(first).is_err_and(|error| error.is_eof());
             is_open.then_some(Content::Json)
         }
         _ => None,

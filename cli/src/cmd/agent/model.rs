@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_api::work::{DoneRequest, FailRequest};
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{Endpoint, Format, Head, Refusal, check_request};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -71,7 +72,7 @@ impl Model {
     /// Answers a plain question, or a JSON object with `messages`.
     fn chat(&self, offer: &Offer, attempt: &Attempt) -> Result<Text, FailRequest> {
         let input = text_of(offer)?;
-        let is_request = serde_json::from_str::<Value>(input).is_ok_and(|it| it["messages"].is_array());
+        let is_request = parse_untrusted::<Value>(input.as_bytes()).is_ok_and(|it| it["messages"].is_array());
         let question = || json!({ "messages": [{ "role": "user", "content": input }] }).to_string();
         let request = if is_request { input.to_owned() } else { question() };
         // A stream shows whether the server has stalled.

@@ -21,6 +21,7 @@ use mesh30k_plans_core::action::Action;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::RestartDelay;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind, Tool, ToolCall};
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
 use rmcp::ServiceError;
 use rmcp::model::{CallToolResponse, CallToolResult, ContentBlock, ErrorCode, ResourceContents};
@@ -131,7 +132,7 @@ impl ToolServer {
             bail!("{} is an MCP server, and takes only tasks and the calls of plans", self.name);
         }
         let form = r#"the input must be JSON such as {"tool": "NAME", "arguments": {}}"#;
-        let call: ToolCall = serde_json::from_slice(&offer.input).context(form)?;
+        let call: ToolCall = parse_untrusted(&offer.input).context(form)?;
         let (connection, tools) = self.refresh(is_over)?;
         let tool = tools.iter().find(|tool| tool.name == call.tool);
         let action = Action::of_tool(self.name.as_str(), tool.context("the server has no tool of that name")?);

@@ -2,8 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::{Context as _, Result, bail};
 use mesh30k_config::NetworkFile;
+use mesh30k_tasks_core::json::count_values;
 
 use crate::exit::UsageError;
 use crate::fetch::fetch_text;
@@ -61,6 +62,8 @@ impl Source {
                  use the URL of the raw file"
             );
         }
+        // Counting refuses the reserved key, which could overflow the stack of the parser.
+        count_values(text.as_bytes()).with_context(|| format!("{place} is not a network file"))?;
         Ok(NetworkFile::parse(&text)?)
     }
 }

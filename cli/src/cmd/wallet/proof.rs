@@ -10,6 +10,7 @@ use mesh30k_ledger::state_receipt::{MAX_KEY_BYTES, StateReceipt};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_ledger::validator_set_change::signers;
 use mesh30k_ledger::{export, query};
+use mesh30k_tasks_core::json::parse_untrusted;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Serialize;
@@ -220,5 +221,5 @@ pub(super) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
 }
 
 fn parse<T: DeserializeOwned>(path: &Path, text: &str) -> Result<T> {
-    serde_json::from_str(text).with_context(|| format!("{} is not in the expected format", path.display()))
+    parse_untrusted(text.as_bytes()).with_context(|| format!("{} is not in the expected format", path.display()))
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use axum::http::StatusCode;
+use mesh30k_tasks_core::json::parse_untrusted;
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
@@ -22,7 +23,7 @@ impl RequestBody {
     /// # Errors
     /// Fails with status 400 unless `bytes` is a JSON object.
     pub fn parse(bytes: &[u8]) -> Result<Self, OpenAiError> {
-        serde_json::from_slice(bytes).map_err(|error| {
+        parse_untrusted(bytes).map_err(|error| {
             let message = format!("the request body must be a JSON object: {error}");
             OpenAiError::new(StatusCode::BAD_REQUEST, "invalid_json", message)
         })

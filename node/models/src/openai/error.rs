@@ -2,6 +2,7 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{Endpoint, Refusal};
 use mesh30k_tasks_core::sse::Event;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -64,7 +65,7 @@ impl OpenAiError {
         let status = StatusCode::from_u16(status).ok().filter(|status| (400..600).contains(&status.as_u16()));
         let status = status.unwrap_or(StatusCode::BAD_GATEWAY);
         let text = String::from_utf8_lossy(body);
-        let json = serde_json::from_slice::<Value>(body).unwrap_or_default();
+        let json = parse_untrusted::<Value>(body).unwrap_or_default();
         let said = json.pointer("/error/message").and_then(Value::as_str);
         let foreign = || format!("the agent answered: {:.FOREIGN_CHARS_MAX$}", text.trim());
         Self {

@@ -10,6 +10,7 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_tasks::models::{Answer, CallEntry};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::checks::Output;
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload};
 use mesh30k_tasks_core::sse::{Event, EventParser};
 use serde::Serialize;
@@ -270,7 +271,7 @@ impl Reply {
 
     fn accept_whole(&mut self, endpoint: Endpoint, bytes: &[u8]) -> Result<(), OpenAiError> {
         let malformed = |error| OpenAiError::failed(format!("the model server's answer is not a JSON object: {error}"));
-        let mut whole: RequestBody = serde_json::from_slice(bytes).map_err(malformed)?;
+        let mut whole: RequestBody = parse_untrusted(bytes).map_err(malformed)?;
         if endpoint != Endpoint::Embeddings {
             let json: Value = serde_json::from_slice(bytes).map_err(malformed)?;
             self.summary.completion.read(&json.into());

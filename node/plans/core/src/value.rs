@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::blob::BlobRef;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -84,7 +85,7 @@ impl Value {
     /// # Errors
     /// Fails if the text is not JSON, or is nested more than [`DEPTH_MAX`] levels deep.
     pub fn parse_json(text: &str) -> Result<Self, ValueError> {
-        let json = serde_json::from_str(text)
+        let json = parse_untrusted(text.as_bytes())
             .map_err(|error| ValueError::NotJson { syntax: error.to_string(), excerpt: format!("{text:.80}") })?;
         Self::from_json(json, DEPTH_MAX).ok_or(ValueError::JsonTooDeep)
     }

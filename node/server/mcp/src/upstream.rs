@@ -8,6 +8,7 @@ use axum::body::{Body, to_bytes};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Request, header};
+use mesh30k_api::json::parse_untrusted;
 use mesh30k_api::permissions::Permission;
 use mesh30k_api::problem::Problem;
 use mesh30k_client::{ApiClient, ClientError};
@@ -154,7 +155,7 @@ async fn route<T: DeserializeOwned>(mut api: Router, request: Request<Body>) -> 
     let status = response.status();
     let bytes = to_bytes(response.into_body(), RESPONSE_BYTES_MAX).await.map_err(ToolError::new)?;
     if status.is_success() {
-        return serde_json::from_slice(&bytes).map_err(ToolError::new);
+        return parse_untrusted(&bytes).map_err(ToolError::new);
     }
     let problem: Problem = serde_json::from_slice(&bytes).map_err(ToolError::new)?;
     Err(ToolError::new(problem.detail))

@@ -21,7 +21,7 @@
 //!   it works, and ends it with a result. Each offer has exactly one outcome.
 //! - [`checks`]: the rules that block or flag an agent's answers, and the circuit breaker that they open.
 //! - [`models`]: routing, token counting and postpaid billing for streamed calls to language models.
-//! - [`sse`] parses server-sent events, both from model servers and from the node.
+//! - [`sse`] parses server-sent events, both from model servers and from the node. [`json`] checks untrusted JSON.
 //!
 //! Nothing here reads a clock or performs I/O. `mesh30k-tasks` drives this logic in a node.
 #![cfg_attr(
@@ -49,6 +49,7 @@ pub mod free_runs;
 pub mod free_work;
 pub mod funds;
 pub mod group;
+pub mod json;
 pub mod keywords;
 pub mod minimum;
 pub mod models;

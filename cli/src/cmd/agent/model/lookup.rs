@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_tasks::attached::one_line;
+use mesh30k_tasks_core::json::parse_untrusted;
 use serde_json::{Value, json};
 
 use super::upstream::{API_KEY_VARIABLE, Address, error_message};
@@ -130,7 +131,7 @@ fn ask(address: &Address, path: &str, body: Option<Value>) -> Result<Value> {
     let status = answer.status().as_u16();
     let bytes = answer.body_mut().read_to_vec().map_err(unreachable)?;
     match status {
-        200..=299 => serde_json::from_slice(&bytes).map_err(|_| anyhow!("{url}{path} did not return JSON")),
+        200..=299 => parse_untrusted(&bytes).map_err(|_| anyhow!("{url}{path} did not return JSON")),
         401 | 403 if address.has_key() => bail!("the model server at {url} refused the API key (HTTP {status})"),
         401 | 403 => bail!(
             "the model server at {url} needs an API key (HTTP {status}); pass its URL with --server, and the key with \

@@ -10,6 +10,7 @@ use mesh30k_api::work::FailRequest;
 use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Endpoint, Format, Head};
 use serde_json::Value;
 use ureq::http::Response;
@@ -224,7 +225,7 @@ impl Progress {
 
 /// Returns the message in an error body of OpenAI, Ollama or vLLM, or else the whole body.
 pub(super) fn error_message(body: &[u8]) -> String {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+    let json: Value = parse_untrusted(body).unwrap_or_default();
     let message = ["/error/message", "/error", "/message"].iter().find_map(|path| json.pointer(path)?.as_str());
     message.map_or_else(|| String::from_utf8_lossy(body).into_owned(), str::to_owned)
 }

@@ -27,6 +27,7 @@ mod tests;
 mod writer;
 
 use mesh30k_ledger::types::visible;
+use mesh30k_tasks_core::json::count_values;
 use serde_json::{Map, Value as Json, json};
 
 pub use self::brief::{Brief, Column, DescribedAgent, GivenFile};
@@ -138,6 +139,8 @@ impl Drafter {
         }
         // A server that ignores the schema may put prose or a code fence around the object.
         let start = content.find('{').and_then(|at| content.get(at..)).unwrap_or_default();
+        // The streaming parser also obeys the reserved key, which counting refuses.
+        count_values(start.as_bytes()).map_err(ReplyError::Json)?;
         let reply = serde_json::Deserializer::from_str(start).into_iter::<Map<String, Json>>().next();
         let reply = reply.ok_or(ReplyError::NoObject)?;
         let reply = reply.map_err(ReplyError::Json)?;

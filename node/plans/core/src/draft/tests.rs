@@ -198,3 +198,9 @@ fn redraft_names_the_run_and_does_not_obey_its_error() {
     let Next::Check(source) = drafter.on_reply(&save("de.txt")) else { panic!("no second draft") };
     assert_eq!(compile(&source, &brief().catalog).unwrap().replaces, Some(id));
 }
+
+#[test]
+fn reply_with_reserved_key_is_refused() {
+    let reply = r#"{"question":{"$serde_json::private::RawValue":"\"Why?\""}}"#;
+    assert!(matches!(Drafter::new(brief()).read(reply), Err(ReplyError::Json(_))));
+}

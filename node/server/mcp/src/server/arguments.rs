@@ -60,7 +60,8 @@ fn convert(value: Value, schema: &Value, name: &str) -> Result<Value, ToolError>
         ("array", Value::Array(items)) => {
             if schema["items"]["type"] != "string" {
                 let encoded = items.iter().filter_map(Value::as_str);
-                check_values(encoded.map(|text| count_values(text.as_bytes())).sum()).map_err(ToolError::new)?;
+                let values: serde_json::Result<usize> = encoded.map(|text| count_values(text.as_bytes())).sum();
+                values.and_then(check_values).map_err(ToolError::new)?;
             }
             let item = |(index, item)| convert(item, &schema["items"], &format!("{name}[{index}]"));
             items.into_iter().enumerate().map(item).collect()

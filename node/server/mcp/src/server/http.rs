@@ -29,7 +29,7 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
     };
     let message = match transport::parse(&bytes) {
         Ok(message) => message,
-        // Any JSON fits a `Value`, so only the limit causes a data error.
+        // Any JSON fits a `Value`, so only the limit and the reserved key cause a data error.
         Err(error) if error.is_data() => return (StatusCode::PAYLOAD_TOO_LARGE, error.to_string()).into_response(),
         // `rmcp` answers broken JSON with a parse error.
         Err(_) => Value::Null,

@@ -31,7 +31,7 @@ pub(super) fn check_values(values: usize) -> serde_json::Result<()> {
 
 /// Parses a client's JSON, unless it has too many values.
 pub(super) fn parse_bounded(json: &[u8]) -> serde_json::Result<Value> {
-    check_values(count_values(json))?;
+    check_values(count_values(json)?)?;
     serde_json::from_slice(json)
 }
 

@@ -11,6 +11,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+use crate::json::parse_untrusted;
+
 const DESCRIPTION_BYTES_MAX: usize = 512;
 const SCHEMA_BYTES_MAX: usize = 4 << 10;
 /// JSON parsers limit nesting, so a very deep schema would make every file and response around it unreadable.
@@ -73,7 +75,7 @@ impl FromStr for InputSchema {
     type Err = DescriptionError;
 
     fn from_str(text: &str) -> Result<Self, DescriptionError> {
-        let object: Map<String, Value> = serde_json::from_str(text)?;
+        let object: Map<String, Value> = parse_untrusted(text.as_bytes())?;
         Self::try_from(object)
     }
 }

@@ -9,6 +9,7 @@ use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
 use serde_json::Value;
 
 use super::{RuleError, patterns};
+use crate::json::parse_untrusted;
 
 pub(super) const SCHEMA_BYTES_MAX: usize = 32 << 10;
 /// Limits for a schema whose references are expanded.
@@ -63,7 +64,7 @@ impl Schema {
 
     /// Returns why `text` does not match. The reason points into the schema, because even a key can be a secret.
     pub(super) fn failure(&self, text: &[u8]) -> Option<String> {
-        let Ok(value) = serde_json::from_slice::<Value>(text) else { return Some("the answer is not JSON".to_owned()) };
+        let Ok(value) = parse_untrusted::<Value>(text) else { return Some("the answer is not JSON".to_owned()) };
         let size = size_of(&value);
         let limit = STEPS_MAX.checked_div(self.width).unwrap_or(STEPS_MAX);
         if size > limit {

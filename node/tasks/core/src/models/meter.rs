@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::{ANSWER_BYTES_MAX, Format, Head, Payload};
 use crate::attached::Usage;
+use crate::json::parse_untrusted;
 use crate::sse::{Event, EventParser};
 
 /// Assumed number of bytes per token.
@@ -119,7 +120,7 @@ impl Meter {
 /// Estimates the tokens in a request from the length of its text. Inline images and audio are not counted.
 #[must_use]
 pub fn estimate_prompt_tokens(request: &[u8]) -> u32 {
-    let Ok(request) = serde_json::from_slice::<Value>(request) else { return tokens_of(request.len()) };
+    let Ok(request) = parse_untrusted::<Value>(request) else { return tokens_of(request.len()) };
     let fields = ["messages", "input", "instructions", "tools"].into_iter().filter_map(|name| request.get(name));
     tokens_of(fields.map(text_bytes).fold(0, usize::saturating_add))
 }

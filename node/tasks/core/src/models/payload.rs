@@ -7,6 +7,7 @@
 use serde_json::Value;
 
 use crate::attached::Usage;
+use crate::json::parse_untrusted;
 use crate::sse::Event;
 
 /// The JSON of a whole answer or of one event. It is untrusted: a field of the wrong type counts as absent.
@@ -59,7 +60,7 @@ impl Payload {
     /// Parses a whole answer. Bytes that are not JSON give a payload without text, usage or ending.
     #[must_use]
     pub fn parse(bytes: &[u8]) -> Self {
-        serde_json::from_slice(bytes).unwrap_or(Value::Null).into()
+        parse_untrusted(bytes).unwrap_or(Value::Null).into()
     }
 
     /// Parses one event, like [`Self::parse`].

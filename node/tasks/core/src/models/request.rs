@@ -11,6 +11,7 @@ use serde::de::{Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::Endpoint;
+use crate::json::parse_untrusted;
 
 /// Names in error messages are truncated to this many characters.
 const NAME_CHARS_MAX: usize = 64;
@@ -65,7 +66,7 @@ pub fn check_request(endpoint: Endpoint, body: &[u8]) -> Result<(), Refusal> {
         param: None,
         message: format!("the body of a request to {} must be a JSON object: {cause}", endpoint.path()),
     };
-    let Strict(Value::Object(fields)) = serde_json::from_slice(body).map_err(|error| invalid(&error))? else {
+    let Strict(Value::Object(fields)) = parse_untrusted(body).map_err(|error| invalid(&error))? else {
         return Err(invalid(&"found another JSON value"));
     };
     let mut seen = BTreeSet::new();
@@ -282,6 +283,11 @@ mod tests {
         ] {
             assert_eq!(refused(body).as_deref().map(fold), Some(fold(param)), "{body}");
         }
+    }
+
+    #[test]
+    fn reserved_key_is_refused() {
+        assert!(refused(&with_part(r#"{"$serde_json::private::RawValue":"[0,0]"}"#)).is_some());
     }
 
     #[test]
