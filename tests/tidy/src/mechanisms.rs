@@ -115,6 +115,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("cli/src/cmd/dashboard/server.rs", "requires the relay's token for every route"),
             ("node/server/mcp/src/lib.rs", "serves /mcp, which calls the other routes"),
             ("node/server/src/starting.rs", "reports only the progress of the start"),
+            ("testnet/bench/src/ledger/replica/member.rs", "imitates etcd in a benchmark"),
         ],
     },
     Mechanism {
