@@ -196,7 +196,7 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");
-    scene.member.prints("plan list", "a restore has paused the run");
+    scene.member.prints("plan list", "its journal was restored");
 }
 
 #[test]
