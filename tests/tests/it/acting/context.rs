@@ -32,7 +32,8 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     write(ana, "config/data/weights", "w");
     ana.prints("mesh agents --best --capability run", "solver@ben");
     ana.prints("mesh agents --best --capability run", "solver@cleo");
-    assert_eq!(broadcast(ana, "--to solver --file config")["acted"], 2);
+    let report = broadcast(ana, "--to solver --file config");
+    assert_eq!(report["acted"], 2, "{report}");
     let first = context_of(ben);
 
     let long_job = start(ben, "long", "mesh30k run solver@ben --text wait");
@@ -67,7 +68,8 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     assert_eq!(read(cleo, "seen").trim(), new);
     assert_eq!(context_of(cleo), context_of(ben));
 
-    assert_eq!(broadcast(ana, &format!("--to solver@ben --file {first}"))["acted"], 1);
+    let report = broadcast(ana, &format!("--to solver@ben --file {first}"));
+    assert_eq!(report["acted"], 1, "{report}");
     assert_eq!(ok(ben, "mesh30k run solver@ben --text x"), "one 1");
     ana.prints("mesh agents --best --capability run", "(differs)");
 }
