@@ -29,6 +29,9 @@ use crate::error::RequestError;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for opening a stream, including the `Ready` frame. `libp2p_stream` may otherwise wait indefinitely.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Number of streams that a connected peer may lose before the queued requests fail.
+const OPEN_ATTEMPTS: u32 = 6;
+const OPEN_RETRY: Backoff = Backoff::from_millis(10, 160);
 /// A worker with no stream and no work exits after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// If a stream fails within this time of opening, the reopen backoff increases.
@@ -87,6 +90,8 @@ pub(crate) struct Worker {
     reach: watch::Receiver<Reach>,
     counters: Arc<LiveLane>,
     backoff: JitteredBackoff,
+    /// Paces the attempts to open one stream, during which requests wait.
+    retry: JitteredBackoff,
 }
 
 impl Worker {
@@ -100,6 +105,7 @@ impl Worker {
             counters: hub.counters.lane(lane.name()),
             protocol: lane.protocol(),
             backoff: Backoff::new(REOPEN_FIRST, REOPEN_MAX).with_jitter(salt),
+            retry: OPEN_RETRY.with_jitter(salt),
             hub,
             peer,
             lane,
@@ -148,29 +154,42 @@ impl Worker {
     async fn open(&mut self) -> Result<Link<Stream>, RequestError> {
         let unreachable = RequestError::Unreachable { peer: self.peer };
         timeout(CONNECT_TIMEOUT, self.connected()).await.map_err(|_| unreachable.clone())??;
+        // A healthy peer loses a new stream if another one arrives at the same moment, or if it closes a duplicate
+        // connection. Nothing has been sent yet, so trying again is safe.
         let opened = timeout(OPEN_TIMEOUT, async {
-            let mut streams = self.hub.streams.clone();
-            let stream = streams.open_stream(self.peer, self.protocol.clone()).await.map_err(|error| match error {
-                OpenStreamError::UnsupportedProtocol(_) => {
-                    RequestError::Unsupported { peer: self.peer, lane: self.lane.name() }
+            for _ in 0..OPEN_ATTEMPTS {
+                if let Some(link) = self.try_open().await? {
+                    self.retry.reset();
+                    return Ok(link);
                 }
-                _ => unreachable.clone(),
-            })?;
-            let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
-            // Wait for the `Ready` frame before using the stream. An overloaded peer drops new streams silently.
-            match poll_fn(|cx| link.poll_frame(cx)).await {
-                Ok(Frame { kind: Kind::Ready, .. }) => Ok(link),
-                Ok(_) => {
-                    self.hub.report(self.peer, Violation::Unexpected);
-                    Err(unreachable.clone())
-                }
-                Err(error) => {
-                    self.complain(&error);
-                    Err(unreachable.clone())
+                tokio::time::sleep(self.retry.next_delay()).await;
+                if *self.reach.borrow() != Reach::Up {
+                    break;
                 }
             }
+            Err(unreachable.clone())
         });
         opened.await.map_err(|_| unreachable.clone())?
+    }
+
+    /// Opens a stream and waits for its `Ready` frame. Returns `None` if the stream was lost.
+    async fn try_open(&self) -> Result<Option<Link<Stream>>, RequestError> {
+        let mut streams = self.hub.streams.clone();
+        let stream = match streams.open_stream(self.peer, self.protocol.clone()).await {
+            Ok(stream) => stream,
+            Err(OpenStreamError::UnsupportedProtocol(_)) => {
+                return Err(RequestError::Unsupported { peer: self.peer, lane: self.lane.name() });
+            }
+            Err(_) => return Ok(None),
+        };
+        let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
+        match poll_fn(|cx| link.poll_frame(cx)).await {
+            Ok(Frame { kind: Kind::Ready, .. }) => return Ok(Some(link)),
+            Err(LinkError::Io(_) | LinkError::Ended) => return Ok(None),
+            Ok(_) => self.hub.report(self.peer, Violation::Unexpected),
+            Err(error) => self.complain(&error),
+        }
+        Err(RequestError::Unreachable { peer: self.peer })
     }
 
     /// Waits until the peer is connected and identified, requesting a dial if necessary.

@@ -7,7 +7,7 @@ use mesh30k_p2p::{
     AcceptError, INBOX_FRAMES, Inbox, Lane, NotifyError, PeerClass, RateLimit, RequestError, TransportKind,
 };
 
-use crate::support::{BOTH, Node, TIMEOUT, eventually, pair};
+use crate::support::{BOTH, Node, TIMEOUT, connect, eventually, pair};
 
 const ECHO: Lane = Lane::new("echo");
 
@@ -43,6 +43,20 @@ async fn serves_concurrent_requests_in_both_directions() {
         });
         futures::future::join_all(requests).await;
     }
+}
+
+#[tokio::test]
+async fn first_requests_of_many_peers_succeed_at_the_same_moment() {
+    let mut server = Node::new(100, TransportKind::Memory).await;
+    echo(server.control.accept(ECHO).unwrap());
+    let mut clients = Vec::new();
+    for number in 1..=8 {
+        let mut client = Node::new(number, TransportKind::Memory).await;
+        connect(&mut client, &mut server).await;
+        clients.push(client);
+    }
+    let requests = clients.iter().map(|client| ask(client, &server, ECHO, Bytes::new()));
+    futures::future::try_join_all(requests).await.unwrap();
 }
 
 #[tokio::test]
