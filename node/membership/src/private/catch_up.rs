@@ -12,11 +12,15 @@ use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::shared_tick;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::wire::{Request, Response};
+use super::wire::{Request, Response, SendError};
 
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// A member that is not connected after this time counts as away.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Bounds the delay that a connected member can cause by not answering.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const CHECK_RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Number of answers to wait for. With two, a removed machine cannot hide its removal by answering first.
 const ANSWERS_WANTED: usize = 2;
 /// Bounds the delay that an unproven branch can cause.
@@ -56,8 +60,9 @@ async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<He
 
 /// Returns the height of a member if this node follows its branch. Waits for that decision if the branch is new.
 async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer: PeerId) -> Option<Height> {
-    let answer = Request::Check.send(control, peer, CHECK_TIMEOUT).await;
-    let Ok(Response::Member { height, branch, .. }) = answer else { return None };
+    let request = Request::Check;
+    let answer = first_answer(|| request.send(control, peer, CHECK_TIMEOUT), || control.is_connected(&peer)).await;
+    let Some(Response::Member { height, branch, .. }) = answer else { return None };
     let own = ledger.branch();
     let decided = async {
         while own.id() != branch && !own.is_ahead_of(branch) && !own.has_forked(node) {
@@ -68,6 +73,35 @@ async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer:
         tracing::warn!(%node, "starting before this node has verified the recovery that a member follows");
     }
     (own.id() == branch).then_some(height)
+}
+
+/// Repeats a request until the member answers or counts as away.
+///
+/// One failure proves nothing: both nodes dial at a start, and closing the duplicate connection fails its requests.
+async fn first_answer<F>(send: impl Fn() -> F, is_connected: impl Fn() -> bool) -> Option<Response>
+where
+    F: Future<Output = Result<Response, SendError>>,
+{
+    let answer = async {
+        loop {
+            match send().await {
+                Ok(response) => return response,
+                Err(error) => tracing::debug!(%error, "a member has not told its height yet"),
+            }
+            sleep(CHECK_RETRY_PAUSE).await;
+        }
+    };
+    let patience = async {
+        sleep(CONNECT_TIMEOUT).await;
+        if is_connected() {
+            sleep(CHECK_TIMEOUT.saturating_sub(CONNECT_TIMEOUT)).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        response = answer => Some(response),
+        () = patience => None,
+    }
 }
 
 /// Returns whether the ledger reaches `target` without stalling.
@@ -82,9 +116,30 @@ async fn reach(mut finals: watch::Receiver<FinalBlockTip>, target: Height) -> bo
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use futures::FutureExt as _;
+    use mesh30k_ledger::types::Hash;
 
     use super::*;
+
+    /// Returns whether a member that is not connected yet answers, if its first requests fail.
+    async fn answers_after(failures: usize) -> bool {
+        let attempts = Cell::new(0);
+        let send = || async {
+            if attempts.replace(attempts.get() + 1) < failures {
+                return Err(SendError::UnexpectedAnswer);
+            }
+            Ok(Response::Unknown { branch: Hash::ZERO })
+        };
+        first_answer(send, || false).await.is_some()
+    }
+
+    #[tokio::test]
+    async fn failed_check_is_repeated_until_the_member_counts_as_away() {
+        assert!(answers_after(1).await);
+        assert!(!answers_after(usize::MAX).await);
+    }
 
     #[tokio::test]
     async fn start_waits_for_the_last_missed_block() {
