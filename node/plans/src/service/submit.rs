@@ -98,9 +98,8 @@ impl Plans {
         let is_approval_enough = checked.request.is_approval_enough;
         let path = folder.clone();
         let is_dry_run = checked.request.is_dry_run;
-        if by.is_some()
-            && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await
-        {
+        let is_proposal = by.is_some();
+        if is_proposal && let Some(detail) = self.blocking(move |shared| shared.taken_over(&path)).await {
             return detail;
         }
         let (record, plan, may_run) = self
@@ -111,8 +110,11 @@ impl Plans {
                 Ok::<_, PlanError>((record, plan, may_run))
             })
             .await?;
-        let mut simulation =
-            if is_approval_enough && may_run { None } else { Some(simulate(&self.0.services, &plan).await) };
+        let mut simulation = if is_approval_enough && may_run {
+            None
+        } else {
+            Some(simulate(&self.0.services, &plan, is_proposal).await)
+        };
         let program = Arc::clone(&plan.program);
         self.blocking(move |shared| {
             if let Some(simulation) = &mut simulation {

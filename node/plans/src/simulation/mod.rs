@@ -32,7 +32,7 @@ use mesh30k_blobs::Lease;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_plans_core::api::{Estimate, Simulation};
-use mesh30k_plans_core::interpreter::{Call, Decision, FailedStep, Interpreter, Request};
+use mesh30k_plans_core::interpreter::{Call, Decision, FailedStep, Interpreter, PROCESSED_BYTES_MAX, Request};
 use mesh30k_plans_core::value::{Contents, Value};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::Failure;
@@ -54,6 +54,8 @@ const TOTAL_MS: u64 = 40_000;
 /// can send only small inputs, so it cannot fill the memory or the disk.
 const RESULT_BYTES_BASE: u64 = 64 << 20;
 const RESULT_BYTES_PER_INPUT_BYTE: u64 = 8;
+/// The limit on processed data for a plan that a token has proposed. Its simulation needs no approval.
+const PROPOSAL_BYTES_MAX: u64 = 128 << 20;
 
 /// The state of one simulation. It lives on a blocking thread, because most of its work is computation and file I/O.
 struct Simulator<'a> {
@@ -74,7 +76,7 @@ struct Simulator<'a> {
 }
 
 /// Simulates a run. It takes at most about 40 s, and reports all problems as warnings.
-pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simulation {
+pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_proposal: bool) -> Simulation {
     let started = monotonic();
     let outlook = services.tasks.outlook().await;
     let plan = plan.clone();
@@ -108,7 +110,7 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simul
                     leases,
                     result_bytes_left,
                 };
-                simulator.run();
+                simulator.run(if is_proposal { PROPOSAL_BYTES_MAX } else { PROCESSED_BYTES_MAX });
                 report = simulator.report;
                 writes = simulator.writes;
                 busy_ms = simulator.market.busy_ms as u64;
@@ -128,9 +130,9 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared) -> Simul
 
 impl Simulator<'_> {
     /// Answers the interpreter's requests until the program ends. The calls that a step makes at one time are one batch.
-    fn run(&mut self) {
+    fn run(&mut self, processed_bytes_max: u64) {
         let contents: Arc<dyn Contents> = Arc::clone(self.services) as _;
-        let mut interpreter = Interpreter::new(Arc::clone(&self.plan.program), contents);
+        let mut interpreter = Interpreter::with_limit(Arc::clone(&self.plan.program), contents, processed_bytes_max);
         loop {
             let requests = interpreter.advance();
             let mut batches = BTreeMap::<_, Vec<_>>::new();

@@ -7,17 +7,19 @@ use std::sync::atomic::{self, AtomicU64};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
+use super::PROCESSED_BYTES_MAX;
 use super::scope::Scope;
 use crate::expression::{Expression, Function, Operator};
-use crate::program::ITEMS_MAX;
+use crate::program::{ITEMS_MAX, Step};
 use crate::types::Type;
 use crate::value::{Contents, DEPTH_MAX, TEXT_BYTES_MAX, Value, ValueError};
 
-/// Maximum amount of data that the expressions of one run may read and build, in bytes. It bounds time and memory,
-/// because values share their parts and a short plan can describe a huge one.
-const PROCESSED_BYTES_MAX: u64 = 1 << 30;
 /// What each value counts as, besides its text.
 const VALUE_BYTES: usize = 64;
+/// What building a record counts as, besides its fields. A `BTreeMap` allocates eleven entries at once.
+const RECORD_BYTES: usize = 1 << 10;
+/// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the name.
+const STEP_BYTES: usize = 128;
 
 pub(super) type Evaluated = Result<Value, ValueError>;
 
@@ -25,6 +27,7 @@ pub(super) type Evaluated = Result<Value, ValueError>;
 pub(super) struct Evaluator {
     contents: Arc<dyn Contents>,
     processed_bytes: AtomicU64,
+    processed_bytes_max: u64,
 }
 
 impl Contents for Evaluator {
@@ -35,12 +38,19 @@ impl Contents for Evaluator {
 }
 
 impl Evaluator {
-    pub(super) const fn new(contents: Arc<dyn Contents>) -> Self {
-        Self { contents, processed_bytes: AtomicU64::new(0) }
+    pub(super) const fn new(contents: Arc<dyn Contents>, processed_bytes_max: u64) -> Self {
+        Self { contents, processed_bytes: AtomicU64::new(0), processed_bytes_max }
     }
 
     pub(super) fn is_exhausted(&self) -> bool {
-        self.processed_bytes.load(atomic::Ordering::Relaxed) > PROCESSED_BYTES_MAX
+        self.processed_bytes.load(atomic::Ordering::Relaxed) > self.processed_bytes_max
+    }
+
+    /// Counts the memory that one instance of a block takes, with its result. Call it before the block starts.
+    pub(super) fn charge_block(&self, steps: &[Step]) -> Result<(), ValueError> {
+        let entry_bytes = |step: &Step| STEP_BYTES + step.name.len();
+        let needs = steps.iter().flat_map(|step| &step.needs).map(|need| &steps[*need]);
+        self.charge(RECORD_BYTES + steps.iter().chain(needs).map(entry_bytes).sum::<usize>())
     }
 
     pub(super) fn evaluate(&self, expression: &Expression, scope: &Scope) -> Evaluated {
@@ -52,6 +62,7 @@ impl Evaluator {
             Expression::Template(parts) => self.strict(all(parts)?, |parts| self.concatenate(parts)),
             Expression::List(items) => Ok(Value::List(all(items)?.into())),
             Expression::Record(fields) => {
+                self.charge(RECORD_BYTES)?;
                 let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
                 Ok(Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?))
             }
@@ -106,7 +117,7 @@ impl Evaluator {
     fn charge(&self, bytes: usize) -> Result<(), ValueError> {
         self.processed_bytes.fetch_add(bytes as u64, atomic::Ordering::Relaxed);
         if self.is_exhausted() {
-            return Err(ValueError::Exhausted { bytes_max: PROCESSED_BYTES_MAX });
+            return Err(ValueError::Exhausted { bytes_max: self.processed_bytes_max });
         }
         Ok(())
     }
@@ -196,7 +207,7 @@ impl Evaluator {
             }
             (Function::Json, [text]) => {
                 let text = text.to_text(self)?;
-                self.charge(text.len() * VALUE_BYTES / 2)?;
+                self.charge(text.len() * VALUE_BYTES / 2 + text.matches('{').count() * RECORD_BYTES)?;
                 Value::parse_json(&text)?
             }
             (Function::Len, [Value::List(items)]) => Value::Number(items.len() as f64),
@@ -269,6 +280,7 @@ impl Evaluator {
                 Value::List(items.iter().map(|item| self.convert(item, kind)).collect::<Result<_, _>>()?)
             }
             (Type::Map(kind), Value::Record(fields)) => {
+                self.charge(RECORD_BYTES)?;
                 let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.convert(field, kind)?)));
                 Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?)
             }
@@ -294,7 +306,7 @@ impl Contents for NoFiles {
 
 /// Evaluates an expression without names for the checker, and converts it to a parameter's type.
 pub(crate) fn evaluate_constant(expression: &Expression, kind: &Type) -> Evaluated {
-    Evaluator::new(Arc::new(NoFiles)).argument(expression, kind, &Scope::default())
+    Evaluator::new(Arc::new(NoFiles), PROCESSED_BYTES_MAX).argument(expression, kind, &Scope::default())
 }
 
 fn calculate(operator: Operator, left: f64, right: f64) -> Evaluated {

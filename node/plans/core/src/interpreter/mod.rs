@@ -29,6 +29,9 @@ use crate::value::{Contents, Fields, Value};
 
 /// Maximum number of times that one run may reach a step, counting each item, round and attempt.
 pub const VISITS_MAX: u32 = 200_000;
+/// Maximum amount of data that one run may read and build, in bytes. It bounds time and memory, because values share
+/// their parts and a short plan can describe a huge one.
+pub const PROCESSED_BYTES_MAX: u64 = 1 << 30;
 
 /// Something that the interpreter waits for.
 #[derive(Clone, Debug, PartialEq)]
@@ -114,7 +117,14 @@ impl Interpreter {
     /// Prepares a run. Nothing is evaluated before [`Self::advance`].
     #[must_use]
     pub fn new(program: Arc<Program>, contents: Arc<dyn Contents>) -> Self {
-        let shared = Arc::new(Shared { evaluator: Evaluator::new(contents), state: Mutex::default() });
+        Self::with_limit(program, contents, PROCESSED_BYTES_MAX)
+    }
+
+    /// Like [`Self::new`], with another limit in place of [`PROCESSED_BYTES_MAX`].
+    #[must_use]
+    pub fn with_limit(program: Arc<Program>, contents: Arc<dyn Contents>, processed_bytes_max: u64) -> Self {
+        let evaluator = Evaluator::new(contents, processed_bytes_max);
+        let shared = Arc::new(Shared { evaluator, state: Mutex::default() });
         let inner = Arc::clone(&shared);
         let root = async move {
             let end = inner.block(&program.steps, Scope::default()).await.map(drop);

@@ -177,7 +177,10 @@ impl Shared {
     async fn attempt(&self, step: &Step, scope: Scope) -> Outcome {
         let result = match &step.body {
             Body::Call { action, arguments } => self.call(step, action, arguments, &scope).await?,
-            Body::Block(steps) => self.block(steps, scope.clone()).await?,
+            Body::Block(steps) => {
+                self.evaluator.charge_block(steps)?;
+                self.block(steps, scope.clone()).await?
+            }
             Body::Value(expression) => {
                 self.read(|| self.evaluator.bounded(self.evaluator.evaluate(expression, &scope)?)).await?
             }

@@ -162,6 +162,22 @@ fn runaway_plan_ends_at_a_limit() {
 }
 
 #[test]
+fn waiting_blocks_and_small_records_count_as_processed_data() {
+    let chain: String = (1..1_000).map(|step| format!("s{step} = s{};", step - 1)).collect();
+    let waiting_steps = format!(r#"s0 = agent.ask(agent="a", input="x"); {chain}"#);
+    let records = format!("x = {}index{};", "{a: ".repeat(20), "}".repeat(20));
+    let parsed_records = format!(r#"x = json("{}1{}");"#, r#"{\"a\":"#.repeat(20), "}".repeat(20));
+    // One hundred instances of each body take over 1.5 MB.
+    for body in [waiting_steps, records, parsed_records] {
+        let program = compile(&format!("r = do(each=range(100)) {{ {body} }}"), &Catalog::offline()).unwrap();
+        let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 1_500_000);
+        assert_eq!(interpreter.advance(), []);
+        let end = interpreter.end();
+        assert!(matches!(&end, Some(Err(failure)) if failure.detail.contains("processed more than")), "{end:?}");
+    }
+}
+
+#[test]
 fn references_to_large_files_cannot_be_multiplied() {
     let file = Value::File(BlobRef { hash: BlobRef::of(b"").hash, size: 8 << 20 });
     let files = Value::List(vec![file; 1_000].into());
