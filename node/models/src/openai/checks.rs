@@ -3,7 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use axum::http::StatusCode;
-use mesh30k_tasks_core::checks::{Checks, Output};
+use mesh30k_tasks::attached::RequesterChecks;
+use mesh30k_tasks_core::checks::Output;
 use serde_json::Value;
 
 use super::request::MESH_FIELD;
@@ -29,20 +30,22 @@ impl Tap {
 
 impl Gateway {
     /// Returns the request's checks, if it has any.
-    pub(super) async fn checks_of(&self, request: &Request) -> Result<Option<Checks>, OpenAiError> {
+    pub(super) async fn checks_of(&self, request: &Request) -> Result<Option<RequesterChecks>, OpenAiError> {
         let Some(checks) = request.option("checks")? else { return Ok(None) };
         let compiled = self.models.attached().compile_checks(checks, request.token.is_some()).await;
         compiled.map(Some).map_err(|failure| OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail))
     }
 
     /// Checks `reply` when it is complete. If a check can block it, waits until then, so that no event leaves earlier.
-    pub(super) async fn check(&self, checks: Checks, mut reply: Reply) -> Result<Reply, OpenAiError> {
+    pub(super) async fn check(&self, requested: RequesterChecks, mut reply: Reply) -> Result<Reply, OpenAiError> {
         let attached = self.models.attached().clone();
         let tap = reply.tap();
-        let can_block = checks.can_block();
+        let can_block = requested.checks.can_block();
         reply.on_end(move |mut summary: Summary| async move {
             let output = tap.take().ok_or_else(|| OpenAiError::failed("the answer was checked twice"))?;
-            let verdict = attached.check(&checks, output, &[]).await;
+            let verdict = attached.check(&requested.checks, output, &[]).await;
+            // Without this, the closure would capture only the checks, and not their share of the memory.
+            drop(requested);
             if let Some(reason) = verdict.blocked {
                 let cost = summary
                     .bill

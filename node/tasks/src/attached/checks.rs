@@ -10,7 +10,7 @@ use mesh30k_tasks_core::attached::{Done, Offer, OfferKind, WorkError};
 use mesh30k_tasks_core::checks::{AgentCheck, Check, Checks, NoReply, Output, Verdict};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use super::delegates::check_delegate;
@@ -21,6 +21,33 @@ const AGENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Limits the threads that compile and evaluate rules.
 static THREADS: Semaphore = Semaphore::const_new(4);
+/// Limits the memory of the compiled checks of all tokens' requests. A permit is one byte.
+static TOKEN_MEMORY: Semaphore = Semaphore::const_new(TOKEN_MEMORY_BYTES as usize);
+const TOKEN_MEMORY_BYTES: u32 = 256 << 20;
+
+/// A requester's compiled checks. Those of a token count against a limit on memory until they are dropped.
+pub struct RequesterChecks {
+    pub checks: Checks,
+    _memory: Option<SemaphorePermit<'static>>,
+}
+
+impl RequesterChecks {
+    /// Compiles the checks. A token waits until their memory is free.
+    async fn new(rules: Vec<Check>, is_delegated: bool) -> Result<Self, Failure> {
+        let checks = compile(rules).await?;
+        if !is_delegated {
+            return Ok(Self { checks, _memory: None });
+        }
+        let bytes = checks.memory_bytes().min(TOKEN_MEMORY_BYTES as usize) as u32;
+        if let Ok(memory) = TOKEN_MEMORY.try_acquire_many(bytes) {
+            return Ok(Self { checks, _memory: Some(memory) });
+        }
+        // Only compiling reveals the size, and a request must not hold that memory while it waits.
+        let rules = Vec::from(checks);
+        let memory = TOKEN_MEMORY.acquire_many(bytes).await.map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(Self { checks: compile(rules).await?, _memory: Some(memory) })
+    }
+}
 
 /// The owner's checks for one job. They are copied when the job is offered, so they outlive a detached agent.
 pub(crate) struct JobChecks {
@@ -37,9 +64,9 @@ impl Attached {
     ///
     /// # Errors
     /// Explains which check is invalid, or which checking agent is not attached to this node or refuses the requester.
-    pub async fn compile_checks(&self, checks: Vec<Check>, is_delegated: bool) -> Result<Checks, Failure> {
-        let checks = off_thread(move || Checks::try_from(checks)).await?;
-        let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
+    pub async fn compile_checks(&self, rules: Vec<Check>, is_delegated: bool) -> Result<RequesterChecks, Failure> {
+        let compiled = RequesterChecks::new(rules, is_delegated).await?;
+        let checks = &compiled.checks;
         if let Some(name) = checks.agents().find(|name| self.present(*name).is_none()) {
             return Err(Failure::invalid(format!(
                 "the checking agent {name} is not attached to this node; see `mesh30k agent list`"
@@ -50,7 +77,7 @@ impl Attached {
                 check_delegate(row, &row.owner)?;
             }
         }
-        Ok(checks)
+        Ok(compiled)
     }
 
     /// Checks a complete answer. `callers` are the agents that wait for the verdict. This affects no breaker.
@@ -131,6 +158,11 @@ impl JobChecks {
     }
 }
 
+async fn compile(rules: Vec<Check>) -> Result<Checks, Failure> {
+    let checks = off_thread(move || Checks::try_from(rules)).await?;
+    checks.map_err(|error| Failure::invalid(error.to_string()))
+}
+
 async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Failure> {
     let permit = THREADS.acquire().await;
     let done = spawn_blocking("output-checks", move || {
@@ -138,4 +170,30 @@ async fn off_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static
         work()
     });
     done.await.map_err(|error| Failure::internal(format!("the output checks could not run: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_runtime::supervise::spawn;
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn token_waits_for_the_memory_of_its_checks_and_the_owner_does_not() {
+        let schema = json!({ "allOf": vec![json!({ "pattern": "a" }); 63] });
+        let rules: Vec<Check> = serde_json::from_value(json!([{ "flag": { "schema": schema } }])).unwrap();
+        let request = |is_delegated| RequesterChecks::new(rules.clone(), is_delegated);
+        let held = try_join_all([true; 4].map(request)).await.unwrap();
+        let waiting = spawn("waiting-request", request(true));
+        // A waiting request takes the permits that are left.
+        while TOKEN_MEMORY.available_permits() > 0 {
+            assert!(!waiting.is_finished());
+            tokio::task::yield_now().await;
+        }
+        request(false).await.unwrap();
+        assert!(!waiting.is_finished());
+        drop(held);
+        waiting.await.unwrap().unwrap();
+    }
 }

@@ -37,6 +37,7 @@ mod tokens;
 
 pub(crate) use attachment::takes_no_jobs;
 pub use attachment::{Origin, one_line};
+pub use checks::RequesterChecks;
 pub use chunks::Chunk;
 pub(crate) use contexts::{ContextService, Peers};
 pub use contexts::{Contexts, PreparedContext};

@@ -31,7 +31,7 @@ pub enum RuleError {
     SchemaTooDeep,
     #[error("the schema expands to more than {SUBSCHEMAS_MAX} subschemas; use fewer references")]
     TooManySubschemas,
-    #[error("the schema has more than {PATTERNS_MAX} patterns; remove some")]
+    #[error("the schemas have more than {PATTERNS_MAX} patterns in total; remove some")]
     TooManyPatterns,
     #[error("cannot resolve `{0}`; refer to a part of the schema, like `#/$defs/name`")]
     UnresolvedReference(String),

@@ -33,7 +33,7 @@ pub use rule::{Check, Rule};
 pub use verdict::{AgentCheck, NoReply, Verdict};
 
 use self::output::Choice;
-use self::schema::Schema;
+use self::schema::{PATTERNS_MAX, Schema};
 
 /// Maximum number of checks in a list.
 const CHECKS_MAX: usize = 16;
@@ -66,6 +66,17 @@ impl Checks {
         self.0.iter().any(|(check, _)| check.is_blocking())
     }
 
+    /// Estimates the memory that the compiled rules take. A short rule can take thousands of times its length.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let bytes_of = |matcher: &Matcher| match matcher {
+            Matcher::Schema(schema) => schema.memory_bytes,
+            Matcher::Regex(_) => patterns::COMPILED_BYTES_MAX,
+            Matcher::MaxBytes(_) | Matcher::Secrets | Matcher::Pii | Matcher::Agent(_) => 0,
+        };
+        self.0.iter().map(|(_, matcher)| bytes_of(matcher)).sum()
+    }
+
     /// Iterates over the names of the checking agents.
     pub fn agents(&self) -> impl Iterator<Item = AgentName> {
         self.0.iter().filter_map(|(_, matcher)| if let Matcher::Agent(name) = matcher { Some(*name) } else { None })
@@ -94,10 +105,10 @@ impl Checks {
 }
 
 impl Matcher {
-    fn of(rule: &Rule) -> Result<Self, RuleError> {
+    fn of(rule: &Rule, patterns_left: &mut usize) -> Result<Self, RuleError> {
         Ok(match rule {
             Rule::MaxBytes(bytes) => Self::MaxBytes(*bytes as usize),
-            Rule::Schema(schema) => Self::Schema(Schema::compile(schema)?),
+            Rule::Schema(schema) => Self::Schema(Schema::compile(schema, patterns_left)?),
             Rule::Secrets => Self::Secrets,
             Rule::Pii => Self::Pii,
             Rule::Regex(pattern) => Self::Regex(patterns::compile(pattern)?),
@@ -132,7 +143,8 @@ impl TryFrom<Vec<Check>> for Checks {
         if checks.len() > CHECKS_MAX {
             return Err(ChecksError::TooMany(checks.len()));
         }
-        let compiled = (1..).zip(checks).map(|(number, check)| match Matcher::of(check.rule()) {
+        let mut patterns_left = PATTERNS_MAX;
+        let compiled = (1..).zip(checks).map(|(number, check)| match Matcher::of(check.rule(), &mut patterns_left) {
             Ok(matcher) => Ok((check, matcher)),
             Err(error) => Err(ChecksError::Rule { label: check.label(number).to_string(), error }),
         });

@@ -9,7 +9,7 @@ use super::RuleError;
 /// Maximum length of a user's pattern, in bytes.
 pub(super) const PATTERN_BYTES_MAX: usize = 512;
 /// Maximum size of a compiled pattern, in bytes. It bounds the search time for each byte of text.
-const COMPILED_BYTES_MAX: usize = 64 << 10;
+pub(super) const COMPILED_BYTES_MAX: usize = 64 << 10;
 /// Levels of JSON escapes that are removed. A tool call's argument can itself be JSON in a string.
 const ESCAPE_LEVELS: usize = 3;
 

@@ -15,7 +15,12 @@ pub(super) const SCHEMA_BYTES_MAX: usize = 32 << 10;
 /// Limits for a schema whose references are expanded.
 pub(super) const SUBSCHEMAS_MAX: usize = 10_000;
 pub(super) const DEPTH_MAX: usize = 48;
+/// Maximum number of patterns in all schemas of a list of checks.
 pub(super) const PATTERNS_MAX: usize = 64;
+/// The validator compiles a pattern with Unicode classes, so it takes more memory than [`patterns::compile`] allows.
+const PATTERN_MEMORY_BYTES: usize = 1 << 20;
+/// The memory that a compiled subschema takes.
+const SUBSCHEMA_MEMORY_BYTES: usize = 1 << 10;
 /// Maximum number of pairs of a subschema and a value that one validation may compare. Each pair can allocate an error.
 const STEPS_MAX: usize = 500_000;
 const LOCATION: &str = "urn:mesh30k:check";
@@ -28,6 +33,8 @@ pub(super) struct Schema {
     root: SchemaIndex,
     /// The most subschemas that can apply to one value.
     width: usize,
+    /// An estimate of the memory that the compiled schema takes.
+    pub(super) memory_bytes: usize,
 }
 
 /// A traversal of a schema that follows its references.
@@ -36,10 +43,12 @@ struct Walk<'a> {
     subschemas: usize,
     /// The addresses of the patterns. The validator compiles each once, however many references lead to it.
     patterns: BTreeSet<*const u8>,
+    patterns_max: usize,
 }
 
 impl Schema {
-    pub(super) fn compile(schema: &Value) -> Result<Self, RuleError> {
+    /// Compiles a schema, and subtracts its patterns from `patterns_left`.
+    pub(super) fn compile(schema: &Value, patterns_left: &mut usize) -> Result<Self, RuleError> {
         let mut schema = schema.clone();
         schema.as_object_mut().map(|fields| fields.remove("$id"));
         let text = schema.to_string();
@@ -49,7 +58,11 @@ impl Schema {
         if let Some(word) = UNSUPPORTED.into_iter().find(|word| text.contains(word)) {
             return Err(RuleError::Unsupported(word.trim_matches(['"', ':'])));
         }
-        let width = Walk { root: &schema, subschemas: 0, patterns: BTreeSet::new() }.width(&schema, 0)?;
+        let mut walk = Walk { root: &schema, subschemas: 0, patterns: BTreeSet::new(), patterns_max: *patterns_left };
+        let width = walk.width(&schema, 0)?;
+        *patterns_left = patterns_left.saturating_sub(walk.patterns.len());
+        let pattern_bytes = walk.patterns.len().saturating_mul(PATTERN_MEMORY_BYTES);
+        let memory_bytes = walk.subschemas.saturating_mul(SUBSCHEMA_MEMORY_BYTES).saturating_add(pattern_bytes);
         let mut compiler = Compiler::new();
         let mut schemas = Schemas::new();
         // The default loader reads files.
@@ -59,7 +72,7 @@ impl Schema {
         };
         compiler.add_resource(LOCATION, schema).map_err(describe)?;
         let root = compiler.compile(LOCATION, &mut schemas).map_err(describe)?;
-        Ok(Self { schemas, root, width })
+        Ok(Self { schemas, root, width, memory_bytes })
     }
 
     /// Returns why `text` does not match. The reason points into the schema, because even a key can be a secret.
@@ -128,7 +141,7 @@ impl<'a> Walk<'a> {
         if self.patterns.insert(pattern.as_ptr()) {
             patterns::compile(pattern).or_else(|_| patterns::compile(&format!("(?u){pattern}")))?;
         }
-        if self.patterns.len() > PATTERNS_MAX {
+        if self.patterns.len() > self.patterns_max {
             return Err(RuleError::TooManyPatterns);
         }
         Ok(())

@@ -199,6 +199,13 @@ fn costly_and_invalid_rules_are_refused() {
 }
 
 #[test]
+fn patterns_are_limited_across_all_schemas_of_a_list() {
+    let check = json!({ "flag": { "schema": { "allOf": vec![json!({ "pattern": "a" }); 32] } } });
+    assert!(checks(json!([check, check])).unwrap().memory_bytes() >= 64 << 20);
+    assert!(checks(json!([check, check, check])).unwrap_err().contains("more than 64 patterns in total"));
+}
+
+#[test]
 fn deepest_schema_fits_the_stack() {
     let schema = (0..48).fold(json!({ "pattern": "^[а-я]+$" }), |inner, _| json!({ "items": inner }));
     let nested = |word| text(&(0..48).fold(json!(word), |inner, _| json!([inner])).to_string());
