@@ -46,6 +46,15 @@ pub struct PeerBranch {
     pub extends_own_chain: bool,
 }
 
+impl PeerBranch {
+    /// Returns the last proven block on a `prefix` of this branch. The validators of the prefix certified the base of
+    /// the next recovery, but its signer alone vouches for all later blocks.
+    fn proven_height_of(&self, prefix: &Branch) -> Height {
+        let next = self.branch.0.get(prefix.0.len());
+        next.map_or(self.proven_height, |next| next.base.min(self.proven_height))
+    }
+}
+
 /// What a node does about a peer's branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForkVerdict {
@@ -85,7 +94,7 @@ impl ForkChoice<'_> {
         // A node that is behind the base block may regard a removed machine as an operator.
         let is_overruled =
             own.is_some_and(|own| peer.is_operator && self.height >= own.base && peer.status.disowns(own));
-        let loses_to = |theirs: &Branch| is_overruled || self.loses_to(theirs, peer.proven_height);
+        let loses_to = |theirs: &Branch| is_overruled || self.loses_to(theirs, peer.proven_height_of(theirs));
         if peer.branch.0.len() == shared {
             return match own {
                 Some(own) if peer.status.height <= own.last => ForkVerdict::NoFork,

@@ -77,6 +77,17 @@ fn recovery_in_use_survives_a_few_old_blocks_and_a_false_height() {
 }
 
 #[test]
+fn blocks_after_an_untrusted_recovery_add_no_weight() {
+    let appended = |base| {
+        let mut appended = branch(&[(ANA, 10), (CLEO, base)]);
+        appended.0[0] = unforced(ANA, 10).0.remove(0);
+        peer_at(&appended, u64::MAX)
+    };
+    assert_eq!(node(&ORIGINAL, 500).judge(&appended(12)), NeedsConsent);
+    assert_eq!(node(&ORIGINAL, 15).judge(&appended(100)), Follow(unforced(ANA, 10)));
+}
+
+#[test]
 fn forced_recovery_wins_over_any_number_of_blocks() {
     let mut forced_later = branch(&[(ANA, 10), (ANA, 11)]);
     forced_later.0[0].is_forced = false;
