@@ -38,7 +38,7 @@ pub struct PeerBranch {
     pub branch: Branch,
     /// What the peer says about its chain.
     pub status: BranchStatus,
-    /// The last block for which a member has shown a certificate. It is zero for a guest, and if there is no fork.
+    /// The last block for which a member has shown a certificate. It is zero for a guest, and if no member disagrees.
     pub proven_height: Height,
     /// Whether the peer is an operator on this node's ledger, or in a newer invitation token.
     pub is_operator: bool,
@@ -145,7 +145,7 @@ impl ForkChoice<'_> {
     /// Includes the other members on this branch, so that a node does not change sides only because it lags.
     fn height_of_own_side(&self) -> Height {
         let allies = self.witnesses.iter().filter(|witness| witness.branch == *self.own);
-        allies.map(|ally| ally.status.height).fold(self.height, Ord::max)
+        allies.map(|ally| ally.proven_height).fold(self.height, Ord::max)
     }
 
     fn invitation(&self) -> Option<InvitedBranch> {

@@ -61,7 +61,7 @@ pub(super) async fn fetch(
         }
         return Ok(Some(PeerBranch { branch, status, proven_height, is_operator, extends_own_chain: false }));
     }
-    let here = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+    let here = own_place(ledger)?;
     let mut starts = vec![ledger.authority(here)?];
     for back in EPOCHS_BACK {
         starts.push(ledger.authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?);
@@ -79,6 +79,30 @@ pub(super) async fn fetch(
         None
     };
     Ok(tokio::time::timeout(PROOF_TIMEOUT, search).await.ok().flatten())
+}
+
+/// Like [`fetch`], but a `peer` that is ahead on this node's own branch must also prove its height.
+pub(super) async fn fetch_contested(
+    ledger: &LedgerHandle,
+    peer: PeerId,
+    status: BranchStatus,
+) -> Result<Option<PeerBranch>, RecoverError> {
+    let Some(mut theirs) = fetch(ledger, peer, status).await? else { return Ok(None) };
+    let own = ledger.branch().record().branch;
+    if theirs.branch == own && theirs.status.height > ledger.chain_status().tip.height {
+        let start = ledger.authority(own_place(ledger)?)?;
+        let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
+        if let Ok(Some((shown, height))) = proven
+            && shown == own
+        {
+            theirs.proven_height = height;
+        }
+    }
+    Ok(Some(theirs))
+}
+
+fn own_place(ledger: &LedgerHandle) -> Result<(Epoch, Round), StateError> {
+    ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))
 }
 
 /// Returns the last validator set before the recovery `point` that this node knows. Earlier ones could forge a chain.

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{Height, MemberName, NodeId, TimeMs};
 use mesh30k_p2p::{Direction, PeerId};
 use mesh30k_runtime::clock;
 
-use super::branch_client::{PROOF_TIMEOUT, ask_status, fetch};
+use super::branch_client::{PROOF_TIMEOUT, ask_status, fetch, fetch_contested};
 use super::plan::Refusal;
 use super::service::RecoverError;
 use super::undone_removals;
@@ -108,7 +108,14 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
     let roster = ledger.roster();
     let statuses = survey(ledger, &record.branch, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
-    let fetches = statuses.into_iter().map(|(peer, status)| async move { (peer, fetch(ledger, peer, status).await) });
+    let is_contested = has_disagreement || !guests.is_empty();
+    let fetches = statuses.into_iter().map(|(peer, status)| async move {
+        if is_contested {
+            (peer, fetch_contested(ledger, peer, status).await)
+        } else {
+            (peer, fetch(ledger, peer, status).await)
+        }
+    });
     let fetched = join_all(fetches).await;
     let mut others = Vec::new();
     let mut witnesses = Vec::new();

@@ -88,6 +88,14 @@ fn blocks_after_an_untrusted_recovery_add_no_weight() {
 }
 
 #[test]
+fn false_height_of_an_ally_does_not_keep_a_node_on_the_losing_branch() {
+    let recovered = unforced(ANA, 10);
+    let liar = PeerBranch { proven_height: Height(15), ..peer_at(&ORIGINAL, u64::MAX) };
+    let verdict = ForkChoice { witnesses: &[liar], ..node(&ORIGINAL, 12) }.judge(&peer(&recovered));
+    assert_eq!(verdict, Follow(recovered));
+}
+
+#[test]
 fn forced_recovery_wins_over_any_number_of_blocks() {
     let mut forced_later = branch(&[(ANA, 10), (ANA, 11)]);
     forced_later.0[0].is_forced = false;
