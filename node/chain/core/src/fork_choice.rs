@@ -165,9 +165,19 @@ impl ForkChoice<'_> {
             let is_proof_newer = *index > shared || (peer.extends_own_chain && self.height < point.base);
             let is_signer_known = self.operators.contains(&point.signer) || (peer.is_operator && is_proof_newer);
             let mut dissenters = self.witnesses.iter().filter(|it| it.branch.shared_with(&peer.branch) == *index);
-            is_signer_known && self.is_eligible(point) && !dissenters.any(|witness| witness.status.disowns(point))
+            is_signer_known
+                && self.is_eligible(point)
+                && !dissenters.any(|witness| self.reports_removal(witness, point))
         });
         vouched.saturating_add(trusted.count())
+    }
+
+    /// A former validator can certify a base block at any height. A witness therefore need not have reached the base
+    /// if it has a later block than this node, on whose ledger the signer is still an operator.
+    fn reports_removal(&self, witness: &PeerBranch, point: &BranchPoint) -> bool {
+        let status = &witness.status;
+        let was_operator = status.height > self.height && self.operators.contains(&point.signer);
+        status.disowns(point) || (was_operator && !status.operators.contains(&point.signer))
     }
 
     fn is_eligible(&self, point: &BranchPoint) -> bool {

@@ -123,11 +123,24 @@ fn member_that_missed_a_removal_does_not_follow_the_removed_operator() {
         ForkChoice { witnesses: &[witness], ..node(&ORIGINAL, 5) }.judge(theirs)
     };
     assert_eq!(judge(&rogue, &ORIGINAL), NeedsConsent);
+    assert_eq!(judge(&peer(&branch(&[(BEN, 200)])), &ORIGINAL), NeedsConsent, "the base block is forged");
     assert_eq!(judge(&rogue, &branch(&[(ANA, 20)])), NeedsConsent);
     let appended = peer(&branch(&[(ANA, 8), (BEN, 10)]));
     assert_eq!(judge(&appended, &appended.branch.prefix(1)), Follow(appended.branch.prefix(1)));
     assert_eq!(judge(&rogue, &rogue.branch), Follow(rogue.branch.clone()), "the removal came after the recovery");
     assert_eq!(ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 50) }.judge(&rogue), NeedsConsent);
+}
+
+#[test]
+fn witness_that_missed_a_promotion_does_not_dissent() {
+    let recovered = branch(&[(BEN, 200)]);
+    let operator = PeerBranch { is_operator: true, ..peer(&recovered) };
+    let mut witness = peer(&ORIGINAL);
+    witness.status.operators = vec![ANA];
+    let witnesses = [witness];
+    for choice in [node(&ORIGINAL, 150), ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 5) }] {
+        assert_eq!(ForkChoice { witnesses: &witnesses, ..choice }.judge(&operator), Follow(recovered.clone()));
+    }
 }
 
 #[test]
