@@ -10,6 +10,7 @@
 use futures::future::join_all;
 use mesh30k_chain_core::{admission_digest, undo_admission};
 use mesh30k_consensus::finality::snapshot::{Manifest, Pair};
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
 use mesh30k_ledger::types::{Hash, Height, MemberName};
@@ -78,9 +79,23 @@ fn newer_token(ledger: &LedgerHandle) -> Option<TokenTrust> {
     record.token.filter(|token| own_height < token.height && record.former_members.is_empty())
 }
 
-/// Returns whether a token that is newer than this node's ledger names `peer` as an operator.
-pub(crate) fn is_operator_in_token(ledger: &LedgerHandle, peer: PeerId) -> bool {
-    newer_token(ledger).is_some_and(|token| token.contacts.iter().any(|it| it.is_operator && it.peer() == Some(peer)))
+fn is_operator_among(members: &[KnownMember], peer: PeerId) -> bool {
+    members.iter().any(|member| member.is_operator && member.peer() == Some(peer))
+}
+
+/// Returns the keys of the operators on this node's ledger that are no operators among the [`known_members`].
+pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicKey>, StateError> {
+    let operators = ledger.read(query::operators)?.keys;
+    let known = known_members(ledger)?;
+    let mut unconfirmed = Vec::new();
+    for member in ledger.read(query::members)?.into_iter().filter(|member| operators.contains(&member.account_key)) {
+        let node = ledger.read(|state| query::node(state, member.node))?;
+        let peer = node.and_then(|node| roster::peer_of(&node.transport_key));
+        if peer.is_none_or(|peer| !is_operator_among(&known, peer)) {
+            unconfirmed.push(member.account_key);
+        }
+    }
+    Ok(unconfirmed)
 }
 
 /// Returns the members on this node's ledger. After a lost fork, the abandoned ledger counts until the new one is
@@ -166,6 +181,20 @@ async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> 
 }
 
 impl LedgerHandle {
+    /// Returns whether this node may rely on the word of `peer` as an operator.
+    ///
+    /// A ledger that is being replayed lists operators that were removed later. A newer token therefore overrides it,
+    /// and after a lost fork the abandoned ledger must agree with it.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn is_known_operator(&self, peer: PeerId) -> Result<bool, StateError> {
+        if let Some(token) = newer_token(self) {
+            return Ok(is_operator_among(&token.contacts, peer));
+        }
+        Ok(self.is_operator(&peer)? && is_operator_among(&known_members(self)?, peer))
+    }
+
     /// Warns, in the form `problem; advice`, if this node has refused a snapshot and has received no block since.
     #[must_use]
     pub fn snapshot_warning(&self) -> Option<String> {

@@ -40,7 +40,7 @@ pub struct PeerBranch {
     pub status: BranchStatus,
     /// The last block for which a member has shown a certificate. It is zero for a guest, and if no member disagrees.
     pub proven_height: Height,
-    /// Whether the peer is an operator on this node's ledger, or in a newer invitation token.
+    /// Whether the peer is a confirmed operator on this node's ledger, or an operator in a newer invitation token.
     pub is_operator: bool,
     /// Whether the branch was verified from this node's current validators. Former ones could forge a base block.
     pub extends_own_chain: bool,
@@ -77,6 +77,9 @@ pub struct ForkChoice<'a> {
     pub height: Height,
     /// The operator keys after that block.
     pub operators: &'a [PublicKey],
+    /// The `operators` that a newer invitation token or an abandoned ledger does not confirm. The node may not have
+    /// replayed their removal yet.
+    pub unconfirmed_operators: &'a [PublicKey],
     /// The recoveries that the node has abandoned. It never returns to one by itself.
     pub abandoned: &'a [Hash],
     /// The inviter's chain. It binds the node until the node has caught up with it.
@@ -163,7 +166,11 @@ impl ForkChoice<'_> {
         let trusted = later.take_while(|(index, point)| {
             // Validators that collude can certify false operators, so a known operator must vouch for a new one.
             let is_proof_newer = *index > shared || (peer.extends_own_chain && self.height < point.base);
-            let is_signer_known = self.operators.contains(&point.signer) || (peer.is_operator && is_proof_newer);
+            let is_signer_known = if self.operators.contains(&point.signer) {
+                peer.is_operator || !self.unconfirmed_operators.contains(&point.signer)
+            } else {
+                peer.is_operator && is_proof_newer
+            };
             let mut dissenters = self.witnesses.iter().filter(|it| it.branch.shared_with(&peer.branch) == *index);
             is_signer_known
                 && self.is_eligible(point)

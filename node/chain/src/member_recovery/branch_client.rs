@@ -15,7 +15,6 @@ use mesh30k_runtime::lanes;
 
 use super::service::RecoverError;
 use crate::handle::LedgerHandle;
-use crate::snapshot_trust::is_operator_in_token;
 use crate::validator_set_proof;
 use crate::wire::{SyncAnswer, SyncRequest};
 
@@ -45,7 +44,7 @@ pub(super) async fn fetch(
     status: BranchStatus,
 ) -> Result<Option<PeerBranch>, RecoverError> {
     let own = ledger.branch().record().branch;
-    let is_operator = ledger.is_operator(&peer)? || is_operator_in_token(ledger, peer);
+    let is_operator = ledger.is_known_operator(peer)?;
     let is_member = ledger.roster().node_of(&peer).is_some();
     if let Some(branch) = own.prefix_with_id(status.branch) {
         let missed = own.0.get(branch.0.len());

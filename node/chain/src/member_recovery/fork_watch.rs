@@ -16,7 +16,7 @@ use super::plan::Refusal;
 use super::service::RecoverError;
 use super::undone_removals;
 use crate::handle::LedgerHandle;
-use crate::snapshot_trust::known_members;
+use crate::snapshot_trust::{KnownMember, known_members, unconfirmed_operators};
 
 /// Interval of the comparison while blocks arrive, which they do on both sides of a fork.
 const HEALTHY_INTERVAL_MS: u64 = 15_000;
@@ -106,7 +106,8 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
     let record = ledger.branch().record();
     let own_id = record.branch.id();
     let roster = ledger.roster();
-    let statuses = survey(ledger, &record.branch, !guests.is_empty()).await;
+    let known: BTreeSet<PeerId> = known_members(ledger)?.iter().filter_map(KnownMember::peer).collect();
+    let statuses = survey(ledger, &record.branch, &known, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
     let is_contested = has_disagreement || !guests.is_empty();
     let fetches = statuses.into_iter().map(|(peer, status)| async move {
@@ -127,7 +128,9 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
             confirmed.insert(node);
             ledger.branch().acks().on_report(node, theirs.status.height);
         }
-        witnesses.extend(node.map(|_| theirs.clone()));
+        if node.is_some() || known.contains(&peer) {
+            witnesses.push(theirs.clone());
+        }
         others.push((node, theirs));
     }
     others.extend(guests.into_iter().map(|theirs| (None, theirs)));
@@ -136,10 +139,12 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         record.unseen.retain(|node, _| !confirmed.contains(node));
     });
     let BranchStatus { height, operators, .. } = ledger.branch_status()?;
+    let unconfirmed = unconfirmed_operators(ledger)?;
     let choice = ForkChoice {
         own: &record.branch,
         height,
         operators: &operators,
+        unconfirmed_operators: &unconfirmed,
         abandoned: &record.abandoned,
         invited: record.invited,
         witnesses: &witnesses,
@@ -178,14 +183,21 @@ fn consent_warning(name: &MemberName) -> String {
     )
 }
 
-/// Asks the connected members for their status, or all members if there is a new recovery.
-async fn survey(ledger: &LedgerHandle, own: &Branch, has_new_recovery: bool) -> Vec<(PeerId, BranchStatus)> {
+/// Asks the connected members for their status, or all members if there is a new recovery. A ledger that is being
+/// replayed may lack some of the `known` members.
+async fn survey(
+    ledger: &LedgerHandle,
+    own: &Branch,
+    known: &BTreeSet<PeerId>,
+    has_new_recovery: bool,
+) -> Vec<(PeerId, BranchStatus)> {
     let control = ledger.control();
     let connected: BTreeSet<PeerId> = control.peers().into_iter().map(|it| it.peer).collect();
     let mut answers = ask_all(ledger, connected.clone()).await;
     if has_new_recovery || answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
         // Any member may know that the signer of the new recovery was removed, so dial the others too.
         let mut others: BTreeSet<PeerId> = ledger.roster().nodes.values().map(|node| node.peer).collect();
+        others.extend(known.iter().copied());
         others.retain(|peer| !connected.contains(peer) && *peer != control.local_peer_id());
         answers.extend(ask_all(ledger, others).await);
     }

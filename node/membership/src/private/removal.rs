@@ -120,7 +120,7 @@ impl RemovalWatch {
         let mut standings = BTreeMap::new();
         for (node, peer, answer) in answers {
             let Ok(answer) = answer else { continue };
-            let is_trusted = expects_removal || ledger.is_operator(&peer)?;
+            let is_trusted = expects_removal || ledger.is_known_operator(peer)?;
             standings.extend(Standing::of(&answer, is_trusted, round, ledger.branch().id()).map(|it| (node, it)));
         }
         let is_removed = standings.values().any(|standing| *standing == Standing::ConfirmsRemoval);

@@ -27,7 +27,15 @@ fn branch(recoveries: &[(PublicKey, u8)]) -> Branch {
 }
 
 fn node(own: &Branch, height: u64) -> ForkChoice<'_> {
-    ForkChoice { own, height: Height(height), operators: &[ANA, BEN], abandoned: &[], invited: None, witnesses: &[] }
+    ForkChoice {
+        own,
+        height: Height(height),
+        operators: &[ANA, BEN],
+        unconfirmed_operators: &[],
+        abandoned: &[],
+        invited: None,
+        witnesses: &[],
+    }
 }
 
 /// Returns a plain member at block 100.
@@ -140,6 +148,16 @@ fn witness_that_missed_a_promotion_does_not_dissent() {
     let witnesses = [witness];
     for choice in [node(&ORIGINAL, 150), ForkChoice { operators: &[ANA], ..node(&ORIGINAL, 5) }] {
         assert_eq!(ForkChoice { witnesses: &witnesses, ..choice }.judge(&operator), Follow(recovered.clone()));
+    }
+}
+
+#[test]
+fn replaying_node_follows_an_unconfirmed_operator_only_on_a_known_operators_word() {
+    let recovered = branch(&[(BEN, 10)]);
+    for height in [0, 10] {
+        let replaying = ForkChoice { unconfirmed_operators: &[BEN], ..node(&ORIGINAL, height) };
+        assert_eq!(replaying.judge(&peer(&recovered)), NeedsConsent);
+        assert_eq!(replaying.judge(&PeerBranch { is_operator: true, ..peer(&recovered) }), Follow(recovered.clone()));
     }
 }
 
