@@ -1,9 +1,11 @@
 //! Content-addressed files and directories.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, iter};
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -75,8 +77,10 @@ impl TreeEntry {
 /// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash names the directory.
 ///
 /// Every path passes [`check_path`], and no path lies below a file.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tree(BTreeMap<String, TreeEntry>);
+///
+/// The entries stay encoded, as a Borsh map, and clones share them. A decoded map could be twelve times as large.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Tree(Arc<[u8]>);
 
 /// The reason why a path or a tree is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -108,21 +112,39 @@ impl Tree {
     /// # Errors
     /// Fails if a path is invalid or lies below a file.
     pub fn new(entries: BTreeMap<String, TreeEntry>) -> Result<Self, TreeError> {
-        for path in entries.keys() {
+        Self::from_map_bytes(&encode(&entries))
+    }
+
+    fn from_map_bytes(bytes: &[u8]) -> Result<Self, TreeError> {
+        let mut rest = bytes;
+        let count = u32::deserialize_reader(&mut rest).map_err(|_| TreeError::Malformed)?;
+        let mut previous = "";
+        // The files whose path is a prefix of the current one, shortest first. `a.b` sorts between `a` and `a/b`.
+        let mut files: Vec<&str> = Vec::new();
+        for _ in 0..count {
+            let (path, entry) = read_entry(&mut rest).ok_or(TreeError::Malformed)?;
             check_path(path)?;
-            let mut parents = path.match_indices('/').filter_map(|(at, _)| path.get(..at));
-            if let Some(file) =
-                parents.find(|parent| entries.get(*parent).is_some_and(|entry| entry.content().is_some()))
+            if path <= previous {
+                return Err(TreeError::Malformed);
+            }
+            while files.last().is_some_and(|file| !path.starts_with(*file)) {
+                files.pop();
+            }
+            if let Some(&file) = files.last()
+                && path.as_bytes().get(file.len()) == Some(&b'/')
             {
                 return Err(TreeError::FileIsDirectory(file.to_owned()));
             }
+            files.extend(entry.content().map(|_| path));
+            previous = path;
         }
-        Ok(Self(entries))
+        if rest.is_empty() { Ok(Self(Arc::from(bytes))) } else { Err(TreeError::Malformed) }
     }
 
     /// Returns the entries, sorted by path.
     pub fn entries(&self) -> impl Iterator<Item = (&str, TreeEntry)> {
-        self.0.iter().map(|(path, entry)| (path.as_str(), *entry))
+        let mut rest: &[u8] = self.0.get(size_of::<u32>()..).unwrap_or_default();
+        iter::from_fn(move || read_entry(&mut rest))
     }
 
     /// Returns the files, sorted by path.
@@ -133,7 +155,7 @@ impl Tree {
     /// Returns the canonical encoding.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        [TREE_MAGIC, &encode(&self.0)].concat()
+        [TREE_MAGIC, &*self.0].concat()
     }
 
     /// Decodes and validates a tree.
@@ -141,9 +163,31 @@ impl Tree {
     /// # Errors
     /// Fails if the bytes are not a canonical encoding, or as [`Self::new`] does.
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, TreeError> {
-        let body = bytes.strip_prefix(TREE_MAGIC).ok_or(TreeError::Malformed)?;
-        Self::new(decode(body, TREE_BYTES_MAX).map_err(|_| TreeError::Malformed)?)
+        let body = bytes.strip_prefix(TREE_MAGIC).filter(|body| body.len() <= TREE_BYTES_MAX);
+        Self::from_map_bytes(body.ok_or(TreeError::Malformed)?)
     }
+}
+
+impl Default for Tree {
+    fn default() -> Self {
+        Self(Arc::from(encode(&0_u32)))
+    }
+}
+
+impl fmt::Debug for Tree {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_map().entries(self.entries()).finish()
+    }
+}
+
+/// Reads one entry of an encoded map, without copying its path.
+fn read_entry<'a>(rest: &mut &'a [u8]) -> Option<(&'a str, TreeEntry)> {
+    let mut bytes = *rest;
+    let length = u32::deserialize_reader(&mut bytes).ok()?;
+    let (path, mut tail) = bytes.split_at_checked(usize::try_from(length).ok()?)?;
+    let entry = TreeEntry::deserialize_reader(&mut tail).ok()?;
+    *rest = tail;
+    Some((std::str::from_utf8(path).ok()?, entry))
 }
 
 #[cfg(test)]
@@ -167,10 +211,31 @@ mod tests {
     fn decoding_validates_paths() {
         let file = TreeEntry::File(BlobRef::of(b"x"));
         let decoded = |paths: &[&str]| {
-            Tree::from_bytes(&Tree(paths.iter().map(|path| ((*path).to_owned(), file)).collect()).to_bytes())
+            let entries: Vec<_> = paths.iter().map(|path| ((*path).to_owned(), file)).collect();
+            Tree::from_bytes(&[TREE_MAGIC, &encode(&entries)].concat())
         };
         assert_eq!(decoded(&["a/b", "a/c"]).unwrap().files().count(), 2);
         assert_eq!(decoded(&["a", "a/b"]), Err(TreeError::FileIsDirectory("a".to_owned())));
         assert_eq!(decoded(&["../a"]), Err(TreeError::Path("../a".to_owned())));
+        assert_eq!(decoded(&["a", "a.b", "a/b"]), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(decoded(&["a", "a.b", "ab/c"]).unwrap().files().count(), 3);
+        assert_eq!(decoded(&["b", "a"]), Err(TreeError::Malformed));
+        assert_eq!(decoded(&["a", "a"]), Err(TreeError::Malformed));
+        assert_eq!(decoded(&[]), Ok(Tree::default()));
+    }
+
+    #[test]
+    fn clones_share_the_encoded_entries() {
+        let file = TreeEntry::Executable(BlobRef::of(b"x"));
+        let entries = BTreeMap::from([("a".to_owned(), TreeEntry::Directory), ("b".to_owned(), file)]);
+        let bytes = [TREE_MAGIC, &encode(&entries)].concat();
+        let trees = vec![Tree::from_bytes(&bytes).unwrap(); 2];
+        let addresses: Vec<_> = trees.iter().map(|tree| tree.entries().next().unwrap().0.as_ptr()).collect();
+        assert_eq!(addresses.first(), addresses.last());
+        let tree = Tree::new(entries).unwrap();
+        assert_eq!(tree.entries().collect::<Vec<_>>(), [("a", TreeEntry::Directory), ("b", file)]);
+        assert_eq!(tree.to_bytes(), bytes);
+        assert_eq!(Tree::from_bytes(bytes.split_last().unwrap().1), Err(TreeError::Malformed));
+        assert_eq!(Tree::from_bytes(&[bytes.as_slice(), &[0]].concat()), Err(TreeError::Malformed));
     }
 }
