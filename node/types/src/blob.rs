@@ -106,6 +106,12 @@ pub fn check_path(path: &str) -> Result<(), TreeError> {
     if is_valid { Ok(()) } else { Err(TreeError::Path(path.chars().take(100).collect())) }
 }
 
+/// Returns the parent directories of `path` that do not contain `previous`. Over sorted paths, this yields each once.
+pub fn new_parents<'a>(previous: &str, path: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
+    let shared_bytes = previous.bytes().zip(path.bytes()).take_while(|(left, right)| left == right).count();
+    path.match_indices('/').filter(move |(at, _)| *at >= shared_bytes).filter_map(move |(at, _)| path.get(..at))
+}
+
 impl Tree {
     /// Creates a tree from entries keyed by their path, with `/` as the separator.
     ///

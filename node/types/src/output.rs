@@ -11,10 +11,12 @@ use mesh30k_ledger::codec::{decode, encode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::blob::check_path;
+use crate::blob::{check_path, new_parents};
 
-/// Maximum size of an encoded [`OutputIndex`], in bytes.
+/// Maximum size of an encoded [`OutputIndex`], in bytes. Each directory that its paths imply counts like a file.
 pub const INDEX_BYTES_MAX: usize = 16 << 20;
+/// The size of a file's index entry without its path, in bytes.
+pub const INDEX_ENTRY_BYTES: usize = 12;
 /// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it has no control characters.
 pub const EXIT_TEXT_BYTES_MAX: usize = 2_048;
 
@@ -106,7 +108,7 @@ impl OutputIndex {
     /// Reads the start of an archive and leaves `reader` at the first byte of stdout.
     ///
     /// # Errors
-    /// Fails if reading fails, the index is malformed, or a path could leave the output directory.
+    /// Fails if reading fails, the index is malformed or too large, or a path could leave the output directory.
     pub fn read(reader: &mut impl Read) -> io::Result<Self> {
         let invalid = |error: &dyn std::fmt::Display| {
             io::Error::new(io::ErrorKind::InvalidData, format!("invalid output archive: {error}"))
@@ -116,12 +118,32 @@ impl OutputIndex {
         reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
         index.files.keys().try_for_each(|path| check_path(path)).map_err(|error| invalid(&error))?;
+        let path_bytes = index.path_bytes();
+        if path_bytes > INDEX_BYTES_MAX {
+            return Err(invalid(&format!(
+                "its files and directories need an index of {path_bytes} bytes, but the limit is {INDEX_BYTES_MAX}; \
+                 pack them with tar"
+            )));
+        }
         if let Exit::Trap(text) | Exit::InvalidOutput(text) = &index.exit
             && (text.len() > EXIT_TEXT_BYTES_MAX || text.contains(char::is_control))
         {
             return Err(invalid(&"the description of the exit is too long or not printable"));
         }
         Ok(index)
+    }
+
+    /// Returns the size of the entries of all files and of the directories that extracting them creates.
+    fn path_bytes(&self) -> usize {
+        let mut previous = "";
+        let mut bytes = 0_usize;
+        for path in self.files.keys() {
+            for name in new_parents(previous, path).chain([path.as_str()]) {
+                bytes = bytes.saturating_add(INDEX_ENTRY_BYTES).saturating_add(name.len());
+            }
+            previous = path.as_str();
+        }
+        bytes
     }
 }
 
@@ -144,6 +166,19 @@ mod tests {
         let mut rest = bytes.as_slice();
         let index = OutputIndex::read(&mut rest).unwrap();
         assert_eq!((index.exit.code(), index.stdout_bytes, rest), (3, 3, b"outerror".as_slice()));
+    }
+
+    #[test]
+    fn index_counts_each_implied_directory_once() {
+        let read = |files: BTreeMap<String, u64>| {
+            let executables = BTreeSet::new();
+            let index = OutputIndex { exit: Exit::Code(0), stdout_bytes: 0, stderr_bytes: 0, files, executables };
+            OutputIndex::read(&mut index.to_bytes().as_slice()).map(drop).map_err(|error| error.kind())
+        };
+        let deep = "a/".repeat(500);
+        assert_eq!(read((0..100).map(|number| (format!("{deep}{number}"), 0)).collect()), Ok(()));
+        let apart = (0..100).map(|number| (format!("{number}/{deep}file"), 0)).collect();
+        assert_eq!(read(apart), Err(io::ErrorKind::InvalidData));
     }
 
     #[test]

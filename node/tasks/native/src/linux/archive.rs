@@ -102,7 +102,7 @@ impl Selection {
                 };
                 match dir.force_entry(Path::new(&child)) {
                     Ok(Entry::File(file)) => self.add(name, &file)?,
-                    Ok(Entry::Directory(_)) => pending.push(path),
+                    Ok(Entry::Directory(_)) => pending.extend(self.add_directory(name).then_some(path)),
                     Err(ConfinedError::Symlink(_)) => self.reject(&path, "is a symbolic link; copy the file instead"),
                     Err(ConfinedError::Special(_)) => self.reject(&path, "is a device, a FIFO or a socket"),
                     Err(error) => return Err(error.into()),
@@ -110,6 +110,17 @@ impl Selection {
             }
         }
         Ok(())
+    }
+
+    /// Counts a directory against the index, as its reader does. Returns whether it fits.
+    fn add_directory(&mut self, name: &str) -> bool {
+        let Some(bytes_left) = self.index_bytes_left.checked_sub(ENTRY_BYTES + name.len()) else {
+            let mib = INDEX_BYTES_MAX >> 20;
+            self.reject(Path::new(""), &format!("has over {mib} MiB of file and directory names; pack them with tar"));
+            return false;
+        };
+        self.index_bytes_left = bytes_left;
+        true
     }
 
     fn add(&mut self, name: &str, file: &File) -> io::Result<()> {

@@ -78,3 +78,12 @@ async fn mount_below_a_file_is_invalid() {
     host.mount(&mut run, "/", "data", b"");
     assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Invalid);
 }
+
+#[tokio::test]
+async fn output_directories_count_against_the_index() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let dir = format!("out{}", format!("/{}", "a".repeat(250)).repeat(4));
+    let script = format!("mkdir -p {dir}; cd {dir}; seq 9000 | xargs mkdir; seq -f %g/f 9000 | xargs touch");
+    let exit = host.run(host.shell(&script)).await.index.exit;
+    assert!(matches!(&exit, Exit::InvalidOutput(text) if text.contains("pack them with tar")), "{exit}");
+}

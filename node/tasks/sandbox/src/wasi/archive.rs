@@ -4,13 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 use mesh30k_types::blob::PATH_BYTES_MAX;
-use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
+use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, INDEX_ENTRY_BYTES, OutputIndex};
 
 use super::node::{Content, Ino};
 use super::state::Wasi;
 
-/// The size of a file's index entry without its path, in bytes.
-const ENTRY_BYTES: usize = 12;
 /// The part of the index that is reserved for everything except files, in bytes.
 const INDEX_HEADER_BYTES: usize = 1_024;
 
@@ -60,7 +58,7 @@ impl Wasi {
         while let Some((prefix, dir)) = dirs.pop() {
             for (name, ino) in self.fs.entries(dir).ok()? {
                 let path = format!("{prefix}{name}");
-                index_bytes += ENTRY_BYTES + path.len();
+                index_bytes += INDEX_ENTRY_BYTES + path.len();
                 if path.len() > PATH_BYTES_MAX || index_bytes > INDEX_BYTES_MAX {
                     return None;
                 }
