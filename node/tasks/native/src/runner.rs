@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
-use mesh30k_types::blob::{Tree, TreeEntry};
+use mesh30k_types::blob::{TREE_BYTES_MAX, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{Capacity, NativeJob};
 use mesh30k_types::output::{Exit, OutputIndex};
@@ -41,6 +41,10 @@ const THREAD_VARIABLES: [&str; 7] = [
 ];
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
+/// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
+const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
+/// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file does in a listing.
+const MERGED_ENTRY_BYTES: usize = 45;
 const FINGERPRINTS_MAX: usize = 1_024;
 const TRIAL_TIMEOUT_MS: u64 = 60_000;
 const TRIAL_MEMORY_BYTES: u64 = 256 << 20;
@@ -453,9 +457,21 @@ fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
 /// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty.
 fn inputs(run: &NativeRun) -> Result<BTreeMap<String, Input>, Failure> {
     let mut entries = BTreeMap::new();
+    let mut bytes = 0;
+    let mut previous = String::new();
     for (mount, tree) in run.job.mounts.iter().zip(&run.mounts) {
         for (path, entry) in [("", TreeEntry::Directory)].into_iter().chain(tree.entries()) {
-            entries.insert(format!("{}/{path}", mount.path).trim_matches('/').to_owned(), entry);
+            let path = format!("{}/{path}", mount.path).trim_matches('/').to_owned();
+            let names = new_parents(&previous, &path).chain([path.as_str()]);
+            bytes += names.map(|name| MERGED_ENTRY_BYTES + name.len()).sum::<usize>();
+            if bytes > MERGED_BYTES_MAX {
+                return Err(Failure::invalid(format!(
+                    "the merged listings of the mounts have at least {bytes} bytes, but the limit is \
+                     {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
+                )));
+            }
+            previous.clone_from(&path);
+            entries.insert(path, entry);
         }
     }
     entries.retain(|path, _| !path.is_empty() && !Path::new(path).starts_with("out"));

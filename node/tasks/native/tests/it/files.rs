@@ -4,7 +4,9 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
 use mesh30k_native::Confinement;
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::failure::FailureCode;
+use mesh30k_types::job::Mount;
 use mesh30k_types::output::Exit;
 
 use crate::host::Host;
@@ -86,4 +88,21 @@ async fn output_directories_count_against_the_index() {
     let script = format!("mkdir -p {dir}; cd {dir}; seq 9000 | xargs mkdir; seq -f %g/f 9000 | xargs touch");
     let exit = host.run(host.shell(&script)).await.index.exit;
     assert!(matches!(&exit, Exit::InvalidOutput(text) if text.contains("pack them with tar")), "{exit}");
+}
+
+#[tokio::test]
+async fn oversized_merged_listing_is_invalid() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let long_mount = (format!("/{}", "a".repeat(250)).repeat(4), 40_000, String::new());
+    let deep_entries = ("/".to_owned(), 200, "/a".repeat(500));
+    for (path, count, suffix) in [long_mount, deep_entries] {
+        let entries = (0..count).map(|number| (format!("{number}{suffix}"), TreeEntry::Directory));
+        let tree = Tree::new(entries.collect()).unwrap();
+        let mut run = host.shell("true");
+        run.job.mounts.push(Mount { path, tree: BlobRef::of(&tree.to_bytes()) });
+        run.mounts.push(tree);
+        let failure = host.runner.run(run).await.unwrap_err();
+        assert_eq!(failure.code, FailureCode::Invalid);
+        assert!(failure.detail.contains("merged listings"), "{}", failure.detail);
+    }
 }
