@@ -3,6 +3,7 @@
 mod calls;
 mod holds;
 mod jobs;
+mod listings;
 mod live_logs;
 mod native;
 mod reservations;
@@ -19,7 +20,6 @@ use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Purpose};
 use mesh30k_native::Logs;
-use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Reserved, Run, SandboxError, StartGate};
@@ -27,7 +27,7 @@ use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
 use mesh30k_tasks_core::reservations::Reservations;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::blob::{TREE_BYTES_MAX, Tree};
+use mesh30k_types::blob::Tree;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
@@ -35,6 +35,8 @@ use mesh30k_types::output::{Exit, LogStream};
 use self::calls::WaitingCalls;
 use self::holds::Holds;
 pub(crate) use self::jobs::{JobTable, ListedJob, NewJob, UnrecordedRun};
+pub(crate) use self::listings::check_task_listings;
+use self::listings::{ListingBudget, ListingPermit, Listings, check_listings};
 use self::live_logs::LiveLogs;
 pub(crate) use self::native::NativeOffer;
 use crate::kill_switch::KillSwitch;
@@ -44,10 +46,6 @@ use crate::wire::{LOG_BYTES_MAX, RunKey};
 
 /// Delay before a check tries again to enter a full sandbox queue.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);
-/// Maximum size of the listings that one requester's runs hold in memory. Further runs wait.
-const REQUESTER_LISTING_BYTES_MAX: u32 = 64 << 20;
-/// A run with smaller listings never waits, because the limit on the number of runs bounds them.
-const SMALL_LISTING_BYTES: u64 = 256 << 10;
 
 /// The scheduling priority of checks, and of this node's own WASI jobs.
 pub(crate) const DEFAULT_PRIORITY: SchedulingPriority = SchedulingPriority {
@@ -104,11 +102,9 @@ pub(crate) struct RunOptions {
 pub(crate) struct Inputs {
     /// The node that requested the work.
     requester: NodeId,
-    /// One tree per mount.
-    trees: Vec<Tree>,
     leases: BTreeMap<Hash, Lease>,
-    /// Counts `trees` against the requester's budget.
-    _listings: Option<Arc<BudgetPermit>>,
+    /// The budget for the listings that the run will read. Only fetched inputs have it.
+    listings: Option<Arc<ListingPermit>>,
 }
 
 /// A finished run.
@@ -137,7 +133,7 @@ pub(crate) struct Executor {
     live: LiveLogs,
     calls: WaitingCalls,
     holds: Holds,
-    listings: PeerBudget,
+    listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
 }
 
@@ -151,7 +147,16 @@ impl Inputs {
     }
 
     fn path(&self, hash: &Hash) -> Result<PathBuf, Failure> {
-        Ok(self.leases.get(hash).ok_or(BlobError::Missing(*hash))?.path().to_owned())
+        Ok(self.lease(hash)?.path().to_owned())
+    }
+
+    fn lease(&self, hash: &Hash) -> Result<&Lease, BlobError> {
+        self.leases.get(hash).ok_or(BlobError::Missing(*hash))
+    }
+
+    /// Waits until the listings fit into `budget`, unless the fetch has already counted them.
+    async fn count_listings(&self, budget: &ListingBudget, mounts: &[Mount]) -> Option<ListingPermit> {
+        if self.listings.is_some() { None } else { budget.acquire(self.requester, mounts).await }
     }
 }
 
@@ -166,45 +171,62 @@ impl Executor {
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),
             holds: Holds::default(),
-            listings: PeerBudget::new(REQUESTER_LISTING_BYTES_MAX),
+            listings: Listings::default(),
             reservations: Mutex::default(),
         }
     }
 
     /// Fetches the work's blobs from the ticket's owner and other holders.
-    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
+    pub(crate) async fn fetch(&self, work: &Work, ticket: &Ticket, is_reserved: bool) -> Result<Inputs, Failure> {
+        let budget = if is_reserved { &self.listings.reserved } else { &self.listings.queued };
+        self.fetch_within(budget, work, ticket).await
+    }
+
+    /// Like [`Self::fetch`], for [`Self::rerun`].
+    pub(crate) async fn fetch_for_check(&self, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
+        self.fetch_within(&self.listings.checks, work, ticket).await
+    }
+
+    async fn fetch_within(&self, budget: &ListingBudget, work: &Work, ticket: &Ticket) -> Result<Inputs, Failure> {
         let blobs = &self.services.blobs;
         let holders = [ticket.owner];
-        let listings = match listing_bytes(work.mounts()) {
-            0..=SMALL_LISTING_BYTES => None,
-            bytes => Some(Arc::new(self.listings.acquire(ticket.owner, bytes).await)),
-        };
+        let listings = budget.acquire(ticket.owner, work.mounts()).await.map(Arc::new);
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
         let trees = try_join_all(work.mounts().iter().map(|mount| blobs.fetch_tree(ticket, mount.tree, &holders)));
         let (_files, _trees) = tokio::try_join!(files, trees)?;
         let inputs = self.stored(work, ticket.owner).await?;
-        Ok(Inputs { _listings: listings, ..inputs })
+        Ok(Inputs { listings, ..inputs })
     }
 
-    /// Returns the work's blobs if the store has all of them from `owner`.
+    /// Returns the work's blobs if the store has all of them from `owner`. Keeps no listing in memory.
     pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, Failure> {
+        let permit = self.listings.reads.acquire(owner, work.mounts()).await;
         let blobs = self.services.blobs.clone();
         let work = work.clone();
         blocking(move || {
-            let mut trees = Vec::new();
+            let _permit = permit;
             let mut leases = Vec::new();
             for blob in work.files() {
                 leases.push(blobs.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?);
             }
             for mount in work.mounts() {
-                let (tree, files) = blobs.tree(owner, &mount.tree)?;
-                trees.push(tree);
-                leases.extend(files);
+                leases.extend(blobs.tree(owner, &mount.tree)?.1);
             }
             let leases = leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect();
-            Ok(Inputs { requester: owner, trees, leases, _listings: None })
+            Ok(Inputs { requester: owner, leases, listings: None })
         })
         .await
+    }
+
+    /// Reads the listing of each mount.
+    async fn trees(&self, mounts: &[Mount], inputs: &Inputs) -> Result<Vec<Tree>, Failure> {
+        let mut trees = Vec::new();
+        for mount in mounts {
+            let blobs = self.services.blobs.clone();
+            let root = inputs.lease(&mount.tree.hash)?.clone();
+            trees.push(blocking(move || blobs.listing(&root)).await?);
+        }
+        Ok(trees)
     }
 
     /// Runs work that [`Self::list_run`] has listed. Dropping the future stops the run.
@@ -226,7 +248,16 @@ impl Executor {
         let held_gate = options.origin.is_held.then(|| options.gate.clone());
         let run = Box::pin(async {
             match work {
-                Work::Job(job) => self.run_job(job, inputs, options.meter, options.origin, options.gate).await,
+                Work::Job(job) => {
+                    // A token's job holds its listings while it is queued. With a reservation, the cores bound them.
+                    let _permit = if options.origin.is_foreign() && options.origin.reservation.is_none() {
+                        inputs.count_listings(&self.listings.queued, &job.mounts).await
+                    } else {
+                        None
+                    };
+                    let trees = self.trees(&job.mounts, inputs).await?;
+                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate).await
+                }
                 Work::Native(job) => self.run_native(job, inputs, &options, logs).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
@@ -271,9 +302,11 @@ impl Executor {
         fuel_max: u64,
         origin: Origin,
     ) -> Result<Option<Finished>, Failure> {
+        let _permit = inputs.count_listings(&self.listings.checks, &job.mounts).await;
+        let trees = self.trees(&job.mounts, inputs).await?;
         loop {
             let meter = FuelMeter::new(fuel_max);
-            let run = Box::pin(self.run_job(job, inputs, meter.clone(), origin, StartGate::default()));
+            let run = Box::pin(self.run_job(job, inputs, trees.clone(), meter.clone(), origin, StartGate::default()));
             tokio::select! {
                 finished = self.kill_switch.unless_denied(job.module.hash, run) => {
                     if !matches!(finished, Err(Failure { code: FailureCode::Busy, .. })) {
@@ -338,6 +371,7 @@ impl Executor {
         &self,
         job: &Job,
         inputs: &Inputs,
+        trees: Vec<Tree>,
         meter: FuelMeter,
         origin: Origin,
         gate: StartGate,
@@ -348,7 +382,7 @@ impl Executor {
             job: job.clone(),
             module: inputs.path(&job.module.hash)?,
             stdin: inputs.path(&job.stdin.hash)?,
-            mounts: inputs.trees.clone(),
+            mounts: trees,
             files: inputs.paths(),
             output: output.path().to_owned(),
             disk: self.disk_guard(),
@@ -377,19 +411,4 @@ impl Executor {
             energy,
         })
     }
-}
-
-fn listing_bytes(mounts: &[Mount]) -> u64 {
-    mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size))
-}
-
-/// Limits the memory that the listings of another node's mounts take.
-fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
-    let listing_bytes = listing_bytes(mounts);
-    if listing_bytes > TREE_BYTES_MAX as u64 {
-        return Err(Failure::declined(format!(
-            "the listings of the mounts have {listing_bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
-        )));
-    }
-    Ok(())
 }

@@ -74,7 +74,7 @@ impl Verifier {
         }
         let run = async {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
-            let inputs = self.executor.fetch(&Work::Job(job.clone()), ticket).await?;
+            let inputs = self.executor.fetch_for_check(&Work::Job(job.clone()), ticket).await?;
             let _turn = self.turn.acquire().await;
             let origin = Origin::foreign(DEFAULT_PRIORITY);
             self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await

@@ -180,6 +180,14 @@ impl Blobs {
         Ok((tree, leases))
     }
 
+    /// Reads a directory's listing, without leasing its files. Blocks.
+    ///
+    /// # Errors
+    /// Fails if `root` is damaged or is not a directory.
+    pub fn listing(&self, root: &Lease) -> Result<Tree, BlobError> {
+        self.store.listing(root)
+    }
+
     /// Returns whether this node holds a complete blob for `owner`. Reads nothing, so the blob may be damaged.
     #[must_use]
     pub fn contains(&self, owner: NodeId, blob: &BlobRef) -> bool {

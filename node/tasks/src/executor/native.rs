@@ -112,6 +112,7 @@ impl Executor {
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
         let claim = Claim { person, priority, needs, is_foreign };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
+        let trees = self.trees(&job.mounts, inputs).await?;
         options.gate.thawed().await;
         options.gate.start()?;
         // The part may need less. If not, its helper reports the full disk.
@@ -121,7 +122,7 @@ impl Executor {
         let run = NativeRun {
             job: job.clone(),
             stdin: inputs.path(&job.stdin.hash)?,
-            mounts: inputs.trees.clone(),
+            mounts: trees,
             files: inputs.paths(),
             environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
             grant: needs,

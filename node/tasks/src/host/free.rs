@@ -316,7 +316,8 @@ impl Host {
         let mut failures = 0;
         loop {
             let ticket = tickets.borrow().clone();
-            let failure = match self.executor.fetch(&free.run.work, &ticket).await {
+            let is_reserved = free.run.terms().reservation.is_some();
+            let failure = match self.executor.fetch(&free.run.work, &ticket, is_reserved).await {
                 Ok(inputs) => return Ok(inputs),
                 Err(failure) => failure,
             };

@@ -316,7 +316,7 @@ impl Host {
     }
 
     async fn perform(&self, run: &Run, request: RunRequest) -> Outcome {
-        let fetch = Box::pin(self.executor.fetch(&run.work, &request.ticket));
+        let fetch = Box::pin(self.executor.fetch(&run.work, &request.ticket, request.reservation.is_some()));
         self.execute(run, request.stdin, request.chain, fetch).await
     }
 

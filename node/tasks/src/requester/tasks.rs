@@ -36,7 +36,7 @@ use super::task::Task;
 use super::token_rights::{advance, authorize, lease_own_inputs};
 use super::uploads::Uploads;
 use crate::attached::TokenId;
-use crate::executor::Executor;
+use crate::executor::{Executor, check_task_listings};
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
 use crate::wire::HostOffer;
@@ -154,9 +154,13 @@ impl Tasks {
             token_name = authorize(&self.context.services, token, &mut spec)?;
             self.check_token(token, &spec)?;
         }
+        let is_owner = token.is_none() && !spec.options.is_delegated;
+        if !is_owner {
+            check_task_listings(spec.program.mounts(), &spec.parts)
+                .map_err(|refusal| TaskError::Invalid(refusal.detail))?;
+        }
         let inline = store_inputs(&self.context, inline_inputs).await?;
         let inputs = lease_own_inputs(&self.context, token, &spec, &inline).await?;
-        let is_owner = token.is_none() && !spec.options.is_delegated;
         let mut submission = prepare(&self.context, spec, is_owner).await?;
         if let Some(token) = token {
             self.check_balance(&submission)?;

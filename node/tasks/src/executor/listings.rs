@@ -1,0 +1,122 @@
+//! Memory budgets for the directory listings of mounts.
+//!
+//! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that exceeds a budget waits.
+
+use std::sync::Arc;
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
+use mesh30k_tasks_core::spec::PartSpec;
+use mesh30k_types::blob::TREE_BYTES_MAX;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::job::Mount;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// Maximum size of one requester's listings in one budget.
+const REQUESTER_BYTES_MAX: u32 = 64 << 20;
+/// Maximum size of all requesters' listings in one budget.
+const TOTAL_BYTES_MAX: usize = 256 << 20;
+/// A run with smaller listings never waits, because the limit on the number of runs bounds them.
+const SMALL_BYTES: u64 = 256 << 10;
+
+/// One budget for each kind of work, so that none waits for another kind that may in turn wait for it.
+#[derive(Default)]
+pub(super) struct Listings {
+    /// Runs that may still have to wait for cores.
+    pub(super) queued: ListingBudget,
+    /// Runs whose reservation holds cores.
+    pub(super) reserved: ListingBudget,
+    /// Checks of receipts, which long jobs must not delay.
+    pub(super) checks: ListingBudget,
+    /// Listings that are read only to lease their files.
+    pub(super) reads: ListingBudget,
+}
+
+/// Limits the listings in memory, for each requester and in total.
+pub(super) struct ListingBudget {
+    requesters: PeerBudget,
+    total: Arc<Semaphore>,
+}
+
+/// A part of a [`ListingBudget`]. Dropping it gives the part back.
+#[derive(Debug)]
+pub(super) struct ListingPermit {
+    _requester: BudgetPermit,
+    _total: Option<OwnedSemaphorePermit>,
+}
+
+impl Default for ListingBudget {
+    fn default() -> Self {
+        Self { requesters: PeerBudget::new(REQUESTER_BYTES_MAX), total: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)) }
+    }
+}
+
+impl ListingBudget {
+    /// Waits until the listings of `mounts` fit. Small ones need no permit.
+    pub(super) async fn acquire(&self, requester: NodeId, mounts: &[Mount]) -> Option<ListingPermit> {
+        let bytes = listing_bytes(mounts).min(u64::from(REQUESTER_BYTES_MAX));
+        if bytes <= SMALL_BYTES {
+            return None;
+        }
+        let share = self.requesters.acquire(requester, bytes).await;
+        // Only a closed semaphore fails, and this one is never closed.
+        let total = Arc::clone(&self.total).acquire_many_owned(bytes as u32).await.ok();
+        Some(ListingPermit { _requester: share, _total: total })
+    }
+}
+
+fn listing_bytes(mounts: &[Mount]) -> u64 {
+    mounts.iter().fold(0, |sum: u64, mount| sum.saturating_add(mount.tree.size))
+}
+
+/// Limits the memory that the listings of another node's or another user's job take.
+pub(super) fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
+    check_bytes(listing_bytes(mounts))
+}
+
+/// Applies [`check_listings`] to each part of a task. `shared` are the mounts of its program.
+pub(crate) fn check_task_listings(shared: &[Mount], parts: &[PartSpec]) -> Result<(), Failure> {
+    let part_bytes = parts.iter().map(|part| listing_bytes(&part.mounts)).max().unwrap_or(0);
+    check_bytes(listing_bytes(shared).saturating_add(part_bytes))
+}
+
+fn check_bytes(bytes: u64) -> Result<(), Failure> {
+    if bytes > TREE_BYTES_MAX as u64 {
+        return Err(Failure::declined(format!(
+            "the listings of the mounts have {bytes} bytes, but the limit is {TREE_BYTES_MAX}; mount fewer files"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+    use mesh30k_types::blob::BlobRef;
+
+    use super::*;
+
+    fn mounts(size: u64) -> Vec<Mount> {
+        vec![Mount { path: "/".to_owned(), tree: BlobRef { size, ..BlobRef::of(b"") } }]
+    }
+
+    #[test]
+    fn many_requesters_share_one_total() {
+        let budget = ListingBudget::default();
+        let acquire = |peer, size| budget.acquire(NodeId(peer), &mounts(size)).now_or_never();
+        let mut held: Vec<_> = (0..16).map(|peer| acquire(peer, 16 << 20).unwrap()).collect();
+        assert!(acquire(16, 1 << 20).is_none());
+        assert!(acquire(16, SMALL_BYTES).is_some());
+        held.truncate(15);
+        assert!(acquire(16, 16 << 20).is_some());
+    }
+
+    #[test]
+    fn shared_and_own_listings_of_a_part_count_together() {
+        let part =
+            |size| PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: mounts(size) };
+        let shared = mounts(15 << 20);
+        assert!(check_task_listings(&shared, &[part(1 << 20), part(1 << 20)]).is_ok());
+        assert!(check_task_listings(&shared, &[part(0), part(2 << 20)]).is_err());
+    }
+}
