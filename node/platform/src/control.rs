@@ -14,6 +14,7 @@ macro_rules! on_linux {
         Err(crate::unsupported($feature))
     }};
 }
+pub(crate) use on_linux;
 
 /// Makes the kernel kill the child when the thread that spawned it exits.
 ///

@@ -13,12 +13,14 @@
 //! | [`hardware`] | batteries, accelerators and cgroup limits |
 //! | [`identity`] | the identifiers that tell machines and containers apart |
 //! | [`mounts`] | whether a path is on a network file system |
+//! | [`disk`] | syncing a whole file system |
 //! | [`sockets`] | the TCP sockets, with their users |
 //!
 //! Only Linux is implemented. The sandbox confines its workers with code of its own.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod control;
+pub mod disk;
 pub mod hardware;
 pub mod identity;
 pub mod launch;

@@ -138,7 +138,7 @@ impl Blobs {
         self.store.sync(std::slice::from_ref(lease))
     }
 
-    /// Like [`Self::sync`], but faster than one call for each blob.
+    /// Like [`Self::sync`], but faster than one call for each blob. A blob that is on disk already costs no sync.
     ///
     /// # Errors
     /// Fails if the disk does.

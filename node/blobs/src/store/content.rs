@@ -1,6 +1,6 @@
 //! Writing, verifying and reading the content of stored blobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mesh30k_ledger::types::NodeId;
+use mesh30k_platform::disk::sync_file_system;
 use mesh30k_types::blob::BlobRef;
 
 use super::Store;
@@ -17,6 +18,10 @@ use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
 use super::partial::Partial;
 use crate::blocking::{in_place, locked};
 use crate::error::BlobError;
+
+/// The most blobs that are synced one by one. Syncing the file system is faster for more, but also waits for the writes
+/// of other programs.
+const SEPARATE_SYNCS_MAX: usize = 256;
 
 impl Store {
     pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
@@ -91,11 +96,23 @@ impl Store {
         result.ok()
     }
 
-    /// Makes blobs durable.
+    /// Makes blobs durable. Skips those that have not changed since their last sync.
     pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
-        let folders: BTreeSet<&Path> = leases.iter().flat_map(|lease| lease.path().parent()).collect();
-        let paths = leases.iter().map(Lease::path).chain(folders).chain([self.dir.as_path()]);
-        Ok(paths.into_iter().try_for_each(|path| File::open(path)?.sync_all())?)
+        let unsynced = unsynced(leases)?;
+        if unsynced.is_empty() {
+            return Ok(());
+        }
+        // If the file system cannot be synced, the separate syncs tell whether these blobs are affected.
+        if unsynced.len() <= SEPARATE_SYNCS_MAX || sync_file_system(&self.dir).is_err() {
+            let folders: BTreeSet<&Path> = unsynced.keys().copied().filter_map(Path::parent).collect();
+            for path in unsynced.keys().copied().chain(folders).chain([self.dir.as_path()]) {
+                File::open(path)?.sync_all()?;
+            }
+        }
+        for (lease, before) in unsynced.into_values() {
+            *locked(&lease.stored.synced) = Some(before);
+        }
+        Ok(())
     }
 
     /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not been verified yet.
@@ -162,4 +179,40 @@ impl Store {
 
 fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
     verified.is_some() && stamp(lease.path()).ok() == *verified
+}
+
+/// Returns the blobs that may not be on disk yet, each once and with its current stamp.
+fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
+    let mut found = BTreeMap::new();
+    for lease in leases {
+        let current = stamp(lease.path())?;
+        if *locked(&lease.stored.synced) != Some(current) {
+            found.insert(lease.path(), (lease, current));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_runtime::telemetry::Metrics;
+
+    use super::*;
+    use crate::store::Capacity;
+
+    #[test]
+    fn blob_is_synced_again_only_after_a_change() {
+        for count in [1, SEPARATE_SYNCS_MAX + 1] {
+            let dir = tempfile::tempdir().unwrap();
+            let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+            let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+            let put = |number: usize| store.put(NodeId(1), &number.to_le_bytes()).unwrap();
+            let leases: Vec<Lease> = (0..count).chain([0]).map(put).collect();
+            assert_eq!(unsynced(&leases).unwrap().len(), count);
+            store.sync(&leases).unwrap();
+            assert!(unsynced(&leases).unwrap().is_empty());
+            fs::write(leases[0].path(), "edited").unwrap();
+            assert_eq!(unsynced(&leases).unwrap().len(), 1);
+        }
+    }
 }

@@ -39,6 +39,8 @@ pub(super) struct Stored {
     pub(super) damages: AtomicU32,
     /// The stamp at the last verification by this process. The lock is held to hash, replace or delete the content.
     pub(super) verified: Mutex<Option<Stamp>>,
+    /// The stamp at the last sync by this process.
+    pub(super) synced: Mutex<Option<Stamp>>,
     pub(super) partial: Mutex<Weak<Partial>>,
     download: tokio::sync::Mutex<Option<(u64, BlobError)>>,
 }
@@ -52,6 +54,7 @@ impl Stored {
             is_complete: is_complete.into(),
             damages: AtomicU32::default(),
             verified: Mutex::default(),
+            synced: Mutex::default(),
             partial: Mutex::default(),
             download: tokio::sync::Mutex::default(),
         }
