@@ -214,6 +214,17 @@ pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<V
     blocking(move || lease_inputs_now(&blobs, me, module, files, trees)).await
 }
 
+/// Returns the inputs of a task once they are on disk, so that a power loss cannot destroy an accepted task.
+pub(super) async fn sync_inputs(context: &Context, inputs: Vec<Lease>) -> Result<Vec<Lease>, TaskError> {
+    let blobs = context.services.blobs.clone();
+    let synced = blocking(move || blobs.sync_all(&inputs).map(|()| inputs)).await;
+    synced.map_err(|error| {
+        TaskError::Unavailable(format!(
+            "cannot store the task's inputs: {error}; check the node's disk with `mesh30k doctor`, and try again"
+        ))
+    })
+}
+
 /// Leases the inputs that are still stored after a restart. A lost one does not leave the others unprotected.
 pub(super) async fn lease_remaining_inputs(context: &Context, spec: &TaskSpec) -> Vec<Lease> {
     let blobs = context.services.blobs.clone();

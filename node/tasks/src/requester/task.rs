@@ -23,6 +23,7 @@ use super::proof::Proof;
 use super::queue_state::QueueState;
 use super::resume::is_cached;
 use super::stored_task::{QUIET_MS, StoredTask};
+use super::submission::sync_inputs;
 use super::token_rights::{check_retry, lease_own_inputs};
 use crate::attached::TokenId;
 use crate::services::blocking;
@@ -234,6 +235,7 @@ impl Task {
             ));
         }
         let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission.spec, &[]).await?;
+        let inputs = sync_inputs(&self.0.context, inputs).await?;
         let admission = self.0.context.backlog.admit(&task.submission, inputs)?;
         let _turn = task.funding.lock().await;
         let status = self.status();
@@ -253,7 +255,12 @@ impl Task {
         task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed });
         task.set_queue_state(QueueState::Starting);
         self.enqueue(admission).await;
-        Ok(self.status())
+        let status = self.status();
+        task.sync().await.map(|()| status).map_err(|error| {
+            TaskError::Unavailable(format!(
+                "the retry has started, but a restart may undo it: {error}; check the node's disk with `mesh30k doctor`"
+            ))
+        })
     }
 
     /// Stores the secrets of a retry.

@@ -31,7 +31,7 @@ use super::resume::{protect_blobs, resume, start_backlog};
 use super::retention::{RetainedTasks, keep_inputs_for_retry};
 use super::secret_file::SecretFile;
 use super::stored_task::StoredTask;
-use super::submission::{AgentSearch, find_agents, prepare, store_inputs};
+use super::submission::{AgentSearch, find_agents, prepare, store_inputs, sync_inputs};
 use super::task::Task;
 use super::token_rights::{advance, authorize, lease_own_inputs};
 use super::uploads::Uploads;
@@ -167,6 +167,7 @@ impl Tasks {
             submission.token = Some((token, advance(&self.context.services, &submission.spec)));
             submission.token_name = token_name;
         }
+        let inputs = sync_inputs(&self.context, inputs).await?;
         // Other submissions may have been admitted since the first check.
         let _admission = match token {
             Some(token) if self.has_program_limit(token, &submission.spec) => {

@@ -2,6 +2,7 @@
 
 mod clocks;
 mod damage;
+mod durability;
 mod everyday;
 mod failover;
 mod invitations;
