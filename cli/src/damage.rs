@@ -159,8 +159,13 @@ fn check_inventory(dir: &Path) -> io::Result<()> {
         if name.starts_with(RUNS_DIR) {
             if_present(mesh30k_files::replace(&dir.join(name).with_file_name(OUTDATED_MARKER), &[], Access::Owner))?;
         } else {
+            let file = dir.join(&name);
+            let is_task = name.starts_with("tasks") && name.extension().is_some_and(|it| it == "journal");
+            if is_task && found_bytes > 0 {
+                mesh30k_files::replace(&file.with_extension(OUTDATED_MARKER), &[], Access::Owner)?;
+            }
             // Otherwise each start would report the loss again.
-            HighWaterMark::beside(&dir.join(name)).remove();
+            HighWaterMark::beside(&file).remove();
         }
     }
     if_present(fs::remove_file(path)).map(drop)
@@ -198,6 +203,7 @@ mod tests {
                 check_inventory(dir.path()).unwrap();
                 assert_eq!(fs::remove_file(dir.path().join(losses::FILE)).is_ok(), is_reported);
             }
+            assert_eq!(journal.with_extension(OUTDATED_MARKER).exists(), folder == "tasks");
         }
     }
 

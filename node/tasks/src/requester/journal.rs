@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader, Unsynced};
+use mesh30k_files::journal::{Damage, Format, Journal, JournalError, OUTDATED_MARKER, Position, Reader, Unsynced};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::PartSpec;
@@ -38,6 +38,8 @@ pub(super) struct TaskJournal(Mutex<Writer>);
 struct Writer {
     journal: Journal<Record>,
     mark: Arc<HighWaterMark>,
+    /// The file `ID.outdated`, if the check before a start has found the journal truncated.
+    outdated_marker: Option<PathBuf>,
     /// The events that have happened but could not be written. They precede every later one, because replaying a journal
     /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
     backlog: VecDeque<Record>,
@@ -96,7 +98,7 @@ impl TaskJournal {
                 submission.spec.parts.extend(parts);
             }
         }
-        Ok((Self::new(journal, mark), submission))
+        Ok((Self::new(journal, mark, None), submission))
     }
 
     /// Reads a journal, and folds its events into the state that `start` returns.
@@ -106,6 +108,8 @@ impl TaskJournal {
         apply: impl Fn(&mut S, Entry),
     ) -> Result<(Self, Submission, S), JournalError> {
         let mark = HighWaterMark::beside(&path);
+        let marker = path.with_extension(OUTDATED_MARKER);
+        let outdated_marker = marker.try_exists().unwrap_or(true).then_some(marker);
         let mut reader = Reader::open(path, FORMAT, Position::default())?;
         let mut submission = next_submission(&mut reader)?;
         let mut next = reader.next_record()?;
@@ -119,7 +123,7 @@ impl TaskJournal {
             apply(&mut state, *entry);
             next = reader.next_record()?;
         }
-        Ok((Self::new(reader.into_journal()?, mark), submission, state))
+        Ok((Self::new(reader.into_journal()?, mark, outdated_marker), submission, state))
     }
 
     /// Reads only the first record, which may be intact in a damaged journal.
@@ -145,16 +149,23 @@ impl TaskJournal {
         written.sync()
     }
 
+    /// Returns whether the journal has ever lost records that were on disk.
+    pub(super) fn has_lost_records(&self) -> bool {
+        self.lock().outdated_marker.is_some()
+    }
+
     pub(super) fn remove(&self) {
         let writer = self.lock();
         writer.mark.remove();
         if let Err(error) = writer.journal.delete() {
             tracing::warn!(%error, "cannot remove a task's journal");
+        } else if let Some(Err(error)) = writer.outdated_marker.as_ref().map(std::fs::remove_file) {
+            tracing::warn!(%error, "cannot remove the marker of a truncated journal");
         }
     }
 
-    fn new(journal: Journal<Record>, mark: HighWaterMark) -> Self {
-        Self(Mutex::new(Writer { journal, mark: Arc::new(mark), backlog: VecDeque::new() }))
+    fn new(journal: Journal<Record>, mark: HighWaterMark, outdated_marker: Option<PathBuf>) -> Self {
+        Self(Mutex::new(Writer { journal, mark: Arc::new(mark), outdated_marker, backlog: VecDeque::new() }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Writer> {
@@ -176,6 +187,7 @@ mod tests {
 
     use super::*;
     use crate::requester::DamagedTask;
+    use crate::requester::stored_task::StoredTask;
 
     fn submission() -> Submission {
         let program = Program::Agent(AgentQuery::default());
@@ -285,6 +297,23 @@ mod tests {
         let late = journal.append(TimeMs(1), &fee(2)).unwrap();
         journal.remove();
         late.sync().unwrap();
+        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn part_of_a_truncated_at_most_once_task_may_have_started() {
+        let dir = tempfile::tempdir().unwrap();
+        let stdin = mesh30k_types::blob::BlobRef::of(b"pay");
+        let mut submission = submission();
+        submission.spec.options.at_most_once = true;
+        submission.spec.parts = vec![PartSpec { name: "a".to_owned(), stdin, args: Vec::new(), mounts: Vec::new() }];
+        TaskJournal::create(dir.path(), submission).unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let read = || StoredTask::read(path.clone()).unwrap();
+        assert!(read().sent().is_empty());
+        std::fs::write(path.with_extension(OUTDATED_MARKER), "").unwrap();
+        assert!(read().sent().contains(&0));
+        read().journal.remove();
         assert_eq!(dir.path().read_dir().unwrap().count(), 0);
     }
 }

@@ -59,14 +59,19 @@ impl StoredTask {
     pub(super) fn read(path: PathBuf) -> Result<Self, JournalError> {
         let dir = path.with_file_name("");
         let start = |submission: &Submission| (TaskRecord::new(submission), BTreeSet::new());
-        let (journal, submission, (record, sent)) = TaskJournal::replay(path, start, |(record, sent), (at, event)| {
-            match &event {
-                Event::Sending { part } => _ = sent.insert(*part),
-                Event::NotStarted { part, .. } => _ = sent.remove(part),
-                _ => {}
-            }
-            record.apply(at, event);
-        })?;
+        let (journal, submission, (record, mut sent)) =
+            TaskJournal::replay(path, start, |(record, sent), (at, event)| {
+                match &event {
+                    Event::Sending { part } => _ = sent.insert(*part),
+                    Event::NotStarted { part, .. } => _ = sent.remove(part),
+                    _ => {}
+                }
+                record.apply(at, event);
+            })?;
+        // The lost records may have been the only evidence that a part was sent.
+        if submission.spec.options.at_most_once && journal.has_lost_records() {
+            sent.extend((0..=u32::MAX).take(submission.spec.parts.len()));
+        }
         Ok(Self::new(&dir, journal, submission, record, sent))
     }
 
