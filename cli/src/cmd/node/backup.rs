@@ -8,6 +8,7 @@ mod contents;
 mod grants;
 mod restoring;
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::ffi::OsStrExt as _;
@@ -27,7 +28,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use self::archive::{ArchiveWriter, Manifest, STORE_ID_FILE};
-use self::contents::Selection;
+use self::contents::{Selection, unadopted_checkpoints};
 pub(super) use self::restoring::restore;
 use super::{keys_of, layers};
 use crate::diagnosis::facts::client;
@@ -84,9 +85,14 @@ fn add_node(
     archive.add_file(Path::new(GENESIS_FILE), &config.network.genesis)?;
     // Files refer to the ledger and to blobs, so copy those later.
     let replacements = spare::replacements(dir).with_context(|| format!("checking the files in {}", dir.display()))?;
-    let selection = Selection { dir, is_private, replacements };
+    let unadopted = unadopted_checkpoints(dir, identity).unwrap_or_else(|error| {
+        note(format_args!("Warning: the backup may omit the state of agents that were restored recently: {error:#}."));
+        BTreeSet::new()
+    });
+    let selection = Selection { dir, is_private, replacements, unadopted };
     selection.add_tree(archive, Path::new(""))?;
     selection.add_replacements(archive)?;
+    selection.add_unadopted(archive)?;
     // The data directory may be on a full or read-only disk.
     let taken = take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
     let (_scratch, image) = match taken {

@@ -65,3 +65,26 @@ fn task_and_retry_are_acknowledged_after_their_inputs_are_synced() {
     ana.shell.run_ok(&format!("task retry --failed --detach {}", task.trim()));
     assert_eq!(syncs(&ana, b"first"), 2);
 }
+
+#[test]
+fn backup_has_the_checkpoints_that_a_restored_node_has_yet_to_adopt() {
+    let mut ana = Member::init("ana");
+    ana.shell.run_ok("agent attach numbers --save --no-trial -- seq 5");
+    ana.shell.run_ok("run numbers --text x");
+    ana.node.take().unwrap().interrupt();
+    // Arrange the files as a restore does, and add the replica of another node's agent.
+    let dir = ana.dir();
+    let held = dir.join("checkpoints/held");
+    let agent = dir.join("checkpoints/own").read_dir().unwrap().next().unwrap().unwrap();
+    let checkpoint = fs::read(agent.path()).unwrap();
+    fs::create_dir_all(&held).unwrap();
+    fs::rename(agent.path(), held.join(agent.file_name())).unwrap();
+    fs::remove_file(dir.join(format!("spare.d/checkpoints+own+{}", agent.file_name().to_str().unwrap()))).unwrap();
+    fs::write(held.join("999999"), "foreign").unwrap();
+
+    ana.shell.run_ok("node backup --out ana.backup");
+    fs::rename(ana.shell.home().join("data"), ana.shell.home().join("lost")).unwrap();
+    ana.shell.run_ok("node restore ana.backup --only-member");
+    assert_eq!(fs::read(held.join(agent.file_name())).unwrap(), checkpoint);
+    assert!(!held.join("999999").exists());
+}

@@ -1,6 +1,6 @@
 //! Selects the files of a backup. A file is included unless a rule leaves it out, so no new feature is forgotten.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use mesh30k_config::datadir::{CONFIG_FILE, GENESIS_FILE};
 use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
-use mesh30k_keys::identity::VALIDATOR_KEY_FILE;
+use mesh30k_keys::identity::{NodeIdentity, VALIDATOR_KEY_FILE};
 use mesh30k_runtime::losses;
 use mesh30k_tasks::HighWaterMark;
-use mesh30k_tasks::checkpoints::{OWN_CHECKPOINT_DIR, REPLICA_DIR};
+use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
 
 use super::archive::ArchiveWriter;
 use crate::output::note;
@@ -50,6 +50,17 @@ pub(super) struct Selection<'a> {
     pub(super) is_private: bool,
     /// The intact content of the damaged files, by relative path.
     pub(super) replacements: BTreeMap<PathBuf, Vec<u8>>,
+    /// The result of [`unadopted_checkpoints`].
+    pub(super) unadopted: BTreeSet<PathBuf>,
+}
+
+/// Returns the file names of the node's own checkpoints that exist only as replicas, as they do after a restore until
+/// the node has caught up. Only those replicas can be decrypted with its key.
+pub(super) fn unadopted_checkpoints(dir: &Path, identity: &NodeIdentity) -> Result<BTreeSet<PathBuf>> {
+    let open = |folder: &str| Checkpoints::open(dir.join(folder), identity.checkpoint_key());
+    let own = open(OWN_CHECKPOINT_DIR)?;
+    let agents = open(REPLICA_DIR)?.rows().into_iter().map(|row| row.agent);
+    Ok(agents.filter(|agent| own.content(*agent).is_none()).map(|agent| PathBuf::from(agent.to_string())).collect())
 }
 
 impl Selection<'_> {
@@ -65,6 +76,8 @@ impl Selection<'_> {
             let found = if name.components().count() <= 2 { path.metadata() } else { path.symlink_metadata() };
             match if_present(found).with_context(listing)? {
                 _ if self.replacements.contains_key(&name) => {}
+                // A backup has each name once, even if the node adopts a checkpoint meanwhile.
+                _ if name.strip_prefix(OWN_CHECKPOINT_DIR).is_ok_and(|agent| self.unadopted.contains(agent)) => {}
                 Some(found) if found.is_file() => archive.add_file(&stored_as, &path)?,
                 // Each node has its own directory of blobs, and the caller adds the one of this node.
                 Some(found) if found.is_dir() && folder == Path::new("blobs") => {}
@@ -87,6 +100,17 @@ impl Selection<'_> {
             let mut file = archive.begin_file(&stored_as, false)?;
             file.write_all(content)?;
             file.flush()?;
+        }
+        Ok(())
+    }
+
+    /// Adds the node's own checkpoints from among the replicas, which [`Self::add_tree`] skips.
+    pub(super) fn add_unadopted(&self, archive: &mut ArchiveWriter<impl Write>) -> Result<()> {
+        for agent in &self.unadopted {
+            if !self.replacements.contains_key(&Path::new(OWN_CHECKPOINT_DIR).join(agent)) {
+                let name = Path::new(REPLICA_DIR).join(agent);
+                archive.add_file(&name, &self.dir.join(&name))?;
+            }
         }
         Ok(())
     }
@@ -117,7 +141,8 @@ mod tests {
     #[test]
     fn backup_has_user_data_but_no_voting_history() {
         let stored = |is_private, name: &str| {
-            Selection { dir: Path::new(""), is_private, replacements: BTreeMap::new() }.stored_as(Path::new(name))
+            Selection { dir: Path::new(""), is_private, replacements: BTreeMap::new(), unadopted: BTreeSet::new() }
+                .stored_as(Path::new(name))
         };
         for name in ["attached/tokens.json", "conversations/a", "plans/runs/a/journal", "plans/folders/a/b.log"] {
             assert_eq!(stored(false, name), Some(PathBuf::from(name)));
