@@ -79,6 +79,33 @@ pub struct Retention {
     admitted: Size,
 }
 
+/// The times at which to measure the age of tasks.
+///
+/// A task that ends while the clock is slow seems old once the clock is corrected. But no task is older than one that
+/// was submitted before it.
+#[derive(Clone, Copy, Debug)]
+pub struct ExpiryClock {
+    now: TimeMs,
+    /// The lowest sequence number among the submissions of the last week.
+    first_recent: Option<u64>,
+}
+
+impl ExpiryClock {
+    /// Takes the submissions of all tasks. `now` is the wall-clock time.
+    #[must_use]
+    pub fn new<'a>(submissions: impl Iterator<Item = &'a Submission>, now: TimeMs) -> Self {
+        // A time from a fast clock would otherwise protect all later tasks until it has passed.
+        let recent = submissions.filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
+        Self { now, first_recent: recent.map(|submission| submission.sequence).min() }
+    }
+
+    /// Returns the current time, or one at which nothing is old if the task is known to be recent.
+    #[must_use]
+    pub fn time_for(&self, submission: &Submission) -> TimeMs {
+        if self.first_recent.is_some_and(|first| first <= submission.sequence) { TimeMs(0) } else { self.now }
+    }
+}
+
 /// Returns whether a task must be kept. `now` is the wall-clock time.
 #[must_use]
 pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
@@ -226,6 +253,22 @@ mod tests {
             let failed = Retained::of(&submission(), ONE, &record, TimeMs(now_ms));
             let tasks = (1..10_000).map(|ended_ms| task(ended_ms, false)).chain([failed]).collect();
             assert_eq!(Retention::default().sweep(tasks, ONE, TimeMs(0)).contains(&failed.id), is_forgotten);
+        }
+    }
+
+    #[test]
+    fn task_from_a_slow_clock_is_as_recent_as_its_predecessor() {
+        let submitted_ms = 10 * RECENT_MS;
+        let earlier = Submission { sequence: 1, at: TimeMs(submitted_ms), ..submission() };
+        let slow = Submission { sequence: 2, at: TimeMs(1), ..submission() };
+        let old = Submission { sequence: 0, at: TimeMs(1), ..submission() };
+        let mut record = TaskRecord::new(&slow);
+        record.apply(TimeMs(2), Event::Ended { state: TaskState::Failed, failure: None });
+        let last_ms = submitted_ms + RECENT_MS;
+        for (now_ms, is_protected) in [(submitted_ms - 1, false), (last_ms, true), (last_ms + 1, false)] {
+            let clock = ExpiryClock::new([&old, &earlier, &slow].into_iter(), TimeMs(now_ms));
+            assert_eq!(is_recent_failure(&record, clock.time_for(&slow)), is_protected);
+            assert!(!is_recent_failure(&record, clock.time_for(&old)));
         }
     }
 

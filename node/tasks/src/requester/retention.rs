@@ -7,7 +7,7 @@ use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::retention::{RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
+use mesh30k_tasks_core::retention::{ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
 
 use super::error::TaskError;
 use super::stored_task::StoredTask;
@@ -36,9 +36,11 @@ impl RetainedTasks {
         let mut retention = self.retention.lock().await;
         if retention.is_sweep_due(token, size, monotonic()) {
             let tasks: Vec<_> = self.lock().values().cloned().collect();
-            let at = expiry_time();
-            let retained = blocking(move || tasks.iter().map(|task| expire(&task.0.task, at)).collect()).await;
-            let forgotten = retention.sweep(retained, size, monotonic());
+            let retained = blocking(move || {
+                let clock = ExpiryClock::new(tasks.iter().map(Task::submission), expiry_time());
+                tasks.iter().map(|task| expire(&task.0.task, clock.time_for(task.submission()))).collect()
+            });
+            let forgotten = retention.sweep(retained.await, size, monotonic());
             // Each deletion waits for the disk, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
@@ -61,7 +63,9 @@ impl RetainedTasks {
 pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<Item = &'a StoredTask>) {
     let mut files = Vec::new();
     let mut directories = Vec::new();
-    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), expiry_time())) {
+    let tasks: Vec<&StoredTask> = tasks.into_iter().collect();
+    let clock = ExpiryClock::new(tasks.iter().map(|task| &task.submission), expiry_time());
+    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission))) {
         let (module, inputs, trees) = inputs_of(&task.submission.spec);
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
