@@ -108,10 +108,15 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     };
     cleo.resume();
     cleo.wait_ready();
+    let flood = "mesh30k run builtin:toolbox --host cleo --max-output 250MiB --text '' -- flood";
+    exits(&ana, MESH_FAILED, flood, &["disk is too full"]);
+    let failed = ok(&cleo, "seq 100000 | mesh30k run builtin:toolbox --local --detach -- exit 3");
+    exits(&cleo, 3, &format!("mesh30k task wait {failed}"), &[]);
     ok(&cleo, "mesh30k node drain");
     let own = ok(&cleo, "mesh30k run builtin:toolbox --local --text kept --detach -- cat");
     disk.fill();
     cleo.prints("status --json", "read-only");
+    ana.wait_members("cleo is no spare", |members| members[0].must_stay && members[1].must_stay);
     ok(&cleo, "mesh30k node resume");
     let id = ok(&ana, "mesh30k run ../toolbox.wasm --host cleo --text 0 --detach -- cat");
     ana.prints(&format!("task show {id}"), "read-only");
@@ -123,6 +128,8 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     cleo.wait_ready();
     assert_eq!(ok(&cleo, &format!("mesh30k task wait {own}")), "kept");
     ok(&ana, &format!("mesh30k task wait {id}"));
+    // The piped input has survived, so the program runs again.
+    exits(&cleo, 3, &format!("mesh30k task retry --failed {failed}"), &[]);
 }
 
 fn broken_member_gets_few_tasks(lab: &Lab) {
