@@ -40,8 +40,9 @@ impl Source {
             None => "this machine has joined no network yet, and this build has no built-in network".to_owned(),
         };
         let names: String = known().map(|(name, _)| format!("{name}, ")).collect();
+        let restore = if word.is_none() { ". After a lost disk, run `mesh30k node restore BACKUP` first" } else { "" };
         Err(UsageError(format!(
-            "{wrong}; specify {names}the file or URL that the network's operators publish, or a whole invitation token (mesh30k_...)"
+            "{wrong}; specify {names}the file or URL that the network's operators publish, or a whole invitation token (mesh30k_...){restore}"
         )))
     }
 

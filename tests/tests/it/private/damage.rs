@@ -200,6 +200,30 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
 }
 
 #[test]
+#[ignore = "checks timings: make soak"]
+fn mesh_outlives_the_founders_disk_and_takes_the_founder_back() {
+    let [mut ana, ben, cleo] = three_members();
+    ana.shell.run_ok("node backup --out ana.backup");
+    ana.node = None;
+    fs::remove_dir_all(ana.dir()).unwrap();
+    let lost = Stopwatch::start();
+    let lost_at = cleo.api().status().unwrap().final_height;
+    ben.run_remote_task("without");
+    ben.wait_members("the ledger records the task", |members| members[2].usage.hosted.parts == 1);
+    assert!(ben.api().status().unwrap().final_height > lost_at);
+    eprintln!("the others were working {:.1?} after the loss", lost.elapsed());
+
+    let refused = ana.shell.run(&["join"]);
+    assert!(unwrapped(&refused.stderr).contains("mesh30k node restore"), "{refused:?}");
+    ana.shell.run_ok("node restore ana.backup");
+    ana.resume();
+    wait_until_voting(&ana);
+    ana.prints("invite", "mesh30k_");
+    eprintln!("the founder was back {:.1?} after the loss", lost.elapsed());
+    assert!(lost.elapsed() < Duration::from_secs(60));
+}
+
+#[test]
 fn only_member_rebuilds_its_database_and_states_the_loss() {
     let mut ana = Member::init("ana");
     ana.shell.run_ok("agent attach numbers --save --no-trial -- seq 50000");
