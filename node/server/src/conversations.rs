@@ -73,9 +73,9 @@ async fn transcript(
     State(state): State<ApiState>,
     caller: Caller,
     Segment(name): Name,
-) -> Answer<Vec<TranscriptEntry>> {
+) -> Result<UseApi<Response, Json<Vec<TranscriptEntry>>>, ApiError> {
     let Chat { store, token, .. } = chat(&state, caller)?;
-    Ok(Json(store.transcript(token, name).await?))
+    Ok(Json(store.transcript(token, name).await?).into_response().into())
 }
 
 async fn delete(State(state): State<ApiState>, caller: Caller, Segment(name): Name) -> Answer<Accepted> {

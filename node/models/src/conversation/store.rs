@@ -12,6 +12,7 @@ use mesh30k_runtime::{clock, supervise};
 use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_types::agent_name::AgentName;
+use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
 use super::error::ConversationError;
@@ -23,6 +24,9 @@ const CONVERSATIONS_PER_TOKEN_MAX: usize = 64;
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
+/// Maximum number of transcripts that are read at once. One counts against its caller only once it is a response.
+const READS_MAX: usize = 4;
+static READS: Semaphore = Semaphore::const_new(READS_MAX);
 const EXTENSION: &str = "journal";
 const FORMAT: Format = Format { name: "conversation", version: 2 };
 
@@ -55,6 +59,7 @@ struct Slot {
     state: Mutex<Arc<Conversation>>,
     /// `None` once the conversation is deleted. Only blocking threads lock it.
     transcript: Mutex<Option<Transcript>>,
+    path: PathBuf,
     mark: HighWaterMark,
     turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Semaphore,
@@ -99,7 +104,7 @@ impl ConversationStore {
         self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
     }
 
-    /// Returns the full transcript, oldest entry first.
+    /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred times its size.
     ///
     /// # Errors
     /// Fails if the caller has no such conversation, or its file cannot be read.
@@ -107,9 +112,11 @@ impl ConversationStore {
         &self,
         token: Option<TokenId>,
         name: AgentName,
-    ) -> Result<Vec<TranscriptEntry>, ConversationError> {
+    ) -> Result<Vec<Box<RawValue>>, ConversationError> {
         let slot = self.with_slots(move |slots| find(slots, token, name)).await?;
-        blocking(move || Ok(lock(&slot.transcript).as_ref().ok_or_else(|| not_found(name))?.read()?)).await
+        let permit = READS.acquire().await.map_err(io::Error::other)?;
+        let (entries, _permit) = blocking(move || Ok((slot.read(name)?, permit))).await?;
+        Ok(entries)
     }
 
     /// Deletes a conversation and its transcript, after its current turn.
@@ -171,11 +178,34 @@ impl Slot {
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
         let mark = HighWaterMark::beside(path);
-        Arc::new(Self { state, transcript, mark, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
+        Arc::new(Self {
+            state,
+            transcript,
+            path: path.to_owned(),
+            mark,
+            turn: Arc::default(),
+            waiting: Semaphore::new(WAITING_MAX),
+        })
     }
 
     fn state(&self) -> Arc<Conversation> {
         Arc::clone(&lock(&self.state))
+    }
+
+    /// Reads the transcript's entries without parsing them. Blocks.
+    fn read(&self, name: AgentName) -> Result<Vec<Box<RawValue>>, ConversationError> {
+        let transcript = lock(&self.transcript);
+        let written_bytes = transcript.as_ref().ok_or_else(|| not_found(name))?.bytes();
+        let mut reader = Reader::<Box<RawValue>>::open(self.path.clone(), FORMAT, Position::default())?;
+        let mut entries = Vec::new();
+        while let Some(entry) = reader.next_record()? {
+            entries.push(entry);
+        }
+        let missing = reader.damaged(Damage::Missing);
+        if reader.into_journal()?.bytes() < written_bytes {
+            return Err(missing.into());
+        }
+        Ok(entries)
     }
 }
 
@@ -429,5 +459,19 @@ mod tests {
         assert_eq!(HighWaterMark::read(&mark).unwrap(), Some(path.metadata().unwrap().len()));
         store.delete(None, row.name).await.unwrap();
         assert!(!mark.exists());
+    }
+
+    #[tokio::test]
+    async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ConversationStore::new(folder.path().into());
+        let locked = start(&store, None, "a").await.unwrap();
+        let name = locked.state().name;
+        let created = fs::read(&locked.slot.path).unwrap();
+        locked.record(Change::Delivered).await.unwrap();
+        let entries = store.transcript(None, name).await.unwrap();
+        assert_eq!(serde_json::from_str::<TranscriptEntry>(entries[1].get()).unwrap().change, Change::Delivered);
+        fs::write(&locked.slot.path, created).unwrap();
+        assert!(matches!(store.transcript(None, name).await, Err(ConversationError::Transcript(_))));
     }
 }
