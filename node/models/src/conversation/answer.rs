@@ -63,7 +63,7 @@ impl MemberTurn<'_> {
     ) -> Result<(), OpenAiError> {
         let attempt = format!("{} {}", state.turns, state.failures(self.index));
         let id = Hash::derive("mesh30k conversation task v1", &[self.key(state).as_bytes(), attempt.as_bytes()]);
-        let input = state.asked.iter().map(|message| text_of(&message.value)).collect::<Vec<_>>().join("\n");
+        let input = state.asked.iter().map(|message| text_of(&message.value())).collect::<Vec<_>>().join("\n");
         let reply = (self.chat.agents)(AgentCall { id, name, host, input, token: self.chat.token }).await?;
         let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
         let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use mesh30k_tasks_core::json::parse_untrusted;
+use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
 /// Tokens that a chat template adds to each message.
@@ -12,47 +14,57 @@ const MEDIA_TOKENS: u32 = 1_000;
 /// A message in the OpenAI chat format. Clones share the content.
 #[derive(Clone, Debug)]
 pub(super) struct Message {
-    pub(super) value: Arc<Value>,
+    /// It is kept as text, because a parsed value can take a hundred times its size.
+    pub(super) json: Arc<RawValue>,
+    role: Arc<str>,
+    has_tool_calls: bool,
     /// The estimate before calibration.
     pub(super) tokens: u32,
-    pub(super) bytes: usize,
 }
 
 impl Message {
-    pub(super) fn new(value: Value) -> Self {
-        let tokens = estimate_json(&value).saturating_add(MESSAGE_TOKENS);
-        let bytes = value.to_string().len();
-        Self { value: Arc::new(value), tokens, bytes }
+    pub(super) fn new(value: &Value) -> Self {
+        let tokens = estimate_json(value).saturating_add(MESSAGE_TOKENS);
+        let json: Box<RawValue> = to_raw_value(value).unwrap_or_default();
+        let role = Arc::from(value["role"].as_str().unwrap_or_default());
+        let has_tool_calls = value["tool_calls"].as_array().is_some_and(|calls| !calls.is_empty());
+        Self { json: Arc::from(json), role, has_tool_calls, tokens }
+    }
+
+    /// Parses the message. It was parsed before, so this succeeds.
+    pub(super) fn value(&self) -> Value {
+        parse_untrusted(self.json.get().as_bytes()).unwrap_or_default()
     }
 
     pub(super) fn of(role: &str, text: &str) -> Self {
-        Self::new(json!({ "role": role, "content": text }))
+        Self::new(&json!({ "role": role, "content": text }))
     }
 
     /// Returns an answer as later prompts contain it: without its reasoning.
     pub(super) fn of_answer(answer: &Value) -> Self {
         let content = answer["content"].as_str().unwrap_or_default();
         match answer.get("tool_calls") {
-            Some(calls) => Self::new(json!({ "role": "assistant", "content": content, "tool_calls": calls })),
+            Some(calls) => Self::new(&json!({ "role": "assistant", "content": content, "tool_calls": calls })),
             None => Self::of("assistant", content),
         }
     }
 
     pub(super) fn is_from(&self, role: &str) -> bool {
-        self.value["role"] == role
+        &*self.role == role
     }
 
-    pub(super) fn has_tool_calls(&self) -> bool {
-        self.value["tool_calls"].as_array().is_some_and(|calls| !calls.is_empty())
+    pub(super) const fn has_tool_calls(&self) -> bool {
+        self.has_tool_calls
     }
 
     /// Returns the message as one paragraph of a script, including its tool calls.
     pub(super) fn to_line(&self) -> String {
-        let calls = self.value["tool_calls"].as_array().into_iter().flatten().map(|call| &call["function"]);
+        let message = self.value();
+        let calls = message["tool_calls"].as_array().into_iter().flatten().map(|call| &call["function"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let calls: String =
             calls.map(|call| format!(" [calls {} {}]", text(&call["name"]), text(&call["arguments"]))).collect();
-        format!("{}: {}{calls}\n", text(&self.value["role"]), text_of(&self.value))
+        format!("{}: {}{calls}\n", self.role, text_of(&message))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Fits a member's context into its budget.
 
-use serde_json::Value;
+use serde_json::value::RawValue;
 
 use super::budget::Budget;
 use super::error::ConversationError;
@@ -40,7 +40,7 @@ impl Prompt<'_> {
         // Servers refuse a call without a result, which would block the conversation.
         let latest = self.latest().zip(self.latest().skip(1).map(Some).chain([None])).map(|(message, next)| {
             let is_abandoned = message.has_tool_calls() && next.is_some_and(|next| !next.is_from("tool"));
-            if is_abandoned { Message::of("assistant", &text_of(&message.value)) } else { message.clone() }
+            if is_abandoned { Message::of("assistant", &text_of(&message.value())) } else { message.clone() }
         });
         system.into_iter().chain(opening).chain(latest).collect()
     }
@@ -188,7 +188,7 @@ impl Prompt<'_> {
     }
 
     fn cost(&self, message: &Message) -> u32 {
-        let by_bytes = message.bytes as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
+        let by_bytes = message.json.get().len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
         self.tokens(message.tokens).max(u32::try_from(by_bytes).unwrap_or(u32::MAX))
     }
 
@@ -217,8 +217,8 @@ struct Cut {
 }
 
 /// Returns the `messages` field of a request.
-pub(super) fn to_json(messages: &[Message]) -> Value {
-    messages.iter().map(|message| Value::clone(&message.value)).collect()
+pub(super) fn to_json(messages: &[Message]) -> Vec<&RawValue> {
+    messages.iter().map(|message| &*message.json).collect()
 }
 
 fn join(paragraphs: &[&str]) -> String {

@@ -199,3 +199,13 @@ fn agent_stays_on_its_node_until_it_is_moved() {
     let handed_to_models = state.after(&[state.move_change(models(2)).unwrap()]);
     assert!(handed_to_models.members.iter().all(|member| member.messages.len() == 2));
 }
+
+#[test]
+fn context_keeps_messages_as_text() {
+    let message = json!({ "role": "user", "content": "a", "padding": vec![json!({ "": {} }); 1_000] });
+    let state = start(models(1)).after(&[Change::Asked { messages: vec![message.clone()] }]);
+    let text = message.to_string();
+    assert_eq!(state.asked[0].json.get(), text);
+    assert_eq!(state.asked[0].to_line(), "user: a\n");
+    assert_eq!(state.begin_turn(vec![message]).unwrap(), []);
+}
