@@ -16,7 +16,7 @@ use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
-use mesh30k_api::json::count_values;
+use mesh30k_api::json::{count_values, parsed_bytes};
 use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -27,10 +27,9 @@ use super::shares::{CALLER_CHARGED_BYTES_MAX, Share};
 
 /// Maximum duration of a long poll.
 const WAIT_MS_MAX: u64 = 60_000;
-/// The estimated memory of a parsed JSON value, apart from its text.
+/// The estimated memory of a JSON value in a struct, apart from its text. The limit leaves 41 values for each of a
+/// task's 100,000 parts.
 const VALUE_BYTES: usize = 64;
-/// It leaves 41 values for each of a task's 100,000 parts.
-const VALUES_MAX: usize = CALLER_CHARGED_BYTES_MAX / VALUE_BYTES;
 
 /// A JSON request body of at most `BYTES_MAX` bytes. Requiring the JSON content type prevents CSRF, because browsers send
 /// that type cross-origin only after a CORS preflight.
@@ -85,20 +84,25 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
         let values = count_values(&bytes).map_err(invalid)?;
         if let Some((share, reserved)) = share.zip(reserved) {
             share.keep(reserved, bytes.len());
-            charge_values(&share, values)?;
+            // Larger bodies are parsed only into structs, whose objects are much smaller than those of a `Value`.
+            let is_typed = BYTES_MAX > BODY_BYTES_MAX;
+            let parsed_bytes =
+                if is_typed { values.saturating_mul(VALUE_BYTES) } else { parsed_bytes(&bytes).map_err(invalid)? };
+            charge_values(&share, values, parsed_bytes)?;
         }
         serde_json::from_slice(&bytes).map(Self).map_err(invalid)
     }
 }
 
 /// Charges the memory that parsing this many JSON values will take.
-fn charge_values(share: &Share, values: usize) -> Result<(), ApiError> {
-    if values > VALUES_MAX {
+fn charge_values(share: &Share, values: usize, parsed_bytes: usize) -> Result<(), ApiError> {
+    if parsed_bytes > CALLER_CHARGED_BYTES_MAX {
         return Err(ApiError::too_large(format!(
-            "the request body has {values} JSON values, but the limit is {VALUES_MAX}; split the request"
+            "the request body's {values} JSON values need about {parsed_bytes} bytes of memory, but the limit is \
+             {CALLER_CHARGED_BYTES_MAX}; split the request"
         )));
     }
-    share.charge(values * VALUE_BYTES)
+    share.charge(parsed_bytes)
 }
 
 fn is_json(headers: &HeaderMap) -> bool {
@@ -202,10 +206,20 @@ mod tests {
     #[tokio::test]
     async fn body_of_tiny_values_is_refused_before_it_is_parsed() {
         let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
-        let json = format!("[{}0]", "0,".repeat(VALUES_MAX));
+        let json = format!("[{}0]", "0,".repeat(CALLER_CHARGED_BYTES_MAX / VALUE_BYTES));
         let request = Request::post("/").header("content-type", "application/json").extension(share);
         let request = request.body(axum::body::Body::from(json)).unwrap();
         let parsed = Body::<Vec<u8>, { 64 << 20 }>::from_request(request, &()).await;
+        assert_eq!(parsed.err().unwrap().0.status, 413);
+    }
+
+    #[tokio::test]
+    async fn body_of_tiny_objects_is_refused_before_it_is_parsed() {
+        let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
+        let json = format!("[{}0]", r#"{"":0},"#.repeat(500_000));
+        let request = Request::post("/").header("content-type", "application/json").extension(share);
+        let request = request.body(axum::body::Body::from(json)).unwrap();
+        let parsed = Body::<serde::de::IgnoredAny>::from_request(request, &()).await;
         assert_eq!(parsed.err().unwrap().0.status, 413);
     }
 }

@@ -32,6 +32,14 @@ pub fn count_values(json: &[u8]) -> Result<usize> {
     measure(json).map(|size| size.values)
 }
 
+/// Returns the estimated memory of `json` as a `serde_json::Value`, in bytes, without any text.
+///
+/// # Errors
+/// As for [`count_values`].
+pub fn parsed_bytes(json: &[u8]) -> Result<usize> {
+    measure(json).map(|size| size.parsed_bytes)
+}
+
 /// Parses JSON from a peer, a caller or a model.
 ///
 /// # Errors
