@@ -21,7 +21,6 @@ use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::job::Job;
 use mesh30k_types::native::{Environment, EnvironmentKind};
 use tokio::sync::Semaphore;
 
@@ -266,9 +265,9 @@ impl TaskHandle {
         Ok(self.tasks.context().outlook(&self.quotes().await?.quotes)?)
     }
 
-    /// Returns the cached result of a job, with the run that produced it. Its output may have been evicted.
+    /// Returns the cached result for a job's hash, with the run that produced it. Its output may have been evicted.
     #[must_use]
-    pub fn cached(&self, job: &Job) -> Option<PartResult> {
+    pub fn cached(&self, job: &Hash) -> Option<PartResult> {
         self.tasks.context().cached(job)
     }
 

@@ -10,7 +10,6 @@ use mesh30k_tasks::NewTask;
 use mesh30k_tasks_core::spec::{Prefer, Program, TaskOptions, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::failure::Failure;
-use mesh30k_types::job::Job;
 
 use super::market::Part;
 use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose};
@@ -38,8 +37,8 @@ pub(super) struct Sampler {
 #[derive(Default)]
 struct Entry {
     input_bytes: u64,
-    /// `None` if an argument is unknown or invalid.
-    job: Option<(Hash, Job)>,
+    /// The job's hash, or `None` if an argument is unknown or invalid. The jobs themselves could take gigabytes.
+    job: Option<Hash>,
     /// The output and the fuel, if the job has run. The output of a failed job is unknown.
     result: Option<(Value, u64)>,
 }
@@ -52,7 +51,7 @@ impl Simulator<'_> {
         let mut seen = BTreeSet::new();
         let mut runnable = Vec::new();
         for (position, entry) in entries.iter().enumerate() {
-            runnable.extend(entry.job.as_ref().filter(|(hash, _)| seen.insert(*hash)).map(|_| position));
+            runnable.extend(entry.job.filter(|hash| seen.insert(*hash)).map(|_| position));
         }
         // Cached calls may be chosen too, so a second simulation runs nothing and gives the same estimate.
         let sizes: Vec<_> = runnable.iter().map(|position| entries[*position].input_bytes).collect();
@@ -76,7 +75,7 @@ impl Simulator<'_> {
                 Ok((TaskSpec { program: Program::Wasm(program), parts, .. }, leases)) => {
                     self.leases.extend(leases);
                     for (position, job) in positions.into_iter().zip(parts.iter().map(|part| program.job(part))) {
-                        entries[position].job = Some((job.hash(), job));
+                        entries[position].job = Some(job.hash());
                     }
                 }
                 Ok(_) => {}
@@ -93,7 +92,7 @@ impl Simulator<'_> {
     fn recall(&mut self, index: usize, calls: &[Call], entries: &mut [Entry]) {
         for (call, entry) in calls.iter().zip(entries).filter(|(_, entry)| entry.result.is_none()) {
             let cached = entry.job.as_ref().filter(|_| !self.is_over());
-            let cached = cached.and_then(|(_, job)| self.services.tasks.cached(job));
+            let cached = cached.and_then(|job| self.services.tasks.cached(job));
             let Some(PartResult { output, run: Some(run), .. }) = cached else { continue };
             let Ok(archive) = self.services.lease(output) else { continue };
             self.market.measure(run.fuel, run.wall_us);
@@ -186,7 +185,7 @@ impl Simulator<'_> {
             let hash_of = |name| Some(call.arguments.get(name)?.content()?.hash);
             // Of the calls that get a sample's output as their input, one does so in the run too.
             let has_real_input = has_exact_rest && hash_of("stdin").is_some_and(|hash| real_outputs.contains(&hash));
-            let is_real = is_exact || has_real_input && job.is_some_and(|(hash, _)| credited.insert(hash));
+            let is_real = is_exact || has_real_input && job.is_some_and(|hash| credited.insert(hash));
             let is_free = is_real && result.is_some() && step.constant("cache") != Some(&Value::Bool(false));
             let (value, fuel) = match result {
                 Some((output, fuel)) => {

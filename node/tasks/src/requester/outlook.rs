@@ -6,11 +6,10 @@ use mesh30k_api::tasks::QuoteRow;
 use mesh30k_ledger::features::pricing::ChargeTerms;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{NodeId, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
 use mesh30k_tasks_core::spec::Verify;
 use mesh30k_tasks_core::status::PartResult;
-use mesh30k_types::job::Job;
 
 use super::context::Context;
 use super::submission::JOB_RATE_FACTOR;
@@ -76,8 +75,8 @@ impl Context {
         })
     }
 
-    pub(crate) fn cached(&self, job: &Job) -> Option<PartResult> {
+    pub(crate) fn cached(&self, job: &Hash) -> Option<PartResult> {
         let verify = if self.services.is_private() { Verify::Never } else { Verify::Sampled };
-        self.memory.original(&job.hash(), verify)
+        self.memory.original(job, verify)
     }
 }
