@@ -162,8 +162,9 @@ pub(super) async fn authorize(
 ) -> Result<Response, ApiError> {
     let scope = auth.check(&request)?;
     let Some(share) = auth.share(&request, scope)? else { return Ok(next.run(request).await) };
+    let is_mcp = request.uri().path() == "/mcp";
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
-    if request.uri().path() == "/mcp" {
+    if is_mcp {
         let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
         let message_bytes = request.body().size_hint().upper().map_or(bytes_max, |bytes| bytes.min(bytes_max));
         let held_bytes = message_bytes * MCP_COPIES;
@@ -180,6 +181,7 @@ pub(super) async fn authorize(
     if response.body().size_hint().exact().is_some() {
         return guard_buffer(response, share).await;
     }
+    let response = if is_mcp { response.map(|body| charge_stream(body, Arc::clone(&share))) } else { response };
     let revoked = auth.revoked(headers, scope).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
@@ -213,6 +215,14 @@ async fn guard_buffer(response: Response, share: Arc<Share>) -> Result<Response,
     share.charge(bytes.len())?;
     let guarded = Bytes::from_owner(GuardedBuffer { bytes, _share: share });
     Ok(Response::from_parts(parts, Body::from(guarded)))
+}
+
+/// Charges each chunk to `share`. An MCP stream ends with a whole result, which stays in memory until the client reads it.
+fn charge_stream(body: Body, share: Arc<Share>) -> Body {
+    Body::from_stream(body.into_data_stream().and_then(move |chunk: Bytes| {
+        let charged = share.charge(chunk.len()).map_err(|error| axum::Error::new(error.0.detail));
+        std::future::ready(charged.map(|()| chunk))
+    }))
 }
 
 /// Holds `share` while `body` is sent. A revocation aborts the response, so that it does not look complete.
@@ -420,5 +430,14 @@ mod tests {
         respond(1).await.unwrap();
         drop(queued);
         respond(0).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn streamed_mcp_results_count_against_their_token() {
+        let share = Shares::default().admit(Some(Hash::ZERO), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+        let content = Bytes::from(vec![0_u8; 200 << 20]);
+        let respond = || charge_stream(Body::from(content.clone()), Arc::clone(&share)).into_data_stream();
+        assert!(respond().try_next().await.is_ok());
+        assert!(respond().try_next().await.is_err());
     }
 }
