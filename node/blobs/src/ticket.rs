@@ -1,5 +1,6 @@
 //! Tickets: signed capabilities to read blobs.
 
+use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -21,6 +22,8 @@ pub(crate) const ANY_NODE: NodeId = NodeId(0);
 const SKEW_MS: u64 = 60_000;
 /// Number of tickets whose signature check is cached. A download sends its ticket with every request.
 const CHECKED_MAX: usize = 256;
+/// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own copy of the ticket.
+const BLOBS_MAX: u32 = 32;
 
 /// An owner's permission for one node to read some of its blobs from any node that holds them.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
@@ -30,6 +33,7 @@ pub struct Ticket {
     /// The node that may read.
     pub grantee: NodeId,
     /// The hash of a directory also covers its files.
+    #[borsh(deserialize_with = "read_blobs")]
     pub blobs: Vec<Hash>,
     pub expires: TimeMs,
     signature: Signature,
@@ -50,6 +54,16 @@ impl Ticket {
     pub(crate) const fn is_expired(&self, now_ms: u64) -> bool {
         now_ms > self.expires.0.saturating_add(SKEW_MS)
     }
+}
+
+/// Decodes the hashes like a `Vec`, but refuses more than [`BLOBS_MAX`].
+fn read_blobs<R: io::Read>(reader: &mut R) -> io::Result<Vec<Hash>> {
+    let count = u32::deserialize_reader(reader)?;
+    if count > BLOBS_MAX {
+        let reason = format!("the ticket names {count} blobs, but the limit is {BLOBS_MAX}; use a directory");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    (0..count).map(|_| Hash::deserialize_reader(reader)).collect()
 }
 
 /// Returns the entry of [`Ticket::blobs`] that covers one file and nothing else. A file from a third party could

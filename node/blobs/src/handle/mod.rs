@@ -200,7 +200,7 @@ impl Blobs {
         self.store.missing_bytes(owner, blobs)
     }
 
-    /// Signs a ticket that lets `grantee` read up to 1,024 of this node's own blobs, from any node that holds them.
+    /// Signs a ticket that lets `grantee` read up to 32 of this node's own blobs, from any node that holds them.
     #[must_use]
     pub fn ticket(&self, grantee: NodeId, files: &[BlobRef], directories: &[BlobRef], valid: Duration) -> Ticket {
         let blobs: Vec<Hash> =

@@ -142,3 +142,13 @@ async fn unknown_request_type_is_unsupported_and_no_strike() {
         assert_eq!(answer, Err(mesh30k_p2p::RequestError::Refused { reason: mesh30k_p2p::UNSUPPORTED.to_owned() }));
     }
 }
+
+#[tokio::test]
+async fn ticket_with_far_more_blobs_than_a_job_needs_does_not_decode() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let ticket = |count: usize| owner.blobs.ticket(id(2), &vec![BlobRef::of(b"file"); count], &[], TIMEOUT);
+    let largest_job = ticket(mesh30k_types::job::MOUNTS_MAX + 2);
+    assert_eq!(borsh::from_slice::<Ticket>(&encode(&largest_job)).unwrap(), largest_job);
+    assert!(borsh::from_slice::<Ticket>(&encode(&ticket(1_000))).is_err());
+}
