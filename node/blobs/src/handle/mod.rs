@@ -29,7 +29,6 @@ use crate::server::{DeliveryNode, Server};
 use crate::store::{Capacity, Lease, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
 use crate::transfer::Transfer;
-use crate::wire::Claim;
 
 /// The value of [`BlobParts::stall_timeout`] in a node.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -219,7 +218,7 @@ impl Blobs {
     pub async fn fetch(&self, ticket: &Ticket, blob: BlobRef, holders: &[NodeId]) -> Result<Lease, BlobError> {
         self.check_ticket(ticket, &blob)?;
         let holders = self.with_replicas(ticket, &blob, holders);
-        self.transfer.fetch(Claim { ticket: ticket.clone(), tree: None, blob }, &holders).await
+        self.transfer.fetch(ticket, None, blob, &holders).await
     }
 
     /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of the listing.

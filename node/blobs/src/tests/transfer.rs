@@ -4,6 +4,7 @@ use futures::future::{join_all, try_join_all};
 
 use super::*;
 use crate::store::{Capacity, Store};
+use crate::transfer::DOWNLOADS_MAX;
 
 /// Returns a responder that serves `bytes` to any node, but denies ranges that end after `limit_bytes`.
 fn holder(mesh: &Mesh, bytes: &[u8], limit_bytes: u64) -> impl FnMut(Request) -> Option<Response> + use<> {
@@ -149,4 +150,25 @@ async fn download_evicts_only_for_the_bytes_that_arrive() {
     assert_eq!(count_cached(), 2);
     assert_eq!(host.blobs.store.used_bytes(), crate::quota_bytes(8 * MIB as u64));
     assert_eq!(std::fs::read_dir(host.dir.join("1")).unwrap().count(), 2, "one blob and its outboard");
+}
+
+#[tokio::test]
+async fn silent_owner_holds_a_bounded_number_of_files_and_delays_no_other_owner() {
+    let mut mesh = Mesh::new();
+    let silent = mesh.start(1).await;
+    let host = mesh.start(2).await;
+    let other = mesh.start(3).await;
+    mesh.fake(1, |_| None).await;
+    let blobs = (0..DOWNLOADS_MAX + 16).map(|number| BlobRef::of(&number.to_le_bytes()));
+    let fetches = join_all(blobs.map(|blob| host.fetch(&silent, blob)));
+    let started = || std::fs::read_dir(host.dir.join(silent.id.to_string())).map_or(0, Iterator::count);
+    let check = async {
+        eventually(|| started() >= DOWNLOADS_MAX as usize).await;
+        host.fetch(&other, other.put(b"other")).await.unwrap();
+        assert_eq!(started(), DOWNLOADS_MAX as usize);
+    };
+    tokio::select! {
+        _ = fetches => panic!("the downloads have ended"),
+        () = check => {}
+    }
 }

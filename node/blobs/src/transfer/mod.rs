@@ -17,6 +17,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::Control;
+use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
@@ -36,6 +37,8 @@ use crate::wire::{Claim, Request, Response};
 const IN_FLIGHT_BYTES_MAX: usize = 12 << 20;
 /// Maximum number of threads that write downloads.
 const WRITERS_MAX: usize = 4;
+/// Maximum number of concurrent downloads of one owner's blobs. Each holds up to two open files and polls a timer.
+pub(crate) const DOWNLOADS_MAX: u32 = 256;
 
 /// The downloading side of the blob lane.
 pub(crate) struct Transfer {
@@ -46,13 +49,15 @@ pub(crate) struct Transfer {
     links: Mutex<BTreeMap<NodeId, Weak<Link>>>,
     memory: Arc<Semaphore>,
     writers: Semaphore,
+    downloads: PeerBudget,
 }
 
 impl Transfer {
     pub(crate) fn new(store: Arc<Store>, control: Control, roster: SharedRoster, stall_timeout: Duration) -> Self {
         let memory = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let writers = Semaphore::new(WRITERS_MAX);
-        Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers }
+        let downloads = PeerBudget::new(DOWNLOADS_MAX);
+        Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers, downloads }
     }
 
     /// Sends one request.
@@ -62,12 +67,15 @@ impl Transfer {
         borsh::from_slice(&body).map_err(AskError::Malformed)
     }
 
-    /// Returns a lease on the claimed blob, and downloads the blob first if necessary.
-    ///
-    /// Only one caller downloads a blob at a time. The others wait and share its result, or take over if it is cancelled.
-    pub(crate) async fn fetch(&self, claim: Claim, holders: &[NodeId]) -> Result<Lease, BlobError> {
-        let owner = claim.ticket.owner;
-        let blob = claim.blob;
+    /// Returns a lease on a blob, and downloads it first if necessary. `tree` is as in [`Claim`].
+    pub(crate) async fn fetch(
+        &self,
+        ticket: &Ticket,
+        tree: Option<BlobRef>,
+        blob: BlobRef,
+        holders: &[NodeId],
+    ) -> Result<Lease, BlobError> {
+        let owner = ticket.owner;
         let called_us = clock::monotonic_us();
         if self.store.peek(owner, &blob).is_some_and(|lease| lease.is_complete()) {
             let store = Arc::clone(&self.store);
@@ -81,6 +89,15 @@ impl Transfer {
         if blob.size == 0 || holders.iter().chain([&owner]).all(|node| *node == self.store.me) {
             return Err(BlobError::Missing(blob.hash));
         }
+        let _place = self.downloads.acquire(owner, 1).await;
+        // The box keeps the callers small while they wait for a place.
+        Box::pin(self.download_once(Claim { ticket: ticket.clone(), tree, blob }, holders, called_us)).await
+    }
+
+    /// Only one caller downloads a blob at a time. The others wait and share its result, or take over if it is cancelled.
+    async fn download_once(&self, claim: Claim, holders: &[NodeId], called_us: u64) -> Result<Lease, BlobError> {
+        let owner = claim.ticket.owner;
+        let blob = claim.blob;
         let lease = self.on_disk(move |store| store.admit_download(owner, blob)).await?;
         let mut last_failure = lease.download().lock().await;
         if lease.is_complete() {
@@ -125,8 +142,7 @@ impl Transfer {
             Ok((leases, missing))
         })
         .await?;
-        let fetches =
-            stream::iter(missing).map(|blob| self.fetch(Claim { ticket: ticket.clone(), tree, blob }, holders));
+        let fetches = stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders));
         leases.extend(fetches.buffer_unordered(window::REQUESTS_MAX).try_collect::<Vec<_>>().await?);
         Ok(leases)
     }
@@ -144,7 +160,7 @@ impl Transfer {
             if bytes <= limit_bytes { Ok(()) } else { Err(BlobError::Full { bytes, limit_bytes }) }
         };
         fits(&BTreeSet::new())?;
-        let root = self.fetch(Claim { ticket: ticket.clone(), tree: None, blob }, holders).await?;
+        let root = self.fetch(ticket, None, blob, holders).await?;
         if !ticket.covers_files_of(&blob.hash) {
             return Ok(vec![root]);
         }
