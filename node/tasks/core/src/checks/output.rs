@@ -122,8 +122,8 @@ impl Output {
 
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
-        let lines = payload.separate_lines(event);
-        if lines.is_empty() || payload.ending() == Some(Ending::Failed) {
+        let mut lines = payload.separate_lines(event).peekable();
+        if lines.peek().is_none() || payload.ending() == Some(Ending::Failed) {
             self.standard.read_data(&event.data, &payload);
             self.lenient.iter_mut().for_each(|lenient| lenient.read_data(&event.data, &payload));
         }

@@ -103,7 +103,7 @@ impl Meter {
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
         self.read(&payload);
-        payload.separate_lines(event).iter().for_each(|(_, line)| self.read(line));
+        payload.separate_lines(event).for_each(|(_, line)| self.read(&line));
     }
 
     /// Reads one event or one whole answer.

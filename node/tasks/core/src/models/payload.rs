@@ -77,11 +77,11 @@ impl Payload {
 
     /// Returns each data line of this payload's `event` with its own payload, if there are several and they are not one
     /// JSON value. A standard client ignores such an event, but a lenient client takes each line as an event.
-    pub(crate) fn separate_lines<'a>(&self, event: &'a Event) -> Vec<(&'a str, Self)> {
-        if !self.json.is_null() || !event.data.contains('\n') {
-            return Vec::new();
-        }
-        event.data.lines().map(|line| (line, Self::parse(line.as_bytes()))).collect()
+    ///
+    /// The lines are parsed one at a time, because the memory limit of [`parse_untrusted`] applies to each of them.
+    pub(crate) fn separate_lines<'a>(&self, event: &'a Event) -> impl Iterator<Item = (&'a str, Self)> + use<'a> {
+        let data = if self.json.is_null() && event.data.contains('\n') { event.data.as_str() } else { "" };
+        data.lines().map(|line| (line, Self::parse(line.as_bytes())))
     }
 
     #[must_use]
@@ -169,4 +169,18 @@ pub(crate) fn text<'a>(object: &'a Value, name: &str) -> &'a str {
 /// Iterates over a field that is an array.
 pub(crate) fn items<'a>(object: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> + use<'a> {
     field(object, name).as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_of_an_event_are_not_parsed_in_advance() {
+        let event = Event { name: None, data: "[1]\n".repeat(1_000) };
+        let mut lines = Payload::of_event(&event).separate_lines(&event);
+        assert_eq!(lines.size_hint().0, 0, "a collected list would know its length");
+        assert!(lines.next().is_some_and(|(line, payload)| line == "[1]" && payload.json().is_array()));
+        assert_eq!(lines.count(), 999);
+    }
 }
