@@ -1,6 +1,7 @@
 //! Delivers a task's results. Files are saved as their parts end. Stdout and stderr follow in the order of the parts.
 //!
 //! The node protects each result from eviction until it is acknowledged here, so a full disk loses nothing.
+//! Files are synced first, so neither does a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read};
@@ -289,6 +290,9 @@ impl Delivery {
         }
         let mut parts = std::mem::take(&mut self.unacknowledged);
         parts.retain(|part| self.dir.as_ref().is_none_or(|dir| !dir.is_unsaved(*part)));
+        if let Some(Err(error)) = self.dir.as_mut().map(OutputDir::sync) {
+            return Err(error);
+        }
         let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
         delivered.and(acknowledged.map_err(Into::into))
     }

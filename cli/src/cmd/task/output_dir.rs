@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,15 +26,19 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_ledger::types::{TimeMs, is_unprintable};
+use mesh30k_platform::disk::sync_file_system;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
 
 use super::provenance::{ExistingFile, write_result};
 
-/// [`OutputDir::save`] checks hidden names. Syncing thousands of files would be slow, and they can be fetched again.
+/// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`] syncs batches.
 const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes them for results.
 const FAILED_DIR: &str = ".failed";
+/// The most files that are synced one by one. Syncing the file system is faster for more, but also waits for the writes
+/// of other programs.
+const SEPARATE_SYNCS_MAX: usize = 256;
 
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
@@ -74,6 +78,8 @@ pub(super) struct OutputDir {
     skipped: BTreeMap<Skip, Skipped>,
     /// The parts with a file whose content is only on the node.
     unsaved_parts: BTreeSet<u32>,
+    /// The paths that were saved or moved since the last sync.
+    unsynced: BTreeSet<String>,
     /// Each path that a successful part wrote. While the file is there, the value is its place in case of a collision.
     claims: BTreeMap<String, Option<String>>,
     /// The paths of the files that are in a part's own directory.
@@ -163,6 +169,7 @@ impl OutputDir {
             task_created: UNIX_EPOCH + Duration::from_millis(task_created.0),
             skipped: BTreeMap::new(),
             unsaved_parts: BTreeSet::new(),
+            unsynced: BTreeSet::new(),
             claims: BTreeMap::new(),
             separated: BTreeSet::new(),
             collision: None,
@@ -187,8 +194,9 @@ impl OutputDir {
             return Ok(fill(&mut io::sink())?);
         }
         let target = self.place(origin, path)?;
-        let modified = || -> io::Result<SystemTime> { self.root.file(target.as_ref())?.metadata()?.modified() };
-        if origin.is_repeated && !self.consent.overwrite && modified().is_ok_and(|at| at >= self.task_created) {
+        if origin.is_repeated && !self.consent.overwrite && self.has_recent_content(&target).unwrap_or(false) {
+            // The earlier delivery may have ended before its sync.
+            self.unsynced.insert(target);
             return Ok(fill(&mut io::sink())?);
         }
         let mut skip = None;
@@ -202,11 +210,25 @@ impl OutputDir {
             Ok(skip.is_none())
         });
         written.with_context(|| format!("cannot write {}", self.path.join(&target).display()))?;
+        self.unsynced.insert(target.clone());
         if let Some(skip) = skip {
             self.record(origin, &target, skip);
             // A later collision must not move the user's file.
             self.claims.entry(target).and_modify(|own| *own = None);
         }
+        Ok(())
+    }
+
+    /// Waits until the saved files and their names are on disk. Only then may the node evict its own copies.
+    pub(super) fn sync(&mut self) -> Result<()> {
+        if self.unsynced.len() <= SEPARATE_SYNCS_MAX || sync_file_system(&self.path).is_err() {
+            let names: BTreeSet<&Path> = self.unsynced.iter().flat_map(|path| Path::new(path).ancestors()).collect();
+            for name in names.into_iter().rev() {
+                let path = self.path.join(name);
+                sync_path(&path).with_context(|| format!("cannot sync {} to disk", path.display()))?;
+            }
+        }
+        self.unsynced.clear();
         Ok(())
     }
 
@@ -287,6 +309,7 @@ impl OutputDir {
             let to = self.reserve(to)?;
             let moved = self.relocate(origin, &from, &to);
             moved.with_context(|| format!("cannot move {from} to {to} in {}", self.path.display()))?;
+            self.unsynced.insert(to);
         }
         self.collision.get_or_insert_with(|| {
             let example = self.path.join(&own);
@@ -311,6 +334,12 @@ impl OutputDir {
         };
         let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found) && self.root.file(to.as_ref()).is_ok();
         if is_moved { Ok(()) } else { Ok(moved?) }
+    }
+
+    /// Returns whether the file at `path` is newer than the task, and is not empty as it can be after a power loss.
+    fn has_recent_content(&self, path: &str) -> io::Result<bool> {
+        let metadata = self.root.file(Path::new(path))?.metadata()?;
+        Ok(metadata.len() > 0 && metadata.modified()? >= self.task_created)
     }
 
     /// Returns the file at `path`, if there is one that a result must not replace.
@@ -363,6 +392,14 @@ impl OutputDir {
         let above = prefix.match_indices('/').map(|(at, _)| &prefix[..at]);
         above.filter(|parent| self.claims.contains_key(*parent)).chain(below).map(str::to_owned).collect()
     }
+}
+
+/// Syncs a file or a directory, unless it has been moved or its file system cannot sync it.
+fn sync_path(path: &Path) -> io::Result<()> {
+    File::open(path).and_then(|file| file.sync_all()).or_else(|error| match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
+        _ => Err(error),
+    })
 }
 
 /// Returns whether a directory is a Git repository or a home directory, where some files run without being asked for.

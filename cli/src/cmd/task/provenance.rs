@@ -13,6 +13,8 @@ use mesh30k_files::confined::ConfinedDir;
 use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 
 const ATTRIBUTE: &str = "user.mesh30k.result";
+/// A larger file is synced before it gets its name. A power loss could leave a part of it, which looks like an edit.
+const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A file that is already in the output directory.
 pub(super) struct ExistingFile {
@@ -35,8 +37,11 @@ impl ExistingFile {
         };
         let content = blake3::Hasher::new().update_reader(&file)?.finalize();
         let mut found = [0_u8; blake3::OUT_LEN];
-        let is_unchanged_result = fgetxattr(&file, ATTRIBUTE, &mut found).is_ok() && mark(path, &content) == found;
-        Ok(Some(Self { content, modified: file.metadata()?.modified()?, is_unchanged_result }))
+        let is_marked = fgetxattr(&file, ATTRIBUTE, &mut found).is_ok();
+        let metadata = file.metadata()?;
+        // A power loss can leave the name and the mark without the content. An empty file holds no work of the user.
+        let is_unchanged_result = is_marked && (metadata.len() == 0 || mark(path, &content) == found);
+        Ok(Some(Self { content, modified: metadata.modified()?, is_unchanged_result }))
     }
 }
 
@@ -51,6 +56,9 @@ pub(super) fn write_result(
     let content = writer.hasher.finalize();
     // Some file systems have no attributes. Without its mark, a file is only harder to replace.
     let _ = fsetxattr(file, ATTRIBUTE, mark(path, &content).as_bytes(), XattrFlags::empty());
+    if writer.hasher.count() > UNSYNCED_BYTES_MAX {
+        file.sync_all()?;
+    }
     Ok(content)
 }
 

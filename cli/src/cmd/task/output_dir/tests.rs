@@ -169,6 +169,31 @@ fn restarted_delivery_keeps_edits() {
 }
 
 #[test]
+fn file_emptied_by_a_power_loss_is_saved_again() {
+    for is_repeated in [false, true] {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("a");
+        save(&mut open(home.path()), 0, "a").unwrap();
+        fs::write(&path, "").unwrap();
+        let origin = Origin { is_repeated, ..Origin::new(0, "", false) };
+        open(home.path()).save(&origin, "a", false, |file| write!(file, "0")).unwrap();
+        assert_eq!(fs::read_to_string(path).unwrap(), "0");
+    }
+}
+
+#[test]
+fn sync_covers_moved_files() {
+    let home = tempfile::tempdir().unwrap();
+    let mut dir = open(home.path());
+    for part in [0, 1] {
+        save(&mut dir, part, "a").unwrap();
+    }
+    assert!(dir.unsynced.contains("part-0/a") && dir.unsynced.contains("part-1/a"));
+    dir.sync().unwrap();
+    assert!(dir.unsynced.is_empty());
+}
+
+#[test]
 fn edit_during_a_download_is_kept() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("a");
