@@ -13,7 +13,7 @@
 //! | [`hardware`] | batteries, accelerators and cgroup limits |
 //! | [`identity`] | the identifiers that tell machines and containers apart |
 //! | [`mounts`] | whether a path is on a network file system |
-//! | [`disk`] | syncing a whole file system |
+//! | [`disk`] | syncing many files at once |
 //! | [`sockets`] | the TCP sockets, with their users |
 //!
 //! Only Linux is implemented. The sandbox confines its workers with code of its own.

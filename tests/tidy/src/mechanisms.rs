@@ -102,7 +102,10 @@ const MECHANISMS: &[Mechanism] = &[
             ("Component::ParentDir", "path.components().any(|part| part == Component::ParentDir)"),
             ("starts_with(…root)", "if !path.canonicalize()?.starts_with(&self.root) {"),
         ],
-        exemptions: &[("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job")],
+        exemptions: &[
+            ("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job"),
+            ("node/platform/src/disk.rs", "compares paths only to stop syncing parent directories at the root"),
+        ],
     },
     Mechanism {
         name: "the server's Routes, whose permissions are tested",

@@ -290,8 +290,8 @@ impl Delivery {
         }
         let mut parts = std::mem::take(&mut self.unacknowledged);
         parts.retain(|part| self.dir.as_ref().is_none_or(|dir| !dir.is_unsaved(*part)));
-        if let Some(Err(error)) = self.dir.as_mut().map(OutputDir::sync) {
-            return Err(error);
+        if let Some(dir) = &mut self.dir {
+            dir.sync()?;
         }
         let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
         delivered.and(acknowledged.map_err(Into::into))

@@ -17,7 +17,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,7 +26,7 @@ use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_ledger::types::{TimeMs, is_unprintable};
-use mesh30k_platform::disk::sync_file_system;
+use mesh30k_platform::disk::sync_files;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
 
@@ -36,9 +36,6 @@ use super::provenance::{ExistingFile, write_result};
 const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes them for results.
 const FAILED_DIR: &str = ".failed";
-/// The most files that are synced one by one. Syncing the file system is faster for more, but also waits for the writes
-/// of other programs.
-const SEPARATE_SYNCS_MAX: usize = 256;
 
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
@@ -221,13 +218,8 @@ impl OutputDir {
 
     /// Waits until the saved files and their names are on disk. Only then may the node evict its own copies.
     pub(super) fn sync(&mut self) -> Result<()> {
-        if self.unsynced.len() <= SEPARATE_SYNCS_MAX || sync_file_system(&self.path).is_err() {
-            let names: BTreeSet<&Path> = self.unsynced.iter().flat_map(|path| Path::new(path).ancestors()).collect();
-            for name in names.into_iter().rev() {
-                let path = self.path.join(name);
-                sync_path(&path).with_context(|| format!("cannot sync {} to disk", path.display()))?;
-            }
-        }
+        let files = Vec::from_iter(self.unsynced.iter().map(|name| self.path.join(name)));
+        sync_files(&self.path, &files).with_context(|| format!("cannot sync {} to disk", self.path.display()))?;
         self.unsynced.clear();
         Ok(())
     }
@@ -392,14 +384,6 @@ impl OutputDir {
         let above = prefix.match_indices('/').map(|(at, _)| &prefix[..at]);
         above.filter(|parent| self.claims.contains_key(*parent)).chain(below).map(str::to_owned).collect()
     }
-}
-
-/// Syncs a file or a directory, unless it has been moved or its file system cannot sync it.
-fn sync_path(path: &Path) -> io::Result<()> {
-    File::open(path).and_then(|file| file.sync_all()).or_else(|error| match error.kind() {
-        ErrorKind::NotFound | ErrorKind::NotADirectory | ErrorKind::InvalidInput | ErrorKind::Unsupported => Ok(()),
-        _ => Err(error),
-    })
 }
 
 /// Returns whether a directory is a Git repository or a home directory, where some files run without being asked for.

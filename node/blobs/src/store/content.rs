@@ -1,6 +1,6 @@
 //! Writing, verifying and reading the content of stored blobs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::ops::Range;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_platform::disk::sync_file_system;
+use mesh30k_platform::disk::sync_files;
 use mesh30k_types::blob::BlobRef;
 
 use super::Store;
@@ -18,10 +18,6 @@ use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
 use super::partial::Partial;
 use crate::blocking::{in_place, locked};
 use crate::error::BlobError;
-
-/// The most blobs that are synced one by one. Syncing the file system is faster for more, but also waits for the writes
-/// of other programs.
-const SEPARATE_SYNCS_MAX: usize = 256;
 
 impl Store {
     pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
@@ -99,16 +95,7 @@ impl Store {
     /// Makes blobs durable. Skips those that have not changed since their last sync.
     pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
         let unsynced = unsynced(leases)?;
-        if unsynced.is_empty() {
-            return Ok(());
-        }
-        // If the file system cannot be synced, the separate syncs tell whether these blobs are affected.
-        if unsynced.len() <= SEPARATE_SYNCS_MAX || sync_file_system(&self.dir).is_err() {
-            let folders: BTreeSet<&Path> = unsynced.keys().copied().filter_map(Path::parent).collect();
-            for path in unsynced.keys().copied().chain(folders).chain([self.dir.as_path()]) {
-                File::open(path)?.sync_all()?;
-            }
-        }
+        sync_files(&self.dir, &Vec::from_iter(unsynced.keys()))?;
         for (lease, before) in unsynced.into_values() {
             *locked(&lease.stored.synced) = Some(before);
         }
@@ -195,6 +182,7 @@ fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_platform::disk::SEPARATE_SYNCS_MAX;
     use mesh30k_runtime::telemetry::Metrics;
 
     use super::*;
