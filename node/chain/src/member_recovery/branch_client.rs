@@ -6,6 +6,9 @@ use bytes::Bytes;
 use mesh30k_chain_core::{Branch, BranchPoint, BranchStatus, PeerBranch};
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::features::members::MemberRecord;
+use mesh30k_ledger::finality::ValidatorSet;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Epoch, Height, Round};
@@ -50,13 +53,7 @@ pub(super) async fn fetch(
         let missed = own.0.get(branch.0.len());
         let mut proven_height = Height(0);
         if let Some(point) = missed.filter(|point| is_member && !point.is_forced && status.height > point.last) {
-            let start = replaced_by(ledger, point)?;
-            let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
-            if let Ok(Some((shown, height))) = proven
-                && shown == branch
-            {
-                proven_height = height;
-            }
+            proven_height = height_without(ledger, peer, &branch, point).await?;
         }
         return Ok(Some(PeerBranch { branch, status, proven_height, is_operator, extends_own_chain: false }));
     }
@@ -78,6 +75,33 @@ pub(super) async fn fetch(
         None
     };
     Ok(tokio::time::timeout(PROOF_TIMEOUT, search).await.ok().flatten())
+}
+
+/// Returns the last block that `peer` proves on the `branch` that lacks the recovery `point`, or zero if none counts.
+async fn height_without(
+    ledger: &LedgerHandle,
+    peer: PeerId,
+    branch: &Branch,
+    point: &BranchPoint,
+) -> Result<Height, RecoverError> {
+    let start = replaced_by(ledger, point)?;
+    let members = ledger.read(query::members)?;
+    let operators = ledger.read(query::operators)?.keys;
+    if !are_still_trusted(start.validators(), &members, &operators) {
+        return Ok(Height(0));
+    }
+    let own = ledger.branch().record().branch;
+    let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
+    Ok(proven.ok().flatten().filter(|(shown, _)| shown == branch).map_or(Height(0), |(_, height)| height))
+}
+
+/// Returns whether the replaced `validators` could all still hold their seats. They keep their keys, so a removed one
+/// could otherwise undo its removal: it would continue the old chain, and any member could relay the blocks.
+fn are_still_trusted(validators: &ValidatorSet, members: &[MemberRecord], operators: &[PublicKey]) -> bool {
+    validators.0.iter().all(|seat| {
+        let member = members.iter().find(|member| member.node == seat.node && !member.is_leaving);
+        member.is_some_and(|member| validators.len() > 1 || operators.contains(&member.account_key))
+    })
 }
 
 /// Like [`fetch`], but a `peer` that is ahead on this node's own branch must also prove its height.
@@ -130,4 +154,38 @@ async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Aut
         }
     }
     None
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::finality::Validator;
+    use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
+
+    use super::*;
+
+    /// Member 1 is the operator, and member 4 is leaving.
+    fn member(n: u8) -> MemberRecord {
+        MemberRecord {
+            node: NodeId(n.into()),
+            name: format!("m{n}").parse().unwrap(),
+            account: AccountId([n; 20]),
+            account_key: PublicKey([n; 32]),
+            validator_key: PublicKey([n; 32]),
+            joined: TimeMs(0),
+            is_leaving: n == 4,
+            is_temporary: false,
+        }
+    }
+
+    #[test]
+    fn blocks_of_removed_or_demoted_validators_do_not_count() {
+        let seat = |one: MemberRecord| Validator { node: one.node, key: one.validator_key, account: one.account };
+        let counts = |seats: &[u8]| {
+            let validators = ValidatorSet(seats.iter().copied().map(member).map(seat).collect());
+            are_still_trusted(&validators, &[1, 2, 3, 4].map(member), &[member(1).account_key])
+        };
+        assert!(counts(&[1]) && counts(&[1, 2, 3]));
+        assert!(!counts(&[5]) && !counts(&[1, 2, 5]) && !counts(&[1, 2, 4]));
+        assert!(!counts(&[2]), "an only validator must still be an operator");
+    }
 }

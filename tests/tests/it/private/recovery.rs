@@ -108,3 +108,33 @@ fn sides_that_removed_each_other_do_not_both_look_healthy() {
     ben.resume();
     ben.prints("status", "split in two");
 }
+
+#[test]
+#[ignore = "waits for a stall timeout: make soak"]
+fn removed_validator_does_not_undo_a_recovery_through_another_member() {
+    let mut ana = Member::init("ana");
+    let mut cleo = ana.add("cleo");
+    cleo.node = None;
+    let mut ben = Member::new("ben");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+
+    ana.node = None;
+    ben.shell.run_ok("node recover --yes");
+    ben.shell.run_ok("mesh member remove ana");
+    let recovered_height = ben.api().status().unwrap().final_height;
+    ben.node = None;
+
+    // The removed machine makes the old chain the longer one, and cleo fetches it.
+    ana.resume();
+    ana.wait_ready();
+    while ana.api().status().unwrap().final_height <= recovered_height {
+        ana.invite("");
+    }
+    cleo.resume();
+    cleo.wait_ready();
+    ana.node = None;
+
+    ben.resume();
+    ben.prints("status", "member cleo does not follow");
+}
