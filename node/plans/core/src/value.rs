@@ -1,6 +1,7 @@
 //! The values that steps take and return.
 
 use std::collections::BTreeMap;
+use std::fmt::{self, Write};
 use std::sync::Arc;
 
 use mesh30k_tasks_core::json::parse_untrusted;
@@ -14,7 +15,7 @@ pub use crate::value_error::ValueError;
 pub const INLINE_BYTES_MAX: usize = 2 << 10;
 /// Maximum size of a text that an expression reads or builds, in bytes. Larger files can only be passed to actions.
 pub const TEXT_BYTES_MAX: usize = 8 << 20;
-/// Maximum total size of the files in a value that is converted to JSON, in bytes.
+/// Maximum size of a value's JSON text, and of all files in a value that is converted to JSON, in bytes.
 pub const JSON_BYTES_MAX: u64 = 64 << 20;
 /// Maximum nesting of lists and records.
 pub const DEPTH_MAX: usize = 32;
@@ -144,7 +145,8 @@ impl Value {
     /// Returns a text as it is, a file's content, and any other value as JSON.
     ///
     /// # Errors
-    /// Fails for a directory, an unknown value, and a file that is not UTF-8 or exceeds [`TEXT_BYTES_MAX`].
+    /// Fails for a directory, an unknown value, a file that is not UTF-8 or exceeds [`TEXT_BYTES_MAX`], and JSON
+    /// that exceeds [`JSON_BYTES_MAX`].
     pub fn to_text(&self, contents: &dyn Contents) -> Result<Arc<str>, ValueError> {
         match self {
             Self::Text(text) => Ok(Arc::clone(text)),
@@ -152,7 +154,15 @@ impl Value {
             Self::File(blob) => {
                 String::from_utf8(contents.read(*blob)?).map(Arc::from).map_err(|_| ValueError::NotUtf8)
             }
-            other => Ok(other.to_json(contents)?.to_string().into()),
+            other => {
+                let json = other.to_json(contents)?;
+                // Escapes can make a text six times as long, so it is measured before it is built.
+                let mut counter = ByteCounter(0);
+                match write!(counter, "{json}") {
+                    Ok(()) if counter.0 <= JSON_BYTES_MAX => Ok(json.to_string().into()),
+                    _ => Err(ValueError::JsonTooLarge { bytes: counter.0 }),
+                }
+            }
         }
     }
 
@@ -196,6 +206,16 @@ impl Value {
             Self::List(_) => "a list",
             Self::Record(_) => "a record",
         }
+    }
+}
+
+/// Counts the bytes of a text without storing it.
+struct ByteCounter(u64);
+
+impl Write for ByteCounter {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0 = self.0.saturating_add(text.len() as u64);
+        Ok(())
     }
 }
 

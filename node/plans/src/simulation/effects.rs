@@ -1,6 +1,7 @@
 //! Lists what a plan can change and disclose. Both lists come from the program, and have one entry for each such step.
 
 use std::collections::BTreeSet;
+use std::fmt::{self, Write};
 
 use mesh30k_plans_core::action::{Action, Hazard};
 use mesh30k_plans_core::api::{Disclosure, Effect};
@@ -85,7 +86,7 @@ pub(super) fn pattern(expression: &Expression) -> String {
 fn seen(report: &Report<'_>, index: usize, name: &str) -> Option<String> {
     let is_exact = report.flow.is_exact(*report.flow.steps[index].arguments.get(name)?);
     let (values, omitted) = report.tallies[index].values.get(name).filter(|_| is_exact)?;
-    let shown = values.iter().map(|value| shortened(&literal(value), COMPUTED_CHARS_MAX));
+    let shown = values.iter().map(|value| excerpt(value, COMPUTED_CHARS_MAX));
     let omitted = (*omitted > 0).then(|| format!("[{omitted} more not shown]"));
     let unknown = (!report.has_seen_all_calls(index)).then(|| "?".to_owned());
     Some(shown.chain(omitted).chain(unknown).collect::<Vec<_>>().join(" | "))
@@ -107,16 +108,63 @@ fn outline(expression: &Expression) -> String {
 
 /// Shows a value in full, with control characters escaped. Redaction would let a plan hide text behind a fake secret.
 fn literal(value: &Value) -> String {
+    excerpt(value, usize::MAX)
+}
+
+/// Shows the start of a [`literal`], and says how much is missing. The whole could take gigabytes, so it is never built.
+fn excerpt(value: &Value, chars_max: usize) -> String {
+    let mut start = TextStart { text: String::new(), chars_left: chars_max, omitted_bytes: 0 };
+    match write_literal(&mut start, value) {
+        Ok(()) if start.omitted_bytes == 0 => start.text,
+        _ => format!("{}[{} more bytes not shown]", start.text, start.omitted_bytes),
+    }
+}
+
+/// Keeps the first characters of a text, and counts the rest.
+struct TextStart {
+    text: String,
+    chars_left: usize,
+    omitted_bytes: usize,
+}
+
+impl Write for TextStart {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        let mut rest = text.chars();
+        for letter in rest.by_ref().take(self.chars_left) {
+            self.text.push(letter);
+            self.chars_left -= 1;
+        }
+        self.omitted_bytes += rest.as_str().len();
+        Ok(())
+    }
+}
+
+fn write_literal(out: &mut TextStart, value: &Value) -> fmt::Result {
+    let separator = |position: usize| if position == 0 { "" } else { ", " };
     match value {
-        Value::Null => "null".to_owned(),
-        Value::Unknown => "?".to_owned(),
-        Value::Bool(truth) => truth.to_string(),
-        Value::Number(number) => number.to_string(),
-        Value::Text(text) => format!("{text:?}"),
-        Value::File(blob) => format!("<file of {} bytes>", blob.size),
-        Value::Directory(_) => "<directory>".to_owned(),
-        Value::List(items) => format!("[{}]", items.iter().map(literal).collect::<Vec<_>>().join(", ")),
-        Value::Record(fields) => record(fields.iter().map(|(name, field)| (name, literal(field)))),
+        Value::Null => out.write_str("null"),
+        Value::Unknown => out.write_str("?"),
+        Value::Bool(truth) => write!(out, "{truth}"),
+        Value::Number(number) => write!(out, "{number}"),
+        Value::Text(text) => write!(out, "{text:?}"),
+        Value::File(blob) => write!(out, "<file of {} bytes>", blob.size),
+        Value::Directory(_) => out.write_str("<directory>"),
+        Value::List(items) => {
+            out.write_str("[")?;
+            for (position, item) in items.iter().enumerate() {
+                out.write_str(separator(position))?;
+                write_literal(out, item)?;
+            }
+            out.write_str("]")
+        }
+        Value::Record(fields) => {
+            out.write_str("{")?;
+            for (position, (name, field)) in fields.iter().enumerate() {
+                write!(out, "{}{name:?}: ", separator(position))?;
+                write_literal(out, field)?;
+            }
+            out.write_str("}")
+        }
     }
 }
 
@@ -155,5 +203,21 @@ fn native_recipients(step: &Step) -> Option<&'static str> {
         Some("local") => has_packages.then_some("package servers"),
         _ if has_packages => Some("any host, and package servers"),
         _ => Some("any host"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn excerpt_keeps_only_the_start_of_a_literal() {
+        let value = Value::record([("a", Value::List(vec![Value::text("é\u{1}"), Value::Null].into()))]);
+        let whole = r#"{"a": ["é\u{1}", null]}"#;
+        assert_eq!(literal(&value), whole);
+        for chars_max in 0..30 {
+            assert_eq!(excerpt(&value, chars_max), shortened(whole, chars_max));
+        }
+        assert!(excerpt(&Value::text(&"\u{1}".repeat(10_000)), 200).capacity() < 1_000);
     }
 }

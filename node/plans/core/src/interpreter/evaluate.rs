@@ -123,7 +123,16 @@ impl Evaluator {
     }
 
     fn text(&self, value: &Value) -> Result<Arc<str>, ValueError> {
-        self.bounded(value.clone())?.to_text(self)
+        self.as_text(&self.bounded(value.clone())?)
+    }
+
+    /// Returns the text of a bounded value. JSON counts as processed, because escapes make it larger than the value.
+    fn as_text(&self, value: &Value) -> Result<Arc<str>, ValueError> {
+        let text = value.to_text(self)?;
+        if matches!(value, Value::List(_) | Value::Record(_)) {
+            self.charge(text.len())?;
+        }
+        Ok(text)
     }
 
     /// Applies an operation, unless an operand is null or unknown.
@@ -138,7 +147,7 @@ impl Evaluator {
     fn concatenate(&self, parts: &[Value]) -> Evaluated {
         let mut text = String::new();
         for part in parts {
-            text.push_str(&part.to_text(self)?);
+            text.push_str(&self.as_text(part)?);
             if text.len() > TEXT_BYTES_MAX {
                 return Err(ValueError::TextTooLarge);
             }
@@ -197,7 +206,7 @@ impl Evaluator {
                 let mut comparisons = items.iter().map(|item| self.are_equal(item, wanted));
                 Value::Bool(comparisons.find(|it| *it != Ok(false)).unwrap_or(Ok(false))?)
             }
-            (Function::Contains, [text, part]) => Value::Bool(text.to_text(self)?.contains(&*part.to_text(self)?)),
+            (Function::Contains, [text, part]) => Value::Bool(self.as_text(text)?.contains(&*self.as_text(part)?)),
             (Function::Flatten, [Value::List(items)]) => {
                 let inner = items.iter().flat_map(|item| match item {
                     Value::List(inner) => &**inner,
@@ -206,7 +215,7 @@ impl Evaluator {
                 Value::List(inner.filter(|item| **item != Value::Null).cloned().collect())
             }
             (Function::Json, [text]) => {
-                let text = text.to_text(self)?;
+                let text = self.as_text(text)?;
                 self.charge(text.len() * VALUE_BYTES / 2 + text.matches('{').count() * RECORD_BYTES)?;
                 Value::parse_json(&text)?
             }
@@ -214,7 +223,7 @@ impl Evaluator {
             (Function::Len, [Value::File(blob)]) => Value::Number(blob.size as f64),
             (Function::Len, [Value::Text(text)]) => Value::Number(text.len() as f64),
             (Function::Lines, [text]) => {
-                let text = text.to_text(self)?;
+                let text = self.as_text(text)?;
                 self.charge(text.lines().count() * VALUE_BYTES)?;
                 Value::List(text.lines().filter(|line| !line.trim().is_empty()).map(Value::text).collect())
             }
@@ -233,7 +242,7 @@ impl Evaluator {
                 };
                 finite(items.iter().try_fold(0.0, add)?)?
             }
-            (Function::Trim, [text]) => Value::text(text.to_text(self)?.trim()),
+            (Function::Trim, [text]) => Value::text(self.as_text(text)?.trim()),
             _ => return Err(ValueError::WrongArguments { function: function.name(), kinds: kinds(arguments) }),
         })
     }
@@ -275,7 +284,7 @@ impl Evaluator {
                 value.clone()
             }
             (Type::Text, _) if !value.is_known() => Value::Unknown,
-            (Type::Text, _) => Value::Text(value.to_text(self)?),
+            (Type::Text, _) => Value::Text(self.as_text(value)?),
             (Type::List(kind), Value::List(items)) => {
                 Value::List(items.iter().map(|item| self.convert(item, kind)).collect::<Result<_, _>>()?)
             }

@@ -178,6 +178,22 @@ fn waiting_blocks_and_small_records_count_as_processed_data() {
 }
 
 #[test]
+fn json_escapes_count_as_processed_data() {
+    // The text has 50 kB, and its JSON has 300 kB.
+    let source = format!(r#"agent.ask(agent="a", each=["{}"], input=[item]);"#, "\\u0001".repeat(50_000));
+    let program = compile(&source, &Catalog::offline()).unwrap();
+    let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 200_000);
+    assert!(interpreter.advance().is_empty());
+    assert!(interpreter.end().unwrap().unwrap_err().to_string().contains("processed more than"));
+}
+
+#[test]
+fn json_limit_includes_escapes() {
+    let texts = Value::List(vec![Value::text(&"\u{1}".repeat(1 << 20)); 11].into());
+    assert!(matches!(texts.to_text(&NoFiles), Err(ValueError::JsonTooLarge { .. })));
+}
+
+#[test]
 fn references_to_large_files_cannot_be_multiplied() {
     let file = Value::File(BlobRef { hash: BlobRef::of(b"").hash, size: 8 << 20 });
     let files = Value::List(vec![file; 1_000].into());
