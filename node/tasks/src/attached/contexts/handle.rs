@@ -89,14 +89,23 @@ impl Contexts {
         let root = folder.join(DIR);
         let store = Store::open(&root).map_err(|error| FileError::unreadable(&root, error))?;
         let mut state = State { registers: private_file::load(&file)?, ..State::default() };
+        let mut lost = Vec::new();
         for (name, version) in Vec::from_iter(state.registers.iter()) {
             state.doubts.on_use();
             if let Some(directory) = store.get(version.tree) {
                 state.directories.insert(name, directory);
             } else {
                 tracing::warn!(%name, context = %version.tree, "the files of an agent's context are missing");
-                state.registers.on_lost(version.tree);
+                lost.push(version.tree);
+                // No other host may know the switch, so this one must remember to fetch it again.
+                if let Some(switch) = state.registers.switches().iter().find(|it| it.version == version) {
+                    let switch = Arc::new(switch.clone());
+                    state.missed.insert(name, Missed { switch, failing_since: None, failure: None });
+                }
             }
+        }
+        for tree in lost {
+            state.registers.on_lost(tree);
         }
         Ok(Self(Arc::new(Shared {
             file,

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_blobs::BlobError;
 use mesh30k_files::confined::{ConfinedDir, Rules};
+use mesh30k_files::{Access, if_present};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::contexts::check_size;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
@@ -19,6 +20,8 @@ const CONTEXTS_MAX: u64 = 64;
 const STORED_MIB_MAX: u64 = 8 << 10;
 /// The name of a directory while it is written or deleted, so that a crash leaves no partial context.
 const SCRATCH: &str = "scratch";
+/// The extension of the file beside a directory that lists its files and their sizes.
+const LISTING: &str = "listing";
 
 /// A complete directory. It is not deleted while a reference to it exists.
 #[derive(Debug)]
@@ -35,20 +38,26 @@ pub(super) struct Store {
 }
 
 impl Store {
-    /// Finds the directories from before a restart. Blocks.
+    /// Finds the directories from before a restart, and deletes the damaged ones. Blocks.
     pub(super) fn open(root: &Path) -> io::Result<Self> {
         let root = std::path::absolute(root)?;
         let mut unpacked = BTreeMap::new();
+        let mut damaged = Vec::new();
         if root.try_exists()? {
             for entry in fs::read_dir(&root)? {
                 let entry = entry?;
                 let Ok(hash) = entry.file_name().to_string_lossy().parse::<Hash>() else { continue };
                 let path = entry.path();
+                if let Some(file) = damaged_file(&path)? {
+                    tracing::warn!(file = %file.display(), "a file of a context is missing or truncated");
+                    damaged.push(hash);
+                }
                 unpacked.insert(hash, Arc::new(Unpacked { bytes: size_bytes(&path)?, path }));
             }
         }
         let store = Self { root, unpacked: Mutex::new(unpacked), writer: Mutex::default() };
         store.clear_scratch()?;
+        damaged.into_iter().try_for_each(|hash| store.delete(hash))?;
         Ok(store)
     }
 
@@ -78,6 +87,7 @@ impl Store {
             return Err(error);
         }
         let path = self.root.join(hash.to_string());
+        mesh30k_files::replace(&path.with_extension(LISTING), &tree.to_bytes(), Access::Owner)?;
         fs::rename(&scratch, &path)?;
         let unpacked = Arc::new(Unpacked { path, bytes });
         self.unpacked().insert(hash, Arc::clone(&unpacked));
@@ -102,8 +112,10 @@ impl Store {
         }
         unpacked.remove(&hash);
         drop(unpacked);
-        fs::rename(self.root.join(hash.to_string()), &scratch)?;
+        let path = self.root.join(hash.to_string());
+        fs::rename(&path, &scratch)?;
         File::open(&self.root)?.sync_all()?;
+        if_present(fs::remove_file(path.with_extension(LISTING)))?;
         fs::remove_dir_all(scratch)
     }
 
@@ -161,6 +173,20 @@ fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) ->
     Ok(())
 }
 
+/// Returns a file of a context that is missing or has the wrong size. Hashing gigabytes would delay the node's start.
+/// A lost listing proves nothing, and the context may be the only copy.
+fn damaged_file(directory: &Path) -> io::Result<Option<PathBuf>> {
+    let listing = if_present(fs::read(directory.with_extension(LISTING)))?;
+    let tree = listing.and_then(|bytes| Tree::from_bytes(&bytes).ok()).unwrap_or_default();
+    for (name, blob) in tree.files() {
+        let file = directory.join(name);
+        if if_present(file.symlink_metadata())?.is_none_or(|found| found.len() != blob.size) {
+            return Ok(Some(file));
+        }
+    }
+    Ok(None)
+}
+
 fn size_bytes(path: &Path) -> io::Result<u64> {
     let metadata = path.symlink_metadata()?;
     if !metadata.is_dir() {
@@ -172,6 +198,30 @@ fn size_bytes(path: &Path) -> io::Result<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn damaged_directory_is_unpacked_again_after_a_restart() {
+        let home = tempfile::tempdir().unwrap();
+        let root = home.path().join("contexts");
+        let source = home.path().join("source");
+        fs::write(&source, "one").unwrap();
+        let blob = BlobRef::of(b"one");
+        let tree = Tree::new([("file".to_owned(), TreeEntry::File(blob))].into()).unwrap();
+        let sources = BTreeMap::from([(blob, source.as_path())]);
+        let unpack = || Store::open(&root).unwrap().unpack(Hash::ZERO, &tree, &sources, 0).unwrap();
+        let file = unpack().path.join("file");
+        for is_truncated in [false, true] {
+            fs::remove_file(&file).unwrap();
+            if is_truncated {
+                fs::write(&file, "o").unwrap();
+            }
+            assert!(Store::open(&root).unwrap().get(Hash::ZERO).is_none());
+            unpack();
+            assert_eq!(fs::read(&file).unwrap(), b"one");
+        }
+        fs::write(unpack().path.with_extension(LISTING), "").unwrap();
+        assert!(Store::open(&root).unwrap().get(Hash::ZERO).is_some());
+    }
 
     #[test]
     fn directory_is_complete_or_absent_and_outlives_its_users() {
