@@ -35,6 +35,8 @@ const ACTIVE_MAX: usize = 100;
 /// The node remembers at most this many runs. The oldest ones that have ended are deleted first.
 const RUNS_MAX: usize = 500;
 const PLAN_FILE: &str = "plan.json";
+/// A run cannot continue without its plan and the snapshot of its inputs, so they are stored twice.
+const PLAN_COPY_FILE: &str = "plan.copy.json";
 
 /// The runs of this node. Clones share the same state.
 #[derive(Clone)]
@@ -141,7 +143,7 @@ impl Runs {
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
         DirBuilder::new().mode(0o700).create(&dir)?;
         let journal = RunJournal::create(&dir, id).map_err(io::Error::other)?;
-        private_file::replace(&dir.join(PLAN_FILE), &bytes).map_err(io::Error::other)?;
+        save_definition(&dir, &bytes)?;
         File::open(&self.context.dir)?.sync_all()?;
         let text = format!(
             "started plan {} ({}) with a budget of {budget}: {why}",
@@ -291,9 +293,49 @@ fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
     }
 }
 
+fn save_definition(dir: &Path, bytes: &[u8]) -> io::Result<()> {
+    for name in [PLAN_FILE, PLAN_COPY_FILE] {
+        private_file::replace(&dir.join(name), bytes).map_err(io::Error::other)?;
+    }
+    Ok(())
+}
+
 /// Returns a run's stored plan and the hash of its file.
 fn load_definition(dir: &Path) -> Result<(Definition, Hash), Failure> {
-    let bytes = fs::read(dir.join(PLAN_FILE)).map_err(|error| Failure::from(error).context(PLAN_FILE))?;
-    let damaged = |error| Failure::internal(format!("{PLAN_FILE} is damaged: {error}"));
+    read_definition(dir, PLAN_FILE).or_else(|failure| {
+        tracing::warn!(dir = %dir.display(), %failure, "cannot read the plan of a run; trying its copy");
+        read_definition(dir, PLAN_COPY_FILE).or(Err(failure))
+    })
+}
+
+fn read_definition(dir: &Path, name: &'static str) -> Result<(Definition, Hash), Failure> {
+    let bytes = fs::read(dir.join(name)).map_err(|error| Failure::from(error).context(name))?;
+    let damaged = |error| Failure::internal(format!("{name} is damaged: {error}"));
     Ok((serde_json::from_slice(&bytes).map_err(damaged)?, Hash::of(&bytes)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_survives_the_loss_of_its_plan_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let definition = Definition {
+            hash: Hash::ZERO,
+            name: "report".to_owned(),
+            source: String::new(),
+            actions: Vec::new(),
+            folder: "folder".into(),
+            inputs: BTreeMap::new(),
+            schedule: None,
+        };
+        let bytes = serde_json::to_vec(&definition).unwrap();
+        let expected = (definition, Hash::of(&bytes));
+        save_definition(dir.path(), &bytes).unwrap();
+        fs::write(dir.path().join(PLAN_FILE), "{").unwrap();
+        assert_eq!(load_definition(dir.path()).unwrap(), expected);
+        fs::remove_file(dir.path().join(PLAN_FILE)).unwrap();
+        assert_eq!(load_definition(dir.path()).unwrap(), expected);
+    }
 }
