@@ -20,6 +20,8 @@ const VALUE_BYTES: usize = 64;
 const RECORD_BYTES: usize = 1 << 10;
 /// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the name.
 const STEP_BYTES: usize = 128;
+/// Number of copies of its id that a waiting attempt holds, in its scopes and its request.
+const ID_COPIES: usize = 8;
 
 pub(super) type Evaluated = Result<Value, ValueError>;
 
@@ -44,6 +46,11 @@ impl Evaluator {
 
     pub(super) fn is_exhausted(&self) -> bool {
         self.processed_bytes.load(atomic::Ordering::Relaxed) > self.processed_bytes_max
+    }
+
+    /// Counts the id of an attempt, which grows with the names of all enclosing steps.
+    pub(super) fn charge_id(&self, id: &str) -> Result<(), ValueError> {
+        self.charge(ID_COPIES * id.len())
     }
 
     /// Counts the memory that one instance of a block takes, with its result. Call it before the block starts.

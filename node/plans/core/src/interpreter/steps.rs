@@ -156,6 +156,9 @@ impl Shared {
             inner.has_handler |= step.retries > 0 || step.on_failure != OnFailure::Stop;
             inner.is_checked |= step.check.is_some();
             let id = inner.id.clone();
+            if let Err(exhausted) = self.evaluator.charge_id(&id) {
+                return self.halt(Failure::from(exhausted).context(id)).await;
+            }
             let failure = match work(inner).await {
                 Ok(result) => return Ok(result),
                 Err(failure) if self.evaluator.is_exhausted() => return self.halt(failure.context(id)).await,

@@ -162,13 +162,14 @@ fn runaway_plan_ends_at_a_limit() {
 }
 
 #[test]
-fn waiting_blocks_and_small_records_count_as_processed_data() {
+fn waiting_blocks_small_records_and_long_ids_count_as_processed_data() {
     let chain: String = (1..1_000).map(|step| format!("s{step} = s{};", step - 1)).collect();
     let waiting_steps = format!(r#"s0 = agent.ask(agent="a", input="x"); {chain}"#);
     let records = format!("x = {}index{};", "{a: ".repeat(20), "}".repeat(20));
-    let parsed_records = format!(r#"x = json("{}1{}");"#, r#"{\"a\":"#.repeat(20), "}".repeat(20));
+    let parsed_records = format!(r#"x = json("{}${{index}}{}");"#, r#"{\"a\":"#.repeat(20), "}".repeat(20));
+    let long_ids = format!(r#"{} = agent.ask(agent="a", input="x", each=range(15));"#, "n".repeat(127));
     // One hundred instances of each body take over 1.5 MB.
-    for body in [waiting_steps, records, parsed_records] {
+    for body in [waiting_steps, records, parsed_records, long_ids] {
         let program = compile(&format!("r = do(each=range(100)) {{ {body} }}"), &Catalog::offline()).unwrap();
         let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 1_500_000);
         assert_eq!(interpreter.advance(), []);
