@@ -218,6 +218,15 @@ impl Executor {
         .await
     }
 
+    /// Runs blocking `work` that reads `bytes` of listings for one of this node's tasks, once they fit in memory.
+    pub(crate) async fn read_task_listings<T: Send + 'static>(
+        &self,
+        bytes: u64,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        self.listings.tasks.read(self.services.me(), bytes, work).await
+    }
+
     /// Reads the listing of each mount.
     async fn trees(&self, mounts: &[Mount], inputs: &Inputs) -> Result<Vec<Tree>, Failure> {
         let mut trees = Vec::new();

@@ -12,6 +12,8 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::services::blocking;
+
 /// Maximum size of one requester's listings in one budget.
 const REQUESTER_BYTES_MAX: u32 = 64 << 20;
 /// Maximum size of all requesters' listings in one budget.
@@ -30,6 +32,8 @@ pub(super) struct Listings {
     pub(super) checks: ListingBudget,
     /// Listings that are read only to lease their files.
     pub(super) reads: ListingBudget,
+    /// Listings that are read for a whole task, which must not delay the parts of other tasks.
+    pub(super) tasks: ListingBudget,
 }
 
 /// Limits the listings in memory, for each requester and in total.
@@ -54,7 +58,26 @@ impl Default for ListingBudget {
 impl ListingBudget {
     /// Waits until the listings of `mounts` fit. Small ones need no permit.
     pub(super) async fn acquire(&self, requester: NodeId, mounts: &[Mount]) -> Option<ListingPermit> {
-        let bytes = listing_bytes(mounts).min(u64::from(REQUESTER_BYTES_MAX));
+        self.acquire_bytes(requester, listing_bytes(mounts)).await
+    }
+
+    /// Runs blocking `work` once listings of `bytes` fit. They count until it ends, even if the caller has gone.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        requester: NodeId,
+        bytes: u64,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        let permit = self.acquire_bytes(requester, bytes).await;
+        blocking(move || {
+            let _permit = permit;
+            work()
+        })
+        .await
+    }
+
+    async fn acquire_bytes(&self, requester: NodeId, bytes: u64) -> Option<ListingPermit> {
+        let bytes = bytes.min(u64::from(REQUESTER_BYTES_MAX));
         if bytes <= SMALL_BYTES {
             return None;
         }
@@ -109,6 +132,16 @@ mod tests {
         assert!(acquire(16, SMALL_BYTES).is_some());
         held.truncate(15);
         assert!(acquire(16, 16 << 20).is_some());
+    }
+
+    #[tokio::test]
+    async fn abandoned_read_counts_until_it_ends() {
+        let budget = ListingBudget::default();
+        let (finish, finished) = std::sync::mpsc::sync_channel::<()>(1);
+        assert!(budget.read(NodeId(1), u64::MAX, move || finished.recv()).now_or_never().is_none());
+        assert!(budget.acquire(NodeId(1), &mounts(1 << 20)).now_or_never().is_none());
+        drop(finish);
+        assert!(budget.read(NodeId(1), u64::MAX, || true).await);
     }
 
     #[test]

@@ -35,6 +35,7 @@ use super::remote_run::AttemptError;
 use super::resume::take_cached_results;
 use super::retention::keep_inputs_for_retry;
 use super::stored_task::StoredTask;
+use super::submission::read_listings;
 use super::survey::{Survey, Target};
 use super::unsynced::UnsyncedResults;
 use crate::services::{blocking, now};
@@ -106,7 +107,9 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
     }
     if is_recent_failure(&funding.task.record(), now()) {
         let Funding { context, task } = funding.clone();
-        blocking(move || keep_inputs_for_retry(&context.services.blobs, [&*task])).await;
+        let keep = move || keep_inputs_for_retry(&context.services.blobs, [&*task]);
+        let submission = &funding.task.submission;
+        read_listings(&funding.context, &submission.spec, submission.token.is_some(), keep).await;
     }
     admission.inputs.clear();
     funding.settle().await;

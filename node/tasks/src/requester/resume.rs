@@ -142,7 +142,7 @@ async fn restore_results(funding: &Funding) {
 
 async fn readmit(Funding { context, task }: &Funding) -> Admission {
     // A missing input fails the task when its part is attempted.
-    let inputs = lease_remaining_inputs(context, &task.submission.spec).await;
+    let inputs = lease_remaining_inputs(context, &task.submission).await;
     context.backlog.readmit(&task.submission, inputs)
 }
 

@@ -206,12 +206,26 @@ pub(super) async fn store_inputs(context: &Context, inputs: Arc<[Vec<u8>]>) -> R
     stored.await.map_err(|error| TaskError::Unavailable(format!("cannot store the input: {error}")))
 }
 
+/// Runs blocking `work` that reads all listings of a task. Only the owner's tasks do not wait for a memory budget.
+pub(super) async fn read_listings<T: Send + 'static>(
+    context: &Context,
+    spec: &TaskSpec,
+    has_token: bool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if !has_token && !spec.options.is_delegated {
+        return blocking(work).await;
+    }
+    let bytes = trees_of(spec).iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
+    context.executor.read_task_listings(bytes, work).await
+}
+
 /// Leases all inputs of a task, and checks that its module is WebAssembly.
-pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec) -> Result<Vec<Lease>, TaskError> {
+pub(super) async fn lease_inputs(context: &Context, spec: &TaskSpec, has_token: bool) -> Result<Vec<Lease>, TaskError> {
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
-    blocking(move || lease_inputs_now(&blobs, me, module, files, trees)).await
+    read_listings(context, spec, has_token, move || lease_inputs_now(&blobs, me, module, files, trees)).await
 }
 
 /// Returns the inputs of a task once they are on disk, so that a power loss cannot destroy an accepted task.
@@ -226,11 +240,12 @@ pub(super) async fn sync_inputs(context: &Context, inputs: Vec<Lease>) -> Result
 }
 
 /// Leases the inputs that are still stored after a restart. A lost one does not leave the others unprotected.
-pub(super) async fn lease_remaining_inputs(context: &Context, spec: &TaskSpec) -> Vec<Lease> {
+pub(super) async fn lease_remaining_inputs(context: &Context, submission: &Submission) -> Vec<Lease> {
+    let spec = &submission.spec;
     let blobs = context.services.blobs.clone();
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
-    blocking(move || {
+    read_listings(context, spec, submission.token.is_some(), move || {
         let mut leases: Vec<Lease> = files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
         for tree in trees {
             match blobs.tree(me, &tree) {
@@ -245,14 +260,17 @@ pub(super) async fn lease_remaining_inputs(context: &Context, spec: &TaskSpec) -
 
 /// Returns a task's module, files and trees.
 pub(super) fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
-    let mounts = spec.parts.iter().flat_map(|part| &part.mounts).chain(spec.program.mounts());
-    let trees = mounts.map(|mount| mount.tree).collect();
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
     if let Program::Native(program) = &spec.program {
         files.extend(program.environment.as_ref().map(|environment| environment.lock));
     }
     let module = if let Program::Wasm(program) = &spec.program { Some(program.module) } else { None };
-    (module, files, trees)
+    (module, files, trees_of(spec))
+}
+
+fn trees_of(spec: &TaskSpec) -> BTreeSet<BlobRef> {
+    let mounts = spec.parts.iter().flat_map(|part| &part.mounts).chain(spec.program.mounts());
+    mounts.map(|mount| mount.tree).collect()
 }
 
 fn lease_inputs_now(

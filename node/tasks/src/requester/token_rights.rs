@@ -57,7 +57,7 @@ pub(super) async fn lease_own_inputs(
     spec: &TaskSpec,
     inline: &[Lease],
 ) -> Result<Vec<Lease>, TaskError> {
-    let Some(token) = token else { return lease_inputs(context, spec).await };
+    let Some(token) = token else { return lease_inputs(context, spec, false).await };
     let inline: BTreeSet<BlobRef> = inline.iter().map(Lease::blob).collect();
     let is_own = |blob: &BlobRef| inline.contains(blob) || context.uploads.owns(token, blob);
     // One error for both cases, without a hash, so that it does not reveal which files other people have.
@@ -70,7 +70,7 @@ pub(super) async fn lease_own_inputs(
     if !module.iter().chain(&files).chain(&trees).all(is_own) {
         return Err(not_uploaded());
     }
-    let leases = match lease_inputs(context, spec).await {
+    let leases = match lease_inputs(context, spec, true).await {
         Err(TaskError::NotFound(_)) => return Err(not_uploaded()),
         leased => leased?,
     };
