@@ -39,7 +39,7 @@ pub use error::BlobError;
 pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
 pub use replication::PinSettings;
 pub use server::DeliveryNode;
-pub use store::{ForeignUsage, Lease, Protection, Retention, TempFile, quota_bytes};
+pub use store::{DistinctLeases, ForeignUsage, Lease, Protection, Retention, TempFile, quota_bytes};
 pub use ticket::Ticket;
 
 #[cfg(test)]

@@ -43,8 +43,8 @@ pub use self::lease::Lease;
 use self::lease::{OUTBOARD, PARTIAL, Stored};
 pub(crate) use self::partial::Partial;
 pub use self::temp_file::TempFile;
-pub use self::trees::Protection;
 pub(crate) use self::trees::distinct_files;
+pub use self::trees::{DistinctLeases, Protection};
 use crate::blocking::{in_place, locked};
 use crate::error::BlobError;
 

@@ -1,6 +1,6 @@
 //! Directories: a blob that lists files, and those files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::sync::Arc;
@@ -17,6 +17,33 @@ use crate::error::BlobError;
 #[derive(Clone, Debug)]
 pub struct Protection {
     leases: Arc<[Lease]>,
+}
+
+/// One lease for each of one owner's blobs. Many directories can name the same files.
+#[derive(Debug, Default)]
+pub struct DistinctLeases(BTreeMap<BlobRef, Lease>);
+
+impl DistinctLeases {
+    /// Returns the leases, ordered by hash.
+    #[must_use]
+    pub fn into_vec(self) -> Vec<Lease> {
+        self.0.into_values().collect()
+    }
+}
+
+impl Extend<Lease> for DistinctLeases {
+    fn extend<I: IntoIterator<Item = Lease>>(&mut self, leases: I) {
+        self.0.extend(leases.into_iter().map(|lease| (lease.blob(), lease)));
+    }
+}
+
+impl FromIterator<Lease> for DistinctLeases {
+    fn from_iter<I: IntoIterator<Item = Lease>>(leases: I) -> Self {
+        // Collecting into a map would first buffer all duplicates.
+        let mut distinct = Self::default();
+        distinct.extend(leases);
+        distinct
+    }
 }
 
 /// Returns the files of a directory, with identical files listed once.
@@ -86,7 +113,7 @@ impl Store {
         let files = files.iter().filter_map(|file| self.peek(self.me, file));
         let roots: BTreeSet<&BlobRef> = directories.iter().collect();
         let contents = roots.into_iter().flat_map(|root| self.peek_all(self.me, root));
-        Protection { leases: files.chain(contents).collect() }
+        Protection { leases: files.chain(contents).collect::<DistinctLeases>().into_vec().into() }
     }
 
     /// Makes those of this node's files and directories that exist the last to be evicted.
@@ -121,5 +148,27 @@ impl Store {
             }
         }
         all.iter().filter(|blob| complete(blob).is_none()).fold(0, |sum, blob| sum.saturating_add(blob.size))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_runtime::telemetry::Metrics;
+    use mesh30k_types::blob::TreeEntry;
+
+    use super::*;
+    use crate::store::Capacity;
+
+    #[test]
+    fn file_in_many_directories_is_leased_once() {
+        let dir = tempfile::tempdir().unwrap();
+        let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+        let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
+        let file = store.put(NodeId(1), b"shared").unwrap().blob();
+        let roots = ["a", "b", "c"].map(|name| {
+            let listing = Tree::new(BTreeMap::from([(name.to_owned(), TreeEntry::File(file))])).unwrap();
+            store.put(NodeId(1), &listing.to_bytes()).unwrap().blob()
+        });
+        assert_eq!(store.protect(&[file], &roots).leases.len(), roots.len() + 1);
     }
 }

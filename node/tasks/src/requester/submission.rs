@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mesh30k_blobs::{BlobError, Blobs, Lease};
+use mesh30k_blobs::{BlobError, Blobs, DistinctLeases, Lease};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::features::prepaid::Prepaid;
 use mesh30k_ledger::parameters::Parameter;
@@ -246,14 +246,15 @@ pub(super) async fn lease_remaining_inputs(context: &Context, submission: &Submi
     let me = context.services.me();
     let (module, files, trees) = inputs_of(spec);
     read_listings(context, spec, submission.token.is_some(), move || {
-        let mut leases: Vec<Lease> = files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
+        let mut leases: DistinctLeases =
+            files.into_iter().chain(module).filter_map(|blob| blobs.get(me, &blob)).collect();
         for tree in trees {
             match blobs.tree(me, &tree) {
                 Ok(found) => leases.extend(found.1),
                 Err(error) => tracing::warn!(rate_limited = true, %error, "cannot lease a resumed task's mount"),
             }
         }
-        leases
+        leases.into_vec()
     })
     .await
 }
@@ -282,19 +283,19 @@ fn lease_inputs_now(
 ) -> Result<Vec<Lease>, TaskError> {
     let missing = |error: BlobError| TaskError::NotFound(format!("an input of the task is not on this node: {error}"));
     let get = |blob| blobs.get(me, &blob).ok_or(BlobError::Missing(blob.hash)).map_err(missing);
-    let mut leases = files.into_iter().map(get).collect::<Result<Vec<_>, _>>()?;
+    let mut leases = files.into_iter().map(get).collect::<Result<DistinctLeases, _>>()?;
     if let Some(module) = module {
         let module = get(module)?;
         let mut header = Vec::new();
         let read = std::fs::File::open(module.path()).and_then(|file| file.take(64).read_to_end(&mut header));
         read.map_err(|error| TaskError::Unavailable(format!("cannot read the module: {error}")))?;
         check_module_header(&header).map_err(|error| TaskError::Invalid(error.to_string()))?;
-        leases.push(module);
+        leases.extend([module]);
     }
     for tree in trees {
         leases.extend(blobs.tree(me, &tree).map_err(missing)?.1);
     }
-    Ok(leases)
+    Ok(leases.into_vec())
 }
 
 /// Fills in the skill and the owner of a query, and returns it with the median price of the matching agents.
