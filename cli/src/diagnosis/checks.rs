@@ -87,8 +87,8 @@ pub(crate) fn steps(status: &Status, ahead_ms: i64) -> [Finding; 4] {
     [peers(status), ledger(status, ahead_ms), registration(status), service(status)]
 }
 
-/// Checks the network file. `is_known` means that the node already uses this file. In that case, expiry is only a
-/// warning.
+/// Checks the network file. `is_known` means that the node already uses this file. In that case, a time before
+/// its start or after its expiry is only a warning, because a node must also restart while its clock is wrong.
 pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Finding {
     match file.verify(now) {
         Ok(()) if file.genesis().kind().is_private() => Severity::Ok.of(Kind::Network, "private mesh"),
@@ -101,7 +101,9 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
                 format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")),
             )
         }
-        Err(error @ NetworkFileError::Expired { .. }) if is_known => Severity::Warn.of_error(Kind::Network, error),
+        Err(error @ (NetworkFileError::NotStarted { .. } | NetworkFileError::Expired { .. })) if is_known => {
+            Severity::Warn.of_error(Kind::Network, error)
+        }
         Err(error @ NetworkFileError::Protocol { .. }) => {
             Severity::Fail.of(Kind::Network, error.to_string()).with_remedy(UPDATE)
         }

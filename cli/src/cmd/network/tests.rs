@@ -1,5 +1,6 @@
 //! Tests of the rules for founding a network and of network file verification.
 
+use mesh30k_api::diagnosis::Severity;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::keys::SecretKey;
@@ -11,6 +12,7 @@ use super::founding::Limits;
 use super::introduction::Role;
 use super::power::PowerError;
 use super::*;
+use crate::diagnosis::checks;
 
 const START: TimeMs = TimeMs(1_800_000_000_000);
 
@@ -186,4 +188,11 @@ fn each_founder_is_one_guardian() {
     let first = captured.genesis.roles[0];
     captured.genesis.roles.retain(|held| held.role != ElectedRole::Guardian || *held == first);
     assert_eq!(power::check(&captured), Err(PowerError::Cancels("a".into())));
+}
+
+#[test]
+fn slow_clock_stops_only_a_node_that_has_not_joined_yet() {
+    let file = signed(seven(), &[1, 2]);
+    let severity = |is_known| checks::network(&file, is_known, TimeMs(0)).severity;
+    assert_eq!([false, true].map(severity), [Severity::Fail, Severity::Warn]);
 }

@@ -107,8 +107,6 @@ fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
     pause(length);
     rebooted.iter().copied().for_each(Site::wait_started);
     sites.iter().for_each(|site| site.set_clock(0));
-    // A node may refuse to start while its clock is wrong.
-    rebooted.iter().filter(|site| site.pid().is_none()).for_each(|site| site.restart());
     format!("{offset_s:+} s on the first {}, of which {} restarted", sites.len(), rebooted.len())
 }
 
