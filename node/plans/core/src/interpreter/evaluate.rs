@@ -69,7 +69,8 @@ impl Evaluator {
             Expression::Template(parts) => self.strict(all(parts)?, |parts| self.concatenate(parts)),
             Expression::List(items) => Ok(Value::List(all(items)?.into())),
             Expression::Record(fields) => {
-                self.charge(RECORD_BYTES)?;
+                // Each record has its own copy of the names, and a quoted name can be as long as the plan.
+                self.charge(RECORD_BYTES + fields.iter().map(|(name, _)| name.len()).sum::<usize>())?;
                 let fields = fields.iter().map(|(name, field)| Ok((name.as_str(), self.evaluate(field, scope)?)));
                 Ok(Value::record(fields.collect::<Result<Vec<_>, ValueError>>()?))
             }

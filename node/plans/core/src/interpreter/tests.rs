@@ -179,6 +179,16 @@ fn waiting_blocks_small_records_and_long_ids_count_as_processed_data() {
 }
 
 #[test]
+fn field_names_count_as_processed_data() {
+    // One hundred waiting calls hold 10 MB of names, which no argument contains.
+    let ask = format!(r#"agent.ask(agent="a", input="x", each=[{{"{}": index}}]);"#, "k".repeat(100_000));
+    let program = compile(&format!("r = do(each=range(100)) {{ s = {ask} }}"), &Catalog::offline()).unwrap();
+    let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 1_500_000);
+    assert!(interpreter.advance().is_empty());
+    assert!(interpreter.end().unwrap().unwrap_err().to_string().contains("processed more than"));
+}
+
+#[test]
 fn json_escapes_count_as_processed_data() {
     // The text has 50 kB, and its JSON has 300 kB.
     let source = format!(r#"agent.ask(agent="a", each=["{}"], input=[item]);"#, "\\u0001".repeat(50_000));
