@@ -20,6 +20,8 @@ use super::state::{Conversation, id_of};
 
 const CONVERSATIONS_MAX: usize = 256;
 const CONVERSATIONS_PER_TOKEN_MAX: usize = 64;
+/// The last quarter is reserved for the node's owner.
+const SHARED_CONVERSATIONS_MAX: usize = CONVERSATIONS_MAX / 4 * 3;
 /// A transcript of this size accepts no new turn. It holds about four million tokens.
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
@@ -293,13 +295,15 @@ fn create(
     partners: Vec<Partner>,
 ) -> Result<Arc<Slot>, ConversationError> {
     let of_token = slots.readable.values().filter(|slot| token.is_some() && slot.state().token == token).count();
-    for (holder, count, limit) in
-        [("token", of_token, CONVERSATIONS_PER_TOKEN_MAX), ("node", slots.readable.len(), CONVERSATIONS_MAX)]
-    {
+    let of_tokens = slots.readable.values().filter(|slot| token.is_some() && slot.state().token.is_some()).count();
+    for (holder, count, limit) in [
+        ("this token has", of_token, CONVERSATIONS_PER_TOKEN_MAX),
+        ("this node's tokens have", of_tokens, SHARED_CONVERSATIONS_MAX),
+        ("this node has", slots.readable.len(), CONVERSATIONS_MAX),
+    ] {
         if count >= limit {
             return Err(ConversationError::Limit(format!(
-                "this {holder} has {count} conversations, and the limit is {limit}; delete one with `mesh30k chat \
-                 remove NAME`"
+                "{holder} {count} conversations, and the limit is {limit}; delete one with `mesh30k chat remove NAME`"
             )));
         }
     }
@@ -404,6 +408,17 @@ mod tests {
         assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
         store.delete(None, row.id).await.unwrap();
         start(&store, ana, "more").await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn tokens_leave_room_for_the_owner() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = ConversationStore::new(folder.path().into());
+        for number in 0..SHARED_CONVERSATIONS_MAX {
+            start(&store, Some(Hash([number as u8; 32])), "a").await.unwrap();
+        }
+        assert!(matches!(start(&store, Some(Hash::ZERO), "b").await, Err(ConversationError::Limit(_))));
+        start(&store, None, "b").await.unwrap();
     }
 
     #[tokio::test]
