@@ -33,7 +33,7 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
         let given = action.parameters.iter().filter_map(|it| arguments.get_key_value(&it.name));
         let shown = given.map(|(name, expression)| {
             let shown = seen(report, index, name).filter(|_| !matches!(expression, Expression::Constant(_)));
-            let shown = shown.unwrap_or_else(|| shortened(&outline(expression), bytes_left.max(COMPUTED_CHARS_MAX)));
+            let shown = shown.unwrap_or_else(|| outline(expression, bytes_left.max(COMPUTED_CHARS_MAX)));
             bytes_left = bytes_left.saturating_sub(shown.len());
             format!("{name}={shown}")
         });
@@ -93,28 +93,19 @@ fn seen(report: &Report<'_>, index: usize, name: &str) -> Option<String> {
 }
 
 /// Shows the constant parts of an expression, with `?` for the others.
-fn outline(expression: &Expression) -> String {
-    match expression {
-        Expression::Constant(value) => literal(value),
-        Expression::Template(parts) => {
-            let part = |part: &_| if matches!(part, Expression::Constant(_)) { pattern(part) } else { "${?}".into() };
-            literal(&Value::text(&parts.iter().map(part).collect::<String>()))
-        }
-        Expression::List(items) => format!("[{}]", items.iter().map(outline).collect::<Vec<_>>().join(", ")),
-        Expression::Record(fields) => record(fields.iter().map(|(name, field)| (name, outline(field)))),
-        _ => "?".to_owned(),
-    }
+fn outline(expression: &Expression, chars_max: usize) -> String {
+    start_of(chars_max, |out| write_outline(out, expression))
 }
 
-/// Shows a value in full, with control characters escaped. Redaction would let a plan hide text behind a fake secret.
-fn literal(value: &Value) -> String {
-    excerpt(value, usize::MAX)
-}
-
-/// Shows the start of a [`literal`], and says how much is missing. The whole could take gigabytes, so it is never built.
+/// Shows a value with control characters escaped. Redaction would let a plan hide text behind a fake secret.
 fn excerpt(value: &Value, chars_max: usize) -> String {
+    start_of(chars_max, |out| write_literal(out, value))
+}
+
+/// Shows the start of a text, and says how much is missing. The whole could take gigabytes, so it is never built.
+fn start_of(chars_max: usize, write: impl FnOnce(&mut TextStart) -> fmt::Result) -> String {
     let mut start = TextStart { text: String::new(), chars_left: chars_max, omitted_bytes: 0 };
-    match write_literal(&mut start, value) {
+    match write(&mut start) {
         Ok(()) if start.omitted_bytes == 0 => start.text,
         _ => format!("{}[{} more bytes not shown]", start.text, start.omitted_bytes),
     }
@@ -139,8 +130,34 @@ impl Write for TextStart {
     }
 }
 
+fn write_outline(out: &mut TextStart, expression: &Expression) -> fmt::Result {
+    match expression {
+        Expression::Constant(value) => write_literal(out, value),
+        Expression::Template(parts) => {
+            let part = |part: &_| if matches!(part, Expression::Constant(_)) { pattern(part) } else { "${?}".into() };
+            write!(out, "{:?}", parts.iter().map(part).collect::<String>())
+        }
+        Expression::List(items) => {
+            out.write_str("[")?;
+            for (position, item) in items.iter().enumerate() {
+                out.write_str(separator(position))?;
+                write_outline(out, item)?;
+            }
+            out.write_str("]")
+        }
+        Expression::Record(fields) => {
+            out.write_str("{")?;
+            for (position, (name, field)) in fields.iter().enumerate() {
+                write!(out, "{}{name:?}: ", separator(position))?;
+                write_outline(out, field)?;
+            }
+            out.write_str("}")
+        }
+        _ => out.write_str("?"),
+    }
+}
+
 fn write_literal(out: &mut TextStart, value: &Value) -> fmt::Result {
-    let separator = |position: usize| if position == 0 { "" } else { ", " };
     match value {
         Value::Null => out.write_str("null"),
         Value::Unknown => out.write_str("?"),
@@ -168,8 +185,8 @@ fn write_literal(out: &mut TextStart, value: &Value) -> fmt::Result {
     }
 }
 
-fn record<'a>(fields: impl Iterator<Item = (&'a String, String)>) -> String {
-    format!("{{{}}}", fields.map(|(name, field)| format!("{name:?}: {field}")).collect::<Vec<_>>().join(", "))
+const fn separator(position: usize) -> &'static str {
+    if position == 0 { "" } else { ", " }
 }
 
 /// Names the data that enters the run at a step.
@@ -214,10 +231,21 @@ mod tests {
     fn excerpt_keeps_only_the_start_of_a_literal() {
         let value = Value::record([("a", Value::List(vec![Value::text("é\u{1}"), Value::Null].into()))]);
         let whole = r#"{"a": ["é\u{1}", null]}"#;
-        assert_eq!(literal(&value), whole);
+        assert_eq!(excerpt(&value, usize::MAX), whole);
         for chars_max in 0..30 {
             assert_eq!(excerpt(&value, chars_max), shortened(whole, chars_max));
         }
         assert!(excerpt(&Value::text(&"\u{1}".repeat(10_000)), 200).capacity() < 1_000);
+    }
+
+    #[test]
+    fn outline_keeps_only_the_start_of_an_expression() {
+        let name = || Expression::Name("x".to_owned());
+        let template = Expression::Template(vec![Expression::Constant(Value::text("\u{1}")), name()]);
+        let expression = Expression::Record(vec![("a".to_owned(), Expression::List(vec![template, name()]))]);
+        for chars_max in 0..30 {
+            assert_eq!(outline(&expression, chars_max), shortened(r#"{"a": ["\u{1}${?}", ?]}"#, chars_max));
+        }
+        assert!(outline(&Expression::Constant(Value::text(&"\u{1}".repeat(10_000))), 200).capacity() < 1_000);
     }
 }
