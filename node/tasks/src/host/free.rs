@@ -293,7 +293,7 @@ impl Host {
         let run = &free.run;
         let _claimed = self.executor.claim(run.key.0, request.reservation);
         let fetch = Box::pin(self.fetch_when_present(free));
-        let (finished, fetch_us) = self.execute(run, request.stdin, request.chain, fetch).await?;
+        let (finished, fetch_us) = self.execute(run, &request.work, request.stdin, request.chain, fetch).await?;
         if matches!(run.work, Work::Native(_)) && TERMINATED.contains(&finished.exit) {
             tokio::time::sleep(TERMINATED_HOLD).await;
         }

@@ -317,7 +317,7 @@ impl Host {
 
     async fn perform(&self, run: &Run, request: RunRequest) -> Outcome {
         let fetch = Box::pin(self.executor.fetch(&run.work, &request.ticket, request.reservation.is_some()));
-        self.execute(run, request.stdin, request.chain, fetch).await
+        self.execute(run, &request.work, request.stdin, request.chain, fetch).await
     }
 
     /// Stores an input that came with the order, so that it need not be fetched.
@@ -332,6 +332,7 @@ impl Host {
     async fn execute(
         &self,
         run: &Run,
+        work: &Work,
         stdin: Option<Vec<u8>>,
         chain: CallChain,
         fetch: BoxFuture<'_, Result<Inputs, Failure>>,
@@ -345,12 +346,12 @@ impl Host {
             gate: run.gate.clone(),
             is_withdrawable: order.slot.is_none(),
         };
-        let mut listed = self.executor.list_run(run.key, &run.work, &options)?;
+        let mut listed = self.executor.list_run(run.key, work, &options)?;
         let started_us = monotonic_us();
         let _stdin = self.store_stdin(run, stdin).await?;
         let inputs = listed.unless_interrupted(fetch).await?;
         let fetch_us = monotonic_us().saturating_sub(started_us);
-        let finished = self.executor.run(listed, order.run, &run.work, &inputs, options).await;
+        let finished = self.executor.run(listed, order.run, work, &inputs, options).await;
         // Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
         match (&finished, &run.work) {
             (Ok(_), Work::Job(_)) => services.arrival.note_outcome(order.agent, true),

@@ -11,6 +11,8 @@ use mesh30k_sandbox::{FuelMeter, StartGate};
 use mesh30k_tasks_core::order::{Order, ReservationId, Work, fuel_for};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
+use mesh30k_types::job::Job;
+use mesh30k_types::native::NativeJob;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -58,6 +60,8 @@ pub(super) struct Run {
     pub(super) key: RunKey,
     /// The account of the requester's node.
     pub(super) account: AccountId,
+    /// The work without its arguments and environment. Only the running job holds those, because they can take over
+    /// 1 MiB of memory, and an ended run may stay for days.
     pub(super) work: Work,
     /// The rate is fixed by the first order.
     pub(super) rate: Uftns,
@@ -84,7 +88,7 @@ impl Run {
         let run = Self {
             key,
             account,
-            work,
+            work: without_arguments(work),
             rate,
             meter: FuelMeter::new(0),
             gate: StartGate::default(),
@@ -177,4 +181,13 @@ impl Run {
     fn lock_terms(&self) -> MutexGuard<'_, Terms> {
         self.terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn without_arguments(mut work: Work) -> Work {
+    if let Work::Job(Job { args, env, .. }) | Work::Native(NativeJob { args, env, .. }) = &mut work {
+        // `clear` would keep the allocation.
+        *args = Vec::new();
+        env.clear();
+    }
+    work
 }

@@ -130,6 +130,7 @@ mod tests {
     use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Purpose, Skill};
     use mesh30k_tasks_core::order::{AgentCall, RunId};
     use mesh30k_types::blob::BlobRef;
+    use mesh30k_types::job::{ENGINE_VERSION, Job, Limits};
 
     use super::*;
     use crate::host::run::Terms;
@@ -154,6 +155,24 @@ mod tests {
             heard: monotonic(),
         };
         Arc::new(Run::new((NodeId(1), id), payer, Work::Call(call), Uftns(1), terms))
+    }
+
+    #[test]
+    fn kept_run_holds_no_arguments_or_environment() {
+        let empty = BlobRef::of(b"");
+        let job = Job {
+            engine: ENGINE_VERSION,
+            module: empty,
+            args: vec!["a".to_owned(); 26_000],
+            env: BTreeMap::from([("KEY".to_owned(), "secret".to_owned())]),
+            stdin: empty,
+            mounts: Vec::new(),
+            limits: Limits::default(),
+        };
+        job.check().unwrap();
+        let other = held_call();
+        let run = Run::new(other.key, other.account, Work::Job(job), other.rate, other.terms());
+        assert!(matches!(&run.work, Work::Job(job) if job.args.capacity() == 0 && job.env.is_empty()));
     }
 
     #[test]
