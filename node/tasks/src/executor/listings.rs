@@ -2,6 +2,7 @@
 //!
 //! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that exceeds a budget waits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh30k_ledger::types::NodeId;
@@ -20,6 +21,8 @@ const REQUESTER_BYTES_MAX: u32 = 64 << 20;
 const TOTAL_BYTES_MAX: usize = 256 << 20;
 /// A run with smaller listings never waits, because the limit on the number of runs bounds them.
 const SMALL_BYTES: u64 = 256 << 10;
+/// Maximum size of a task's distinct listings. Its submission looks up every file in them.
+const TASK_BYTES_MAX: u64 = 256 << 20;
 
 /// One budget for each kind of work, so that none waits for another kind that may in turn wait for it.
 #[derive(Default)]
@@ -97,10 +100,19 @@ pub(super) fn check_listings(mounts: &[Mount]) -> Result<(), Failure> {
     check_bytes(listing_bytes(mounts))
 }
 
-/// Applies [`check_listings`] to each part of a task. `shared` are the mounts of its program.
+/// Applies [`check_listings`] to each part of a task, and limits their total. `shared` are the mounts of its program.
 pub(crate) fn check_task_listings(shared: &[Mount], parts: &[PartSpec]) -> Result<(), Failure> {
     let part_bytes = parts.iter().map(|part| listing_bytes(&part.mounts)).max().unwrap_or(0);
-    check_bytes(listing_bytes(shared).saturating_add(part_bytes))
+    check_bytes(listing_bytes(shared).saturating_add(part_bytes))?;
+    let mounts = parts.iter().flat_map(|part| &part.mounts).chain(shared);
+    let trees: BTreeSet<_> = mounts.map(|mount| mount.tree).collect();
+    let bytes = trees.iter().fold(0, |sum: u64, tree| sum.saturating_add(tree.size));
+    if bytes > TASK_BYTES_MAX {
+        return Err(Failure::declined(format!(
+            "the listings of all parts have {bytes} bytes, but the limit is {TASK_BYTES_MAX}; split the task"
+        )));
+    }
+    Ok(())
 }
 
 fn check_bytes(bytes: u64) -> Result<(), Failure> {
@@ -142,6 +154,16 @@ mod tests {
         assert!(budget.acquire(NodeId(1), &mounts(1 << 20)).now_or_never().is_none());
         drop(finish);
         assert!(budget.read(NodeId(1), u64::MAX, || true).await);
+    }
+
+    #[test]
+    fn distinct_listings_of_all_parts_have_a_limit() {
+        let part =
+            |size| PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: mounts(size) };
+        let same = vec![part(1 << 20); 300];
+        assert!(check_task_listings(&[], &same).is_ok());
+        let distinct: Vec<_> = (0..300).map(|index| part((1 << 20) + index)).collect();
+        assert!(check_task_listings(&[], &distinct).is_err());
     }
 
     #[test]
