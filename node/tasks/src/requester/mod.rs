@@ -44,6 +44,7 @@ mod survey;
 mod task;
 mod tasks;
 mod token_rights;
+mod turns;
 mod unsynced;
 mod uploads;
 

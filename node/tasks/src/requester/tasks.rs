@@ -34,6 +34,7 @@ use super::stored_task::StoredTask;
 use super::submission::{AgentSearch, find_agents, prepare, store_inputs, sync_inputs};
 use super::task::Task;
 use super::token_rights::{advance, authorize, lease_own_inputs};
+use super::turns::Turns;
 use super::uploads::Uploads;
 use crate::attached::TokenId;
 use crate::executor::{Executor, check_task_listings};
@@ -50,8 +51,7 @@ pub(crate) struct Tasks {
     dir: PathBuf,
     tasks: Arc<RetainedTasks>,
     damaged: BTreeMap<Hash, DamagedTask>,
-    /// Submissions whose ids start with the same byte take turns, so that a repeated submission is charged only once.
-    turns: [tokio::sync::Mutex<()>; 256],
+    turns: Turns,
     /// Held from counting a token's programs until its new one is admitted, so that no two get the last free place.
     program_admission: tokio::sync::Mutex<()>,
     next_sequence: AtomicU64,
@@ -116,7 +116,7 @@ impl Tasks {
             dir: dir.to_owned(),
             tasks: RetainedTasks::new(tasks),
             damaged,
-            turns: std::array::from_fn(|_| Default::default()),
+            turns: Turns::new(),
             program_admission: tokio::sync::Mutex::default(),
             next_sequence: AtomicU64::new(next_sequence),
         })
@@ -125,7 +125,8 @@ impl Tasks {
     pub(crate) async fn submit(&self, new: NewTask) -> Result<Task, TaskError> {
         let spec = &new.spec;
         spec.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
-        let _turn = self.turns[usize::from(spec.id.0[0])].lock().await;
+        let is_owner = new.token.is_none() && !spec.options.is_delegated;
+        let _turn = self.turns.take(spec.id, is_owner).await;
         if let Some(damaged) = self.damaged.get(&spec.id) {
             return Err(damaged.refusal());
         }
