@@ -29,7 +29,7 @@ impl Checker<'_> {
                 let typed = fields.iter().map(|field| (&field.name.text, self.expression(&field.value)));
                 let (fields, kinds): (_, BTreeMap<_, _>) =
                     typed.map(|(name, it)| ((name.clone(), it.expression), (name.clone(), it.kind))).unzip();
-                (Expression::Record(fields), Kind::Record(kinds))
+                (Expression::Record(fields), Kind::record(kinds))
             }
             Form::Member(base, name) => return self.index(base, &Node::new(Form::Text(name.text.clone()), name.span)),
             Form::Index(base, key) => return self.index(base, key),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use crate::types::Type;
 use crate::value::Value;
@@ -24,10 +25,15 @@ pub(super) enum Kind {
     /// A text or a directory.
     Content,
     List(Box<Self>),
-    Record(BTreeMap<String, Self>),
+    /// Clones share the fields, because even a map with one field takes over 600 bytes.
+    Record(Arc<BTreeMap<String, Self>>),
 }
 
 impl Kind {
+    pub(super) fn record(fields: impl IntoIterator<Item = (String, Self)>) -> Self {
+        Self::Record(Arc::new(fields.into_iter().collect()))
+    }
+
     pub(super) fn of_type(declared: &Type) -> Self {
         match declared {
             Type::Any | Type::Map(_) => Self::Any,
@@ -38,9 +44,7 @@ impl Kind {
             Type::Text | Type::Choice(_) => Self::Text,
             Type::Directory => Self::Directory,
             Type::List(item) => Self::of_type(item).list(),
-            Type::Record(fields) => {
-                Self::Record(fields.iter().map(|(name, it)| (name.clone(), Self::of_type(it))).collect())
-            }
+            Type::Record(fields) => Self::record(fields.iter().map(|(name, it)| (name.clone(), Self::of_type(it)))),
         }
     }
 
@@ -57,7 +61,7 @@ impl Kind {
             ("string", _) => Self::Text,
             ("array", _) => schema.get("items").filter(|_| is_simple).map_or(Self::Any, Self::of_schema).list(),
             ("object", Some(Value::Record(fields))) if is_simple => {
-                Self::Record(fields.iter().map(|(name, field)| (name.clone(), Self::of_schema(field))).collect())
+                Self::record(fields.iter().map(|(name, field)| (name.clone(), Self::of_schema(field))))
             }
             _ => Self::Any,
         }

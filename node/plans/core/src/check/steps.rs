@@ -13,6 +13,9 @@ use crate::program::{Body, OnFailure, STEPS_MAX, Step};
 use crate::syntax::{self, Block, Field, Form, Node, Span, Statement, Word, flat, flat_block};
 use crate::value::Value;
 
+/// What a copy of a syntax tree counts as, for each byte of its source.
+const SYNTAX_BYTES_PER_SOURCE_BYTE: usize = 16;
+
 impl<'a> Checker<'a> {
     /// Checks the statements of a block, and adds their steps to the current frame.
     pub(super) fn statements(&mut self, block: &'a Block) {
@@ -49,6 +52,12 @@ impl<'a> Checker<'a> {
             return self.report(action.span.error(message).help(help));
         }
         let fields: Vec<_> = fields.iter().chain(inherited.iter().map(|field| &**field)).cloned().collect();
+        // Each level of nested calls copies the syntax tree of all levels inside it.
+        let source_bytes = fields.iter().map(|field| field.value.span.end.saturating_sub(field.value.span.start));
+        self.charge(source_bytes.sum::<usize>() * SYNTAX_BYTES_PER_SOURCE_BYTE, action.span);
+        if self.has_stopped() {
+            return Typed::invalid();
+        }
         let effect_refusal = self.nesting.effect_refusal;
         let inner = Nesting { outside_locals: self.locals.len(), effect_refusal, ..Nesting::default() };
         let nesting = mem::replace(&mut self.nesting, inner);
@@ -157,7 +166,7 @@ impl<'a> Checker<'a> {
         let inner = mem::replace(&mut self.frame, self.outer.pop().unwrap_or_default());
         self.nesting = nesting;
 
-        let kind = Kind::Record(inner.names.into_iter().map(|(name, (_, it))| (name.to_owned(), it.kind)).collect());
+        let kind = Kind::record(inner.names.into_iter().map(|(name, (_, it))| (name.to_owned(), it.kind)));
         let resources: BTreeSet<_> = inner.last_users.into_keys().collect();
         step.is_serial = resources.iter().any(|resource| matches!(resource, Resource::Agent(_)));
         step.body = Body::Block(inner.steps);

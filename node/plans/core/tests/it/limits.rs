@@ -60,6 +60,13 @@ fn nested_calls_cannot_multiply_a_condition() {
     assert_refused(&plan("missing"), "unknown name");
 }
 
+#[test]
+fn nested_calls_cannot_multiply_their_arguments() {
+    let innermost = format!("[{}]", "\"\",".repeat(100_000));
+    let nested = (0..12).fold(innermost, |inner, _| format!("[file.join(from={inner})]"));
+    assert_refused(&format!("a = {nested};"), "when each use is counted");
+}
+
 struct NoFiles;
 
 impl Contents for NoFiles {
