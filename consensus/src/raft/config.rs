@@ -113,8 +113,8 @@ impl GroupConfig {
             // height and be slashed.
             enable_leader_restore: Some(false),
             // Resend entries that a member lost through a power loss or disk failure. Otherwise it could never catch up
-            // with this leader.
-            allow_log_reversion: Some(self.durability == Durability::Unsynced),
+            // with this leader. Even synced entries are lost if the write-ahead log is truncated.
+            allow_log_reversion: Some(true),
             // A snapshot is sent as a single frame, so the timeout must be long enough for an intercontinental
             // transfer. A lost frame is resent.
             install_snapshot_timeout: 20_000,

@@ -153,6 +153,17 @@ fn false_conflicts_and_matches_do_not_stop_leader() {
     }
 }
 
+#[test]
+fn leader_resends_acknowledged_entries_that_a_follower_has_lost() {
+    in_every_group(async |mut mesh| {
+        let (follower, leader, _) = corrupt_follower(&mut mesh).await;
+        // The follower returns with an empty disk.
+        mesh.add(follower, mesh.voters.clone()).await;
+        sleep_ms(5_000).await;
+        assert_eq!(mesh.commit().await.0, leader);
+    });
+}
+
 /// The attacker asks for votes as soon as the leases expire, before any honest member does. It never leads, and it
 /// repeats each vote request, which would restart the election timers.
 #[test]
