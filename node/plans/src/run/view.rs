@@ -16,6 +16,8 @@ use serde::{Deserialize, Serialize};
 /// A run that has this file has ended, and is not replayed.
 const SUMMARY_FILE: &str = "summary.json";
 const RESULTS_FILE: &str = "results.json";
+/// A replay needs blobs that may have been evicted, so the results are stored twice.
+const RESULTS_COPY_FILE: &str = "results.copy.json";
 
 /// The state of a run after its driver's last turn.
 #[derive(Clone)]
@@ -39,6 +41,23 @@ pub(super) struct Live {
 pub(super) struct Results {
     pub(super) last_step: String,
     pub(super) steps: Fields,
+}
+
+impl Results {
+    fn save(&self, dir: &Path) -> Result<(), FileError> {
+        private_file::save(&dir.join(RESULTS_FILE), self)?;
+        private_file::save(&dir.join(RESULTS_COPY_FILE), self)
+    }
+
+    /// A run that could not be restored has neither file, and no results.
+    fn load(dir: &Path) -> Result<Self, FileError> {
+        let read = |name: &str| private_file::load::<Option<Self>>(&dir.join(name));
+        match read(RESULTS_FILE) {
+            Ok(Some(results)) => Ok(results),
+            Ok(None) => Ok(read(RESULTS_COPY_FILE)?.unwrap_or_default()),
+            Err(error) => read(RESULTS_COPY_FILE)?.ok_or(error),
+        }
+    }
 }
 
 impl View {
@@ -75,7 +94,7 @@ impl View {
     /// Stores the view of a run that has ended, and drops its interpreter's state. Blocks.
     pub(super) fn save(self, dir: &Path) -> Result<Self, FileError> {
         if self.live.is_some() {
-            private_file::save(&dir.join(RESULTS_FILE), &self.results(dir)?)?;
+            self.results(dir)?.save(dir)?;
         }
         let detail = self.into_detail();
         private_file::save(&dir.join(SUMMARY_FILE), &detail)?;
@@ -95,7 +114,24 @@ impl View {
     pub(super) fn results(&self, dir: &Path) -> Result<Results, FileError> {
         match &self.live {
             Some(live) => Ok(Results { last_step: live.last_step.clone(), steps: live.observer.results() }),
-            None => private_file::load(&dir.join(RESULTS_FILE)),
+            None => Results::load(dir),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_survive_the_loss_of_their_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let last_step = || Results::load(dir.path()).unwrap().last_step;
+        assert_eq!(last_step(), "");
+        Results { last_step: "report".to_owned(), ..Results::default() }.save(dir.path()).unwrap();
+        fs::write(dir.path().join(RESULTS_FILE), "{").unwrap();
+        assert_eq!(last_step(), "report");
+        fs::remove_file(dir.path().join(RESULTS_FILE)).unwrap();
+        assert_eq!(last_step(), "report");
     }
 }
