@@ -153,8 +153,9 @@ impl JoinedNode {
         let folder = Self::read()?.folder;
         (!folder.path().exists()).then(|| {
             UsageError(format!(
-                "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`, or else \
-                 start a new node with `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
+                "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`. If it is \
+                 lost, run `mesh30k node restore BACKUP`, or start a new node with \
+                 `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
                 folder.path().display()
             ))
         })
