@@ -55,6 +55,7 @@ impl Drop for HeldSlot {
 impl Funding {
     /// Returns a slot that pays at least `need.least`, and opens an escrow for it if necessary.
     pub(super) async fn acquire(&self, need: Need) -> Result<HeldSlot, Failure> {
+        self.task.check_may_pay()?;
         // A separate task finishes a transaction even if the caller loses interest. It then drops the slot.
         let funding = self.clone();
         let (sender, receiver) = tokio::sync::oneshot::channel();
@@ -98,6 +99,10 @@ impl Funding {
     pub(super) async fn release(&self, part: u32) -> Result<(), Failure> {
         let payer = self.task.record().parts().get(part as usize).and_then(|state| Payer::release(part, state, now()));
         let Some(payer) = payer else { return Ok(()) };
+        if self.task.journal.has_lost_records() {
+            // Another slot may have paid for the part. With its escrow closed, the payer only looks for a payment.
+            self.close_escrows().await;
+        }
         let released = self.drive(payer).await;
         // The timeline says why the ledger has refused the receipt.
         let is_dropped = self.task.record().waiting().contains(&part);

@@ -38,7 +38,7 @@ pub(super) struct TaskJournal(Mutex<Writer>);
 struct Writer {
     journal: Journal<Record>,
     mark: Arc<HighWaterMark>,
-    /// The file `ID.outdated`, if the check before a start has found the journal truncated.
+    /// The file `ID.outdated`, if the journal was restored, or the check before a start has found it truncated.
     outdated_marker: Option<PathBuf>,
     /// The events that have happened but could not be written. They precede every later one, because replaying a journal
     /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
@@ -298,6 +298,18 @@ mod tests {
         journal.remove();
         late.sync().unwrap();
         assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn task_with_lost_records_may_not_pay_even_after_a_retry() {
+        let dir = tempfile::tempdir().unwrap();
+        TaskJournal::create(dir.path(), submission()).unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let read = || StoredTask::read(path.clone()).unwrap();
+        read().check_may_pay().unwrap();
+        std::fs::write(path.with_extension(OUTDATED_MARKER), "").unwrap();
+        read().log(Event::Retried { max_cost: None, mandate: None, failed: false });
+        read().check_may_pay().unwrap_err();
     }
 
     #[test]

@@ -137,6 +137,18 @@ impl StoredTask {
         self.submission.spec.options.at_most_once
     }
 
+    /// Fails if the journal may have lost a payment. The ledger cannot replace it: its state shows which slots of an
+    /// escrow were released, but neither for which job, nor which escrows belong to a task.
+    pub(super) fn check_may_pay(&self) -> Result<(), Failure> {
+        if self.journal.has_lost_records() {
+            return Err(Failure::declined(
+                "the task's journal was truncated or restored from a backup, so its parts may be paid already, and it \
+                 pays no more hosts; submit the remaining parts as a new task",
+            ));
+        }
+        Ok(())
+    }
+
     /// For an at-most-once task, records on disk that a part is about to be sent.
     pub(super) async fn mark_sent(&self, part: u32) -> Result<(), Failure> {
         if self.is_at_most_once() && !self.sent().contains(&part) {

@@ -1,8 +1,9 @@
 //! SIGKILL at random stages of a task changes neither its output nor its cost.
 
 use std::collections::BTreeSet;
+use std::fs;
 
-use mesh30k_api::tasks::TaskState;
+use mesh30k_api::tasks::{RetryRequest, TaskState};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::audit::Audit;
@@ -32,6 +33,31 @@ enum Victim {
 #[ignore = "takes minutes: make soak"]
 fn each_part_is_paid_once_despite_100_kills() {
     survive(100);
+}
+
+#[test]
+fn task_with_a_truncated_journal_does_not_pay_again() {
+    let mut mesh = four_nodes();
+    let audit = Audit::begin(&mesh, REQUESTER, "alice");
+    let task = start(&mesh, &["once".to_owned()]);
+    assert_eq!(owner(&mesh).wait_task(&task).unwrap().state, TaskState::Done);
+    assert!(mesh.stop(REQUESTER));
+    let journal = mesh.node(REQUESTER).data_dir.join(format!("tasks/{task}.journal"));
+    let text = fs::read_to_string(&journal).unwrap();
+    fs::write(&journal, &text[..text.find(r#"{"accepted":"#).unwrap()]).unwrap();
+    // The fault test covers the check that writes this marker.
+    fs::write(journal.with_extension("outdated"), "").unwrap();
+    mesh.restart(REQUESTER);
+    mesh.wait_caught_up(REQUESTER, HOSTS[0]);
+
+    let api = owner(&mesh);
+    let resumed = api.wait_task(&task).unwrap();
+    api.retry_task(&task, &RetryRequest::default()).unwrap();
+    for status in [resumed, api.wait_task(&task).unwrap()] {
+        let is_explained = status.reason.as_ref().is_some_and(|reason| reason.contains("may be paid already"));
+        assert!(status.state == TaskState::Failed && is_explained, "{status:?}");
+    }
+    assert_eq!(audit.finish().payments.len(), 1);
 }
 
 fn survive(kills: u32) {
