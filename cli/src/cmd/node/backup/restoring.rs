@@ -77,7 +77,8 @@ fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
     for grant in grants.iter().flatten() {
         out.line(format!("- {}; to revoke it, run `{}`", grant.description, grant.revoke));
     }
-    out.line("Unfinished tasks continue. Unfinished runs of plans are paused, because they could repeat effects.");
+    out.line("Unfinished tasks continue, but pay no more hosts, because they could pay twice.");
+    out.line("Unfinished runs of plans are paused, because they could repeat effects.");
     out.line(if is_alone {
         "The mesh continues from the last block of the backup. Invitations that you revoked since work again; \
          check them with `mesh30k mesh member list`."
@@ -113,13 +114,23 @@ fn complete(folder: &NodeDir, manifest: &Manifest, is_alone: bool) -> Result<()>
     if !keys.join(VALIDATOR_KEY_FILE).try_exists()? {
         renew_validator_key(&keys)?;
     }
-    let runs = if_present(entries(&folder.path().join(RUNS_DIR)))?;
-    let schedules = folder.path().join(PLANS_DIR);
+    mark_outdated(folder.path())?;
+    // Write the configuration last, so that a node whose restore was interrupted cannot be started.
+    Ok(mesh30k_files::create(&folder.config_file(), manifest.config.as_bytes(), Access::Owner)?)
+}
+
+/// Marks the runs, schedules and tasks in `data_dir`, because the lost node may have continued them after the backup.
+fn mark_outdated(data_dir: &Path) -> io::Result<()> {
+    let runs = if_present(entries(&data_dir.join(RUNS_DIR)))?;
+    let schedules = data_dir.join(PLANS_DIR);
     for dir in runs.iter().flatten().chain([&schedules]).filter(|dir| dir.is_dir()) {
         mesh30k_files::replace(&dir.join(OUTDATED_MARKER), &[], Access::Owner)?;
     }
-    // Write the configuration last, so that a node whose restore was interrupted cannot be started.
-    Ok(mesh30k_files::create(&folder.config_file(), manifest.config.as_bytes(), Access::Owner)?)
+    let tasks = if_present(entries(&data_dir.join("tasks")))?;
+    for journal in tasks.iter().flatten().filter(|path| path.extension().is_some_and(|it| it == "journal")) {
+        mesh30k_files::replace(&journal.with_extension(OUTDATED_MARKER), &[], Access::Owner)?;
+    }
+    Ok(())
 }
 
 /// Fills a new or empty directory. A failure leaves it empty.
@@ -147,6 +158,15 @@ fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn restored_task_is_marked_as_outdated() {
+        let disk = tempfile::tempdir().unwrap();
+        fs::create_dir(disk.path().join("tasks")).unwrap();
+        fs::write(disk.path().join("tasks/a.journal"), "").unwrap();
+        mark_outdated(disk.path()).unwrap();
+        assert!(disk.path().join("tasks/a.outdated").exists());
+    }
 
     #[test]
     fn failed_restore_can_be_repeated() {
