@@ -314,8 +314,15 @@ impl Attempt {
     async fn verify(&self, job: &Job, inputs: &Inputs, receipt: &TaskReceipt) -> Result<Lease, AttemptError> {
         let context = &self.funding.context;
         let report = &receipt.report;
+        // No other host's result could be verified either.
+        let origin =
+            context.executor.admit_local(self.funding.task.submission.token_name, &self.work).map_err(|error| {
+                AttemptError::Fatal(error.reworded(|why| {
+                    format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
+                }))
+            })?;
         self.state.set_phase(Phase::Verifying);
-        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), Origin::OWN).await;
+        let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), origin).await;
         let own = own.map_err(|error| Failure::failed(format!("this node cannot verify the result: {error}")))?;
         let output = own.as_ref().map(|own| own.output.blob().hash);
         match own {

@@ -20,7 +20,6 @@ use tokio::time::sleep;
 use super::attempt::Payable;
 use super::context::CallError;
 use super::funding::Funding;
-use crate::executor::Origin;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
 use crate::wire::{TaskAnswer, TaskCall};
@@ -197,9 +196,11 @@ impl Payment {
         };
         let mut job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
         task.secrets().await.map_err(failed)?.add_to(&mut job.env);
-        let inputs = context.executor.stored(&Work::Job(job.clone()), context.services.me()).await.map_err(failed)?;
+        let work = Work::Job(job.clone());
+        let origin = context.executor.admit_local(task.submission.token_name, &work).map_err(failed)?;
+        let inputs = context.executor.stored(&work, context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
-            own = context.executor.rerun(&job, &inputs, u64::MAX, Origin::OWN) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
+            own = context.executor.rerun(&job, &inputs, u64::MAX, origin) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
             () = task.cancelled() => return Err(why.clone()),
         };
         // After a retry, a job with secrets is not the one that the host has run.
