@@ -123,7 +123,7 @@ impl RunRequest {
         if self.is_poll {
             return Err(Failure::unavailable("the run was lost; the host may have restarted"));
         }
-        Ok(())
+        self.chain.check_depth()
     }
 }
 

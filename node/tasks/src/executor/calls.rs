@@ -10,7 +10,7 @@ use mesh30k_ledger::types::{AgentId, Hash, Skill, TimeMs};
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{Grant, Pool};
-use mesh30k_tasks_core::attached::{CALL_DEPTH_MAX, CallChain, Done, Offer, OfferKind, Usage, WorkError};
+use mesh30k_tasks_core::attached::{CallChain, Done, Offer, OfferKind, Usage, WorkError};
 use mesh30k_tasks_core::order::{AgentCall, RunId};
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::Claim;
@@ -82,10 +82,7 @@ impl Executor {
         options: &RunOptions,
     ) -> Result<Finished, Failure> {
         let deadline = options.chain.deadline(now());
-        let depth = options.chain.callers.len();
-        if depth > CALL_DEPTH_MAX {
-            return Err(Failure::declined(format!("the call has depth {depth}; the limit is {CALL_DEPTH_MAX}")));
-        }
+        options.chain.check_depth()?;
         if options.origin.is_held && call.skill == Skill::Review {
             return Err(Failure::declined(format!("{} is a person, and cannot start at an instant", call.name)));
         }

@@ -2,6 +2,7 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentId, TimeMs};
+use mesh30k_types::failure::Failure;
 
 /// Maximum number of agents that may wait for one call, directly or through each other.
 pub const CALL_DEPTH_MAX: usize = 8;
@@ -28,9 +29,35 @@ impl CallChain {
         !self.callers.is_empty()
     }
 
+    /// Checks the number of callers.
+    ///
+    /// # Errors
+    /// Fails if there are more than [`CALL_DEPTH_MAX`].
+    pub fn check_depth(&self) -> Result<(), Failure> {
+        let depth = self.callers.len();
+        if depth > CALL_DEPTH_MAX {
+            return Err(Failure::declined(format!(
+                "the call has depth {depth}; the limit is {CALL_DEPTH_MAX}, so call the agents one after another"
+            )));
+        }
+        Ok(())
+    }
+
     /// Returns the time at which the requester gives up, on the clock that `now` comes from.
     #[must_use]
     pub fn deadline(&self, now: TimeMs) -> Option<TimeMs> {
         self.remaining_ms.map(|remaining_ms| TimeMs(now.0.saturating_add(remaining_ms)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chain_has_a_maximum_depth() {
+        let chain = |depth| CallChain { callers: vec![AgentId(1); depth], ..CallChain::default() };
+        chain(CALL_DEPTH_MAX).check_depth().unwrap();
+        chain(CALL_DEPTH_MAX + 1).check_depth().unwrap_err();
     }
 }
