@@ -6,7 +6,7 @@ use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
 use mesh30k_files::confined::{ConfinedDir, Rules};
-use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError};
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, new_parents};
 
 use super::file_error;
 use crate::{ApiClient, ClientError};
@@ -19,6 +19,9 @@ const EXECUTABLE_MODE: u32 = 0o777;
 const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 /// The name of the download in its staging directory.
 const DRAFT: &str = "content";
+/// Maximum number of files and directories that one download creates. A listing names at most about 350,000 files, but
+/// their paths could imply 8 million directories.
+const ENTRIES_MAX: usize = 1_000_000;
 
 impl ApiClient {
     /// Writes a blob that the node has to `output`. Returns the writer's error, if any, as the inner result.
@@ -98,8 +101,10 @@ impl ApiClient {
         let draft = Path::new(DRAFT);
         let create_directory = |path: &Path| dir.create_directory(path).map_err(io::Error::from);
         let mut listing = Vec::new();
-        let mut written = self.read_blob(root, &mut listing)?.and_then(|()| create_directory(draft));
-        for (name, entry) in Tree::from_bytes(&listing).map_err(invalid)?.entries() {
+        let read = self.read_blob(root, &mut listing)?;
+        let tree = Tree::from_bytes(&listing).map_err(invalid)?;
+        let mut written = read.and_then(|()| check_entries(&tree)).and_then(|()| create_directory(draft));
+        for (name, entry) in tree.entries() {
             written = match entry {
                 _ if written.is_err() => break,
                 TreeEntry::File(blob) => self.save_file(blob, dir, &draft.join(name), FILE_MODE)?,
@@ -108,5 +113,37 @@ impl ApiClient {
             };
         }
         Ok(written)
+    }
+}
+
+/// Applies [`ENTRIES_MAX`] to the entries of `tree` and the directories that their paths imply.
+fn check_entries(tree: &Tree) -> io::Result<()> {
+    let mut previous = "";
+    let mut count = 0;
+    for (path, _) in tree.entries() {
+        count += 1 + new_parents(previous, path).filter(|parent| *parent != previous).count();
+        previous = path;
+    }
+    if count > ENTRIES_MAX {
+        return Err(io::Error::other(format!(
+            "the blob has {count} files and directories, but the limit is {ENTRIES_MAX}; ask its owner to pack it with tar"
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_implied_directory_counts_once() {
+        let check = |paths: Vec<String>| {
+            let entries = paths.into_iter().map(|path| (path, TreeEntry::Directory));
+            check_entries(&Tree::new(entries.collect()).unwrap())
+        };
+        let deep = "a/".repeat(500);
+        check((0..2_000).map(|number| format!("{deep}{number}")).collect()).unwrap();
+        check((0..2_000).map(|number| format!("{number}/{deep}last")).collect()).unwrap_err();
     }
 }
