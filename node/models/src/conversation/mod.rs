@@ -24,6 +24,7 @@ mod error;
 mod member;
 mod message;
 mod prompt;
+mod quota;
 mod stagger;
 mod state;
 mod store;

@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
 use super::error::ConversationError;
+use super::quota::Quota;
 use super::state::{Conversation, id_of};
 
 const CONVERSATIONS_MAX: usize = 256;
@@ -40,6 +41,7 @@ struct Slots {
     readable: BTreeMap<AgentName, Arc<Slot>>,
     /// The transcripts that cannot be read. Their files are kept, and their names cannot be used again.
     unreadable: BTreeMap<AgentName, Unreadable>,
+    quota: Quota,
 }
 
 struct Unreadable {
@@ -63,6 +65,7 @@ struct Slot {
     transcript: Mutex<Option<Transcript>>,
     path: PathBuf,
     mark: HighWaterMark,
+    quota: Quota,
     turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Semaphore,
 }
@@ -132,6 +135,8 @@ impl ConversationStore {
             locked.slot.mark.remove();
             transcript.as_ref().ok_or_else(|| not_found(name))?.delete()?;
             *transcript = None;
+            let state = locked.slot.state();
+            slots.quota.remove(state.token, state.name);
             slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
             Ok(())
         })
@@ -176,7 +181,8 @@ impl ConversationStore {
 }
 
 impl Slot {
-    fn new(state: Conversation, transcript: Transcript, path: &Path) -> Arc<Self> {
+    fn new(state: Conversation, transcript: Transcript, path: &Path, quota: Quota) -> Arc<Self> {
+        quota.set(state.token, state.name, transcript.bytes());
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
         let mark = HighWaterMark::beside(path);
@@ -185,6 +191,7 @@ impl Slot {
             transcript,
             path: path.to_owned(),
             mark,
+            quota,
             turn: Arc::default(),
             waiting: Semaphore::new(WAITING_MAX),
         })
@@ -240,34 +247,40 @@ impl Locked {
         self.slot.state()
     }
 
-    /// Records what a client asked for, unless the transcript is full.
+    /// Records what a client asked for, unless the transcript or its token's quota is full.
     pub(super) async fn accept(&self, changes: Vec<Change>) -> Result<(), ConversationError> {
-        self.write(changes, TRANSCRIPT_BYTES_MAX).await
+        self.write(changes, true).await
     }
 
-    /// Records the outcome of an accepted turn. It may have been paid for, so the size limit does not apply.
+    /// Records the outcome of an accepted turn. It may have been paid for, so the size limits do not apply.
     pub(super) async fn record(&self, change: Change) -> Result<(), ConversationError> {
-        self.write(vec![change], u64::MAX).await
+        self.write(vec![change], false).await
     }
 
     /// The state changes only after the entries are on disk. Both steps happen even if the future is dropped.
-    async fn write(&self, changes: Vec<Change>, bytes_max: u64) -> Result<(), ConversationError> {
+    async fn write(&self, changes: Vec<Change>, is_limited: bool) -> Result<(), ConversationError> {
         let locked = self.clone();
         let name = self.state().name;
+        let token = self.state().token;
         let entries: Vec<_> = changes.into_iter().map(entry).collect();
         blocking(move || {
             let Self { slot, _turn } = &locked;
             let mut transcript = lock(&slot.transcript);
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
             // A resumed turn adds no entry now, but its outcome does. It may exceed the limit, though not without bound.
-            let bytes_max = if entries.is_empty() { bytes_max.saturating_mul(2) } else { bytes_max };
-            if transcript.bytes() >= bytes_max {
+            let bytes_max = if entries.is_empty() { 2 * TRANSCRIPT_BYTES_MAX } else { TRANSCRIPT_BYTES_MAX };
+            if is_limited && transcript.bytes() >= bytes_max {
                 return Err(ConversationError::Limit(format!(
                     "the transcript of {name} has {} bytes, but the limit is {bytes_max}; start a new conversation",
                     transcript.bytes()
                 )));
             }
-            transcript.append_durably(&entries)?;
+            if is_limited {
+                slot.quota.reserve(token, name, json_bytes(&entries)?)?;
+            }
+            let appended = transcript.append_durably(&entries);
+            slot.quota.set(token, name, transcript.bytes());
+            appended?;
             slot.mark.raise(transcript.bytes());
             let mut state = lock(&slot.state);
             entries.iter().for_each(|entry| Arc::make_mut(&mut state).apply(entry));
@@ -312,7 +325,8 @@ fn create(
     let path = folder.join(format!("{id}.{EXTENSION}"));
     let transcript = Transcript::create(path.clone(), FORMAT, std::slice::from_ref(&first))?;
     let bytes = transcript.bytes();
-    let slot = Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript, &path);
+    let slot =
+        Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript, &path, slots.quota.clone());
     slot.mark.raise(bytes);
     slots.readable.insert(id, Arc::clone(&slot));
     Ok(slot)
@@ -330,7 +344,8 @@ fn load(folder: &Path) -> io::Result<Slots> {
         }
         match replay(path.clone()) {
             Ok((state, transcript)) => {
-                drop(slots.readable.insert(id_of(state.token, state.name), Slot::new(state, transcript, &path)))
+                let id = id_of(state.token, state.name);
+                slots.readable.insert(id, Slot::new(state, transcript, &path, slots.quota.clone()));
             }
             Err(error) => {
                 tracing::error!(%error, "cannot load a conversation");
@@ -363,6 +378,14 @@ fn entry(change: Change) -> TranscriptEntry {
     TranscriptEntry { at: TimeMs(clock::wall_ms()), change }
 }
 
+fn json_bytes(entries: &[TranscriptEntry]) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in entries {
+        bytes += serde_json::to_vec(entry)?.len() as u64;
+    }
+    Ok(bytes)
+}
+
 fn not_found(name: AgentName) -> ConversationError {
     ConversationError::NotFound(format!(
         "there is no conversation named {name}; start one with `mesh30k chat {name} --model MODEL`"
@@ -380,113 +403,4 @@ async fn blocking<T: Send + 'static>(
 }
 
 #[cfg(test)]
-mod tests {
-    use futures::FutureExt as _;
-    use mesh30k_ledger::types::Hash;
-
-    use super::*;
-
-    async fn start(store: &ConversationStore, token: Option<TokenId>, name: &str) -> Result<Locked, ConversationError> {
-        store.lock(token, name.parse().unwrap(), Some(vec![Partner::Model { name: "m".into() }])).await
-    }
-
-    #[tokio::test]
-    async fn tokens_have_their_own_names_and_limits() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        let ana = Some(Hash::of(b"a"));
-        let bob = Some(Hash::of(b"b"));
-        for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
-            start(&store, ana, &number.to_string()).await.unwrap();
-        }
-        assert!(matches!(start(&store, ana, "more").await, Err(ConversationError::Limit(_))));
-        fs::write(folder.path().join("damaged.journal"), "{\n").unwrap();
-
-        let store = ConversationStore::new(folder.path().into());
-        let row = store.list(ana).await.unwrap().remove(0);
-        assert!(store.list(bob).await.unwrap().is_empty());
-        assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
-        store.delete(None, row.id).await.unwrap();
-        start(&store, ana, "more").await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn tokens_leave_room_for_the_owner() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        for number in 0..SHARED_CONVERSATIONS_MAX {
-            start(&store, Some(Hash([number as u8; 32])), "a").await.unwrap();
-        }
-        assert!(matches!(start(&store, Some(Hash::ZERO), "b").await, Err(ConversationError::Limit(_))));
-        start(&store, None, "b").await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn damaged_transcript_is_reported_and_kept() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        start(&store, None, "intact").await.unwrap();
-        start(&store, None, "harmed").await.unwrap();
-        let path = folder.path().join(format!("{}.{EXTENSION}", id_of(None, "harmed".parse().unwrap())));
-        let damaged = fs::read_to_string(&path).unwrap().replace("harmed", "farmed");
-        fs::write(&path, &damaged).unwrap();
-
-        let store = ConversationStore::new(folder.path().into());
-        assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
-        let rows = store.list(None).await.unwrap();
-        assert_eq!(rows.iter().map(|row| row.damage.is_some()).collect::<Vec<_>>(), [false, true]);
-        assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
-    }
-
-    #[tokio::test]
-    async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
-        let folder = tempfile::tempdir().unwrap();
-        let ana = Some(Hash::of(b"a"));
-        let row = start(&ConversationStore::new(folder.path().into()), ana, "harmed").await.unwrap().state().row();
-        let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
-        fs::write(&path, fs::read_to_string(&path).unwrap() + "not a record\n").unwrap();
-
-        let store = ConversationStore::new(folder.path().into());
-        let listed = store.list(ana).await.unwrap().remove(0);
-        assert!(listed.name == row.name && listed.damage.is_some(), "{listed:?}");
-        assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
-    }
-
-    #[tokio::test]
-    async fn waiting_for_a_turn_is_bounded() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        let running = start(&store, None, "a").await.unwrap();
-        let requests = (0..=WAITING_MAX).map(|_| start(&store, None, "a").map(|locked| locked.map(drop)).boxed());
-        let (first, _, waiting) = futures::future::select_all(requests).await;
-        assert!(matches!(first, Err(ConversationError::Busy(_))));
-        drop(running);
-        futures::future::try_join_all(waiting).await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn transcript_has_a_mark_until_it_is_deleted() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        let row = start(&store, None, "a").await.unwrap().state().row();
-        let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
-        let mark = path.with_extension(HighWaterMark::EXTENSION);
-        assert_eq!(HighWaterMark::read(&mark).unwrap(), Some(path.metadata().unwrap().len()));
-        store.delete(None, row.name).await.unwrap();
-        assert!(!mark.exists());
-    }
-
-    #[tokio::test]
-    async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
-        let folder = tempfile::tempdir().unwrap();
-        let store = ConversationStore::new(folder.path().into());
-        let locked = start(&store, None, "a").await.unwrap();
-        let name = locked.state().name;
-        let created = fs::read(&locked.slot.path).unwrap();
-        locked.record(Change::Delivered).await.unwrap();
-        let entries = store.transcript(None, name).await.unwrap();
-        assert_eq!(serde_json::from_str::<TranscriptEntry>(entries[1].get()).unwrap().change, Change::Delivered);
-        fs::write(&locked.slot.path, created).unwrap();
-        assert!(matches!(store.transcript(None, name).await, Err(ConversationError::Transcript(_))));
-    }
-}
+mod tests;

@@ -1,0 +1,126 @@
+use futures::FutureExt as _;
+use mesh30k_ledger::types::Hash;
+
+use super::*;
+use crate::conversation::quota::TOKEN_BYTES_MAX;
+
+async fn start(store: &ConversationStore, token: Option<TokenId>, name: &str) -> Result<Locked, ConversationError> {
+    store.lock(token, name.parse().unwrap(), Some(vec![Partner::Model { name: "m".into() }])).await
+}
+
+#[tokio::test]
+async fn tokens_have_their_own_names_and_limits() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    let ana = Some(Hash::of(b"a"));
+    let bob = Some(Hash::of(b"b"));
+    for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
+        start(&store, ana, &number.to_string()).await.unwrap();
+    }
+    assert!(matches!(start(&store, ana, "more").await, Err(ConversationError::Limit(_))));
+    fs::write(folder.path().join("damaged.journal"), "{\n").unwrap();
+
+    let store = ConversationStore::new(folder.path().into());
+    let row = store.list(ana).await.unwrap().remove(0);
+    assert!(store.list(bob).await.unwrap().is_empty());
+    assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
+    store.delete(None, row.id).await.unwrap();
+    start(&store, ana, "more").await.unwrap();
+}
+
+#[tokio::test]
+async fn tokens_leave_room_for_the_owner() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    for number in 0..SHARED_CONVERSATIONS_MAX {
+        start(&store, Some(Hash([number as u8; 32])), "a").await.unwrap();
+    }
+    assert!(matches!(start(&store, Some(Hash::ZERO), "b").await, Err(ConversationError::Limit(_))));
+    start(&store, None, "b").await.unwrap();
+}
+
+#[tokio::test]
+async fn damaged_transcript_is_reported_and_kept() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    start(&store, None, "intact").await.unwrap();
+    start(&store, None, "harmed").await.unwrap();
+    let path = folder.path().join(format!("{}.{EXTENSION}", id_of(None, "harmed".parse().unwrap())));
+    let damaged = fs::read_to_string(&path).unwrap().replace("harmed", "farmed");
+    fs::write(&path, &damaged).unwrap();
+
+    let store = ConversationStore::new(folder.path().into());
+    assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
+    let rows = store.list(None).await.unwrap();
+    assert_eq!(rows.iter().map(|row| row.damage.is_some()).collect::<Vec<_>>(), [false, true]);
+    assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
+}
+
+#[tokio::test]
+async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let ana = Some(Hash::of(b"a"));
+    let row = start(&ConversationStore::new(folder.path().into()), ana, "harmed").await.unwrap().state().row();
+    let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
+    fs::write(&path, fs::read_to_string(&path).unwrap() + "not a record\n").unwrap();
+
+    let store = ConversationStore::new(folder.path().into());
+    let listed = store.list(ana).await.unwrap().remove(0);
+    assert!(listed.name == row.name && listed.damage.is_some(), "{listed:?}");
+    assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn waiting_for_a_turn_is_bounded() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    let running = start(&store, None, "a").await.unwrap();
+    let requests = (0..=WAITING_MAX).map(|_| start(&store, None, "a").map(|locked| locked.map(drop)).boxed());
+    let (first, _, waiting) = futures::future::select_all(requests).await;
+    assert!(matches!(first, Err(ConversationError::Busy(_))));
+    drop(running);
+    futures::future::try_join_all(waiting).await.unwrap();
+}
+
+#[tokio::test]
+async fn transcript_has_a_mark_until_it_is_deleted() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    let row = start(&store, None, "a").await.unwrap().state().row();
+    let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
+    let mark = path.with_extension(HighWaterMark::EXTENSION);
+    assert_eq!(HighWaterMark::read(&mark).unwrap(), Some(path.metadata().unwrap().len()));
+    store.delete(None, row.name).await.unwrap();
+    assert!(!mark.exists());
+}
+
+#[tokio::test]
+async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    let locked = start(&store, None, "a").await.unwrap();
+    let name = locked.state().name;
+    let created = fs::read(&locked.slot.path).unwrap();
+    locked.record(Change::Delivered).await.unwrap();
+    let entries = store.transcript(None, name).await.unwrap();
+    assert_eq!(serde_json::from_str::<TranscriptEntry>(entries[1].get()).unwrap().change, Change::Delivered);
+    fs::write(&locked.slot.path, created).unwrap();
+    assert!(matches!(store.transcript(None, name).await, Err(ConversationError::Transcript(_))));
+}
+
+#[tokio::test]
+async fn transcripts_of_a_token_share_a_quota() {
+    let folder = tempfile::tempdir().unwrap();
+    let ana = Some(Hash::of(b"a"));
+    let instruct = |bytes: u64| vec![Change::Instructed { text: "x".repeat(bytes as usize) }];
+    let store = ConversationStore::new(folder.path().into());
+    start(&store, ana, "a").await.unwrap().accept(instruct(20_000)).await.unwrap();
+
+    let store = ConversationStore::new(folder.path().into());
+    let second = start(&store, ana, "b").await.unwrap();
+    second.slot.quota.set(ana, "large".parse().unwrap(), TOKEN_BYTES_MAX - 30_000);
+    assert!(matches!(second.accept(instruct(20_000)).await, Err(ConversationError::Limit(_))));
+    second.record(Change::Delivered).await.unwrap();
+    store.delete(ana, "a".parse().unwrap()).await.unwrap();
+    second.accept(instruct(20_000)).await.unwrap();
+}
