@@ -150,9 +150,10 @@ impl From<ConversationError> for ApiError {
             ConversationError::NotFound(_) => Self::not_found(detail),
             ConversationError::Busy(_) => Self::conflict(detail),
             ConversationError::Limit(_) => Self::refused(detail),
-            ConversationError::Lookup(_) | ConversationError::Storage(_) | ConversationError::Transcript(_) => {
-                Self::internal(&error)
-            }
+            ConversationError::Lookup(_)
+            | ConversationError::Storage(_)
+            | ConversationError::Message(_)
+            | ConversationError::Transcript(_) => Self::internal(&error),
         }
     }
 }

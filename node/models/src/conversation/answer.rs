@@ -63,7 +63,8 @@ impl MemberTurn<'_> {
     ) -> Result<(), OpenAiError> {
         let attempt = format!("{} {}", state.turns, state.failures(self.index));
         let id = Hash::derive("mesh30k conversation task v1", &[self.key(state).as_bytes(), attempt.as_bytes()]);
-        let input = state.asked.iter().map(|message| text_of(&message.value())).collect::<Vec<_>>().join("\n");
+        let texts = state.asked.iter().map(|message| message.value().map(|value| text_of(&value)));
+        let input = texts.collect::<Result<Vec<_>, _>>()?.join("\n");
         let reply = (self.chat.agents)(AgentCall { id, name, host, input, token: self.chat.token }).await?;
         let kept = reply.output.floor_char_boundary(ANSWER_BYTES_MAX);
         let message = json!({ "role": "assistant", "content": reply.output.get(..kept) });
@@ -86,7 +87,7 @@ impl MemberTurn<'_> {
             let prompt = state.prompt(self.member(&state)?, budget, self.tools_tokens);
             let body =
                 self.body.clone().with("stream", &true).with("stream_options", &json!({ "include_usage": true }));
-            let request = self.request(&state, body, &prompt.messages(), budget)?;
+            let request = self.request(&state, body, &prompt.messages()?, budget)?;
             let sent = tokio::select! {
                 biased;
                 () = self.client_gone() => return Ok(()),
@@ -122,14 +123,14 @@ impl MemberTurn<'_> {
             let mut messages = count;
             let mut written = String::new();
             let mut cost_uftns = Uftns::ZERO;
-            if let Some((covered, request)) = prompt.summary_request(count).filter(|_| summaries < SUMMARIES_MAX) {
+            if let Some((covered, request)) = prompt.summary_request(count)?.filter(|_| summaries < SUMMARIES_MAX) {
                 let request = self.request(&state, RequestBody::default(), &request, prompt.summary_budget())?;
                 (written, cost_uftns) = self.summarize(request).await?;
                 messages = covered;
             }
             let is_fallback = written.trim().is_empty();
             let summary =
-                if is_fallback { prompt.excerpts(messages) } else { prompt.clip_summary(&written).to_owned() };
+                if is_fallback { prompt.excerpts(messages)? } else { prompt.clip_summary(&written).to_owned() };
             let handover = Handover { member: self.index, messages, summary, is_fallback, cost_uftns };
             self.locked.record(Change::Handover(handover.clone())).await?;
             self.send(TurnEvent::Handover(handover)).await;
@@ -210,7 +211,7 @@ impl MemberTurn<'_> {
     ) -> Result<Request, OpenAiError> {
         let limit = if body.raw("max_completion_tokens").is_some() { "max_completion_tokens" } else { "max_tokens" };
         body.remove("max_tokens");
-        let body = body.with(limit, &budget.answer_tokens()).with("messages", &to_json(messages));
+        let body = body.with(limit, &budget.answer_tokens()).with("messages", &to_json(messages)?);
         let body = body.with("model", &self.member(state)?.partner.to_string());
         Ok(Request { conversation: Some(self.key(state)), ..Request::new(Endpoint::Chat, body, self.chat.token) })
     }

@@ -26,6 +26,8 @@ pub enum ConversationError {
     Lookup(Failure),
     #[error("cannot access the transcript: {0}")]
     Storage(#[from] io::Error),
+    #[error("cannot read a message of the conversation: {0}")]
+    Message(#[source] serde_json::Error),
     /// The transcript is damaged, or cannot be read or written.
     #[error(transparent)]
     Transcript(Arc<JournalError>),
@@ -46,7 +48,7 @@ impl ConversationError {
             Self::NotFound(_) => 404,
             Self::Busy(_) => 409,
             Self::Limit(_) => 422,
-            Self::Lookup(_) | Self::Storage(_) | Self::Transcript(_) => 500,
+            Self::Lookup(_) | Self::Storage(_) | Self::Message(_) | Self::Transcript(_) => 500,
         }
     }
 }

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use mesh30k_tasks_core::json::parse_untrusted;
-use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
+
+use super::error::ConversationError;
 
 /// Tokens that a chat template adds to each message.
 const MESSAGE_TOKENS: u32 = 5;
@@ -15,25 +16,31 @@ const MEDIA_TOKENS: u32 = 1_000;
 #[derive(Clone, Debug)]
 pub(super) struct Message {
     /// It is kept as text, because a parsed value can take a hundred times its size.
-    pub(super) json: Arc<RawValue>,
+    pub(super) json: Arc<str>,
     role: Arc<str>,
     has_tool_calls: bool,
     /// The estimate before calibration.
     pub(super) tokens: u32,
+    /// The estimate for [`Self::without_tool_calls`], which is known without parsing.
+    pub(super) tokens_without_calls: u32,
 }
 
 impl Message {
     pub(super) fn new(value: &Value) -> Self {
         let tokens = estimate_json(value).saturating_add(MESSAGE_TOKENS);
-        let json: Box<RawValue> = to_raw_value(value).unwrap_or_default();
         let role = Arc::from(value["role"].as_str().unwrap_or_default());
         let has_tool_calls = value["tool_calls"].as_array().is_some_and(|calls| !calls.is_empty());
-        Self { json: Arc::from(json), role, has_tool_calls, tokens }
+        let tokens_without_calls = if has_tool_calls { Self::of("assistant", &text_of(value)).tokens } else { tokens };
+        Self { json: Arc::from(value.to_string()), role, has_tool_calls, tokens, tokens_without_calls }
     }
 
-    /// Parses the message. It was parsed before, so this succeeds.
-    pub(super) fn value(&self) -> Value {
-        parse_untrusted(self.json.get().as_bytes()).unwrap_or_default()
+    pub(super) fn value(&self) -> Result<Value, ConversationError> {
+        parse_untrusted(self.json.as_bytes()).map_err(ConversationError::Message)
+    }
+
+    /// Returns only the text of an answer with tool calls.
+    pub(super) fn without_tool_calls(&self) -> Result<Self, ConversationError> {
+        Ok(Self::of("assistant", &text_of(&self.value()?)))
     }
 
     pub(super) fn of(role: &str, text: &str) -> Self {
@@ -58,13 +65,13 @@ impl Message {
     }
 
     /// Returns the message as one paragraph of a script, including its tool calls.
-    pub(super) fn to_line(&self) -> String {
-        let message = self.value();
+    pub(super) fn to_line(&self) -> Result<String, ConversationError> {
+        let message = self.value()?;
         let calls = message["tool_calls"].as_array().into_iter().flatten().map(|call| &call["function"]);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let calls: String =
             calls.map(|call| format!(" [calls {} {}]", text(&call["name"]), text(&call["arguments"]))).collect();
-        format!("{}: {}{calls}\n", self.role, text_of(&message))
+        Ok(format!("{}: {}{calls}\n", self.role, text_of(&message)))
     }
 }
 

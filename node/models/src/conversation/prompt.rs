@@ -5,7 +5,7 @@ use serde_json::value::RawValue;
 use super::budget::Budget;
 use super::error::ConversationError;
 use super::member::Member;
-use super::message::{Message, clip, estimate, text_of};
+use super::message::{Message, clip, estimate};
 
 const FACTS_HEADING: &str = "Pinned facts:\n";
 const SUMMARY_HEADING: &str = "Summary of the conversation so far:\n";
@@ -32,22 +32,21 @@ pub(super) struct Prompt<'a> {
 impl Prompt<'_> {
     /// Returns the messages to send: one system message with the instructions, the facts and the summary, and then
     /// the latest messages.
-    pub(super) fn messages(&self) -> Vec<Message> {
-        let system = join(&[self.instructions, &self.facts_text(), &self.summary_text()]);
-        let system = (!system.is_empty()).then(|| Message::of("system", &system));
-        let is_cut = self.member.messages.first().is_some_and(|first| !first.is_from("user"));
-        let opening = is_cut.then(|| Message::of("user", OPENING));
-        // Servers refuse a call without a result, which would block the conversation.
-        let latest = self.latest().zip(self.latest().skip(1).map(Some).chain([None])).map(|(message, next)| {
-            let is_abandoned = message.has_tool_calls() && next.is_some_and(|next| !next.is_from("tool"));
-            if is_abandoned { Message::of("assistant", &text_of(&message.value())) } else { message.clone() }
-        });
-        system.into_iter().chain(opening).chain(latest).collect()
+    pub(super) fn messages(&self) -> Result<Vec<Message>, ConversationError> {
+        let mut messages = self.preamble();
+        for (message, is_abandoned) in self.latest_with_abandoned() {
+            messages.push(if is_abandoned { message.without_tool_calls()? } else { message.clone() });
+        }
+        Ok(messages)
     }
 
     /// Returns the size of [`Self::messages`] and the tools before calibration.
     pub(super) fn estimated_tokens(&self) -> u32 {
-        self.messages().iter().fold(self.tools_tokens, |sum, message| sum.saturating_add(message.tokens))
+        let preamble = self.preamble().into_iter().map(|message| message.tokens);
+        let latest = self
+            .latest_with_abandoned()
+            .map(|(message, is_abandoned)| if is_abandoned { message.tokens_without_calls } else { message.tokens });
+        preamble.chain(latest).fold(self.tools_tokens, u32::saturating_add)
     }
 
     pub(super) fn predicted_tokens(&self) -> u32 {
@@ -122,7 +121,7 @@ impl Prompt<'_> {
 
     /// Returns a request for a summary that itself fits into the context, and how many messages it covers. That is
     /// `count` if they fit, and otherwise fewer. Returns `None` if the pinned facts leave no room.
-    pub(super) fn summary_request(&self, count: usize) -> Option<(usize, Vec<Message>)> {
+    pub(super) fn summary_request(&self, count: usize) -> Result<Option<(usize, Vec<Message>)>, ConversationError> {
         let words = self.budget.summary_tokens() / 2;
         let order = format!(
             "Summarise the conversation above, including the earlier summary, in at most {words} words. Keep names, \
@@ -134,9 +133,9 @@ impl Prompt<'_> {
         let mut script = String::new();
         let mut tokens = 0_u32;
         let mut covered = 0;
-        let older = self.member.messages.get(..count).filter(|_| room > 0)?;
+        let Some(older) = self.member.messages.get(..count).filter(|_| room > 0) else { return Ok(None) };
         for group in older.chunk_by(|_, next| next.is_from("tool")) {
-            let lines: String = group.iter().map(Message::to_line).collect();
+            let lines = group.iter().map(Message::to_line).collect::<Result<String, _>>()?;
             tokens = tokens.saturating_add(estimate(&lines));
             if tokens > room && covered > 0 {
                 break;
@@ -144,7 +143,7 @@ impl Prompt<'_> {
             script.push_str(clip(&lines, room));
             covered += group.len();
         }
-        Some((covered, vec![Message::of("user", &request(&self.summary_text(), &script))]))
+        Ok(Some((covered, vec![Message::of("user", &request(&self.summary_text(), &script))])))
     }
 
     /// Cuts a summary to its share of the context.
@@ -154,15 +153,18 @@ impl Prompt<'_> {
 
     /// Returns the fallback summary for the oldest `count` messages: the start of the old summary, and the starts of
     /// as many of the newest of these messages as fit.
-    pub(super) fn excerpts(&self, count: usize) -> String {
+    pub(super) fn excerpts(&self, count: usize) -> Result<String, ConversationError> {
         let total = self.member.calibration.estimate(self.budget.summary_tokens());
         let old = clip(&self.member.summary, total / 2);
         let room = total.saturating_sub(estimate(old));
         let shown = count.min((room / EXCERPT_TOKENS_MIN).max(1) as usize);
         let each = (room / u32::try_from(shown.max(1)).unwrap_or(1)).saturating_sub(1);
-        let lines = self.member.messages.iter().take(count).skip(count - shown).map(Message::to_line);
-        let excerpts: String = lines.map(|line| format!("\n{}", clip(line.trim_end(), each))).collect();
-        self.clip_summary(&format!("{old}{excerpts}")).to_owned()
+        let mut summary = old.to_owned();
+        for message in self.member.messages.iter().take(count).skip(count - shown) {
+            summary.push('\n');
+            summary.push_str(clip(message.to_line()?.trim_end(), each));
+        }
+        Ok(self.clip_summary(&summary).to_owned())
     }
 
     /// Returns the places at which the context can be cut, oldest first. A tool result stays with its call.
@@ -180,6 +182,23 @@ impl Prompt<'_> {
         self.member.messages.iter().chain(self.asked)
     }
 
+    /// Also tells for each message whether it has tool calls that got no result. Servers refuse such calls, which would
+    /// block the conversation.
+    fn latest_with_abandoned(&self) -> impl Iterator<Item = (&Message, bool)> {
+        self.latest().zip(self.latest().skip(1).map(Some).chain([None])).map(|(message, next)| {
+            (message, message.has_tool_calls() && next.is_some_and(|next| !next.is_from("tool")))
+        })
+    }
+
+    /// Returns the messages before the latest ones.
+    fn preamble(&self) -> Vec<Message> {
+        let system = join(&[self.instructions, &self.facts_text(), &self.summary_text()]);
+        let system = (!system.is_empty()).then(|| Message::of("system", &system));
+        let is_cut = self.member.messages.first().is_some_and(|first| !first.is_from("user"));
+        let opening = is_cut.then(|| Message::of("user", OPENING));
+        system.into_iter().chain(opening).collect()
+    }
+
     /// Returns what is left of a prompt after the template, a full summary, and texts with these estimates.
     fn left_after(&self, budget: Budget, estimates: &[u32]) -> u32 {
         let taken = estimates.iter().map(|estimate| self.tokens(*estimate));
@@ -188,7 +207,7 @@ impl Prompt<'_> {
     }
 
     fn cost(&self, message: &Message) -> u32 {
-        let by_bytes = message.json.get().len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
+        let by_bytes = message.json.len() as u64 * u64::from(self.budget.context_tokens) / CONTEXT_BYTES_MAX;
         self.tokens(message.tokens).max(u32::try_from(by_bytes).unwrap_or(u32::MAX))
     }
 
@@ -217,8 +236,11 @@ struct Cut {
 }
 
 /// Returns the `messages` field of a request.
-pub(super) fn to_json(messages: &[Message]) -> Vec<&RawValue> {
-    messages.iter().map(|message| &*message.json).collect()
+pub(super) fn to_json(messages: &[Message]) -> Result<Vec<&RawValue>, ConversationError> {
+    messages
+        .iter()
+        .map(|message| serde_json::from_str::<&RawValue>(&message.json).map_err(ConversationError::Message))
+        .collect()
 }
 
 fn join(paragraphs: &[&str]) -> String {

@@ -115,7 +115,7 @@ impl Conversation {
         }
         let text = system.iter().map(text_of).collect::<Vec<_>>().join("\n\n");
         let instructed = (!system.is_empty() && text != self.instructions).then_some(Change::Instructed { text });
-        let is_resumed = self.asked.iter().map(|message| message.json.get()).eq(messages.iter().map(Value::to_string));
+        let is_resumed = self.asked.iter().map(|message| &*message.json).eq(messages.iter().map(Value::to_string));
         let changes: Vec<_> =
             instructed.into_iter().chain((!is_resumed).then_some(Change::Asked { messages })).collect();
         self.after(&changes).check_tool_results()?;

@@ -60,7 +60,7 @@ impl Simulation {
         let estimate: u32 = messages.iter().map(|message| message.tokens).sum();
         let tokens = estimate * self.scale_percent / 100 + self.template_tokens;
         assert!(tokens + budget.answer_tokens() <= budget.context_tokens, "{tokens} tokens in {budget:?}");
-        assert!(FACTS.iter().all(|fact| messages[0].to_line().contains(fact)));
+        assert!(FACTS.iter().all(|fact| messages[0].to_line().unwrap().contains(fact)));
         assert!(messages.iter().find(|message| !message.is_from("system")).unwrap().is_from("user"));
         for pair in messages.windows(2) {
             assert_eq!(pair[0].has_tool_calls(), pair[1].is_from("tool") && !pair[0].is_from("tool"));
@@ -84,8 +84,10 @@ impl Simulation {
         for (index, cut) in cuts.iter().enumerate() {
             self.hand_over(index, *cut, summary);
             let prompt = self.state.prompt(&self.state.members[index], self.budget(index), 0);
-            let usage = Usage { prompt_tokens: self.serve(&prompt.messages(), prompt.budget), completion_tokens: 0 };
+            let usage =
+                Usage { prompt_tokens: self.serve(&prompt.messages().unwrap(), prompt.budget), completion_tokens: 0 };
             let estimated_tokens = prompt.estimated_tokens();
+            assert_eq!(estimated_tokens, prompt.messages().unwrap().iter().map(|it| it.tokens).sum::<u32>());
             let context_tokens = self.windows[index];
             let prompt = Some(PromptSize { estimated_tokens, context_tokens, is_learned: false });
             let answer = MemberAnswer { usage: Some(usage), prompt, ..answer(index, reply.clone()) };
@@ -98,9 +100,10 @@ impl Simulation {
     fn hand_over(&mut self, member: usize, mut count: usize, written: Option<&str>) {
         while count > 0 {
             let prompt = self.state.prompt(&self.state.members[member], self.budget(member), 0);
-            let (messages, request) = prompt.summary_request(count).unwrap();
+            let (messages, request) = prompt.summary_request(count).unwrap().unwrap();
             self.serve(&request, prompt.summary_budget());
-            let summary = written.map_or_else(|| prompt.excerpts(messages), |text| prompt.clip_summary(text).into());
+            let summary =
+                written.map_or_else(|| prompt.excerpts(messages).unwrap(), |text| prompt.clip_summary(text).into());
             assert!(messages > 0 && !summary.is_empty());
             let handover = Handover { member, messages, summary, is_fallback: false, cost_uftns: Uftns::ZERO };
             self.state = self.state.after(&[Change::Handover(handover)]);
@@ -205,7 +208,13 @@ fn context_keeps_messages_as_text() {
     let message = json!({ "role": "user", "content": "a", "padding": vec![json!({ "": {} }); 1_000] });
     let state = start(models(1)).after(&[Change::Asked { messages: vec![message.clone()] }]);
     let text = message.to_string();
-    assert_eq!(state.asked[0].json.get(), text);
-    assert_eq!(state.asked[0].to_line(), "user: a\n");
+    assert_eq!(&*state.asked[0].json, text);
+    assert_eq!(state.asked[0].to_line().unwrap(), "user: a\n");
     assert_eq!(state.begin_turn(vec![message]).unwrap(), []);
+}
+
+#[test]
+fn unreadable_message_is_an_error_and_not_an_empty_text() {
+    let message = Message::new(&json!({ "role": "user", "content": "a", "$serde_json::private::RawValue": "1" }));
+    assert!(matches!(message.to_line(), Err(ConversationError::Message(_))));
 }
