@@ -43,6 +43,8 @@ pub struct Timetable {
     schedule: Schedule,
     /// Sorted, disjoint and inclusive.
     handled: Vec<(TimeMs, TimeMs)>,
+    /// The tick that was handled last, until the clock goes back before it.
+    last: Option<TimeMs>,
 }
 
 /// What to do about a tick. Afterwards, pass the tick to [`Timetable::mark`].
@@ -88,7 +90,7 @@ impl Timetable {
     /// Activates a schedule. Its first tick is after `now`.
     #[must_use]
     pub fn new(schedule: Schedule, now: TimeMs) -> Self {
-        Self { schedule, handled: vec![(TimeMs(0), now)] }
+        Self { schedule, handled: vec![(TimeMs(0), now)], last: None }
     }
 
     /// Returns the latest tick if it has not been handled. Earlier missed ticks are dropped, so a schedule catches up
@@ -100,6 +102,26 @@ impl Timetable {
 
     /// Records that a tick has been handled.
     pub fn mark(&mut self, tick: TimeMs) {
+        self.last = Some(tick);
+        self.insert(tick);
+    }
+
+    /// Returns whether the clock is before the tick that was handled last. If so, call [`Self::rewind`] before
+    /// [`Self::due`].
+    #[must_use]
+    pub fn has_clock_gone_back(&self, now: TimeMs) -> bool {
+        self.last.is_some_and(|last| now < last)
+    }
+
+    /// Drops the latest tick after the clock has gone back. It may look missed, but a later tick has caught up for it.
+    pub fn rewind(&mut self, now: TimeMs) {
+        self.last = None;
+        if let Some(tick) = self.schedule.latest(now) {
+            self.insert(tick);
+        }
+    }
+
+    fn insert(&mut self, tick: TimeMs) {
         if self.range_of(tick).is_some() {
             return;
         }
@@ -189,6 +211,9 @@ mod tests {
     /// Polls at each of `minutes`, with a restart each time. Returns the hours of the ticks that started a run.
     fn drive(timetable: &mut Timetable, minutes: impl IntoIterator<Item = u64>, expires: TimeMs) -> Vec<u64> {
         let poll = |minute| {
+            if timetable.has_clock_gone_back(at(minute)) {
+                timetable.rewind(at(minute));
+            }
             let Due::Start(tick) = timetable.due(at(minute), expires, |_| false)? else { panic!() };
             timetable.mark(tick);
             *timetable = serde_json::from_value(serde_json::to_value(&*timetable).unwrap()).unwrap();
@@ -228,6 +253,11 @@ mod tests {
         assert_eq!(timetable.due(TimeMs(HOUR_MS), NEVER, |_| false), None);
         assert_eq!(timetable.next(at(10), NEVER), Some(TimeMs(START_MS + 4 * HOUR_MS)));
         assert_eq!(drive(&mut timetable, 10..250, NEVER), [4]);
+    }
+
+    #[test]
+    fn clock_that_goes_back_does_not_catch_up_again() {
+        assert_eq!(drive(&mut hourly(), [60, 600, 599, 600, 660], NEVER), [1, 10, 11]);
     }
 
     #[test]

@@ -126,15 +126,31 @@ impl Shared {
         active.find(|other| run.state == RunState::Failed && self.store.get(other.plan).is_ok_and(is_rival))
     }
 
+    fn rewind(&self, plan: Hash, now: TimeMs) {
+        let change = |record: &mut Record| {
+            if let Some(timetable) = &mut record.timetable {
+                timetable.rewind(now);
+            }
+        };
+        if let Err(error) = self.store.update(plan, change) {
+            tracing::warn!(plan = %plan.short(), %error, "cannot store the state of a schedule");
+        }
+    }
+
     fn due(&self) -> Vec<(Arc<Record>, Due)> {
+        let now = now();
         let due = |record: Arc<Record>| {
+            if record.timetable.as_ref()?.has_clock_gone_back(now) {
+                self.rewind(record.definition.hash, now);
+                return None;
+            }
             let is_busy = |tick| {
                 let is_version = |plan| self.store.get(plan).is_ok_and(|other| other.is_version_of(&record));
                 // After a crash, the tick's own run may exist. Starting it again has no effect.
                 let own = run_id(record.definition.hash, tick);
                 self.runs.list().iter().any(|run| run.id != own && is_active(run) && is_version(run.plan))
             };
-            let due = record.timetable.as_ref()?.due(now(), record.approval.as_ref()?.expires, is_busy)?;
+            let due = record.timetable.as_ref()?.due(now, record.approval.as_ref()?.expires, is_busy)?;
             Some((record, due))
         };
         self.store.all().into_iter().filter_map(due).collect()
