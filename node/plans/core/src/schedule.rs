@@ -17,6 +17,8 @@ const EXPRESSION_BYTES_MAX: usize = 256;
 /// Maximum number of ranges of handled ticks. Beyond it, the two earliest are merged.
 const RANGES_MAX: usize = 32;
 const MINUTE_MS: u64 = 60_000;
+/// A tick that is older than this was missed, or the clock has jumped past it.
+const ON_TIME_MS_MAX: u64 = 5 * MINUTE_MS;
 
 /// A cron expression with five fields, in UTC.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -45,6 +47,9 @@ pub struct Timetable {
     handled: Vec<(TimeMs, TimeMs)>,
     /// The tick that was handled last, until the clock goes back before it.
     last: Option<TimeMs>,
+    /// True from a restore until the next tick has been handled.
+    #[serde(default)]
+    is_restored: bool,
 }
 
 /// What to do about a tick. Afterwards, pass the tick to [`Timetable::mark`].
@@ -53,6 +58,8 @@ pub enum Due {
     Start(TimeMs),
     /// An earlier run has not ended.
     Skip(TimeMs),
+    /// The tick may have run after the backup was made.
+    Outdated(TimeMs),
 }
 
 impl Schedule {
@@ -90,20 +97,35 @@ impl Timetable {
     /// Activates a schedule. Its first tick is after `now`.
     #[must_use]
     pub fn new(schedule: Schedule, now: TimeMs) -> Self {
-        Self { schedule, handled: vec![(TimeMs(0), now)], last: None }
+        Self { schedule, handled: vec![(TimeMs(0), now)], last: None, is_restored: false }
     }
 
     /// Returns the latest tick if it has not been handled. Earlier missed ticks are dropped, so a schedule catches up
     /// with at most one run. Nothing is due from `expires` on. `is_busy` tells whether another tick's run has not ended.
     pub fn due(&self, now: TimeMs, expires: TimeMs, is_busy: impl FnOnce(TimeMs) -> bool) -> Option<Due> {
         let tick = self.schedule.latest(now).filter(|tick| now < expires && self.range_of(*tick).is_none())?;
+        if self.is_restored && now.since_ms(tick) > ON_TIME_MS_MAX {
+            return Some(Due::Outdated(tick));
+        }
         Some(if is_busy(tick) { Due::Skip(tick) } else { Due::Start(tick) })
     }
 
     /// Records that a tick has been handled.
     pub fn mark(&mut self, tick: TimeMs) {
         self.last = Some(tick);
+        self.is_restored = false;
         self.insert(tick);
+    }
+
+    /// Skips and returns the tick that a restored schedule would catch up with, because the lost node may have run it.
+    /// The clock may still be slow, so the next tick also runs only if it is on time.
+    pub fn restore(&mut self, now: TimeMs) -> Option<TimeMs> {
+        let skipped = self.schedule.latest(now).filter(|tick| self.range_of(*tick).is_none());
+        if let Some(tick) = skipped {
+            self.mark(tick);
+        }
+        self.is_restored = true;
+        skipped
     }
 
     /// Returns whether the clock is before the tick that was handled last. If so, call [`Self::rewind`] before
@@ -258,6 +280,16 @@ mod tests {
     #[test]
     fn clock_that_goes_back_does_not_catch_up_again() {
         assert_eq!(drive(&mut hourly(), [60, 600, 599, 600, 660], NEVER), [1, 10, 11]);
+    }
+
+    #[test]
+    fn restored_schedule_does_not_catch_up_when_a_slow_clock_is_corrected() {
+        let mut timetable = hourly();
+        assert_eq!(timetable.restore(at(10)), None);
+        let tick = TimeMs(START_MS + 10 * HOUR_MS);
+        assert_eq!(timetable.due(at(630), NEVER, |_| false), Some(Due::Outdated(tick)));
+        assert_eq!(timetable.restore(at(630)), Some(tick));
+        assert_eq!(drive(&mut timetable, [631, 660, 810], NEVER), [11, 13]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use mesh30k_plans_core::compile;
 use mesh30k_plans_core::schedule::{Due, run_id};
 use mesh30k_runtime::clock::monotonic;
 
-use super::store::Record;
+use super::store::{OUTDATED_REASON, Record};
 use super::{Plans, Shared, is_active};
 use crate::catalog::catalog;
 use crate::error::PlanError;
@@ -65,6 +65,7 @@ impl Plans {
     async fn handle(&self, plan: Hash, due: Due) {
         let (tick, problem) = match due {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
+            Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
             Due::Start(tick) => match self.start_run(plan, run_id(plan, tick), true).await {
                 // The tick stays due, so the next poll tries again.
                 Err(PlanError::Unavailable(reason)) => return self.record(plan, None, Some(reason)).await,

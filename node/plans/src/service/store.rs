@@ -10,7 +10,7 @@ use mesh30k_files::{Access, TEMPORARY_SUFFIX};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
-use mesh30k_plans_core::schedule::{Due, Timetable};
+use mesh30k_plans_core::schedule::Timetable;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -29,6 +29,8 @@ const PROPOSALS_MAX: usize = 32;
 const TOKEN_PROPOSALS_MAX: usize = 8;
 /// Minimum number of digits of an abbreviated hash.
 const PREFIX_DIGITS_MIN: usize = 4;
+/// Why a restored schedule skips a tick.
+pub(super) const OUTDATED_REASON: &str = "it may have run after the backup was made";
 
 /// A stored plan. It holds no leases, because each run takes a new snapshot of the inputs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -133,11 +135,12 @@ impl Store {
         }
         for record in self.all() {
             let Some(mut timetable) = record.timetable.clone() else { continue };
-            let Some(Due::Start(tick)) = timetable.due(now, TimeMs(u64::MAX), |_| false) else { continue };
-            timetable.mark(tick);
+            let skipped = timetable.restore(now);
             let skip = |record: &mut Record| {
                 record.timetable = Some(timetable);
-                record.problem = Some(format!("skipped the run of {tick}: it may have run after the backup was made"));
+                if let Some(tick) = skipped {
+                    record.problem = Some(format!("skipped the run of {tick}: {OUTDATED_REASON}"));
+                }
             };
             self.update(record.definition.hash, skip).map_err(io::Error::other)?;
         }
