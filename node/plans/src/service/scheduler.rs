@@ -1,5 +1,6 @@
 //! The loop that starts scheduled runs. [`mesh30k_plans_core::schedule`] decides what is due.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,17 +21,28 @@ use crate::services::{blocking, now};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long after the node's start a due run waits for the mesh, and for its tools, agents and models.
 const GRACE_MS: u64 = 120_000;
+/// Minimum time between two attempts to start the same run. Each attempt reads all of the plan's inputs.
+const RETRY_MS: u64 = 10_000;
 
 impl Plans {
     /// Starts the runs that are due. Never returns.
     pub(super) async fn schedule(&self) {
         let begun = monotonic();
+        let mut attempts = BTreeMap::<Hash, TimeMs>::new();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let _turn = self.0.scheduling.lock().await;
+            attempts.retain(|_, ended| monotonic().since_ms(*ended) < RETRY_MS);
             for (record, due) in self.blocking(Shared::due).await {
+                let plan = record.definition.hash;
+                let (Due::Start(tick) | Due::Skip(tick) | Due::Outdated(tick)) = due;
+                let run = run_id(plan, tick);
+                if attempts.contains_key(&run) {
+                    continue;
+                }
                 if monotonic().since_ms(begun) >= GRACE_MS || self.is_ready(&record).await {
-                    self.handle(record.definition.hash, due).await;
+                    self.handle(plan, due).await;
+                    attempts.insert(run, monotonic());
                 }
             }
         }
@@ -67,7 +79,7 @@ impl Plans {
             Due::Skip(tick) => (tick, Some("an earlier run had not ended".to_owned())),
             Due::Outdated(tick) => (tick, Some(OUTDATED_REASON.to_owned())),
             Due::Start(tick) => match self.start_run(plan, run_id(plan, tick), true).await {
-                // The tick stays due, so the next poll tries again.
+                // The tick stays due, so a later poll tries again.
                 Err(PlanError::Unavailable(reason)) => return self.record(plan, None, Some(reason)).await,
                 started => (tick, started.err().map(|error| error.to_string())),
             },

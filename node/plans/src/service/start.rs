@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, StartAnswer};
 use mesh30k_plans_core::schedule::{Schedule, Timetable};
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::inputs::{self, Place, Snapshot};
 use super::policy::Policy;
@@ -85,7 +85,7 @@ impl Shared {
     fn admit(&self, hash: Hash) -> Result<Prepared, PlanError> {
         let record = self.store.get(hash)?;
         self.permission(&self.policy()?, &record)?;
-        self.refresh(&record).map_err(|failure| PlanError::Conflict(failure.to_string()))
+        self.refresh(&record).map_err(|failure| refusal(&failure))
     }
 
     /// Call this after [`Self::admit`], because the owner may revoke the approval during a long snapshot. Blocks.
@@ -138,5 +138,27 @@ impl Shared {
             return Err(Failure::forbidden(format!("the stored plan does not match its hash; {again}")));
         }
         Ok(Prepared { definition: Arc::new(definition), program: Arc::new(program), leases })
+    }
+}
+
+/// A problem of the node, such as a full disk, is temporary. The scheduler then retries the tick.
+fn refusal(failure: &Failure) -> PlanError {
+    match failure.code {
+        FailureCode::Internal => PlanError::Unavailable(failure.to_string()),
+        _ => PlanError::Conflict(failure.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn full_disk_is_temporary_but_a_changed_input_is_not() {
+        let full = Failure::from(io::Error::from(io::ErrorKind::StorageFull)).context("cannot store the input");
+        assert!(matches!(refusal(&full), PlanError::Unavailable(_)));
+        assert!(matches!(refusal(&Failure::forbidden("the input has changed")), PlanError::Conflict(_)));
     }
 }
