@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
-use mesh30k_ledger::types::Hash;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState};
 use mesh30k_plans_core::value::Value;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -150,6 +150,11 @@ impl Run {
     ) -> Self {
         let id = view.borrow().detail.run.id;
         Self { id, context, view, driver, cancel, cursor: Arc::new(Mutex::new(Cursor::start(id))) }
+    }
+
+    /// See [`View::order`].
+    pub(super) fn order(&self) -> (u64, TimeMs) {
+        self.view.borrow().order()
     }
 
     pub(super) fn has_driver(&self) -> bool {

@@ -90,9 +90,9 @@ impl Runs {
     /// Returns all runs, newest first.
     #[must_use]
     pub fn list(&self) -> Vec<RunRow> {
-        let mut rows: Vec<_> = self.lock().values().map(Run::row).collect();
-        rows.sort_by_key(|row| std::cmp::Reverse(row.started));
-        rows
+        let mut rows: Vec<_> = self.lock().values().map(|run| (run.order(), run.row())).collect();
+        rows.sort_by_key(|(order, _)| std::cmp::Reverse(*order));
+        rows.into_iter().map(|(_, row)| row).collect()
     }
 
     /// Returns the run whose id starts with `prefix`, in hexadecimal.
@@ -150,7 +150,8 @@ impl Runs {
             plan.definition.name, plan.definition.hash
         );
         let (mut driver, inbox) = self.driver(id, plan, (journal, RunRecord::default()), false);
-        driver.log(&text, Event::Started { definition: Hash::of(&bytes), budget });
+        let sequence = self.lock().values().map(|run| run.order().0).fold(0, u64::max).saturating_add(1);
+        driver.log(&text, Event::Started { definition: Hash::of(&bytes), budget, sequence });
         driver.commit();
         driver.disk_problem().map_err(io::Error::other)?;
         Ok(self.launch(driver, inbox, None))

@@ -26,6 +26,16 @@ pub(super) struct View {
     pub(super) detail: RunDetail,
     /// `None` once the run has no driver.
     pub(super) live: Option<Live>,
+    sequence: u64,
+}
+
+/// The content of [`SUMMARY_FILE`].
+#[derive(Serialize, Deserialize)]
+struct Summary {
+    #[serde(flatten)]
+    detail: RunDetail,
+    #[serde(default)]
+    sequence: u64,
 }
 
 #[derive(Clone)]
@@ -83,12 +93,22 @@ impl View {
         };
         let questions = record.questions().iter().take(SHOWN_MAX).map(|(number, it)| it.question(*number)).collect();
         let written = record.written.iter().cloned().collect();
-        Self { detail: RunDetail { run, steps: BTreeMap::new(), questions, written }, live: None }
+        Self {
+            detail: RunDetail { run, steps: BTreeMap::new(), questions, written },
+            live: None,
+            sequence: record.sequence,
+        }
     }
 
     /// Reads the view of a run that has ended.
     pub(super) fn load(dir: &Path) -> io::Result<Self> {
-        Ok(Self { detail: serde_json::from_slice(&fs::read(dir.join(SUMMARY_FILE))?)?, live: None })
+        let Summary { detail, sequence } = serde_json::from_slice(&fs::read(dir.join(SUMMARY_FILE))?)?;
+        Ok(Self { detail, live: None, sequence })
+    }
+
+    /// Returns a key that sorts runs in the order of their starts. The time only orders runs without a sequence number.
+    pub(super) const fn order(&self) -> (u64, TimeMs) {
+        (self.sequence, self.detail.run.started)
     }
 
     /// Stores the view of a run that has ended, and drops its interpreter's state. Blocks.
@@ -96,9 +116,10 @@ impl View {
         if self.live.is_some() {
             self.results(dir)?.save(dir)?;
         }
-        let detail = self.into_detail();
-        private_file::save(&dir.join(SUMMARY_FILE), &detail)?;
-        Ok(Self { detail, live: None })
+        let sequence = self.sequence;
+        let summary = Summary { detail: self.into_detail(), sequence };
+        private_file::save(&dir.join(SUMMARY_FILE), &summary)?;
+        Ok(Self { detail: summary.detail, live: None, sequence })
     }
 
     pub(super) fn into_detail(self) -> RunDetail {
@@ -121,7 +142,22 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::types::Uftns;
+    use mesh30k_plans_core::record::Event;
+
     use super::*;
+
+    #[test]
+    fn order_of_runs_ignores_the_clock_and_survives_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let order = |sequence: u64, at: TimeMs| {
+            let mut record = RunRecord::default();
+            record.apply(at, Event::Started { definition: Hash::ZERO, budget: Uftns::ZERO, sequence });
+            View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at).save(dir.path()).unwrap();
+            View::load(dir.path()).unwrap().order()
+        };
+        assert!(order(1, TimeMs(9_000)) < order(2, TimeMs(5)));
+    }
 
     #[test]
     fn results_survive_the_loss_of_their_file() {

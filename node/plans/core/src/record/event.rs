@@ -15,6 +15,9 @@ pub enum Event {
     Started {
         definition: Hash,
         budget: Uftns,
+        /// Orders the runs of a node, whatever its clock says.
+        #[serde(default)]
+        sequence: u64,
     },
     /// The batch may start once this event is on disk.
     Opened {

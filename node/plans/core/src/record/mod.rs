@@ -46,6 +46,8 @@ pub struct RunRecord {
     pub carbon_ug: u64,
     pub status: Status,
     pub started: TimeMs,
+    /// Greater than that of every run that the node had when this one started.
+    pub sequence: u64,
     pub ended: Option<TimeMs>,
     /// True from the owner's `pause` until `resume`.
     pub is_paused: bool,
@@ -100,6 +102,7 @@ impl Default for RunRecord {
             carbon_ug: 0,
             status: Status::of(RunState::Running),
             started: TimeMs(0),
+            sequence: 0,
             ended: None,
             is_paused: false,
             calls_done: 0,
@@ -125,7 +128,8 @@ impl RunRecord {
     /// Applies an event that happened at `at`.
     pub fn apply(&mut self, at: TimeMs, event: Event) {
         match event {
-            Event::Started { budget, .. } => {
+            Event::Started { budget, sequence, .. } => {
+                self.sequence = sequence;
                 self.started = at;
                 self.budget.total = budget;
             }

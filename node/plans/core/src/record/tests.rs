@@ -33,7 +33,7 @@ proptest! {
     ) {
         let mut record = RunRecord::default();
         let needed = tasks.iter().flatten().sum::<u64>();
-        apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total) });
+        apply(&mut record, &Event::Started { definition: Hash::ZERO, budget: Uftns(total), sequence: 0 });
         let mut waiting: Vec<_> = tasks.into_iter().map(|prices| (prices, Demand::Share)).collect();
         let mut running = Vec::new();
         for turn in 0_usize.. {
