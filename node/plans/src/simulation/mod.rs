@@ -183,7 +183,11 @@ impl Simulator<'_> {
             Some(Kind::Write) => {
                 let services = &**self.services;
                 let definition = &*self.plan.definition;
-                calls.iter().for_each(|call| self.writes.add(services, definition, &mut self.report, index, call));
+                let stop = &self.stop;
+                let started = self.started;
+                for call in calls {
+                    self.writes.add(services, definition, &mut self.report, index, call, &|| is_over(stop, started));
+                }
                 calls.iter().map(|call| Ok(call.arguments.get("path").cloned().unwrap_or(Value::Unknown))).collect()
             }
             kind => {
@@ -226,8 +230,12 @@ impl Simulator<'_> {
     }
 
     fn is_over(&self) -> bool {
-        self.stop.is_cancelled() || self.elapsed_ms() >= TOTAL_MS
+        is_over(&self.stop, self.started)
     }
+}
+
+fn is_over(stop: &CancellationToken, started: TimeMs) -> bool {
+    stop.is_cancelled() || monotonic().since_ms(started) >= TOTAL_MS
 }
 
 /// Returns roughly how much memory and disk a value takes.

@@ -41,7 +41,7 @@ impl Writes {
         Self { folder: Folder::open(services, &definition.folder), listed: Vec::new(), incomplete: BTreeSet::new() }
     }
 
-    /// Adds the files of one call of the step at `index`.
+    /// Adds the files of one call of the step at `index`, until the simulation is over.
     pub(super) fn add(
         &mut self,
         services: &Services,
@@ -49,7 +49,12 @@ impl Writes {
         report: &mut Report<'_>,
         index: usize,
         call: &Call,
+        is_over: &dyn Fn() -> bool,
     ) {
+        if is_over() {
+            self.incomplete.insert(index);
+            return;
+        }
         let argument = |name| {
             let node = report.flow.steps[index].arguments.get(name);
             call.arguments.get(name).filter(|_| node.is_some_and(|node| report.flow.is_exact(*node)))
@@ -68,6 +73,10 @@ impl Writes {
         };
         let path = path.trim_end_matches('/');
         for (name, blob) in tree.files() {
+            if is_over() {
+                self.incomplete.insert(index);
+                return;
+            }
             self.add_file(services, plan, report, index, (&format!("{path}/{name}"), Some(&Value::File(blob))));
         }
     }
