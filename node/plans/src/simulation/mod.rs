@@ -21,6 +21,7 @@ mod market;
 mod report;
 mod samples;
 mod sandbox;
+mod storage;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -42,6 +43,7 @@ use tokio_util::sync::CancellationToken;
 use self::market::Market;
 use self::report::Report;
 use self::sandbox::Sampler;
+use self::storage::StorageBudget;
 use self::writes::Writes;
 use crate::actions::{Kind, files};
 use crate::prepared::Prepared;
@@ -68,6 +70,7 @@ struct Simulator<'a> {
     report: Report<'a>,
     market: Market,
     sampler: Sampler,
+    storage: StorageBudget,
     writes: Writes,
     /// Keeps the results in the blob store.
     leases: Vec<Lease>,
@@ -106,6 +109,7 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
                     report,
                     market,
                     sampler,
+                    storage: StorageBudget::new(is_proposal),
                     writes,
                     leases,
                     result_bytes_left,

@@ -13,6 +13,7 @@ use mesh30k_types::failure::Failure;
 
 use super::market::Part;
 use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose};
+use super::storage::PROPOSAL_STORED_BYTES_MAX;
 use super::{SAMPLING_MS, Simulator};
 use crate::actions::task;
 
@@ -61,7 +62,20 @@ impl Simulator<'_> {
         self.recall(index, calls, &mut entries);
         let results = chosen.iter().filter_map(|position| entries[*position].result.as_ref());
         results.for_each(|(output, _)| self.report.on_sample(index, output, &**self.services));
+        if self.storage.is_spent() {
+            let text = format!(
+                "was not fully simulated, because the samples of a token's plan have reached their limit of \
+                 {PROPOSAL_STORED_BYTES_MAX} bytes; for an estimate, ask the node's owner to simulate the plan"
+            );
+            self.report.warn(index, &text);
+        }
         self.extrapolate(index, calls, entries, fuel_min)
+    }
+
+    /// Keeps the inputs or outputs of calls in the blob store, and counts them.
+    fn keep(&mut self, leases: Vec<Lease>) {
+        self.storage.count(leases.iter().map(Lease::blob));
+        self.leases.extend(leases);
     }
 
     fn entries(&mut self, index: usize, calls: &[Call]) -> Vec<Entry> {
@@ -71,9 +85,12 @@ impl Simulator<'_> {
         };
         let mut entries: Vec<_> = calls.iter().map(input).collect();
         for (positions, batch) in batches(calls) {
+            if self.storage.is_spent() {
+                break;
+            }
             match task::spec(self.services, Hash::ZERO, &batch) {
                 Ok((TaskSpec { program: Program::Wasm(program), parts, .. }, leases)) => {
-                    self.leases.extend(leases);
+                    self.keep(leases);
                     for (position, job) in positions.into_iter().zip(parts.iter().map(|part| program.job(part))) {
                         entries[position].job = Some(job.hash());
                     }
@@ -106,9 +123,14 @@ impl Simulator<'_> {
     }
 
     fn read(&mut self, index: usize, call: &Call, archive: &Lease) -> Value {
+        // Unpacking an archive stores its content a second time.
+        self.storage.count([archive.blob()]);
+        if self.storage.is_spent() {
+            return Value::Unknown;
+        }
         match task::output(self.services, call, archive) {
             Ok(output) => {
-                self.leases.extend(output.leases);
+                self.keep(output.leases);
                 output.value
             }
             Err(failure) => {
@@ -127,12 +149,12 @@ impl Simulator<'_> {
         for (_, batch) in batches(calls) {
             // Later steps need time too.
             let timeout_ms = SAMPLING_MS.saturating_sub(self.elapsed_ms()) * 2 / 3;
-            if self.sampler.tasks >= TASKS_MAX || timeout_ms < TIMEOUT_MS_MIN {
+            if self.sampler.tasks >= TASKS_MAX || timeout_ms < TIMEOUT_MS_MIN || self.storage.is_spent() {
                 break;
             }
             self.sampler.tasks += 1;
             match self.wait(self.run_task(&batch, timeout_ms)) {
-                Some(Ok(Some(archives))) => self.leases.extend(archives),
+                Some(Ok(Some(archives))) => self.keep(archives),
                 Some(Ok(None)) => {
                     fuel_min = Some(timeout_ms.saturating_mul(self.market.fuel_per_ms()));
                     let limit = SpanMs(timeout_ms);
