@@ -24,6 +24,8 @@
 //! Heartbeat batches received from a peer are verified against the host keys on the ledger. A published view never
 //! moves back to an older version, and claims from an older term are ignored. A claim to be the coordinator needs the
 //! signed votes of a majority. The voters suspend a coordinator that commits no leases.
+//!
+//! A voter restarts its Raft member if the member stops with an error, or still leads after a later election.
 
 mod app;
 mod feed;

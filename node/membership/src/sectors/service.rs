@@ -229,7 +229,7 @@ impl SectorService {
             self.groups.stop(group).await.ok();
             self.handle.remove_voter_state(sector);
             self.voting.remove(&sector);
-            tracing::info!(%sector, %group, "left the sector's Raft group because its voters changed");
+            tracing::info!(%sector, %group, "left the sector's Raft group");
         }
     }
 

@@ -10,7 +10,7 @@ use mesh30k_consensus::raft::{
     Electorate, Group, GroupError, GroupSet, Leadership, LeadershipWatch, OffenceKind, Timing,
 };
 use mesh30k_ledger::types::{NodeId, SectorId};
-use mesh30k_membership_core::fencing::{FencingToken, sector_term};
+use mesh30k_membership_core::fencing::{FencingToken, generation_of, sector_term};
 use mesh30k_membership_core::lead::{ALIVE_EVERY_US, CoordinatorAction, SectorDelta, SectorEntry, summary_period_us};
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::Roster;
@@ -46,6 +46,8 @@ const ANNOUNCE_BACKOFF: Backoff = Backoff::from_millis(1_000, 8_000);
 const ANNOUNCE_FOR_US: i64 = 10_000_000;
 /// Retry interval for initialising a group's membership.
 const INITIALIZE_EVERY: Duration = Duration::from_secs(1);
+/// Time for a Raft leader to step down by itself once a later coordinator is known. Gossip can be faster than Raft.
+const STEP_DOWN_GRACE_US: i64 = 2_000_000;
 
 /// A running voter.
 pub(super) struct Voter {
@@ -63,6 +65,8 @@ pub(super) struct Voter {
     claim: Option<CoordinatorClaim>,
     claim_for: Option<(Leadership, Arc<Roster>)>,
     stall_watch: StallWatch,
+    /// The time since which this node has been the Raft leader although a later coordinator is known.
+    superseded_since: Option<TimeUs>,
 }
 
 #[derive(Clone, Copy)]
@@ -73,7 +77,7 @@ struct Announce {
 }
 
 /// Starts this node's member of a sector's Raft group, and its loop. The loop ends on cancellation or when the group
-/// stops.
+/// stops. If the member fails, the loop removes it from `groups`, and the sector service starts it again.
 pub(super) async fn start(
     sector: SectorId,
     roster: &Roster,
@@ -118,6 +122,7 @@ pub(super) async fn start(
         claim: None,
         claim_for: None,
         stall_watch: StallWatch::default(),
+        superseded_since: None,
     };
     supervise::spawn_critical("sector-voter", voter.run(groups.clone(), stop));
     Ok(voter_state)
@@ -145,6 +150,11 @@ impl Voter {
                 groups.stop(self.group.id()).await.ok();
                 return;
             }
+            if self.is_stale_leader() {
+                tracing::warn!(sector = %self.sector, "still the Raft leader after a later election; restarting the Raft group");
+                groups.stop(self.group.id()).await.ok();
+                return;
+            }
             let until = self.until_due();
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -152,7 +162,8 @@ impl Voter {
                     // Stopping is expected if this node has been replaced as a voter.
                     let roster = self.hub.roster();
                     if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.hub.me()) {
-                        tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly");
+                        tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly; restarting it");
+                        groups.stop(self.group.id()).await.ok();
                     }
                     return;
                 },
@@ -244,6 +255,20 @@ impl Voter {
         let leadership = self.group.leadership();
         let is_checked = self.claim_for.as_ref().is_some_and(|(then, _)| *then == leadership);
         leadership.is_leader && is_checked && self.claim.is_none() && self.is_current(&self.hub.roster())
+    }
+
+    /// Returns whether this node is still the Raft leader although a majority has elected a later coordinator.
+    ///
+    /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response then tells the old
+    /// leader of the new term, so it keeps its role for as long as it does not hear or accept the new leader.
+    fn is_stale_leader(&mut self) -> bool {
+        let now = self.hub.now();
+        let own = self.leadership();
+        let is_later =
+            |known: Coordinator| known.term > own.term && generation_of(known.term) == self.group.id().generation;
+        let is_superseded = own.is_leader && self.hub.coordinator_of(self.sector).is_some_and(is_later);
+        self.superseded_since = is_superseded.then_some(self.superseded_since.unwrap_or(now));
+        self.superseded_since.is_some_and(|since| now.since_us(since) >= STEP_DOWN_GRACE_US)
     }
 
     /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.

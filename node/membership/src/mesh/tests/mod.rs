@@ -7,6 +7,7 @@ mod world;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use mesh30k_consensus::raft::OffenceKind;
 use mesh30k_ledger::operation::{Freeze, Operation, Thaw};
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::Quarantine;
@@ -77,6 +78,48 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
             mesh.lead_of(CLUSTER).is_some_and(|(lead, _)| lead != dead)
                 && mesh.sectors().committed(SECTOR, NodeId(4)) > heard
         })
+    })
+    .await;
+}
+
+/// Waits until the sector has formed. Returns its coordinator and another voter.
+async fn formed(nodes: &[TestNode]) -> (&TestNode, &TestNode) {
+    until("all nodes know the coordinator and a lease", Duration::from_secs(30), || {
+        agreed_coordinator(nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
+    })
+    .await;
+    let coordinator = nodes.iter().find(|node| is_coordinator(node)).unwrap();
+    (coordinator, nodes.iter().find(|node| !is_coordinator(node)).unwrap())
+}
+
+fn is_coordinator(node: &TestNode) -> bool {
+    node.handle().sectors().coordinated().contains(&SECTOR)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn coordinator_steps_down_although_it_does_not_follow_its_successor() {
+    let nodes = World::new(3, 3).start().await;
+    let (old, next) = formed(&nodes).await;
+    let group = old.group();
+    let successor = next.handle().me().0;
+    // The old leader now refuses every request from its successor for 40 s.
+    group.suspend(successor, OffenceKind::Stalled, group.term(), String::new());
+    group.transfer_leader(successor).await.unwrap();
+    until("the old coordinator steps down", Duration::from_secs(20), || !is_coordinator(old)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voter_restarts_after_a_storage_error() {
+    let nodes = World::new(3, 3).start().await;
+    let (full, _) = formed(&nodes).await;
+    let term = full.group().term();
+    let patience = Duration::from_secs(30);
+    full.fill_disk(true);
+    until("the coordinator steps down", patience, || !is_coordinator(full)).await;
+    full.fill_disk(false);
+    until("its voter applies entries of a later term", patience, || {
+        let voter_state = full.handle().sectors().voter_state(SECTOR);
+        voter_state.is_some_and(|voter_state| voter_state.lock().state.applied().term > term)
     })
     .await;
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_chain::{FinalBlockTip, SubmitError};
 use mesh30k_consensus::group::{GroupId, StoreId};
-use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, accept_any_peer};
+use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
@@ -297,6 +297,7 @@ fn reads_genesis_with_bom_and_crlf() {
 /// One running node.
 pub(super) struct TestNode {
     control: Control,
+    disk: MemDisk,
     groups: GroupSet<RaftRuntime>,
     roster: SharedRoster,
     mesh: Arc<MeshService>,
@@ -314,10 +315,11 @@ impl TestNode {
         roster.store(ledger.read(|state| Roster::read(state).unwrap()));
         config.classifier = roster.classifier();
         let (control, events) = spawn(config).unwrap();
+        let disk = MemDisk::new(FlushMode::Immediate);
         let groups = GroupSet::new(GroupSetConfig {
             me: number,
             store_id: StoreId([u8::try_from(number).unwrap(); 32]),
-            store: Arc::new(MemDisk::new(FlushMode::Immediate).open()),
+            store: Arc::new(disk.open()),
             transport: Arc::new(RaftTransport::new(control.clone(), roster.clone())),
             check: accept_any_peer(),
         });
@@ -342,7 +344,7 @@ impl TestNode {
         });
         let mesh = Arc::new(mesh.unwrap());
         let events = supervise::spawn("gossip", deliver(events, Arc::clone(&mesh)));
-        Self { control, groups, roster, mesh, events, is_left_behind }
+        Self { control, disk, groups, roster, mesh, events, is_left_behind }
     }
 
     /// Does the work of the hub service: makes this node ordinary with `hubs`, or not ordinary if there are none.
@@ -357,6 +359,16 @@ impl TestNode {
 
     pub(super) fn handle(&self) -> &MeshHandle {
         self.mesh.handle()
+    }
+
+    /// Sets whether all writes to this node's disk fail.
+    pub(super) fn fill_disk(&self, is_full: bool) {
+        self.disk.fill(is_full);
+    }
+
+    /// Returns this node's member of the sector's Raft group.
+    pub(super) fn group(&self) -> Group<RaftRuntime> {
+        self.groups.get(GroupId::sector(0, 0, 0)).unwrap()
     }
 
     /// Returns the voters of the sector's Raft group, if this node is one of them.
