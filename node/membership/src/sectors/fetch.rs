@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_ledger::types::{NodeId, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
-use mesh30k_membership_core::lead::SectorDelta;
+use mesh30k_membership_core::lead::{LEASE_US, SectorDelta};
 
 use super::handle::SectorHandle;
 use super::hedged::first_success;
@@ -30,8 +30,8 @@ const FETCHES_AT_ONCE: usize = 16;
 const LEARNED_MAX: usize = 16;
 
 impl SectorHandle {
-    /// Refreshes the local replica of a sector, unless this node votes in it. If a refresh is already running, waits
-    /// for that one, so that the caller does not read a stale copy.
+    /// Refreshes the local replica of a sector, unless this node's voter updates it. If a refresh is already running,
+    /// waits for that one, so that the caller does not read a stale copy.
     pub async fn refresh(&self, sector: SectorId) {
         let before = self.refreshed(sector);
         if self.try_refresh(sector).await {
@@ -48,7 +48,7 @@ impl SectorHandle {
 
     /// Like [`Self::refresh`], but returns `false` at once if a refresh is already running.
     pub(super) async fn try_refresh(&self, sector: SectorId) -> bool {
-        if self.voter_state(sector).is_some() {
+        if self.follows_own_voter(sector) {
             return true;
         }
         let Some(_running) = self.begin(sector, FetchKind::Delta) else { return false };
@@ -57,6 +57,16 @@ impl SectorHandle {
             first_success(self.voters_to_query(sector), |node| self.fetch_from(node, sector, FencingToken::NONE)).await;
         }
         true
+    }
+
+    /// Returns whether only this node's own voter may update the sector's replica.
+    ///
+    /// A voter applies nothing while its disk is full or it does not hear the leader. In a private mesh, peers then
+    /// update the replica. On a public network they must not, because a voter confirms their leases to other nodes.
+    pub(super) fn follows_own_voter(&self, sector: SectorId) -> bool {
+        let is_stale = |at| self.now().since_us(at) > LEASE_US;
+        self.voter_state(sector).is_some()
+            && !(self.post().control().is_private() && self.refreshed(sector).is_some_and(is_stale))
     }
 
     /// Returns whether the sector's replica passes `test`. Always `false` in a private mesh, whose voters are trusted.

@@ -56,8 +56,8 @@ impl SectorHandle {
                 relay_if(accepted)
             }
             SectorGossip::Delta { delta, .. } => {
-                // A voter already gets this update directly from its Raft group.
-                if self.voter_state(sector).is_none() {
+                // A healthy voter already gets this update directly from its Raft group.
+                if !self.follows_own_voter(sector) {
                     self.on_delta(delta);
                 }
                 ValidationResult::Accept

@@ -125,6 +125,22 @@ async fn voter_restarts_after_a_storage_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn read_only_voter_of_private_mesh_keeps_its_registry_current() {
+    let mut world = World::new(4, HOSTS);
+    world.is_private = true;
+    let nodes = world.start().await;
+    let (_, voter) = formed(&nodes).await;
+    voter.group().set_read_only(true);
+    let sectors = voter.handle().sectors();
+    let voter_state = sectors.voter_state(SECTOR).unwrap();
+    until("the replica is ahead of the voter", Duration::from_secs(30), || {
+        let version = sectors.version(SECTOR);
+        version > voter_state.lock().state.applied()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ordinary_node_follows_failover_without_a_replica() {
     let mut nodes = World::new(4, HOSTS).start().await;
     let patience = Duration::from_secs(60);
