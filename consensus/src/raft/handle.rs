@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{ClientWriteError, InitializeError, RaftError};
+use openraft::errors::{ClientWriteError, Fatal, InitializeError, RaftError};
 use openraft::impls::EmptyNode;
 use openraft::raft::TransferLeaderRequest;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
@@ -185,6 +185,15 @@ impl<RT: AsyncRuntime> Group<RT> {
     #[must_use]
     pub fn leadership(&self) -> Leadership {
         Leadership::of(&self.raft.server_metrics().borrow_watched())
+    }
+
+    /// Returns the error that has stopped the group, such as a failed write. A shutdown is not a failure.
+    ///
+    /// A failed group keeps reporting its last leadership, so its owner must restart it.
+    #[must_use]
+    pub fn failure(&self) -> Option<GroupError> {
+        let fatal = self.raft.metrics().borrow_watched().running_state.clone().err()?;
+        (!matches!(fatal, Fatal::Stopped)).then(|| self.stopped(&fatal))
     }
 
     /// Subscribes to leadership changes.
@@ -431,7 +440,7 @@ impl<RT: AsyncRuntime> Group<RT> {
         }
     }
 
-    fn stopped(&self, fatal: &openraft::errors::Fatal<RaftConfig<RT>>) -> GroupError {
+    fn stopped(&self, fatal: &Fatal<RaftConfig<RT>>) -> GroupError {
         GroupError::Stopped { group: self.id(), reason: fatal.to_string() }
     }
 

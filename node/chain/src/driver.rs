@@ -71,6 +71,9 @@ impl ValidatorDriver {
             if self.shared.core().has_ended() {
                 return Ended::EpochOver;
             }
+            if let Some(error) = self.group.failure() {
+                super::stop_process(&error);
+            }
             watchdog.mark(clock::monotonic());
             let propose_at = self.propose();
             self.check_leader();

@@ -89,3 +89,19 @@ fn read_only_leader_rejects_proposals_but_transfers_leadership() {
         assert!(!leading.is_leader());
     });
 }
+
+#[test]
+fn failed_write_is_reported_but_shutdown_is_not() {
+    each_seed(|seed| async move {
+        let (cluster, leader, other, _) = three(seed).await;
+        let leading = cluster.group(leader).unwrap();
+        assert!(leading.failure().is_none());
+        cluster.fill_disk(leader);
+        SimRuntime::timeout(LONG, leading.propose(&b"x"[..])).await.ok();
+        SimRuntime::sleep(STEP).await;
+        assert!(leading.failure().is_some(), "seed {seed}");
+        let stopped = cluster.group(other).unwrap();
+        stopped.shutdown().await;
+        assert!(stopped.failure().is_none(), "seed {seed}");
+    });
+}

@@ -119,6 +119,11 @@ impl Cluster {
         self.net.disconnect(me);
     }
 
+    /// Makes all writes to a member's disk fail.
+    pub fn fill_disk(&self, member: MemberId) {
+        self.members[&member].disk.fill(true);
+    }
+
     pub fn group(&self, member: MemberId) -> Option<Group<SimRuntime>> {
         self.members[&member].running.as_ref().map(|(_, group, _)| group.clone())
     }
