@@ -3,6 +3,7 @@
 mod backup;
 pub(crate) mod blob;
 pub(crate) mod config;
+pub(crate) mod disk_space;
 mod export;
 mod jobs;
 mod logs;
@@ -361,6 +362,7 @@ fn emulation(agents: &AgentSettings) -> Result<Emulation> {
 
 /// Runs a node until Ctrl-C or SIGTERM; a second signal ends the process at once.
 pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
+    disk_space::wait(config)?;
     damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;

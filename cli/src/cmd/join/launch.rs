@@ -152,6 +152,7 @@ impl<'a> Launch<'a> {
             space.severity = Severity::Warn;
         }
         screen.pass(&space)?;
+        node::disk_space::wait(&config)?;
         if let Some(warning) = checks::network_file_system(&disk) {
             let remedy = "next time, set TMPDIR or --dir to a directory on a local disk";
             screen.finding(&if self.is_temporary { warning.with_remedy(remedy) } else { warning });
