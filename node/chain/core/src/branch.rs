@@ -24,6 +24,8 @@ pub struct BranchPoint {
     pub signer: PublicKey,
     /// Whether the survivor was an operator after the base block.
     pub is_by_operator: bool,
+    /// The operator keys after the base block.
+    pub operators: Vec<PublicKey>,
     /// Whether the survivor chose to override validators that may still work.
     pub is_forced: bool,
     /// The last block that the old validators certified.
@@ -48,6 +50,7 @@ impl BranchPoint {
             round: terms.round,
             signer: recovery.survivor.account_key,
             is_by_operator: recovery.is_by_operator(),
+            operators: recovery.operators.operators.keys.clone(),
             is_forced: terms.statements == FORCED,
             base: terms.base.height,
             last: terms.last().height,
@@ -124,7 +127,9 @@ pub struct BranchStatus {
 
 impl BranchStatus {
     /// Returns whether the node has a later block than the recovery's base, at which the signer is not an operator.
+    /// A later promotion does not authorise a plain member's recovery.
     pub(crate) fn disowns(&self, point: &BranchPoint) -> bool {
-        self.height > point.base && !self.operators.contains(&point.signer)
+        let is_authorised = point.is_by_operator && self.operators.contains(&point.signer);
+        self.height > point.base && !is_authorised
     }
 }

@@ -8,6 +8,7 @@
 //!    has. Between two forced branches, the later base block wins, and then the greater hash. Between two others, the
 //!    one with more blocks since the fork wins, and the blocks of a side that kept its validators count four times.
 //! 3. A recovery loses if an operator has later blocks on another branch, where the signer is not an operator.
+//!    Promotions after the fork do not count: they neither save a plain member's recovery nor defeat a new operator's.
 //!
 //! A plain member's unproven word can thus make a node ask its owner, but can never make it change its branch.
 //! Heights only grow, and a node reads its own last. Two nodes therefore never yield to each other.
@@ -53,6 +54,13 @@ impl PeerBranch {
         let next = self.branch.0.get(prefix.0.len());
         next.map_or(self.proven_height, |next| next.base.min(self.proven_height))
     }
+
+    /// Returns whether this branch left the chain of `point` before its signer became an operator. The two branches
+    /// have their first `shared` recoveries in common.
+    fn missed_promotion(&self, shared: usize, point: &BranchPoint) -> bool {
+        let Some(rival) = self.branch.0.get(shared) else { return false };
+        point.is_by_operator && rival.last < point.base && !rival.operators.contains(&point.signer)
+    }
 }
 
 /// What a node does about a peer's branch.
@@ -95,8 +103,12 @@ impl ForkChoice<'_> {
         let shared = self.own.shared_with(&peer.branch);
         let own = self.own.0.get(shared);
         // A node that is behind the base block may regard a removed machine as an operator.
-        let is_overruled =
-            own.is_some_and(|own| peer.is_operator && self.height >= own.base && peer.status.disowns(own));
+        let is_overruled = own.is_some_and(|own| {
+            peer.is_operator
+                && self.height >= own.base
+                && peer.status.disowns(own)
+                && !peer.missed_promotion(shared, own)
+        });
         let loses_to = |theirs: &Branch| is_overruled || self.loses_to(theirs, peer.proven_height_of(theirs));
         if peer.branch.0.len() == shared {
             return match own {

@@ -17,6 +17,7 @@ fn branch(recoveries: &[(PublicKey, u8)]) -> Branch {
         round: Round(round),
         signer,
         is_by_operator: signer != CLEO,
+        operators: vec![ANA, BEN],
         is_forced: true,
         base: Height(base.into()),
         last: Height(base.into()),
@@ -171,6 +172,25 @@ fn deceived_member_returns_on_an_operators_word_and_stays() {
     assert_eq!(node(&rogue, 20).judge(&witness), Follow(Branch::default()));
     let abandoned = [rogue.0[0].recovery];
     assert_eq!(ForkChoice { abandoned: &abandoned, ..node(&ORIGINAL, 0) }.judge(&peer(&rogue)), NeedsConsent);
+}
+
+#[test]
+fn operator_that_missed_a_promotion_does_not_overrule_the_new_operator() {
+    let own = branch(&[(BEN, 60)]);
+    let mut isolated = PeerBranch { is_operator: true, ..peer(&unforced(ANA, 10)) };
+    isolated.status.operators = vec![ANA];
+    assert_eq!(node(&own, 500).judge(&isolated), Follow(isolated.branch.clone()), "Ana has removed Ben");
+    isolated.branch.0[0].operators = vec![ANA];
+    assert_eq!(node(&own, 500).judge(&isolated), Stay, "Ben was promoted after the fork");
+    let earlier = branch(&[(BEN, 5)]);
+    assert_eq!(node(&earlier, 500).judge(&isolated), Follow(isolated.branch.clone()), "Ben was removed before it");
+}
+
+#[test]
+fn later_promotion_does_not_save_a_plain_members_recovery() {
+    let mut operator = PeerBranch { is_operator: true, ..peer(&ORIGINAL) };
+    operator.status.operators.push(CLEO);
+    assert_eq!(node(&branch(&[(CLEO, 10)]), 20).judge(&operator), Follow(Branch::default()));
 }
 
 #[test]
