@@ -4,8 +4,10 @@ use std::sync::Arc;
 
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::storage::StoreError;
+use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::{BlockError, Execution, execute};
-use mesh30k_ledger::finality::{Certificate, CertificateError};
+use mesh30k_ledger::features::validators::ends_epoch;
+use mesh30k_ledger::finality::{Certificate, CertificateError, Vote};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::member_recovery::MemberRecovery;
 use mesh30k_ledger::query;
@@ -46,7 +48,7 @@ pub enum MemberRecoveryError {
 ///
 /// The blocks in a validator's Raft log become final first, because they may be final on other members. They are
 /// returned. Their votes bypass the sign log. This is safe, because the single write that stores them also ends their
-/// round. Blocks from the future are left out.
+/// round. Blocks from the future are left out, and so is a block that ends the epoch.
 ///
 /// # Errors
 /// Returns a [`MemberRecoveryError`].
@@ -64,19 +66,13 @@ pub fn recover_as_member(
     let base = store.certified_state(tip.height)?.filter(|(_, commitment)| commitment.state_root == tip.state_root);
     let base = base.ok_or(MemberRecoveryError::NotCertified(tip.height))?;
     let mut state = Overlay::new(store.clone());
-    let mut retained = Vec::new();
-    if query::validator_set(store)?.get(me).is_some_and(|seat| seat.key == key.public()) {
+    let retained = if query::validator_set(store)?.get(me).is_some_and(|seat| seat.key == key.public()) {
         let group = GroupId::global(query::epoch(store)?.0, tip.round.0);
         let log = store.raft_log(group).map_err(StatementError::from)?;
-        for (block, vote) in unfinal(store, &log, me, now, Height(0))? {
-            let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&state, &block)?;
-            let certificate = Certificate::assemble(&[vote.sign(key)])?;
-            let changes = Arc::new(changes);
-            state.push(Arc::clone(&changes));
-            let stored = StoredBlock { block, certificate, outcomes, due, commitment };
-            retained.push(Finalized { stored, changes, transactions });
-        }
-    }
+        retain(&mut state, unfinal(store, &log, me, now, Height(0))?, key)?
+    } else {
+        Vec::new()
+    };
     let results = retained.iter().map(|kept| BlockResult::of(&kept.stored.certificate)).collect();
     let mut recovery = MemberRecovery::sign(store, base, results, survivor, key.public(), account_key)?;
     if is_forced {
@@ -92,6 +88,120 @@ pub fn recover_as_member(
     Ok(retained)
 }
 
+/// Executes the `ordered` blocks on `state`, and certifies them with `key` alone.
+///
+/// Stops before the last block of the epoch. A member that had that block would verify the recovery against the next
+/// validators, and could never apply it. Without the block, that member sees a fork and changes its branch.
+fn retain(
+    state: &mut Overlay<LedgerStore>,
+    ordered: Vec<(Block, Vote)>,
+    key: &SecretKey,
+) -> Result<Vec<Finalized>, MemberRecoveryError> {
+    let mut retained = Vec::new();
+    for (block, vote) in ordered {
+        let Execution { changes, outcomes, due, commitment, transactions, .. } = execute(&*state, &block)?;
+        if ends_epoch(&changes) {
+            break;
+        }
+        let certificate = Certificate::assemble(&[vote.sign(key)])?;
+        let changes = Arc::new(changes);
+        state.push(Arc::clone(&changes));
+        let stored = StoredBlock { block, certificate, outcomes, due, commitment };
+        retained.push(Finalized { stored, changes, transactions });
+    }
+    Ok(retained)
+}
+
 fn final_block(kept: &Finalized) -> FinalBlock<'_> {
     FinalBlock { stored: &kept.stored, changes: &kept.changes, transactions: &kept.transactions, position: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_consensus::storage::{FlushMode, MemDisk};
+    use mesh30k_ledger::features::topology::NodeRegistration;
+    use mesh30k_ledger::finality::{Header, Phase};
+    use mesh30k_ledger::genesis::{Founder, Genesis};
+    use mesh30k_ledger::key_policy::KeyPolicy;
+    use mesh30k_ledger::operation::{Operation, RotateKey, SeatValidators};
+    use mesh30k_ledger::records::Regions;
+    use mesh30k_ledger::transaction::Transaction;
+    use mesh30k_ledger::types::{ChainId, Epoch, Hash, Uftns};
+
+    use super::*;
+
+    /// Key 1 is the founder's account key, and key 2 its validator key.
+    fn key(n: u8) -> SecretKey {
+        SecretKey::from_seed([n; 32])
+    }
+
+    fn new_mesh() -> LedgerStore {
+        let registration = NodeRegistration {
+            transport_key: vec![1; 38],
+            host_key: key(2).public(),
+            store_id: Hash::ZERO,
+            addresses: Vec::new(),
+            region: "DE".parse().unwrap(),
+            is_volunteer: false,
+        };
+        let name = "pc".parse().unwrap();
+        let founder = Founder { name, account_key: key(1).public(), validator_key: key(2).public(), registration };
+        let genesis = Genesis::private(ChainId::new("lab").unwrap(), TimeMs(1), founder, Regions::default());
+        let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
+        store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
+        store
+    }
+
+    /// Executes the next block on `state`, with the founder's operation if there is one.
+    fn order(state: &mut Overlay<LedgerStore>, op: Option<Operation>) -> (Block, Vote) {
+        let context = query::context(&*state).unwrap();
+        let tip = query::tip(&*state).unwrap();
+        let account = KeyPolicy::single(key(1).public()).account();
+        let nonce = query::next_nonce(&*state, &account).unwrap();
+        let sign = |op| Transaction::new(&context, account, nonce, TimeMs(1_000_000), Uftns::ZERO, op).sign(&[&key(1)]);
+        let header = Header {
+            chain: context.chain,
+            epoch: Epoch(0),
+            round: tip.round,
+            height: tip.height.next(),
+            parent: tip.block,
+            tx_root: Hash::ZERO,
+            parent_state_root: tip.state_root,
+            next_validators_hash: query::next_validator_set(&*state).unwrap().hash(),
+            time: tip.time.plus_ms(100),
+            term: 1,
+            proposer: NodeId(1),
+            reset: None,
+        };
+        let block = Block::sign(header, op.into_iter().map(sign).collect(), &context, &key(2));
+        let done = execute(&*state, &block).unwrap();
+        let vote = Vote {
+            phase: Phase::First,
+            context,
+            epoch: Epoch(0),
+            round: tip.round,
+            height: block.header.height,
+            block: done.block,
+            parent: tip.block,
+            commitment: done.commitment.hash(),
+            lock: None,
+            validator: NodeId(1),
+        };
+        state.push(Arc::new(done.changes));
+        (block, vote)
+    }
+
+    #[test]
+    fn recovery_leaves_out_the_last_block_of_an_epoch() {
+        let store = new_mesh();
+        let rotate = Operation::RotateKey(RotateKey::Validator(key(3).public()));
+        let seat = Operation::SeatValidators(SeatValidators { validators: vec![NodeId(1)], approval: None });
+        let mut ahead = Overlay::new(store.clone());
+        let ordered = Vec::from([Some(rotate), Some(seat), None].map(|op| order(&mut ahead, op)));
+        assert_eq!(query::epoch(&ahead).unwrap(), Epoch(1));
+
+        let mut state = Overlay::new(store);
+        assert_eq!(retain(&mut state, ordered, &key(2)).unwrap().len(), 2);
+        assert_eq!(query::epoch(&state).unwrap(), Epoch(0));
+    }
 }
