@@ -86,7 +86,7 @@ async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, fee
             return;
         };
         let last = Height(own.0.saturating_add(blocks.len() as u64));
-        if blocks.is_empty() || feeder.try_send(Feed::Blocks(node, 0, blocks)).is_err() {
+        if blocks.is_empty() || feeder.try_send(Feed::Blocks((node, peer), 0, blocks)).is_err() {
             return;
         }
         if tokio::time::timeout(STUCK_AFTER, finals.wait_for(|tip| tip.height >= last)).await.is_err() {

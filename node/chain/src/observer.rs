@@ -25,8 +25,8 @@ use super::driver::Ended;
 use super::handle::LedgerHandle;
 use super::hub_sync::HubSync;
 use super::peers::Peers;
-use super::validator_set_proof;
 use super::wire::{ANSWER_BYTES_MAX, Announcement, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
+use super::{snapshot_trust, validator_set_proof};
 
 /// Capacity of the queue of announcements and fetched blocks. Dropped items are fetched again.
 pub(crate) const FEED_MAX: usize = 256;
@@ -44,7 +44,7 @@ pub(crate) enum Feed {
     /// A gossiped announcement.
     Announced(NodeId, Box<Announcement>),
     /// Blocks fetched from a peer, with the attempt number that selected it.
-    Blocks(NodeId, u32, Vec<(Block, Certificate)>),
+    Blocks((NodeId, PeerId), u32, Vec<(Block, Certificate)>),
     /// A peer's proof of validator-set changes.
     ValidatorSetProof(NodeId, Box<ValidatorSetProof>),
 }
@@ -129,7 +129,9 @@ impl ObserverDriver {
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
         let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
-        if self.ledger.contradicts_checkpoint(header) || !self.is_current_round(header.round) {
+        // The peer that relayed an announcement need not be the one that published it.
+        let is_unsafe = self.ledger.contradicts_checkpoint(header) || self.block_sources().is_some();
+        if is_unsafe || !self.is_current_round(header.round) {
             return Vec::new();
         }
         match announcement.block {
@@ -140,7 +142,16 @@ impl ObserverDriver {
 
     /// Applies fetched blocks. In a private mesh it then asks the same peer for more, because a peer that this node
     /// regards as a guest cannot announce its blocks by gossip.
-    fn on_fetched(&mut self, from: NodeId, attempt: u32, blocks: Vec<(Block, Certificate)>) -> Vec<ObserverAction> {
+    fn on_fetched(
+        &mut self,
+        (from, peer): (NodeId, PeerId),
+        attempt: u32,
+        blocks: Vec<(Block, Certificate)>,
+    ) -> Vec<ObserverAction> {
+        // The request may have been sent in an earlier epoch.
+        if self.block_sources().is_some_and(|sources| !sources.contains(&peer)) {
+            return Vec::new();
+        }
         let before = self.observer.tip().height;
         let actions = self.on_blocks(from, blocks);
         if self.control.is_private() && self.observer.tip().height > before {
@@ -408,8 +419,16 @@ impl ObserverDriver {
         });
     }
 
+    fn block_sources(&self) -> Option<Vec<PeerId>> {
+        snapshot_trust::block_sources(&self.ledger).unwrap_or_else(|error| super::stop_process(&error))
+    }
+
     fn fetch(&self, from: Height, to: Height, attempt: u32) {
-        let Some((node, peer)) = self.peers.to_ask(attempt as usize) else { return };
+        let source = match self.block_sources() {
+            Some(sources) => self.peers.to_ask_among(sources, attempt as usize),
+            None => self.peers.to_ask(attempt as usize),
+        };
+        let Some((node, peer)) = source else { return };
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("blocks", async move {
@@ -419,7 +438,7 @@ impl ObserverDriver {
                 && !blocks.is_empty()
             {
                 // If the queue is full, drop the blocks. The observer requests them again.
-                let _ = feeder.try_send(Feed::Blocks(node, attempt, blocks));
+                let _ = feeder.try_send(Feed::Blocks((node, peer), attempt, blocks));
             }
         });
     }

@@ -145,6 +145,13 @@ impl Peers {
         candidates.get(attempt.checked_rem(candidates.len())?).copied()
     }
 
+    /// Like [`Self::to_ask`], but returns only one of `sources`.
+    pub(crate) fn to_ask_among(&self, mut sources: Vec<PeerId>, attempt: usize) -> Option<(NodeId, PeerId)> {
+        sources.retain(|peer| self.connected().any(|info| info.peer == *peer));
+        let peer = *sources.get(attempt.checked_rem(sources.len())?)?;
+        Some((self.node_of(&peer).unwrap_or(NodeId(0)), peer))
+    }
+
     /// Rotates over `first`, then the wanted peers that this node dialled, such as bootstrap nodes, and then one of the
     /// wanted peers that dialled it.
     fn rotate(

@@ -6,14 +6,17 @@
 //!
 //! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It needs no
 //! confirmation for a snapshot that has the token's admission digest, apart from its own admission.
+//!
+//! Blocks need a similar rule during a replay, because removed validators keep the keys of their old epochs.
 
 use futures::future::join_all;
 use mesh30k_chain_core::{admission_digest, undo_admission};
 use mesh30k_consensus::finality::snapshot::{Manifest, Pair};
+use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{MemoryState, StateError, StateRead};
-use mesh30k_ledger::types::{Hash, Height, MemberName};
+use mesh30k_ledger::types::{Hash, Height, MemberName, NodeId};
 use mesh30k_ledger::validator_set_change::BlockResult;
 use mesh30k_p2p::PeerId;
 use mesh30k_runtime::roster;
@@ -106,6 +109,34 @@ pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, S
     }
     let former = ledger.branch().record().former_members;
     if former.is_empty() { ledger.read(members_in) } else { Ok(former) }
+}
+
+/// Returns the only peers from which this node may take its next blocks, or `None` if any peer will do.
+///
+/// A node that is behind its token or its abandoned ledger replays epochs whose validators may have been removed.
+pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>, StateError> {
+    if !ledger.genesis().kind().is_private() {
+        return Ok(None);
+    }
+    let members = newer_token(ledger).map_or_else(|| ledger.branch().record().former_members, |token| token.contacts);
+    if members.is_empty() {
+        return Ok(None);
+    }
+    let validators = ledger.read(|state| query::validator_set(state))?;
+    let roster = ledger.roster();
+    Ok(sources_among(&members, &validators, |node| roster.peer_of(node)))
+}
+
+/// Returns the peers of `members` if the `validators` that are not among them could certify a block by themselves.
+fn sources_among(
+    members: &[KnownMember],
+    validators: &ValidatorSet,
+    peer_of: impl Fn(NodeId) -> Option<PeerId>,
+) -> Option<Vec<PeerId>> {
+    let peers: Vec<PeerId> = members.iter().filter_map(KnownMember::peer).collect();
+    let unknown = validators.0.iter().filter(|seat| peer_of(seat.node).is_none_or(|peer| !peers.contains(&peer)));
+    let can_forge = unknown.count() >= validators.quorum();
+    can_forge.then_some(peers)
 }
 
 fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
@@ -215,6 +246,8 @@ impl LedgerHandle {
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_ledger::finality::Validator;
+    use mesh30k_ledger::types::AccountId;
     use mesh30k_p2p::keypair_from_seed;
 
     use super::*;
@@ -222,6 +255,25 @@ mod tests {
     fn member(name: &str, seed: u8, is_operator: bool) -> KnownMember {
         let peer = keypair_from_seed([seed; 32]).unwrap().public().to_peer_id();
         KnownMember::new(name.parse().unwrap(), peer, is_operator)
+    }
+
+    #[test]
+    fn blocks_of_removed_validators_come_only_from_known_members() {
+        let known = [member("ben", 2, true), member("cleo", 3, false)];
+        let sources = |seats: &[u8]| {
+            let seat = |n: &u8| Validator {
+                node: NodeId((*n).into()),
+                key: PublicKey([*n; 32]),
+                account: AccountId([*n; 20]),
+            };
+            let validators = ValidatorSet(seats.iter().map(seat).collect());
+            sources_among(&known, &validators, |node| member("any", u8::try_from(node.0).unwrap(), false).peer())
+        };
+        let only_known = Some(vec![known[0].peer().unwrap(), known[1].peer().unwrap()]);
+        assert_eq!(sources(&[1]), only_known);
+        assert_eq!(sources(&[1, 2, 4]), only_known);
+        assert_eq!(sources(&[2]), None);
+        assert_eq!(sources(&[1, 2, 3]), None);
     }
 
     #[test]
