@@ -14,6 +14,8 @@ use crate::LedgerHandle;
 const PASS_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between two batches of a pass. It limits the load while a long history is pruned.
 const BATCH_PAUSE: Duration = Duration::from_millis(20);
+/// Maximum size of the old blocks and carbon totals that a member of a private mesh keeps.
+const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 impl LedgerHandle {
     /// Returns the age at which this node prunes a block, in ms. Returns `None` on an archive node, and on a
@@ -55,7 +57,7 @@ impl LedgerHandle {
             return Ok(false);
         }
         self.store().keep_history_of(&BTreeSet::from([self.wallet().account()]))?;
-        self.store().prune(self.own_node())
+        Ok(self.store().trim_history(HISTORY_BYTES_MAX)? || self.store().prune(self.own_node())?)
     }
 }
 

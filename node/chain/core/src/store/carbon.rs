@@ -13,7 +13,7 @@ use mesh30k_ledger::types::Height;
 use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, prefixed};
 
 /// The rest of a rollup's key is the height after its last block.
-const ROLLUP_PREFIX: u8 = b'c';
+pub(super) const ROLLUP_PREFIX: u8 = b'c';
 /// A rollup with this many rows is not extended, because each extension rewrites it.
 const ROLLUP_ROWS: usize = 256;
 const PAGE_ROLLUPS: ScanLimit = ScanLimit { entries: 16, bytes: usize::MAX };
@@ -95,22 +95,31 @@ impl LedgerStore {
     }
 
     /// Adds the writes to `batch` that keep a private mesh's totals of `blocks`, which are the next ones to prune.
-    pub(super) fn roll_up_carbon(&self, batch: &mut WriteBatch, blocks: &[StoredBlock]) -> Result<(), StoreError> {
+    /// Returns by how many bytes the rollups grow, or `None` if there are no blocks or the network is public.
+    pub(super) fn roll_up_carbon(
+        &self,
+        batch: &mut WriteBatch,
+        blocks: &[StoredBlock],
+    ) -> Result<Option<usize>, StoreError> {
         let _reading = self.reading();
         let is_private = query::network_kind(self).map_err(bad_state)?.is_private();
-        let Some(first) = blocks.first().filter(|_| is_private) else { return Ok(()) };
+        let Some(first) = blocks.first().filter(|_| is_private) else { return Ok(None) };
         let newest_key = rollup_key(self.pruned_below()?);
         let newest = self.kv.get(Table::Blocks, &newest_key)?.map(|bytes| decode_rollup(&bytes)).transpose()?;
+        let mut replaced_bytes = 0;
         let mut rollup = match newest {
             Some(newest) if newest.sums.len() < ROLLUP_ROWS => {
                 batch.delete(Table::Blocks, newest_key);
+                replaced_bytes = encode(&newest).len();
                 newest
             }
             _ => CarbonRange::new(first.block.header.height, CarbonReport::default()),
         };
         blocks.iter().try_for_each(|stored| rollup.add_block(self, stored))?;
-        batch.put(Table::Blocks, rollup_key(rollup.next), encode(&rollup));
-        Ok(())
+        let bytes = encode(&rollup);
+        let growth = bytes.len().saturating_sub(replaced_bytes);
+        batch.put(Table::Blocks, rollup_key(rollup.next), bytes);
+        Ok(Some(growth))
     }
 }
 
@@ -118,7 +127,7 @@ fn rollup_key(next: Height) -> Vec<u8> {
     prefixed(ROLLUP_PREFIX, &next.0.to_be_bytes())
 }
 
-fn decode_rollup(bytes: &[u8]) -> Result<CarbonRange, StoreError> {
+pub(super) fn decode_rollup(bytes: &[u8]) -> Result<CarbonRange, StoreError> {
     decode(bytes, bytes.len()).map_err(|error| corrupt("the carbon totals of pruned blocks", &error))
 }
 

@@ -2,6 +2,9 @@
 //!
 //! The state, the last block and the validator-set changes are never pruned, so the node can still serve snapshots and
 //! prove the blocks that it keeps.
+//!
+//! In a private mesh, any member can add to another's history and carbon totals for free. A node there counts the bytes
+//! that pruning leaves behind, and deletes the oldest above a limit.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,10 +15,13 @@ use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId};
 
+use super::carbon::{ROLLUP_PREFIX, decode_rollup};
 use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, put_block, touched};
 
 /// The height at which pruning continues.
 const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
+/// The size of the blocks and carbon rollups that pruning has kept. Only a private mesh has it.
+const KEPT_BYTES_KEY: &[u8] = b"ledger/kept-bytes";
 /// Present once this node has been a validator of a public network.
 const KEEPS_ALL_KEY: &[u8] = b"ledger/keeps-all-blocks";
 /// The time up to which a snapshot may have skipped blocks.
@@ -125,6 +131,7 @@ impl LedgerStore {
         }
         let from = block_key(self.pruned_below()?);
         let mut entries = WriteBatch::new();
+        let mut kept = WriteBatch::new();
         let mut expired = Vec::new();
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
             let stored: StoredBlock =
@@ -134,16 +141,15 @@ impl LedgerStore {
             if depth < self.retained_blocks_min || tip.time.0.abs_diff(stored.block.header.time.0) <= retention_ms {
                 break;
             }
-            if !self.is_own_history(&stored, own)? {
-                // Derive the keys with the function that wrote them, so that no index can be forgotten.
-                let ids: Vec<TxId> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
-                put_block(&mut entries, &stored, &ids);
-            }
+            list_entries(if self.is_own_history(&stored, own)? { &mut kept } else { &mut entries }, &stored);
             expired.push(stored);
         }
         let Some(next) = expired.last().map(|last| last.block.header.height.next()) else { return Ok(false) };
         let mut batch = WriteBatch::new();
-        self.roll_up_carbon(&mut batch, &expired)?;
+        if let Some(rollup_growth) = self.roll_up_carbon(&mut batch, &expired)? {
+            let kept_bytes = self.kept_bytes()? + block_bytes(&kept).unsigned_abs() + rollup_growth as u64;
+            batch.put(Table::Misc, KEPT_BYTES_KEY.to_vec(), encode(&kept_bytes));
+        }
         for (key, _) in block_entries(&entries) {
             batch.delete(Table::Blocks, key.to_vec());
         }
@@ -153,6 +159,51 @@ impl LedgerStore {
         self.kv.write(&batch)?;
         self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
         Ok(true)
+    }
+
+    /// Deletes the oldest block or carbon rollup that pruning has kept, if all of them exceed `bytes_max`. Returns
+    /// `false` if there was nothing to do, which is always so on a public network.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn trim_history(&self, bytes_max: u64) -> Result<bool, StoreError> {
+        let kept_bytes = self.kept_bytes()?;
+        if kept_bytes <= bytes_max {
+            return Ok(false);
+        }
+        let oldest = |prefix: u8| self.kv.scan_prefix(Table::Blocks, &[prefix], &[prefix], ScanLimit::entries(1));
+        let block = oldest(BLOCK_PREFIX)?.pop().map(|(_, bytes)| decode::<StoredBlock>(&bytes, STORED_BLOCK_BYTES_MAX));
+        let block = block.transpose().map_err(|error| corrupt("a block", &error))?;
+        let pruned_below = self.pruned_below()?;
+        let rollup = oldest(ROLLUP_PREFIX)?.pop();
+        let rollup_end = rollup.as_ref().map(|(_, bytes)| decode_rollup(bytes)).transpose()?.map(|range| range.next);
+        let mut batch = WriteBatch::new();
+        let mut entries = WriteBatch::new();
+        let mut rollup_bytes = 0;
+        match (block, rollup) {
+            (Some(stored), _) if stored.block.header.height < rollup_end.unwrap_or(pruned_below) => {
+                list_entries(&mut entries, &stored);
+            }
+            (_, Some((key, bytes))) => {
+                rollup_bytes = bytes.len() as u64;
+                batch.delete(Table::Blocks, key);
+            }
+            (_, None) => return Ok(false),
+        }
+        for (key, _) in block_entries(&entries) {
+            batch.delete(Table::Blocks, key.to_vec());
+        }
+        let left = kept_bytes.saturating_sub(block_bytes(&entries).unsigned_abs() + rollup_bytes);
+        batch.put(Table::Misc, KEPT_BYTES_KEY.to_vec(), encode(&left));
+        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        self.kv.write(&batch)?;
+        self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
+        Ok(true)
+    }
+
+    fn kept_bytes(&self) -> Result<u64, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Misc, KEPT_BYTES_KEY)? else { return Ok(0) };
+        decode(&bytes, 64).map_err(|error| corrupt("the size of the kept history", &error))
     }
 
     /// Returns by how many bytes the stored blocks and their indexes have grown since the store was opened, before
@@ -185,6 +236,12 @@ impl LedgerStore {
             _ => false,
         }))
     }
+}
+
+/// Adds a block's entries to `list`. It uses the function that wrote them, so that no index can be forgotten.
+fn list_entries(list: &mut WriteBatch, stored: &StoredBlock) {
+    let ids: Vec<TxId> = stored.block.transactions.iter().map(SignedTransaction::id).collect();
+    put_block(list, stored, &ids);
 }
 
 fn kept_account_key(account: &AccountId) -> Vec<u8> {

@@ -1,5 +1,7 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
 
+use std::collections::BTreeSet;
+
 use mesh30k_chain_core::{
     Branch, LedgerStore, RateBucket, ValidatorSetProof, admission_digest, recover_as_member, undo_admission,
 };
@@ -14,7 +16,7 @@ use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{MemoryState, StateRead as _};
 use mesh30k_ledger::types::{AgentId, Hash, Height, NodeId, Purpose, Round};
 
-use crate::archive::{finalise, genesis, key, newcomer};
+use crate::archive::{account, finalise, genesis, key, newcomer};
 
 fn private_genesis() -> Genesis {
     let Genesis { chain, time, mut nodes, regions, .. } = genesis("lab");
@@ -67,6 +69,30 @@ fn pruning_does_not_change_the_carbon_report() {
         let (missing_blocks, sums) = report(from);
         assert_eq!(missing_blocks + sums.total().parts, 301 - from, "each block counts once, or as missing");
     }
+}
+
+#[test]
+fn history_above_the_limit_is_deleted_oldest_first() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis).with_retention(Some(0));
+    store.keep_history_of(&BTreeSet::from([account(1)])).unwrap();
+    (10..20).for_each(|seed| invite_members(&store, &genesis, seed));
+    record_work(&store, &genesis, 1);
+    record_work(&store, &genesis, 2);
+    while store.prune(None).unwrap() {}
+    let kept = || (1..=12).filter(|height| store.block(Height(*height)).unwrap().is_some()).collect::<Vec<u64>>();
+    let parts = || store.carbon_page(Height(1), CarbonReport::default()).unwrap().sums.total().parts;
+    assert!(!store.trim_history(1 << 20).unwrap());
+    assert_eq!(kept(), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12]);
+
+    while store.trim_history(3_000).unwrap() {}
+    assert!(!kept().contains(&1) && kept().contains(&10), "{:?}", kept());
+    assert_eq!(parts(), 2);
+
+    while store.trim_history(0).unwrap() {}
+    assert_eq!(kept(), [12]);
+    assert_eq!(parts(), 1);
+    assert_eq!(store.history(&account(1), 100).unwrap(), [(Height(12), 0)]);
 }
 
 #[test]
