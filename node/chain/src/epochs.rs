@@ -109,6 +109,7 @@ impl Epochs {
         if self.ledger.genesis().kind().is_private() {
             let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.account_key.clone(), orders);
             supervise::spawn_critical("recovery", serve);
+            supervise::spawn_critical("state-size", self.ledger.clone().watch_state_size());
             supervise::spawn_restarted("ledger-copy", (self.ledger.clone(), self.dir.clone()), |(ledger, dir)| {
                 Box::pin(database::keep_current(ledger, dir))
             });

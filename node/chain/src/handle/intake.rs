@@ -1,17 +1,21 @@
 //! Transaction admission: batch validation, insertion into the mempool, and forwarding.
 
 use std::sync::PoisonError;
+use std::time::Duration;
 
-use mesh30k_chain_core::{MempoolError, RateBucket};
+use mesh30k_chain_core::{MemberRates, MempoolError, RateBucket};
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId};
-use mesh30k_runtime::clock;
+use mesh30k_runtime::{clock, shared_tick, supervise};
 
 use super::LedgerHandle;
+
+/// Time between two measurements of a private mesh's state.
+const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The reason a submitted transaction was not accepted.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +118,9 @@ impl LedgerHandle {
         let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, bucket: Option<RateBucket>| {
             let id = signed.id();
             let Some(assessment) = assessed else { return Ok(id) };
+            if bucket.is_some() {
+                rates.check_room(&signed.tx.op)?;
+            }
             if bucket.is_some_and(|bucket| !rates.allows(bucket, arrived)) {
                 return Err(SubmitError::Pool(MempoolError::RateLimited));
             }
@@ -138,6 +145,18 @@ impl LedgerHandle {
             self.0.pool_changed.notify_one();
         }
         answers
+    }
+
+    /// Measures the state periodically, for the limit on what plain members may add to it.
+    pub(crate) async fn watch_state_size(self) {
+        loop {
+            let store = self.store().clone();
+            // The store logs a failed read, and the last size stays in force.
+            if let Ok(Ok(bytes)) = supervise::spawn_blocking("state-scan", move || MemberRates::measure(&store)).await {
+                self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner).set_state_bytes(bytes);
+            }
+            shared_tick::sleep(MEASURE_INTERVAL).await;
+        }
     }
 
     /// Returns the rate limit that applies to a transaction, if any.

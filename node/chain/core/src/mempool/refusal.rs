@@ -3,7 +3,7 @@
 use mesh30k_ledger::types::Uftns;
 
 use super::{ACCOUNT_TRANSACTIONS_MAX, POOL_TRANSACTIONS_MAX, VALIDITY_MAX_MS};
-use crate::member_rates::RATE_KB_PER_S;
+use crate::member_rates::{RATE_KB_PER_S, STATE_MIB_MAX};
 
 /// Maximum time until a transaction expires, in hours.
 const VALIDITY_MAX_H: u64 = VALIDITY_MAX_MS / 3_600_000;
@@ -26,6 +26,12 @@ pub enum MempoolError {
     /// A plain member of a private mesh has exceeded its byte rate.
     #[error("this member has exceeded its limit of {RATE_KB_PER_S} kB of transactions per second; try again shortly")]
     RateLimited,
+    /// A plain member of a private mesh would add to a state that is too large.
+    #[error(
+        "the ledger state has {mib} MiB, and from {STATE_MIB_MAX} MiB on only operators may add to it; ask an \
+         operator to send this transaction, or create a new mesh"
+    )]
+    StateFull { mib: u64 },
     /// Another transaction with this nonce is pending.
     #[error("another transaction from this account with nonce {nonce} is already pending")]
     NonceTaken { nonce: u64 },
