@@ -70,6 +70,8 @@ struct Simulator<'a> {
     report: Report<'a>,
     market: Market,
     sampler: Sampler,
+    /// The memory for samples that run at once. `None` for the owner, who has no limit.
+    sample_memory_mib: Option<u64>,
     storage: StorageBudget,
     writes: Writes,
     /// Keeps the results in the blob store.
@@ -109,6 +111,7 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
                     report,
                     market,
                     sampler,
+                    sample_memory_mib: is_proposal.then(|| services.tasks.resources().limits.memory_mib),
                     storage: StorageBudget::new(is_proposal),
                     writes,
                     leases,

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::job::Limits;
 
 /// Number of calls that are run of those that a step makes at one time.
 pub(super) const SAMPLES_MAX: usize = 5;
@@ -50,6 +53,27 @@ pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
     let mut chosen: Vec<usize> = (0..count).map(|number| order[rank(number)]).collect();
     chosen.rotate_left(count / 2);
     chosen
+}
+
+/// Returns how many samples like `call` fit into `limit_mib` at once, which is at least 1.
+///
+/// Samples run as the owner's tasks, so the sandbox does not apply the owner's memory limit to those of a token's plan.
+pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize, Failure> {
+    let Some(limit_mib) = limit_mib else { return Ok(SAMPLES_MAX) };
+    let defaults = Limits::default();
+    let memory_bytes = match call.arguments.get("memory") {
+        Some(Value::Number(bytes)) => *bytes as u64,
+        _ => defaults.memory_bytes,
+    };
+    let memory_mib = memory_bytes.div_ceil(1 << 20);
+    if memory_mib > limit_mib {
+        return Err(Failure::declined(format!(
+            "`memory` is {memory_mib} MiB, but the node allows a token at most {limit_mib} MiB; lower `memory`, or ask \
+             the node's owner to simulate the plan"
+        )));
+    }
+    let needed_mib = memory_mib + defaults.output_bytes.div_ceil(1 << 20);
+    Ok((limit_mib / needed_mib).clamp(1, SAMPLES_MAX as u64) as usize)
 }
 
 impl Samples {

@@ -12,7 +12,7 @@ use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::failure::Failure;
 
 use super::market::Part;
-use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose};
+use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose, parallel_max};
 use super::storage::PROPOSAL_STORED_BYTES_MAX;
 use super::{SAMPLING_MS, Simulator};
 use crate::actions::task;
@@ -145,8 +145,16 @@ impl Simulator<'_> {
     ///
     /// A sample keeps the run's fuel limit, because the limit is a part of the cache key. A timeout bounds it instead.
     fn run_samples(&mut self, index: usize, calls: &[Call]) -> Option<u64> {
+        // All calls of a step have the same `memory`.
+        let parallel = match parallel_max(calls.first()?, self.sample_memory_mib) {
+            Ok(parallel) => parallel,
+            Err(failure) => {
+                self.report.warn(index, &format!("could not be sampled: {failure}"));
+                return None;
+            }
+        };
         let mut fuel_min = None;
-        for (_, batch) in batches(calls) {
+        for (_, batch) in calls.chunks(parallel).flat_map(batches) {
             // Later steps need time too.
             let timeout_ms = SAMPLING_MS.saturating_sub(self.elapsed_ms()) * 2 / 3;
             if self.sampler.tasks >= TASKS_MAX || timeout_ms < TIMEOUT_MS_MIN || self.storage.is_spent() {

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use mesh30k_ledger::features::pricing::ChargeTerms;
 use mesh30k_ledger::types::{NodeId, Uftns};
+use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::Estimate;
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::compile;
@@ -16,7 +17,7 @@ use proptest::prelude::*;
 
 use super::market::{Market, Part};
 use super::report::Report;
-use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose};
+use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose, parallel_max};
 use super::writes::{diff, overlaps};
 
 fn program(source: &str) -> Program {
@@ -61,6 +62,30 @@ fn estimates_follow_the_placement_arguments() {
     assert!((9_000..9_500).contains(&local) && any < local / 2, "{local} {any}");
     // Only the first parts get the idle rate.
     assert_eq!(bill(estimate(100, "remote", Prefer::Cheap)).0, 4 * 1_100 + 96 * 1_320);
+}
+
+#[test]
+fn samples_of_a_proposal_stay_within_the_owners_memory_limit() {
+    let program = program(r#"a = wasm.run(program="builtin:toolbox")"#);
+    let action = Arc::new(Action::clone(program.steps[0].action().unwrap()));
+    let parallel = |memory_mib: Option<u32>, limit_mib: Option<u64>| {
+        let memory = memory_mib.map(|mib| ("memory".to_owned(), Value::Number(f64::from(mib) * 1_048_576.0)));
+        let call = Call {
+            id: "a".to_owned(),
+            step: "a".to_owned(),
+            action: Arc::clone(&action),
+            arguments: memory.into_iter().collect(),
+            retry: 0,
+            is_one_of_many: false,
+            is_checked: false,
+        };
+        parallel_max(&call, limit_mib).ok()
+    };
+    assert_eq!(parallel(Some(4_096), None), Some(SAMPLES_MAX));
+    assert_eq!(parallel(Some(4_096), Some(4_095)), None);
+    assert_eq!(parallel(Some(4_096), Some(4_096)), Some(1));
+    assert_eq!(parallel(None, Some(4_096)), Some(3));
+    assert_eq!(parallel(None, Some(1 << 20)), Some(SAMPLES_MAX));
 }
 
 proptest! {
