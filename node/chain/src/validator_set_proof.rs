@@ -19,8 +19,64 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn ask(control: &Control, peer: PeerId, after: (Epoch, Round)) -> Option<ValidatorSetProof> {
     let body = Bytes::from(encode(&SyncRequest::ValidatorSetProof { epoch: after.0, round: after.1 }));
     let answer = control.request(peer, lanes::SYNC, body, TIMEOUT).await.ok()?;
-    match decode(&answer, ANSWER_BYTES_MAX) {
-        Ok(SyncAnswer::ValidatorSetProof(proof)) => Some(*proof),
-        _ => None,
+    proof_in(&answer, after)
+}
+
+/// Decodes an answer, without the changes up to `after`. Verification skips those, so a forged one could otherwise be
+/// stored in place of the real one.
+fn proof_in(answer: &[u8], after: (Epoch, Round)) -> Option<ValidatorSetProof> {
+    let Ok(SyncAnswer::ValidatorSetProof(mut proof)) = decode(answer, ANSWER_BYTES_MAX) else { return None };
+    proof.validator_set_changes.retain(|change| change.leads_to() > after);
+    Some(*proof)
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::finality::{Certificate, Header, Phase, ValidatorSet};
+    use mesh30k_ledger::signing::ChainContext;
+    use mesh30k_ledger::types::{ChainId, Hash, Height, NodeId, TimeMs};
+    use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
+
+    use super::*;
+
+    /// Returns an unsigned change that ends `epoch`.
+    fn change(epoch: Epoch) -> ValidatorSetChange {
+        let chain = ChainId::new("test").unwrap();
+        let header = Header {
+            chain,
+            epoch,
+            round: Round(0),
+            height: Height(1),
+            parent: Hash::ZERO,
+            tx_root: Hash::ZERO,
+            parent_state_root: Hash::ZERO,
+            next_validators_hash: Hash::ZERO,
+            time: TimeMs(1),
+            term: 1,
+            proposer: NodeId(1),
+            reset: None,
+        };
+        let certificate = Certificate {
+            phase: Phase::First,
+            context: ChainContext { chain, genesis: Hash::ZERO },
+            epoch,
+            round: header.round,
+            height: header.height,
+            block: header.id(),
+            parent: header.parent,
+            commitment: Hash::ZERO,
+            lock: None,
+            signatures: Vec::new(),
+        };
+        ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators: ValidatorSet::default() })
+    }
+
+    #[test]
+    fn changes_that_verification_would_skip_are_dropped() {
+        let validator_set_changes = vec![change(Epoch(0)), change(Epoch(1)), change(Epoch(2))];
+        let sent = ValidatorSetProof { validator_set_changes, certificate: None };
+        let answer = encode(&SyncAnswer::ValidatorSetProof(Box::new(sent)));
+        let received = proof_in(&answer, (Epoch(2), Round(0))).unwrap();
+        assert_eq!(received.validator_set_changes, [change(Epoch(2))]);
     }
 }
