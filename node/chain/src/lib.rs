@@ -59,6 +59,7 @@ mod recent;
 pub mod recovery;
 mod requests;
 pub mod retry_policy;
+mod set_change_sync;
 mod snapshot_server;
 mod snapshot_sync;
 mod snapshot_trust;

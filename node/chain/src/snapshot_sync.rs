@@ -1,7 +1,7 @@
 //! Snapshot sync: downloads a certified snapshot from several peers in parallel. This is the I/O loop around `Offers`
 //! and `ChunkPlan`.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,7 +17,6 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, TimeMs};
-use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
@@ -26,8 +25,9 @@ use mesh30k_runtime::lanes;
 use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::requests::Requests;
+use super::set_change_sync::follow_set_changes;
 use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
-use super::{chain_gap, manifest_parts, snapshot_trust, validator_set_proof};
+use super::{chain_gap, manifest_parts, snapshot_trust};
 
 /// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -71,6 +71,8 @@ pub(crate) enum SnapshotSyncError {
     OtherBranch,
     #[error("the snapshot changes the membership, and no operator has confirmed it")]
     Unconfirmed,
+    #[error("removed validators may have signed the peer's chain; start a member that this machine knows")]
+    UnknownSource,
     #[error("ledger storage failed: {0}")]
     Storage(String),
 }
@@ -424,57 +426,6 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
 pub(crate) fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
     let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
     ledger.authority(place)
-}
-
-/// Fetches and verifies the validator-set changes after `followed` from `peer`. Returns the resulting validator set and
-/// any changes not yet stored.
-///
-/// Changes arrive in pages. To bound memory use, each page is stored as soon as a later page confirms it.
-async fn follow_set_changes(
-    ledger: &LedgerHandle,
-    control: &Control,
-    peer: PeerId,
-    followed: &Mutex<Option<Authority>>,
-) -> Result<(Authority, Vec<ValidatorSetChange>), SnapshotSyncError> {
-    let known = followed.lock().unwrap_or_else(PoisonError::into_inner).clone();
-    let mut authority = match known {
-        Some(known) => known,
-        None => authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
-    };
-    let mut last = Vec::new();
-    while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
-        let next = shown.verify(authority.clone())?;
-        if !shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)) {
-            return Err(SnapshotSyncError::OtherBranch);
-        }
-        let contradicts = ledger.read(|state| shown.contradicts(state));
-        if contradicts.map_err(|error| SnapshotSyncError::Storage(error.to_string()))? {
-            return Err(SnapshotSyncError::Recovery);
-        }
-        if let Some(checkpoint) = ledger.checkpoint() {
-            checkpoint.check_validators(authority.place().0, authority.validators())?;
-            for handover in &shown.validator_set_changes {
-                checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
-            }
-        }
-        if shown.certificate.is_some() {
-            last.extend(shown.validator_set_changes);
-            return Ok((next, last));
-        }
-        if next.place() <= authority.place() {
-            return Err(SnapshotSyncError::Peer(
-                "the validator-set proof is incomplete but contains no new changes".to_owned(),
-            ));
-        }
-        ledger.store().store_set_changes(&last).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
-        let mut followed = followed.lock().unwrap_or_else(PoisonError::into_inner);
-        if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
-            *followed = Some(authority);
-        }
-        authority = next;
-        last = shown.validator_set_changes;
-    }
-    Ok((authority, last))
 }
 
 /// Fetches a chunk without verifying it. The error is the outcome to report to the plan.

@@ -7,7 +7,8 @@
 //! A node that is behind its invitation token trusts the token's operators instead of its ledger's. It needs no
 //! confirmation for a snapshot that has the token's admission digest, apart from its own admission.
 //!
-//! Blocks need a similar rule during a replay, because removed validators keep the keys of their old epochs.
+//! Removed validators keep the keys of their old epochs. During a replay, only known members may therefore supply the
+//! blocks, validator-set changes and snapshots that unknown validators have signed.
 
 use futures::future::join_all;
 use mesh30k_chain_core::{admission_digest, undo_admission};
@@ -115,16 +116,41 @@ pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, S
 ///
 /// A node that is behind its token or its abandoned ledger replays epochs whose validators may have been removed.
 pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>, StateError> {
-    if !ledger.genesis().kind().is_private() {
-        return Ok(None);
-    }
-    let members = newer_token(ledger).map_or_else(|| ledger.branch().record().former_members, |token| token.contacts);
+    let members = later_members(ledger);
     if members.is_empty() {
         return Ok(None);
     }
     let validators = ledger.read(|state| query::validator_set(state))?;
     let roster = ledger.roster();
     Ok(sources_among(&members, &validators, |node| roster.peer_of(node)))
+}
+
+/// Returns whether this node may take from `peer` what each of these validator `sets` has signed.
+pub(crate) fn may_relay<'a>(
+    ledger: &LedgerHandle,
+    peer: PeerId,
+    sets: impl IntoIterator<Item = &'a ValidatorSet>,
+) -> bool {
+    let roster = ledger.roster();
+    is_source_for(&later_members(ledger), peer, sets, |node| roster.peer_of(node))
+}
+
+/// Returns the members that a newer token or an abandoned ledger names. It is empty unless this node is replaying.
+fn later_members(ledger: &LedgerHandle) -> Vec<KnownMember> {
+    if !ledger.genesis().kind().is_private() {
+        return Vec::new();
+    }
+    newer_token(ledger).map_or_else(|| ledger.branch().record().former_members, |token| token.contacts)
+}
+
+fn is_source_for<'a>(
+    members: &[KnownMember],
+    peer: PeerId,
+    sets: impl IntoIterator<Item = &'a ValidatorSet>,
+    peer_of: impl Fn(NodeId) -> Option<PeerId>,
+) -> bool {
+    let mut restrictions = sets.into_iter().filter_map(|set| sources_among(members, set, &peer_of));
+    members.is_empty() || restrictions.all(|sources| sources.contains(&peer))
 }
 
 /// Returns the peers of `members` if the `validators` that are not among them could certify a block by themselves.
@@ -274,6 +300,23 @@ mod tests {
         assert_eq!(sources(&[1, 2, 4]), only_known);
         assert_eq!(sources(&[2]), None);
         assert_eq!(sources(&[1, 2, 3]), None);
+    }
+
+    #[test]
+    fn removed_validator_cannot_supply_the_changes_after_its_epoch() {
+        let peer_of = |node: NodeId| member("any", u8::try_from(node.0).unwrap(), false).peer();
+        let only = |n: u8| {
+            let seat = Validator { node: NodeId(n.into()), key: PublicKey([n; 32]), account: AccountId([n; 20]) };
+            ValidatorSet(vec![seat])
+        };
+        let known = [member("ben", 2, true)];
+        let removed = peer_of(NodeId(1)).unwrap();
+        let ben = peer_of(NodeId(2)).unwrap();
+        let history = [only(2), only(1), only(2)];
+        assert!(!is_source_for(&known, removed, &history, peer_of));
+        assert!(is_source_for(&known, ben, &history, peer_of));
+        assert!(is_source_for(&known, removed, &[only(2)], peer_of));
+        assert!(is_source_for(&[], removed, &history, peer_of));
     }
 
     #[test]
