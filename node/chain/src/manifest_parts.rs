@@ -1,6 +1,6 @@
 //! Paging of large snapshot manifests. The chunk list is untrusted, so the receiver limits its length.
 
-use mesh30k_consensus::finality::snapshot::{MAX_CHUNK_BYTES, MAX_CHUNKS, manifest_bytes_max};
+use mesh30k_consensus::finality::snapshot::{MAX_CHUNK_BYTES, MAX_CHUNKS, Pair, manifest_bytes_max};
 use mesh30k_ledger::types::Height;
 
 use super::snapshot_sync::SnapshotSyncError;
@@ -13,6 +13,10 @@ const CHUNKS_ALWAYS: usize = 4_096;
 /// Downloaded chunks stay in memory until the state is rebuilt. They may use at most `1 / MEMORY_PART` of the machine's
 /// memory.
 const MEMORY_PART: usize = 4;
+/// Memory for the chunks of a private mesh's snapshot that no operator offers, in MiB.
+const UNTRUSTED_MIB_MAX: usize = 256;
+/// The memory that a decoded pair needs besides its contents: two vectors and the allocator's overhead.
+const PAIR_OVERHEAD_BYTES: usize = 96;
 
 /// Returns the maximum number of snapshot chunks that fit in this machine's memory budget.
 pub(crate) fn chunks_max() -> usize {
@@ -27,6 +31,22 @@ pub(crate) fn chunks_max() -> usize {
 
 fn chunks_for(memory_kib: usize) -> usize {
     (memory_kib / MEMORY_PART / (MAX_CHUNK_BYTES >> 10)).clamp(CHUNKS_ALWAYS, MAX_CHUNKS)
+}
+
+/// Returns the memory that decoded `pairs` use. For small pairs, it is several times their encoded size.
+pub(crate) fn memory_of(pairs: &[Pair]) -> usize {
+    pairs.iter().map(|(key, value)| key.len() + value.len() + PAIR_OVERHEAD_BYTES).sum()
+}
+
+/// Fails if the chunks of one download may not use `bytes` of memory.
+pub(crate) fn check_memory(bytes: usize, is_trusted: bool, chunks_max: usize) -> Result<(), SnapshotSyncError> {
+    if !is_trusted && bytes > UNTRUSTED_MIB_MAX << 20 {
+        return Err(SnapshotSyncError::TooLargeWithoutOperator { mib_max: UNTRUSTED_MIB_MAX });
+    }
+    if bytes.div_ceil(MAX_CHUNK_BYTES) > chunks_max {
+        return Err(SnapshotSyncError::TooLarge { chunks_max });
+    }
+    Ok(())
 }
 
 /// Builds the response for one page of an encoded manifest, starting at `offset`.
@@ -84,6 +104,17 @@ mod tests {
         }
         assert!(matches!(answers(3 * PART_BYTES, CHUNKS_ALWAYS), Err(SnapshotSyncError::TooLarge { .. })));
         assert_eq!(cut(Height(7), &[0], 2), SyncAnswer::Nothing);
+    }
+
+    #[test]
+    fn download_is_limited_by_the_memory_of_its_decoded_pairs() {
+        // The smallest distinct pairs take 12 bytes each in a chunk.
+        let pairs: Vec<Pair> = vec![(vec![0; 4], Vec::new()); MAX_CHUNK_BYTES / 12];
+        let check = |chunks: usize, is_trusted| check_memory(chunks * memory_of(&pairs), is_trusted, CHUNKS_ALWAYS);
+        assert!(check(16, false).is_ok());
+        assert!(matches!(check(64, false), Err(SnapshotSyncError::TooLargeWithoutOperator { .. })));
+        assert!(check(64, true).is_ok());
+        assert!(matches!(check(CHUNKS_ALWAYS / 4, true), Err(SnapshotSyncError::TooLarge { .. })));
     }
 
     #[test]

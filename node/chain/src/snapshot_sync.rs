@@ -57,6 +57,11 @@ pub(crate) enum SnapshotSyncError {
     NoSourceLeft { missing: usize, chunks: usize },
     #[error("the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory")]
     TooLarge { chunks_max: usize },
+    #[error(
+        "the snapshot needs more than {mib_max} MiB of memory, and no operator offers it; start an operator, or run \
+         `mesh30k node recover --accept NAME` with a member that you trust"
+    )]
+    TooLargeWithoutOperator { mib_max: usize },
     #[error("the snapshot was rejected")]
     Refused(#[from] SnapshotError),
     #[error("the peer's validator-set proof was rejected")]
@@ -117,6 +122,8 @@ struct Download {
     plan: ChunkPlan<PeerId>,
     assembler: Assembler,
     pairs: Vec<Pair>,
+    /// The memory that `pairs` use.
+    memory_bytes: usize,
 }
 
 /// Finds, downloads and installs a snapshot.
@@ -181,7 +188,8 @@ impl<'a> SnapshotSync<'a> {
         tracing::info!(%height, chunks, sources, "downloading a certified snapshot");
         let plan = ChunkPlan::new(chunks);
         let assembler = Assembler::new(manifest);
-        let mut download = Download { content, height, plan, assembler, pairs: Vec::new() };
+        let mut download = Download { content, height, plan, assembler, pairs: Vec::new(), memory_bytes: 0 };
+        let chunks_max = manifest_parts::chunks_max();
         while !download.plan.is_complete() {
             let is_connected = self.ask_for_offers();
             self.ask_for_chunks(&mut download);
@@ -195,6 +203,9 @@ impl<'a> SnapshotSync<'a> {
             match self.next(TICK.min(Duration::from_millis(until.max(1)))).await {
                 Some(RequestResult::Chunk { content, ask, answer }) if content == download.content => {
                     self.on_chunk(&mut download, ask, answer)?;
+                    let trust = snapshot_trust::trusts_chunk_list(self.ledger, &self.offers.sources(content));
+                    let is_trusted = trust.map_err(SnapshotFailed::State)?;
+                    manifest_parts::check_memory(download.memory_bytes, is_trusted, chunks_max)?;
                 }
                 Some(heard) => self.on_result(heard),
                 None => {}
@@ -315,6 +326,7 @@ impl<'a> SnapshotSync<'a> {
             Ok(_) if !download.plan.is_missing(chunk) => ChunkOutcome::Repeated,
             Ok(bytes) => match download.assembler.on_chunk(chunk, &bytes) {
                 Ok(pairs) => {
+                    download.memory_bytes += manifest_parts::memory_of(&pairs);
                     download.pairs.extend(pairs);
                     ChunkOutcome::Kept
                 }

@@ -177,6 +177,29 @@ fn members_in(state: &dyn StateRead) -> Result<Vec<KnownMember>, StateError> {
     Ok(members)
 }
 
+/// Returns the connected peers that can confirm a snapshot, or `None` if no snapshot needs a confirmation.
+fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<PeerId>> {
+    // A founder that was restored from its first backup knows nobody to ask. A public network has no members.
+    if members.iter().all(|member| member.peer() == Some(ledger.control().local_peer_id())) {
+        return None;
+    }
+    let own_height = ledger.chain_status().tip.height;
+    let accepted = ledger.branch().record().accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
+    let mut trusted = Vec::new();
+    for member in members {
+        if member.is_operator || accepted.as_ref() == Some(&member.name) {
+            trusted.extend(member.peer().filter(|peer| ledger.control().is_connected(peer)));
+        }
+    }
+    Some(trusted)
+}
+
+/// Returns whether this node trusts the chunk list that `sources` offer. No certificate covers that list.
+pub(crate) fn trusts_chunk_list(ledger: &LedgerHandle, sources: &[PeerId]) -> Result<bool, StateError> {
+    let trusted = trusted_peers(ledger, &known_members(ledger)?);
+    Ok(trusted.is_none_or(|trusted| trusted.iter().any(|peer| sources.contains(peer))))
+}
+
 /// Returns whether this node may install the snapshot with these `pairs`, which `sources` offer.
 pub(crate) async fn allows(
     ledger: &LedgerHandle,
@@ -186,18 +209,7 @@ pub(crate) async fn allows(
 ) -> Result<bool, StateError> {
     let members = known_members(ledger)?;
     let own_height = ledger.chain_status().tip.height;
-    let record = ledger.branch().record();
-    // A founder that was restored from its first backup knows nobody to ask. A public network has no members.
-    if members.iter().all(|member| member.peer() == Some(ledger.control().local_peer_id())) {
-        return Ok(true);
-    }
-    let accepted = record.accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
-    let mut trusted = Vec::new();
-    for member in &members {
-        if member.is_operator || accepted.as_ref() == Some(&member.name) {
-            trusted.extend(member.peer().filter(|peer| ledger.control().is_connected(peer)));
-        }
-    }
+    let Some(trusted) = trusted_peers(ledger, &members) else { return Ok(true) };
     if trusted.iter().any(|peer| sources.contains(peer))
         || tokio::task::block_in_place(|| keeps_members(ledger, pairs))?
     {
