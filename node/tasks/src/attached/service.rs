@@ -30,7 +30,7 @@ use super::attachment::AttachedRegistration;
 use super::contexts::Contexts;
 use super::handle::Attached;
 use super::tokens::{self, TokenError, TokenId};
-use crate::checkpoints::Checkpoints;
+use crate::checkpoints::{Checkpoints, REPLICA_DIR};
 
 const FILE: &str = "agents.json";
 /// Maximum number of concurrent jobs (slots), summed over all agents. Each slot allows two long polls, so this limits
@@ -86,6 +86,8 @@ pub enum AttachError {
 pub struct AttachService {
     pub(super) me: NodeId,
     path: PathBuf,
+    /// Restoring a backup puts this node's own checkpoints here.
+    replica_dir: PathBuf,
     pub(super) ledger: LedgerHandle,
     attached: Attached,
     /// The tokens that saved agents had before the node started. Their processes are exiting, but a last poll can make
@@ -121,6 +123,7 @@ impl AttachService {
         Ok(Self {
             me,
             path,
+            replica_dir: folder.with_file_name(REPLICA_DIR),
             ledger,
             attached,
             orphans: Arc::new(orphans),
@@ -262,16 +265,30 @@ impl AttachService {
         taken: &[AttachedRegistration],
     ) -> Result<AgentId, AttachError> {
         let checkpoints = self.attached.checkpoints();
-        let known = self.ids_with(Some(declared.skill))?;
-        let mut free = known.clone();
-        free.retain(|agent| taken.iter().all(|registration| registration.agent != *agent));
+        let taken: BTreeSet<AgentId> = taken.iter().map(|registration| registration.agent).collect();
+        let is_lost = |agent: &AgentId| checkpoints.content(*agent).is_none();
+        let was_fenced = self.ledger.store().fence() != Ok(None);
+        let mut known = self.ids_with(Some(declared.skill))?;
         for _ in 0..RESTORE_PAUSES {
-            if free.iter().any(|agent| checkpoints.content(*agent).is_none()) {
+            if known.difference(&taken).any(is_lost) {
                 tokio::time::sleep(RETRY_PAUSE).await;
+                // The ledger may have caught up. An id that is missing here would pass for a new one, and be erased.
+                known = self.ids_with(Some(declared.skill))?;
             }
         }
+        let free = &known - &taken;
+        // In this order, a checkpoint that is restored meanwhile is found by one of the two searches.
+        let lost: Vec<AgentId> = free.iter().copied().filter(is_lost).collect();
         if let Some(agent) = self.agents_called(declared.name).into_iter().find(|agent| free.contains(agent)) {
             return Ok(agent);
+        }
+        if let Some(agent) = checkpoints.find_in_backup(&self.replica_dir, &lost, declared.name)? {
+            return Ok(agent);
+        }
+        // A fenced node restores no checkpoints, and the agent may be younger than the backup.
+        if was_fenced && !lost.is_empty() {
+            let reason = "this node is still restoring the state of its agents; try again in a minute";
+            return Err(AttachError::Registration(reason.to_owned()));
         }
         let blank = free.into_iter().find(|agent| checkpoints.content(*agent).is_some_and(|it| it.state.is_empty()));
         let agent = match blank {

@@ -4,7 +4,7 @@
 //! lost.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh30k_api::agents::{CheckpointRow, LogRow};
@@ -122,6 +122,22 @@ impl Checkpoints {
         copy.open(&self.0.key, agent)
     }
 
+    /// Returns the one of the `lost` agents that had `name` in the backup whose checkpoints are in `replica_dir`.
+    pub(crate) fn find_in_backup(
+        &self,
+        replica_dir: &Path,
+        lost: &[AgentId],
+        name: AgentName,
+    ) -> Result<Option<AgentId>, FileError> {
+        for &agent in lost {
+            let content = EncryptedCheckpoint::read(replica_dir, agent)?.and_then(|copy| self.unseal(agent, &copy));
+            if content.is_some_and(|content| content.name == Some(name)) {
+                return Ok(Some(agent));
+            }
+        }
+        Ok(None)
+    }
+
     /// Restores a lost checkpoint from a replica. Does nothing and returns `false` if a local checkpoint exists by now.
     pub(crate) fn restore(&self, agent: AgentId, version: u64, content: Content) -> Result<bool, FileError> {
         let _turn = self.turn();
@@ -184,6 +200,19 @@ mod tests {
         std::fs::create_dir(folder.path().join("7")).unwrap();
         assert!(Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).is_err());
         assert!(Checkpoints::open(folder.path().join("missing"), Zeroizing::new([1; 32])).is_ok());
+    }
+
+    #[test]
+    fn backup_names_a_checkpoint_that_is_not_restored_yet() {
+        let backup = tempfile::tempdir().unwrap();
+        let open = |folder: PathBuf| Checkpoints::open(folder, Zeroizing::new([1; 32])).unwrap();
+        let original = open(backup.path().to_owned());
+        original.reset(AgentId(6), "poet".parse().unwrap()).unwrap();
+        original.reset(AgentId(7), "tally".parse().unwrap()).unwrap();
+        let restored = open(backup.path().join("own"));
+        let lost = [AgentId(5), AgentId(6), AgentId(7)];
+        let find = |name: &str| restored.find_in_backup(backup.path(), &lost, name.parse().unwrap()).unwrap();
+        assert_eq!([find("tally"), find("other")], [Some(AgentId(7)), None]);
     }
 
     #[test]

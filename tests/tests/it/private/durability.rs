@@ -88,3 +88,19 @@ fn backup_has_the_checkpoints_that_a_restored_node_has_yet_to_adopt() {
     assert_eq!(fs::read(held.join(agent.file_name())).unwrap(), checkpoint);
     assert!(!held.join("999999").exists());
 }
+
+#[test]
+fn detached_agent_keeps_its_id_while_its_checkpoint_awaits_the_restore() {
+    let mut ana = Member::init("ana");
+    ana.shell.run_ok("agent attach notes --manual");
+    ana.shell.run_ok("agent attach other --manual");
+    ana.shell.run_ok("agent detach notes");
+    ana.shell.run_ok("node backup --out ana.backup");
+    ana.node.take().unwrap().interrupt();
+    fs::rename(ana.shell.home().join("data"), ana.shell.home().join("lost")).unwrap();
+    // Without --only-member, the node stays fenced. It then neither adopts a checkpoint nor registers a new id.
+    ana.shell.run_ok("node restore ana.backup");
+    ana.resume();
+    ana.prints("agent list", "other");
+    ana.shell.run_ok("agent attach notes --manual");
+}
