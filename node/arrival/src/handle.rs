@@ -25,6 +25,7 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::directory::Directory;
+use super::frame_budget::FrameBudget;
 use super::mailbox::Sender;
 use super::orchestrator::{Admission, OrchestratorRequest, PlanParams};
 use super::participation::ParticipationRecord;
@@ -36,6 +37,7 @@ use super::warm_up::WarmUp;
 
 struct Inner {
     inputs: Sender<Input>,
+    frames: FrameBudget,
     shared: Arc<Shared>,
     rules: RulesSource,
 }
@@ -54,7 +56,7 @@ pub struct ArrivalHandle(Arc<Inner>);
 
 impl ArrivalHandle {
     pub(super) fn new(inputs: Sender<Input>, shared: Arc<Shared>, rules: RulesSource) -> Self {
-        Self(Arc::new(Inner { inputs, shared, rules }))
+        Self(Arc::new(Inner { inputs, frames: FrameBudget::default(), shared, rules }))
     }
 
     /// Plans an event from an API request. If the requested target time is too soon, the answer has `feasible: false`.
@@ -220,7 +222,9 @@ impl ArrivalHandle {
 
     /// Queues a frame from the "event" lane. `arrived_us` is its receive time on the wall clock. Does not block.
     pub fn deliver(&self, from: NodeId, arrived_us: i64, frame: Bytes) {
-        if self.0.inputs.try_send(Input::Frame { from, arrived_us, frame }).is_err() {
+        let permit = self.0.frames.try_acquire(from, frame.len());
+        let input = permit.map(|permit| Input::Frame { from, arrived_us, frame, permit });
+        if input.is_none_or(|input| self.0.inputs.try_send(input).is_err()) {
             self.0.shared.count("inputs_full");
             self.0.shared.metrics.count_drops("arrival", 1);
         }
@@ -263,7 +267,8 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
             continue;
         }
         match roster.load().node_of(&inbound.peer) {
-            Some(from) => handle.deliver(from, arrived_us, inbound.body),
+            // The body may share a much larger read buffer, which the frame budget would not count.
+            Some(from) => handle.deliver(from, arrived_us, Bytes::copy_from_slice(&inbound.body)),
             None => handle.0.shared.count("stranger"),
         }
     }

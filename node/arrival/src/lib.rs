@@ -38,6 +38,7 @@ mod convener;
 mod coordinator;
 mod directory;
 mod fifo_cache;
+mod frame_budget;
 mod handle;
 mod harness;
 mod host;

@@ -56,7 +56,10 @@ impl Router {
     pub(super) fn on_input(&mut self, input: Input) {
         self.lead.follow_clock(&self.context);
         match input {
-            Input::Frame { from, arrived_us, frame } => self.on_frame(from, arrived_us, &frame),
+            Input::Frame { from, arrived_us, frame, permit } => {
+                self.on_frame(from, arrived_us, &frame);
+                drop(permit);
+            }
             Input::OrchestratorRequest(ask) => {
                 self.refresh();
                 self.orchestrator.watch_all(&mut self.context);

@@ -11,6 +11,7 @@ use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
 use super::convener::ConvenerRequest;
+use super::frame_budget::FramePermit;
 use super::host::SubscriberInput;
 use super::mailbox::{Receiver, RecvError};
 use super::orchestrator::OrchestratorRequest;
@@ -28,6 +29,7 @@ pub(super) enum Input {
         from: NodeId,
         arrived_us: i64,
         frame: Bytes,
+        permit: FramePermit,
     },
     /// A request to plan or start an event.
     OrchestratorRequest(OrchestratorRequest),
