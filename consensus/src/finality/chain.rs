@@ -6,11 +6,13 @@ mod split_order;
 
 use std::collections::{BTreeMap, VecDeque};
 
+use mesh30k_ledger::block::Block;
 use mesh30k_ledger::finality::{Certificate, Commitment, Header, Phase, SignedHeader, SignedVote, Vote};
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 
 pub use action::{ChainAction, ChainError, TrackerConfig, VoteAnswer};
 
+use super::body;
 use super::evidence::Evidence;
 use super::halt::{HaltCause, HaltLatch, HaltReport};
 use super::mistake::Mistake;
@@ -322,9 +324,10 @@ impl ChainTracker {
         self.voting && !self.halt.is_halted()
     }
 
-    /// Returns whether the tracker holds a certificate for this height.
-    pub fn is_certified(&self, height: Height) -> bool {
-        self.certificate_at(height).is_some()
+    /// Returns whether the tracker holds a certificate for this block, and the block is unaltered.
+    pub fn certifies(&self, block: &Block) -> bool {
+        self.certificate_at(block.header.height).is_some_and(|certificate| certificate.block == block.id())
+            && body::check(block, &self.config.validators, &self.config.context).is_ok()
     }
 
     /// Returns the halt report if the tracker has halted.

@@ -24,6 +24,7 @@
 //!   last final block and keeps the evidence until operators restart it.
 //! - A misbehaving validator is identified only if the evidence reaches at least one honest node.
 
+mod body;
 pub mod chain;
 pub mod complaint;
 pub mod evidence;

@@ -7,6 +7,7 @@ use mesh30k_ledger::finality::{Certificate, Commitment, Header, ValidatorSet};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 
+use super::body;
 use super::evidence::Evidence;
 use super::halt::{HaltCause, HaltContext, HaltLatch, HaltReport};
 use super::refusals::{Refusal, Refusals};
@@ -260,9 +261,7 @@ impl Observer {
         // If the header is not buffered, `take` has just rejected it and counted the rejection.
         let entry = self.entries.get_mut(&height).filter(|entry| entry.header == block.header);
         let Some(entry) = entry else { return Ok(()) };
-        if Block::transactions_root(&block.transactions) != entry.header.tx_root {
-            return Err(Refusal::BadBody);
-        }
+        body::check(&block, &self.validators, &self.context)?;
         if entry.body.is_some() {
             return Err(Refusal::Duplicate);
         }

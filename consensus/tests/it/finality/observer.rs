@@ -3,6 +3,7 @@
 use mesh30k_consensus::finality::observer::{BODY_WINDOW, GAP_GRACE_MS, HEADER_WINDOW};
 use mesh30k_consensus::finality::{HaltCause, Observer, ObserverAction, Refusal};
 use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
@@ -99,6 +100,17 @@ fn requests_missing_body_and_rejects_wrong_one() {
     other.transactions = vec![super::snapshot::some_transaction(&world.fixture, &key)];
     assert!(observer.on_block(NOW, PEER, other, world.certificate(1)).is_empty());
     assert_eq!(observer.refusals().of(PEER, Refusal::BadBody), 1);
+    assert_eq!(applied(&world.give(&mut observer, NOW, 1)), [1]);
+}
+
+#[test]
+fn certified_block_with_altered_proposer_signature_is_not_applied() {
+    let world = World::new(1);
+    let mut observer = world.observer();
+    let mut altered = world.at(1).block.clone();
+    altered.proposer_signature = Signature([1; 64]);
+    assert!(applied(&observer.on_block(NOW, PEER, altered, world.certificate(1))).is_empty());
+    assert_eq!(observer.refusals().of(PEER, Refusal::BadSignature), 1);
     assert_eq!(applied(&world.give(&mut observer, NOW, 1)), [1]);
 }
 

@@ -239,7 +239,7 @@ impl Core {
             return false;
         }
         self.push(|tracker| tracker.on_certificate(now, from, certificate));
-        self.tracker.is_certified(height.next())
+        self.tracker.certifies(block)
     }
 
     /// Records the result of executing a block: appends the block to the chain, or treats it as a no-op.

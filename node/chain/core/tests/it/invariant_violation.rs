@@ -26,11 +26,11 @@ use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs,
 const GLOBALS: &[u8] = b"cg";
 const NOW: TimeMs = TimeMs(1_000);
 
-fn key(n: u8) -> SecretKey {
+pub(crate) fn key(n: u8) -> SecretKey {
     SecretKey::from_seed([n; 32])
 }
 
-fn genesis() -> Genesis {
+pub(crate) fn genesis() -> Genesis {
     let policy = KeyPolicy::single(key(1).public());
     let registration = NodeRegistration {
         transport_key: vec![1; 38],
@@ -58,7 +58,7 @@ fn genesis() -> Genesis {
 }
 
 /// Returns a validator with a corrupted state: `bent_by` is added to the recorded total of all balances.
-fn validator(genesis: &Genesis, bent_by: u64) -> SharedCore {
+pub(crate) fn validator(genesis: &Genesis, bent_by: u64) -> SharedCore {
     validator_that_works(genesis, bent_by, Box::new(|work| work()))
 }
 
@@ -91,7 +91,7 @@ fn validator_that_works(genesis: &Genesis, bent_by: u64, work: Work) -> SharedCo
     SharedCore::new(Core::new(ChainTracker::new(config, tip), Proposer::new(NOW), store, signatures), hooks)
 }
 
-fn block(validator: &SharedCore, genesis: &Genesis) -> Vec<u8> {
+pub(crate) fn block(validator: &SharedCore, genesis: &Genesis) -> Vec<u8> {
     let tip = query::tip(validator.core().state()).unwrap();
     let header = Header {
         chain: genesis.chain,
