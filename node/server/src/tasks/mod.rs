@@ -153,10 +153,12 @@ async fn retry(
     Body(request): Body<RetryRequest>,
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
-    // It may be a step of a plan whose approval the owner has revoked.
-    if matches!(caller, Caller::Login) && (task.is_at_most_once() || task.is_native()) {
+    // A retry keeps the rights of the task's submitter. The task may be a step of a plan that the owner has revoked.
+    let needs_owner = task.is_at_most_once() || task.is_native() || !(task.is_sandboxed() || task.is_delegated());
+    if matches!(caller, Caller::Login) && needs_owner {
         return Err(ApiError::refused(
-            "a dashboard login cannot repeat a native job or a call that has effects; retry it with the CLI",
+            "a dashboard login cannot repeat a native job, a call that has effects, or the owner's call to an agent; \
+             retry it with the CLI",
         ));
     }
     // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.

@@ -47,6 +47,12 @@ impl Task {
         self.0.task.submission.token.map(|(token, _)| token)
     }
 
+    /// Returns whether a token, a login or an agent submitted the task, so that it lacks the owner's rights.
+    #[must_use]
+    pub fn is_delegated(&self) -> bool {
+        self.submission().is_delegated()
+    }
+
     /// Returns whether the task has effects that must not be repeated without the submitter's consent.
     #[must_use]
     pub fn is_at_most_once(&self) -> bool {

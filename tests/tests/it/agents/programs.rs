@@ -201,12 +201,14 @@ fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
         wait_refused(&host.owner, &submitted, "does not allow calls from tokens");
     }
     let mut effect = spec;
-    effect["id"] = json!("cd".repeat(32));
     effect["program"]["agent"]["name"] = json!("shared");
-    effect["options"]["at_most_once"] = json!(true);
-    host.owner.post::<_, Value>("/v1/tasks", &effect).unwrap();
-    let retried = login.post::<_, Value>(&format!("/v1/tasks/{}/retry", "cd".repeat(32)), &json!({}));
-    assert!(retried.unwrap_err().to_string().contains("a dashboard login cannot repeat"));
+    for (id, at_most_once) in [("cd".repeat(32), true), ("ce".repeat(32), false)] {
+        effect["id"] = json!(id);
+        effect["options"]["at_most_once"] = json!(at_most_once);
+        host.owner.post::<_, Value>("/v1/tasks", &effect).unwrap();
+        let retried = login.post::<_, Value>(&format!("/v1/tasks/{id}/retry"), &json!({}));
+        assert!(retried.unwrap_err().to_string().contains("a dashboard login cannot repeat"));
+    }
     let request = CouncilRequest { question: "?".to_owned(), agents: vec![private.agent], ..CouncilRequest::default() };
     assert!(councils::convene_own(&guest, &request).is_err());
     let shared = host.row("shared").agent;
