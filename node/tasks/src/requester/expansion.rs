@@ -4,14 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::state::StateError;
 use mesh30k_membership_core::registry::Breadth;
+use mesh30k_tasks_core::backlog::Weight;
+use mesh30k_tasks_core::group::GROUP_PARTS_MAX;
 use mesh30k_tasks_core::placement::{PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::CandidateId;
-use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, TaskSpec};
+use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, SpecError, TaskSpec};
 use mesh30k_types::agent_name::AgentName;
 
 use super::context::Context;
 use super::error::TaskError;
 use super::survey::required_class;
+
+/// Maximum memory for the copies of a token's or a login's part, in MiB. They exist before the queue's limits apply.
+const COPIES_MIB_MAX: usize = 16;
 
 /// The places of a task's parts, each with the name of its agent.
 type Places = BTreeMap<CandidateId, Option<AgentName>>;
@@ -21,6 +26,7 @@ pub(super) async fn expand(
     context: &Context,
     spec: &mut TaskSpec,
     agents: Option<AgentQuery>,
+    is_owner: bool,
 ) -> Result<Vec<CandidateId>, TaskError> {
     let Some(template) = spec.parts.first().filter(|_| spec.options.all).cloned() else { return Ok(Vec::new()) };
     let mut places = match agents {
@@ -31,6 +37,7 @@ pub(super) async fn expand(
     if places.is_empty() {
         return Err(TaskError::NotFound("--all matches nobody; remove --host, --local or --remote".to_owned()));
     }
+    check_copies(&template, places.len(), is_owner)?;
     let mut taken = BTreeSet::new();
     spec.parts.clear();
     for (place, agent_name) in &places {
@@ -45,6 +52,21 @@ pub(super) async fn expand(
     spec.options.hosts = places.keys().map(|place| place.host).collect();
     spec.options.hosts.dedup();
     Ok(places.into_keys().collect())
+}
+
+/// Checks that a task may have `count` copies of `template`.
+fn check_copies(template: &PartSpec, count: usize, is_owner: bool) -> Result<(), TaskError> {
+    if count > GROUP_PARTS_MAX {
+        return Err(TaskError::Invalid(SpecError::GroupParts(count).to_string()));
+    }
+    let mib = Weight::part_bytes(template).saturating_mul(count).div_ceil(1 << 20);
+    if !is_owner && mib > COPIES_MIB_MAX {
+        return Err(TaskError::Invalid(format!(
+            "--all would copy the part's arguments and mounts {count} times, which takes {mib} MiB, but the limit is \
+             {COPIES_MIB_MAX} MiB; pass the data as input, or choose fewer hosts with --host"
+        )));
+    }
+    Ok(())
 }
 
 fn members(context: &Context) -> Places {
@@ -72,4 +94,24 @@ async fn agents_matching(context: &Context, query: AgentQuery) -> Result<Places,
         services.attached.callable_rows().into_iter().filter(|row| includes_own && query.matches(row.name, row.skill));
     let own = rows.map(|row| (me, row.agent, Some(row.name)));
     Ok(own.chain(others).map(|(host, agent, name)| (CandidateId { host, agent: Some(agent) }, name)).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_types::blob::BlobRef;
+
+    use super::*;
+
+    #[test]
+    fn copies_are_limited_by_count_and_memory() {
+        let fits = |arg_bytes: usize, count: usize, is_owner: bool| {
+            let args = vec!["a".repeat(arg_bytes)];
+            let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args, mounts: Vec::new() };
+            check_copies(&part, count, is_owner).is_ok()
+        };
+        assert!(fits(8_000, GROUP_PARTS_MAX, false));
+        assert!(!fits(1, GROUP_PARTS_MAX + 1, true));
+        assert!(!fits(800_000, 100, false));
+        assert!(fits(800_000, 100, true));
+    }
 }

@@ -108,7 +108,7 @@ pub(super) async fn prepare(
     if let Some(prepaid) = prepaid {
         spec.options.hosts = vec![prepaid.host];
     }
-    let pins = expand(context, &mut spec, agents).await?;
+    let pins = expand(context, &mut spec, agents, is_owner).await?;
     let submission = Submission {
         spec,
         pins,

@@ -135,7 +135,6 @@ impl Tasks {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
             return if task.token() == new.token { Ok(task) } else { Err(taken()) };
         }
-        self.tasks.make_room(new.token, Size::of(spec)).await?;
         let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
         match (self.start(new).await, fallback) {
             (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => self.start(free).await,
@@ -168,6 +167,8 @@ impl Tasks {
             submission.token = Some((token, advance(&self.context.services, &submission.spec)));
             submission.token_name = token_name;
         }
+        // A task with `all` has its final size only now.
+        self.tasks.make_room(token, Size::of(&submission.spec)).await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
         // Other submissions may have been admitted since the first check.
         let _admission = match token {

@@ -7,7 +7,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Hash;
 
 use crate::record::Submission;
-use crate::spec::{Program, TaskOptions, TaskSpec};
+use crate::spec::{PartSpec, Program, TaskOptions, TaskSpec};
 
 /// Maximum number of unfinished tasks that use the backlog.
 const QUEUED_MAX: u64 = 100_000;
@@ -160,13 +160,20 @@ impl Weight {
             Program::Agent(_) => None,
         };
         let of_command = command.into_iter().flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
-        let of_parts = spec.parts.iter().flat_map(|part| part.args.iter().chain([&part.name]));
-        let strings = of_command.chain(of_parts).chain([&spec.label]).chain(&options.output_dir);
+        let strings = of_command.chain([&spec.label]).chain(&options.output_dir);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
-        let part_bytes = spec.parts.iter().map(|part| encode(&part.mounts).len().saturating_add(PART_BYTES));
+        let part_bytes = spec.parts.iter().map(Self::part_bytes);
         let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers)).len();
         let sizes = string_bytes.chain(part_bytes).chain([list_bytes]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
+    }
+
+    /// Estimates the memory of one part.
+    #[must_use]
+    pub fn part_bytes(part: &PartSpec) -> usize {
+        let strings = part.args.iter().chain([&part.name]);
+        let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
+        string_bytes.chain([encode(&part.mounts).len()]).fold(PART_BYTES, usize::saturating_add)
     }
 
     /// Returns the task's token, if any, and `None` for the whole node.
