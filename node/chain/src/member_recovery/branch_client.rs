@@ -27,6 +27,8 @@ const STATUS_BYTES_MAX: usize = 4 << 10;
 pub(super) const PROOF_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of recoveries that one peer can make this node hold.
 const RECOVERIES_MAX: usize = 1_024;
+/// Maximum encoded size of the recoveries that one peer proves. A signer chooses how many blocks its recovery lists.
+const RECOVERIES_BYTES_MAX: usize = 4 << 20;
 /// The distances at which to look for an epoch that both branches share. Most forks are recent.
 const EPOCHS_BACK: [u32; 4] = [0, 4, 64, u32::MAX];
 
@@ -140,12 +142,22 @@ fn replaced_by(ledger: &LedgerHandle, point: &BranchPoint) -> Result<Authority, 
 async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Authority) -> Option<(Branch, Height)> {
     let (_, round) = authority.place();
     let mut points: Vec<BranchPoint> = own.0.iter().filter(|point| point.round <= round).cloned().collect();
+    let own_count = points.len();
     while points.len() <= RECOVERIES_MAX {
         let known = authority.place();
         let shown = validator_set_proof::ask(control, peer, known).await?;
         authority = shown.verify(authority).ok()?;
         let verified = shown.validator_set_changes.iter().skip_while(|change| change.leads_to() <= known);
         points.extend(verified.filter_map(BranchPoint::of));
+        if !may_hold(points.get(own_count..)?) {
+            tracing::warn!(
+                rate_limited = true,
+                %peer,
+                limit_bytes = RECOVERIES_BYTES_MAX,
+                "ignoring the branch of a peer whose recoveries exceed the size limit"
+            );
+            return None;
+        }
         if let Some(certificate) = &shown.certificate {
             return Some((Branch(points), certificate.height));
         }
@@ -156,10 +168,15 @@ async fn prove(control: &Control, peer: PeerId, own: &Branch, mut authority: Aut
     None
 }
 
+/// Returns whether this node may keep these recoveries of one peer in memory.
+fn may_hold(points: &[BranchPoint]) -> bool {
+    encode(points).len() <= RECOVERIES_BYTES_MAX
+}
+
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::finality::Validator;
-    use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
+    use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs};
 
     use super::*;
 
@@ -187,5 +204,23 @@ mod tests {
         assert!(counts(&[1]) && counts(&[1, 2, 3]));
         assert!(!counts(&[5]) && !counts(&[1, 2, 5]) && !counts(&[1, 2, 4]));
         assert!(!counts(&[2]), "an only validator must still be an operator");
+    }
+
+    #[test]
+    fn recoveries_of_a_peer_are_limited_by_size() {
+        let point = |blocks: usize| BranchPoint {
+            recovery: Hash::ZERO,
+            round: Round(1),
+            signer: member(1).account_key,
+            is_by_operator: false,
+            operators: vec![member(2).account_key; 16],
+            is_forced: false,
+            base: Height(1),
+            last: Height(1),
+            kept: vec![Hash::ZERO; blocks],
+            replaced: vec![NodeId(2), NodeId(3)],
+        };
+        assert!(may_hold(&vec![point(64); RECOVERIES_MAX]));
+        assert!(!may_hold(&vec![point(10_000); 16]));
     }
 }
