@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fs::File;
+use std::fs::{DirBuilder, File};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -161,7 +162,9 @@ fn check_inventory(dir: &Path) -> io::Result<()> {
         } else {
             let file = dir.join(&name);
             let is_task = name.starts_with("tasks") && name.extension().is_some_and(|it| it == "journal");
-            if is_task && found_bytes > 0 {
+            // The marker also keeps the id of a deleted journal in use, so that the task is not paid for again.
+            if is_task && let Some(folder) = file.parent() {
+                DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
                 mesh30k_files::replace(&file.with_extension(OUTDATED_MARKER), &[], Access::Owner)?;
             }
             // Otherwise each start would report the loss again.
@@ -205,6 +208,27 @@ mod tests {
             }
             assert_eq!(journal.with_extension(OUTDATED_MARKER).exists(), folder == "tasks");
         }
+    }
+
+    #[test]
+    fn deleted_or_emptied_task_journal_leaves_a_marker() {
+        let dir = tempfile::tempdir().unwrap();
+        let tasks = dir.path().join("tasks");
+        fs::create_dir(&tasks).unwrap();
+        fs::create_dir(dir.path().join(spare::DIR)).unwrap();
+        let journals = ["deleted.journal", "emptied.journal"].map(|name| tasks.join(name));
+        for journal in &journals {
+            HighWaterMark::beside(journal).raise(4);
+        }
+        fs::write(&journals[1], "").unwrap();
+        check_inventory(dir.path()).unwrap();
+        assert!(journals.iter().all(|journal| journal.with_extension(OUTDATED_MARKER).exists()));
+
+        fs::write(&journals[1], "a\n").unwrap();
+        write_inventory(dir.path()).unwrap();
+        fs::remove_dir_all(&tasks).unwrap();
+        check_inventory(dir.path()).unwrap();
+        assert!(journals[1].with_extension(OUTDATED_MARKER).exists());
     }
 
     #[test]

@@ -1,8 +1,8 @@
-//! A task whose journal cannot be read.
+//! A task whose journal is lost or cannot be read.
 
 use std::path::Path;
 
-use mesh30k_files::journal::JournalError;
+use mesh30k_files::journal::{JournalError, OUTDATED_MARKER};
 use mesh30k_ledger::types::{AccountId, Hash, TimeMs};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus};
 use mesh30k_types::failure::Failure;
@@ -24,7 +24,16 @@ impl DamagedTask {
     /// unreadable, the task is listed as if the node's `owner` had submitted it `now`.
     pub(super) fn new(path: &Path, error: &JournalError, owner: AccountId, now: TimeMs) -> Option<Self> {
         let id: Hash = path.file_stem()?.to_str()?.parse().ok()?;
-        let reason = format!("task {} cannot be resumed: {error}", id.short());
+        let cause = if error.is_not_found() {
+            format!(
+                "its journal is lost, and its parts may be paid already; submit them as a new task, or delete {} and \
+                 restart the node to forget this one",
+                path.with_extension(OUTDATED_MARKER).display()
+            )
+        } else {
+            error.to_string()
+        };
+        let reason = format!("task {} cannot be resumed: {cause}", id.short());
         let mut status = TaskStatus::without_parts(id, TaskState::Damaged, now, owner);
         status.reason = Some(reason.clone());
         status.failure = Some(Failure::internal(&reason));

@@ -1,6 +1,6 @@
 //! A task's journal: its submission, and then its events.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::high_water_mark::HighWaterMark;
 
 /// The file name extension of journals. The rest of the name is the task's id.
-pub(super) const EXTENSION: &str = "journal";
+const EXTENSION: &str = "journal";
 const FORMAT: Format = Format { name: "task", version: 1 };
 /// Maximum number of parts in one record, so that a large task stays below the size limit of a record.
 const PARTS_PER_RECORD: usize = 128;
@@ -173,6 +173,12 @@ impl TaskJournal {
     }
 }
 
+/// Returns the journals among the `files` of a directory, and those of which only the marker of a loss is left.
+pub(super) fn journals_among(files: impl Iterator<Item = PathBuf>) -> BTreeSet<PathBuf> {
+    let known = files.filter(|path| path.extension().is_some_and(|it| it == EXTENSION || it == OUTDATED_MARKER));
+    known.map(|path| path.with_extension(EXTENSION)).collect()
+}
+
 fn next_submission(reader: &mut Reader<Record>) -> Result<Submission, JournalError> {
     match reader.next_record()? {
         Some(Record::Submission(submission)) => Ok(*submission),
@@ -327,5 +333,16 @@ mod tests {
         assert!(read().sent().contains(&0));
         read().journal.remove();
         assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+    }
+
+    #[test]
+    fn task_whose_journal_is_lost_is_listed_as_damaged() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let files = [path.with_extension(OUTDATED_MARKER), dir.path().join("other.json")];
+        assert_eq!(journals_among(files.into_iter()), BTreeSet::from([path.clone()]));
+        let error = load(path.clone()).unwrap_err();
+        let task = DamagedTask::new(&path, &error, submission().payer, TimeMs(9)).unwrap();
+        assert!(task.refusal().to_string().contains("may be paid already"));
     }
 }

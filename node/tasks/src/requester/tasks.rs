@@ -24,7 +24,7 @@ use super::context::Context;
 use super::damaged_task::DamagedTask;
 use super::error::TaskError;
 use super::free_work::FreeWork;
-use super::journal::EXTENSION;
+use super::journal::journals_among;
 use super::memory::Memory;
 use super::new_task::NewTask;
 use super::resume::{protect_blobs, resume, start_backlog};
@@ -86,7 +86,7 @@ impl Tasks {
         let mut damaged = BTreeMap::new();
         let mut idle = Vec::new();
         let mut next_sequence = 0;
-        for path in paths.filter(|path| path.extension().is_some_and(|extension| extension == EXTENSION)) {
+        for path in journals_among(paths) {
             match StoredTask::read(path.clone()) {
                 Ok(stored) => {
                     next_sequence = stored.submission.sequence.saturating_add(1).max(next_sequence);
