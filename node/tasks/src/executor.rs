@@ -259,7 +259,8 @@ impl Executor {
             match work {
                 Work::Job(job) => {
                     // A token's job holds its listings while it is queued. With a reservation, the cores bound them.
-                    let _permit = if options.origin.is_foreign() && options.origin.reservation.is_none() {
+                    let is_limited = options.origin.is_foreign() || options.chain.is_delegated;
+                    let _permit = if is_limited && options.origin.reservation.is_none() {
                         inputs.count_listings(&self.listings.queued, &job.mounts).await
                     } else {
                         None

@@ -4,6 +4,7 @@ use mesh30k_ledger::types::Purpose;
 use mesh30k_native::Confinement;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::person::Person;
+use mesh30k_tasks_core::record::Submission;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 
@@ -19,10 +20,15 @@ impl Executor {
     }
 
     /// Applies the owner's limits to work that was submitted on this node, and returns who it runs for.
-    pub(crate) fn admit_local(&self, token: Option<AgentName>, work: &Work) -> Result<Origin, Failure> {
+    ///
+    /// A login has no token. Its jobs have the limits of foreign jobs, but wait in the owner's queue.
+    pub(crate) fn admit_local(&self, submission: &Submission, work: &Work) -> Result<Origin, Failure> {
+        let token = submission.token_name;
+        let is_login = submission.is_delegated() && submission.token.is_none();
         let is_foreign = self.is_foreign(Person { node: self.services.me(), token });
         match work {
             Work::Job(job) if is_foreign => self.check_limits(job)?,
+            Work::Job(job) if is_login => return self.check_limits(job).map(|()| Origin::OWN),
             Work::Native(job) if is_foreign => check_listings(&job.mounts)?,
             _ => return Ok(Origin { token, ..Origin::OWN }),
         }

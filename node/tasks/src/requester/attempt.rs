@@ -147,12 +147,11 @@ impl Attempt {
         self.state.own_run.get_or_init(|| executor.job_table.begin_own_run());
         let gate = StartGate::default();
         let chain = self.funding.task.chain();
-        let token = self.funding.task.submission.token_name;
         let reservation = self.grant.as_ref().map(|grant| grant.id);
         let is_held = self.funding.task.submission.spec.options.together;
         let options = RunOptions {
             meter: FuelMeter::unlimited(),
-            origin: Origin { reservation, is_held, ..executor.admit_local(token, &self.work)? },
+            origin: Origin { reservation, is_held, ..executor.admit_local(&self.funding.task.submission, &self.work)? },
             chain,
             gate: gate.clone(),
             is_withdrawable: true,
@@ -315,12 +314,11 @@ impl Attempt {
         let context = &self.funding.context;
         let report = &receipt.report;
         // No other host's result could be verified either.
-        let origin =
-            context.executor.admit_local(self.funding.task.submission.token_name, &self.work).map_err(|error| {
-                AttemptError::Fatal(error.reworded(|why| {
-                    format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
-                }))
-            })?;
+        let origin = context.executor.admit_local(&self.funding.task.submission, &self.work).map_err(|error| {
+            AttemptError::Fatal(error.reworded(|why| {
+                format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
+            }))
+        })?;
         self.state.set_phase(Phase::Verifying);
         let own = context.executor.rerun(job, inputs, report.fuel.saturating_add(FUEL_MARGIN), origin).await;
         let own = own.map_err(|error| Failure::failed(format!("this node cannot verify the result: {error}")))?;

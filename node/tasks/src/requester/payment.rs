@@ -197,7 +197,7 @@ impl Payment {
         let mut job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
         task.secrets().await.map_err(failed)?.add_to(&mut job.env);
         let work = Work::Job(job.clone());
-        let origin = context.executor.admit_local(task.submission.token_name, &work).map_err(failed)?;
+        let origin = context.executor.admit_local(&task.submission, &work).map_err(failed)?;
         let inputs = context.executor.stored(&work, context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
             own = context.executor.rerun(&job, &inputs, u64::MAX, origin) => own.map_err(failed)?.ok_or_else(|| why.clone())?,

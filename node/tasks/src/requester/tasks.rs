@@ -133,7 +133,9 @@ impl Tasks {
         let existing = self.lock().get(&spec.id).cloned();
         if let Some(task) = existing {
             let taken = || TaskError::Conflict(format!("task id {} is already in use; choose a random id", spec.id));
-            return if task.token() == new.token { Ok(task) } else { Err(taken()) };
+            // A login has no token either, but its task must not stand in for one of the owner's.
+            let is_same_submitter = task.token() == new.token && task.is_delegated() != is_owner;
+            return if is_same_submitter { Ok(task) } else { Err(taken()) };
         }
         let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
         match (self.start(new).await, fallback) {

@@ -7,6 +7,7 @@ use mesh30k_api::councils::CouncilRequest;
 use mesh30k_arrival_core::council::MemberState;
 use mesh30k_arrival_core::event::MissReason;
 use mesh30k_client::{ApiClient, councils};
+use mesh30k_ledger::types::NodeId;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -37,6 +38,7 @@ fn attached_programs_behave_like_local_ones() {
     let remote = shell_at(home.path(), &mesh, 1);
     bytes_and_exit_codes_arrive_unchanged(&host, &remote);
     environment_has_no_token(&host);
+    login_has_limits_and_its_own_task_ids(&host.owner, mesh.id(2));
     daemon_neither_delays_the_answer_nor_survives(&host);
     for signal in [Signal::INT, Signal::KILL] {
         stopped_program_gets_sigterm_then_sigkill(&host, signal);
@@ -183,6 +185,22 @@ fn login_cannot_pin_a_short_name(foreign: &AttachedRow, shell: &Shell, owner: &A
     let namesake = shell.paste("namesake", &format!("exec mesh30k agent attach {name} --no-trial -- echo own"));
     namesake.wait_for("is ready");
     assert_eq!(shell.run_ok(&format!("run {name} --text ?")), "own\n");
+}
+
+fn login_has_limits_and_its_own_task_ids(owner: &ApiClient, node: NodeId) {
+    let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+    let login = owner.clone().with_token(made["token"].as_str().unwrap());
+    let module = owner.put_blob_bytes(b"\0asm\x01\0\0\0").unwrap();
+    let limits = json!({ "fuel": 1_000_000, "memory_bytes": 1 << 20, "output_bytes": 1_025 << 20 });
+    let program = json!({ "wasm": { "module": module, "args": ["large"], "limits": limits } });
+    let parts = json!([{ "stdin": owner.put_blob_bytes(b"?").unwrap() }]);
+    let options = json!({ "hosts": [node] });
+    let spec = json!({ "id": "ba".repeat(32), "label": "", "program": program, "parts": parts, "options": options });
+    let task: Value = login.post("/v1/tasks", &spec).unwrap();
+    wait_refused(owner, &task, "the host allows at most 1024 MiB");
+    login.post::<_, Value>("/v1/tasks", &spec).unwrap();
+    let refusal = owner.post::<_, Value>("/v1/tasks", &spec).unwrap_err().to_string();
+    assert!(refusal.contains("already in use"), "{refusal}");
 }
 
 fn delegates_are_not_the_owner(host: &Host, private: &AttachedRow) {
