@@ -2,16 +2,17 @@
 
 use mesh30k_consensus::finality::snapshot::{MAX_CHUNK_BYTES, MAX_CHUNKS, Pair, manifest_bytes_max};
 use mesh30k_ledger::types::Height;
+use mesh30k_platform::hardware::SystemFiles;
 
 use super::snapshot_sync::SnapshotSyncError;
 use super::wire::{SyncAnswer, SyncRequest};
 
 /// Maximum number of manifest bytes per response.
 const PART_BYTES: usize = 512 * 1_024;
-/// Lower bound of the chunk limit, regardless of memory size.
-const CHUNKS_ALWAYS: usize = 4_096;
-/// Downloaded chunks stay in memory until the state is rebuilt. They may use at most `1 / MEMORY_PART` of the machine's
-/// memory.
+/// The chunks that a machine may hold if they fit in half of its memory, or if its memory size is unknown.
+const CHUNKS_BASE: usize = 4_096;
+/// Downloaded chunks stay in memory until the state is rebuilt. Beyond [`CHUNKS_BASE`], they may use at most
+/// `1 / MEMORY_PART` of the machine's memory.
 const MEMORY_PART: usize = 4;
 /// Memory for the chunks of a private mesh's snapshot that no operator offers, in MiB.
 const UNTRUSTED_MIB_MAX: usize = 256;
@@ -21,16 +22,20 @@ const PAIR_OVERHEAD_BYTES: usize = 96;
 /// Returns the maximum number of snapshot chunks that fit in this machine's memory budget.
 pub(crate) fn chunks_max() -> usize {
     match mesh30k_platform::machine::memory_kib() {
-        Ok(memory_kib) => chunks_for(memory_kib as usize),
+        Ok(machine_kib) => {
+            let cgroup_bytes = SystemFiles::open().ok().and_then(|files| files.memory_limit_bytes());
+            chunks_for(cgroup_bytes.map_or(machine_kib, |bytes| machine_kib.min(bytes >> 10)) as usize)
+        }
         Err(error) => {
-            tracing::warn!(%error, "the memory size is unknown, so a snapshot may have at most {CHUNKS_ALWAYS} chunks");
-            CHUNKS_ALWAYS
+            tracing::warn!(%error, "the memory size is unknown, so a snapshot may have at most {CHUNKS_BASE} chunks");
+            CHUNKS_BASE
         }
     }
 }
 
 fn chunks_for(memory_kib: usize) -> usize {
-    (memory_kib / MEMORY_PART / (MAX_CHUNK_BYTES >> 10)).clamp(CHUNKS_ALWAYS, MAX_CHUNKS)
+    let chunks = memory_kib / (MAX_CHUNK_BYTES >> 10);
+    (chunks / MEMORY_PART).clamp(CHUNKS_BASE.min(chunks / 2), MAX_CHUNKS)
 }
 
 /// Returns the memory that decoded `pairs` use. For small pairs, it is several times their encoded size.
@@ -102,7 +107,7 @@ mod tests {
         for (bytes, parts) in [(1, 1), (PART_BYTES, 1), (PART_BYTES + 1, 2), (3 * PART_BYTES, 3)] {
             assert_eq!(answers(bytes, MAX_CHUNKS).unwrap(), parts, "{bytes} bytes");
         }
-        assert!(matches!(answers(3 * PART_BYTES, CHUNKS_ALWAYS), Err(SnapshotSyncError::TooLarge { .. })));
+        assert!(matches!(answers(3 * PART_BYTES, CHUNKS_BASE), Err(SnapshotSyncError::TooLarge { .. })));
         assert_eq!(cut(Height(7), &[0], 2), SyncAnswer::Nothing);
     }
 
@@ -110,16 +115,17 @@ mod tests {
     fn download_is_limited_by_the_memory_of_its_decoded_pairs() {
         // The smallest distinct pairs take 12 bytes each in a chunk.
         let pairs: Vec<Pair> = vec![(vec![0; 4], Vec::new()); MAX_CHUNK_BYTES / 12];
-        let check = |chunks: usize, is_trusted| check_memory(chunks * memory_of(&pairs), is_trusted, CHUNKS_ALWAYS);
+        let check = |chunks: usize, is_trusted| check_memory(chunks * memory_of(&pairs), is_trusted, CHUNKS_BASE);
         assert!(check(16, false).is_ok());
         assert!(matches!(check(64, false), Err(SnapshotSyncError::TooLargeWithoutOperator { .. })));
         assert!(check(64, true).is_ok());
-        assert!(matches!(check(CHUNKS_ALWAYS / 4, true), Err(SnapshotSyncError::TooLarge { .. })));
+        assert!(matches!(check(CHUNKS_BASE / 4, true), Err(SnapshotSyncError::TooLarge { .. })));
     }
 
     #[test]
     fn chunk_limit_scales_with_memory() {
         assert_eq!(chunks_for(64 << 20), 16 << 10);
-        assert_eq!(chunks_for(0), CHUNKS_ALWAYS);
+        assert_eq!(chunks_for(12 << 20), CHUNKS_BASE);
+        assert_eq!(chunks_for(2 << 20), 1 << 10);
     }
 }

@@ -55,7 +55,7 @@ pub(crate) enum SnapshotSyncError {
     Defect,
     #[error("{missing} of {chunks} snapshot chunks are missing and no source is left")]
     NoSourceLeft { missing: usize, chunks: usize },
-    #[error("the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory")]
+    #[error("the snapshot exceeds {chunks_max} MiB, the limit for this machine's memory; give the node more memory")]
     TooLarge { chunks_max: usize },
     #[error(
         "the snapshot needs more than {mib_max} MiB of memory, and no operator offers it; start an operator, or run \
