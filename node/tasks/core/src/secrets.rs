@@ -14,13 +14,37 @@ use crate::order::Work;
 
 /// The variable that holds the salt.
 const SALT_VARIABLE: &str = "MESH30K_SALT";
+/// Maximum number of a task's secrets, and maximum total length of their names. Every status of the task repeats them.
+const SECRETS_MAX: usize = 256;
+const NAMES_BYTES_MAX: usize = 8 << 10;
 
 /// Secret environment variables, by name.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secrets(BTreeMap<String, String>);
 
+/// A task has too many secrets, or their names are too long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the task has {count} secrets with {name_bytes} bytes of names, but the limits are {SECRETS_MAX} and \
+     {NAMES_BYTES_MAX}; put several values into one secret"
+)]
+pub struct TooManySecrets {
+    count: usize,
+    name_bytes: usize,
+}
+
 impl Secrets {
+    /// Checks the number of the secrets and the length of their names. The limit on a job's size bounds the values.
+    pub(crate) fn check(&self) -> Result<(), TooManySecrets> {
+        let count = self.0.len();
+        let name_bytes = self.0.keys().map(String::len).fold(0, usize::saturating_add);
+        if count > SECRETS_MAX || name_bytes > NAMES_BYTES_MAX {
+            return Err(TooManySecrets { count, name_bytes });
+        }
+        Ok(())
+    }
+
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -5,9 +5,7 @@ use std::fmt;
 
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::escrow::Mandate;
-use mesh30k_ledger::types::Purpose;
-use mesh30k_ledger::types::Skill;
-use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, SpanMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, SpanMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
@@ -18,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use crate::attached::INPUT_BYTES_MAX;
 use crate::group::GROUP_PARTS_MAX;
 use crate::minimum::Minimum;
-use crate::secrets::Secrets;
+use crate::secrets::{Secrets, TooManySecrets};
 
 /// Maximum number of parts in a task.
 pub const PARTS_MAX: usize = 100_000;
@@ -215,6 +213,8 @@ pub enum SpecError {
     NameCharacter(char),
     #[error(transparent)]
     Job(#[from] JobError),
+    #[error(transparent)]
+    Secrets(#[from] TooManySecrets),
     #[error("an attached agent takes only stdin; remove the arguments, mounts and secrets")]
     AgentArguments,
     #[error("the input has {0} bytes, but an attached agent takes at most {INPUT_BYTES_MAX}; use --split")]
@@ -344,6 +344,7 @@ impl TaskSpec {
             query.check()?;
         }
         self.check_group()?;
+        self.options.secrets.check()?;
         self.check_parts(&self.options.secrets)
     }
 

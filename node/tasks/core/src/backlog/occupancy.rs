@@ -160,10 +160,14 @@ impl Weight {
             Program::Agent(_) => None,
         };
         let of_command = command.into_iter().flat_map(|(args, env)| args.iter().chain(env.keys()).chain(env.values()));
-        let strings = of_command.chain([&spec.label]).chain(&options.output_dir);
+        // A stored task keeps the names of its secrets, each with an empty value.
+        let secret_names = options.secrets.names();
+        let no_value = String::new();
+        let of_secrets = secret_names.iter().flat_map(|name| [name, &no_value]);
+        let strings = of_command.chain(of_secrets).chain([&spec.label]).chain(&options.output_dir);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
         let part_bytes = spec.parts.iter().map(Self::part_bytes);
-        let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers)).len();
+        let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers, &options.mandate)).len();
         let sizes = string_bytes.chain(part_bytes).chain([list_bytes]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
     }

@@ -289,3 +289,17 @@ fn checking_a_task_takes_linear_time() {
     spec.parts[7].args = vec!["\0".to_owned()];
     assert_eq!(spec.check(), Err(SpecError::Job(JobError::Text)));
 }
+
+#[test]
+fn secrets_are_limited_and_count_as_memory() {
+    let with_secrets = |count: usize, digits: usize| {
+        let mut spec = submission().spec;
+        spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned()], ..NativeProgram::default() });
+        spec.options.secrets = (0..count).map(|number| (format!("{number:0digits$}"), String::new())).collect();
+        spec
+    };
+    assert_eq!(with_secrets(256, 32).check(), Ok(()));
+    assert!(matches!(with_secrets(257, 3).check(), Err(SpecError::Secrets(_))));
+    assert!(matches!(with_secrets(1, 8_193).check(), Err(SpecError::Secrets(_))));
+    assert!(crate::backlog::Weight::memory_bytes(&with_secrets(256, 32)) > 24 << 10);
+}
