@@ -233,6 +233,10 @@ impl Authority {
         if claimed != certified || header.next_validators_hash != validators.hash() {
             return Err(ValidatorSetChangeError::NotNamed(height));
         }
+        // `check` also accepts the last restart's base and retained blocks, whose headers name the replaced validators.
+        if (certificate.epoch, certificate.round) != self.place() {
+            return Err(ValidatorSetChangeError::Base(height));
+        }
         self.check(certificate).map_err(|_| ValidatorSetChangeError::Base(height))?;
         Ok((self.epoch.next(), self.round))
     }

@@ -25,7 +25,8 @@ use mesh30k_ledger::state_receipt::{ProveError, StateReceipt, StateReceiptError}
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, Uftns};
 use mesh30k_ledger::validator_set_change::{
-    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError, needed_for_certificate,
+    BlockResult, RestartTerms, SignedRestartTerms, ValidatorSetChange, ValidatorSetChangeError, VotedSetChange,
+    needed_for_certificate,
 };
 use proptest::prelude::*;
 
@@ -369,6 +370,16 @@ fn second_recovery_builds_on_first() {
         below,
         AuthorityError::ValidatorSetChange { number: 2, source: ValidatorSetChangeError::Base(Height(2)) }
     );
+}
+
+#[test]
+fn block_from_before_restart_cannot_reinstate_replaced_validators() {
+    let recovered = Recovered::new();
+    let FinalityProof { header, certificate, validator_set_changes, .. } = recovered.kept.finality;
+    let mut authority = Authority::led_by(&genesis(), &validator_set_changes).unwrap();
+    let replayed = ValidatorSetChange::Voted(VotedSetChange { header, certificate, validators: genesis().validators });
+    assert_eq!(authority.pass(&replayed), Err(ValidatorSetChangeError::Base(Height(3))));
+    assert_eq!(authority.validators(), &new_validators());
 }
 
 /// Runs an empty block, and returns the terms of a restart from it with the proof of its operators.
