@@ -125,11 +125,28 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
         && ask_blocks(ledger.control(), peer, own, 1).await == Some(SyncAnswer::Pruned)
 }
 
-/// Asks a peer of a private mesh for its last block. Anyone can be a guest, so a guest must prove its answer.
+/// Asks a peer of a private mesh for its last block. A guest must prove every answer, and a member must prove a block
+/// that this node lacks. An answer without the required proof counts as no answer.
 pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
-    if ledger.roster().node_of(&peer).is_some() {
-        return ask_tip(ledger.control(), peer).await;
+    if ledger.roster().node_of(&peer).is_none() {
+        return proven_tip(ledger, peer).await;
     }
+    let claimed = ask_tip(ledger.control(), peer).await?;
+    let own = ledger.chain_status().tip.height;
+    check_claim(claimed, own, proven_tip(ledger, peer)).await
+}
+
+/// Returns the credible height of a member. Awaits `proven` only if the member claims to be ahead.
+async fn check_claim(claimed: Height, own: Height, proven: impl Future<Output = Option<Height>>) -> Option<Height> {
+    if claimed <= own {
+        return Some(claimed);
+    }
+    // A member on a branch that this node has not accepted proves only an older block. It may still have later ones.
+    proven.await.filter(|height| *height > own)
+}
+
+/// Returns the last block on this node's branch for which `peer` shows a certificate.
+async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
     let known = authority_here(ledger).unwrap_or_else(|error| crate::stop_process(&error));
     let request = validator_set_proof::ask(ledger.control(), peer, known.place());
     let shown = tokio::time::timeout(TIP_TIMEOUT, request).await.ok()??;
@@ -142,5 +159,22 @@ pub(crate) async fn ask_tip(control: &Control, peer: PeerId) -> Option<Height> {
     match decode(&answer, ANSWER_BYTES_MAX) {
         Ok(SyncAnswer::Tip { height, .. }) => Some(height),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn member_must_prove_a_later_block() {
+        let own = Height(10);
+        let claimed = Height(u64::MAX);
+        assert_eq!(check_claim(own, own, ready(None)).await, Some(own));
+        assert_eq!(check_claim(claimed, own, ready(None)).await, None);
+        assert_eq!(check_claim(claimed, own, ready(Some(own))).await, None);
+        assert_eq!(check_claim(claimed, own, ready(Some(Height(11)))).await, Some(Height(11)));
     }
 }

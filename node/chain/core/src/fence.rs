@@ -36,7 +36,7 @@ pub struct FenceSurvey {
     pub height: Height,
     /// Whether the validator set at that block consists of this node's key.
     pub is_only_validator: bool,
-    /// The highest answer of a known member.
+    /// The highest answer of a known member. A block that this node lacks counts only with proof.
     pub member_height: Option<Height>,
     /// The highest proven block of any other peer, which may have joined after `height`.
     pub guest_height: Option<Height>,
@@ -51,7 +51,7 @@ pub struct FenceWatch {
     started: TimeMs,
     /// The first height at which no member was ahead.
     caught_up_at: Option<Height>,
-    /// The highest block that any peer has reported. It still exists after that peer has disconnected.
+    /// The highest block that any peer has proven. It still exists after that peer has disconnected.
     highest_seen: Option<Height>,
 }
 

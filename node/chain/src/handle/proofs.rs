@@ -76,8 +76,8 @@ impl LedgerHandle {
     pub(crate) fn validator_set_proof(&self, after: (Epoch, Round)) -> Result<Option<ValidatorSetProof>, StateError> {
         let store = self.store();
         let _reading = store.reading();
-        let Some(stored) = store.block(query::tip(store)?.height).map_err(failed)? else { return Ok(None) };
-        let certificate = stored.certificate;
+        let height = query::tip(store)?.height;
+        let Some((certificate, _)) = store.certified_state(height).map_err(failed)? else { return Ok(None) };
         let place = (certificate.epoch, certificate.round);
         let next = store.set_changes_after(after, SET_CHANGES_PER_RESPONSE).map_err(failed)?;
         let last = next.last().map_or(after, ValidatorSetChange::leads_to);
