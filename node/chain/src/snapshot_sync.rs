@@ -39,6 +39,8 @@ const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_millis(100);
 /// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers, in ms.
 const HUBS_WAIT_MS: u64 = 2_000;
+/// Time that a download with an untrusted chunk list gets for each MiB of decoded entries, in ms.
+const UNTRUSTED_MS_PER_MIB: u64 = 1_000;
 
 /// An error from downloading a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -190,13 +192,18 @@ impl<'a> SnapshotSync<'a> {
         let assembler = Assembler::new(manifest);
         let mut download = Download { content, height, plan, assembler, pairs: Vec::new(), memory_bytes: 0 };
         let chunks_max = manifest_parts::chunks_max();
+        let started = monotonic();
+        let mut is_trusted = true;
         while !download.plan.is_complete() {
             let is_connected = self.ask_for_offers();
             self.ask_for_chunks(&mut download);
             if is_connected && download.plan.is_stuck() && !self.offers.may_hear_more(monotonic()) {
                 return Err(SnapshotSyncError::NoSourceLeft { missing: download.plan.missing(), chunks });
             }
-            if self.offers.abandon_if_stalled(content, download.plan.idle_ms(monotonic())) {
+            let idle_ms = download.plan.idle_ms(monotonic());
+            let lag_ms =
+                if is_trusted { 0 } else { untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes) };
+            if self.offers.abandon_if_stalled(content, idle_ms.max(lag_ms)) {
                 return Err(SnapshotSyncError::Stalled);
             }
             let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
@@ -204,7 +211,7 @@ impl<'a> SnapshotSync<'a> {
                 Some(RequestResult::Chunk { content, ask, answer }) if content == download.content => {
                     self.on_chunk(&mut download, ask, answer)?;
                     let trust = snapshot_trust::trusts_chunk_list(self.ledger, &self.offers.sources(content));
-                    let is_trusted = trust.map_err(SnapshotFailed::State)?;
+                    is_trusted = trust.map_err(SnapshotFailed::State)?;
                     manifest_parts::check_memory(download.memory_bytes, is_trusted, chunks_max)?;
                 }
                 Some(heard) => self.on_result(heard),
@@ -351,6 +358,13 @@ impl<'a> SnapshotSync<'a> {
     }
 }
 
+/// Returns how far a download is behind [`UNTRUSTED_MS_PER_MIB`]. Without this minimum rate, a forged chunk list could
+/// hold the node for hours with one chunk before each stall timeout.
+fn untrusted_lag_ms(elapsed_ms: u64, memory_bytes: usize) -> u64 {
+    let mib = (memory_bytes >> 20) as u64;
+    elapsed_ms.saturating_sub(mib.saturating_mul(UNTRUSTED_MS_PER_MIB))
+}
+
 /// Sends one request of a snapshot download, and returns the encoded [`SyncAnswer`].
 ///
 /// # Errors
@@ -450,5 +464,18 @@ async fn chunk_of(control: &Control, ask: ChunkRequest<PeerId>, height: Height) 
         Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
         Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),
         Ok(_) | Err(_) => Err(ChunkOutcome::Wrong),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trickled_chunks_of_any_size_count_as_a_stall() {
+        for chunk_bytes in [100, 1 << 20] {
+            assert!(untrusted_lag_ms(2 * 29_000, 2 * chunk_bytes) > 30_000, "{chunk_bytes} bytes");
+        }
+        assert_eq!(untrusted_lag_ms(200_000, 200 << 20), 0, "a steady download");
     }
 }

@@ -165,7 +165,7 @@ impl<P: Copy + Ord> Offers<P> {
         self.on_failed(now, peer);
     }
 
-    /// Returns whether to abandon the download of `content`, which has kept no chunk for `idle_ms`. If so,
+    /// Returns whether to abandon the download of `content`, which has been stalled for `idle_ms`. If so,
     /// [`Self::next_step`] selects another snapshot. The peers are not banned, because they may only be overloaded.
     pub fn abandon_if_stalled(&mut self, content: Hash, idle_ms: u64) -> bool {
         let sources = self.sources(content);
