@@ -31,6 +31,7 @@ use crate::features::dividends::DividendRecord;
 use crate::features::emission::RewardIntervalRecord;
 use crate::features::governance::{TermRecord, equal_votes, lifecycle, terms};
 use crate::features::members::{self, MemberRecord};
+use crate::features::payments::schedule;
 use crate::features::upgrades::{self, NEWEST_VERSION, Outdated};
 use crate::features::validators::{epochs, seats};
 use crate::features::{dividends, emission};
@@ -219,6 +220,7 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
     if let Some(leap) = Leap::of(working) {
         working.shift_freezes(leap)?;
         equal_votes::shift_deadlines(working, leap)?;
+        schedule::shift_payments(working, leap)?;
     }
     let epoch_begins = epochs::note(working)?;
     let mut due = Vec::new();

@@ -9,7 +9,7 @@ use crate::types::{PERIOD_MS, TimeMs};
 /// clock and its correction cancel out.
 const LEAP_MIN_MS: u64 = 30 * PERIOD_MS;
 
-/// A jump of block time, forward or back, across which freezes and votes keep the time that they had left.
+/// A jump of block time, forward or back, across which freezes, votes and scheduled payments keep their remaining time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Leap {
     from: TimeMs,

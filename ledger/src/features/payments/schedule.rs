@@ -8,9 +8,11 @@ use thiserror::Error;
 use super::ScheduleRecord;
 use super::transfer::MAX_MEMO_BYTES;
 use crate::outcome::DueEvent;
-use crate::records::Due;
+use crate::records::{Due, Lane};
 use crate::rejection::{Field, Missing, Owned, Rejection, SelfAction, within};
+use crate::state::{StateError, keyspace};
 use crate::types::{AccountId, Hash, TimeMs, Uftns};
+use crate::working::leap::Leap;
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Maximum number of payments in a schedule.
@@ -147,5 +149,20 @@ pub(crate) fn pay_due(working: &mut WorkingState<'_>, id: &Hash, events: &mut Ve
     // A late payment goes to the back of the queue. Otherwise a backlog of payments would delay all later actions.
     working.schedule(record.next_at.max(working.now), &Due::Payment(*id));
     working.write(key, &record);
+    Ok(())
+}
+
+/// Lets each schedule keep the time that it had left before a leap.
+pub(crate) fn shift_payments(working: &mut WorkingState<'_>, leap: Leap) -> Result<(), StateError> {
+    // Walk the queue, because a late payment is not queued at its `next_at`.
+    for (queue_key, _) in working.scan(&keyspace::due_lane(Lane::Payments), usize::MAX)? {
+        let (at, due) = keyspace::parse_due(&queue_key)?;
+        let Due::Payment(id) = due else { continue };
+        let key = ScheduleRecord::key(&id);
+        let Some(mut record) = working.read::<ScheduleRecord>(&key)? else { continue };
+        leap.reschedule(working, at, &due)?;
+        record.next_at = leap.shift(record.next_at);
+        working.write(key, &record);
+    }
     Ok(())
 }

@@ -10,10 +10,10 @@ use mesh30k_ledger::execute::execute;
 use mesh30k_ledger::features::escrow::MandateTerms;
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
-use mesh30k_ledger::operation::{Operation, Propose, Vote};
+use mesh30k_ledger::operation::{Operation, Propose, Schedule, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{PERIOD_MS, ProposalId, TimeMs};
+use mesh30k_ledger::types::{Hash, PERIOD_MS, ProposalId, TimeMs, Uftns};
 
 const YEAR_MS: u64 = 365 * PERIOD_MS;
 
@@ -104,4 +104,28 @@ fn freezes_and_votes_keep_their_remaining_time_across_leaps() {
     world.run(before_ms[1].max(before_ms[0]), vec![]);
     assert!(query::freezes(&world.state).unwrap().is_empty());
     assert!(query::unsettled_proposals(&world.state, None, 1).unwrap().is_empty());
+}
+
+#[test]
+fn scheduled_payments_keep_their_remaining_time_across_leaps() {
+    let remaining = |world: &World| {
+        let schedules = query::schedules(&world.state, &Hash::ZERO, 1).unwrap();
+        (schedules[0].1.left, schedules[0].1.next_at.since_ms(world.now()))
+    };
+    let mut world = mesh(2);
+    world.must(&key(1), claim());
+    let first_at = world.now().plus_ms(PERIOD_MS);
+    let to = id_of(&key(2));
+    let rent = Schedule { to, amount: Uftns(1_000), times: 3, first_at, every_ms: PERIOD_MS, memo: String::new() };
+    world.must(&key(1), Operation::Schedule(rent));
+    let today = world.now();
+    let before = remaining(&world);
+
+    world.run(YEAR_MS, vec![]);
+    assert_eq!(remaining(&world), before);
+    rewind(&mut world, today);
+    assert_eq!(remaining(&world), before);
+
+    world.run(before.1, vec![]);
+    assert_eq!(remaining(&world), (2, PERIOD_MS));
 }
