@@ -9,7 +9,7 @@ mod digests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_arrival_core::event::{
-    AnswerBody, DownMessage, HostMessage, HostReply, LeadAction, LeadMachine, UpMessage,
+    AgentAnswer, AnswerBody, DownMessage, EventId, HostMessage, HostReply, LeadAction, LeadMachine, UpMessage,
 };
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope};
 use mesh30k_membership_core::lead::Tenure;
@@ -245,11 +245,12 @@ impl Lead {
         let cluster = reply.cluster;
         let scope = Scope::Cluster(cluster);
         let led = self.clusters.get_mut(&cluster).filter(|led| led.is_held()).ok_or(Refusal::NotHere { scope })?;
+        let mut unclaimed = releases_by_event(reply);
         for said in said {
-            let released =
-                |body: &AnswerBody| matches!(body, AnswerBody::Released { event, .. } if *event == said.event);
-            let released = reply.answers.iter().filter(|answer| released(&answer.body)).count() as u64;
-            let total = said.groups.iter().map(|group| group.slots.len() as u64).sum();
+            // Each release is used once, so repeating an event cannot multiply the work.
+            let releases = unclaimed.remove(&said.event).unwrap_or_default();
+            let released = releases.len() as u64;
+            let total: u64 = said.groups.iter().map(|group| group.slots.len() as u64).sum();
             if total > released {
                 return Err(Refusal::Answers { event: said.event, said: total, released });
             }
@@ -257,7 +258,8 @@ impl Lead {
             let is_member = |slot: AgentId| {
                 context.topology.cluster_of(slot) == Some(cluster) && !context.quarantined.contains(&slot)
             };
-            self.answers.add(said.event, scope, &self.digests.filter_valid(context, reply, said), is_member);
+            let valid = self.digests.filter_valid(context, from, &releases, said);
+            self.answers.add(said.event, scope, &valid, is_member);
         }
         let actions = led.machine_mut().on_reply(arrived.mesh, reply);
         self.act(context, cluster, actions);
@@ -312,4 +314,15 @@ impl Lead {
     pub(super) fn faults(&self) -> impl Iterator<Item = (&'static str, u64)> {
         self.clusters.values().flat_map(|led| led.machine().counters().rows())
     }
+}
+
+/// Groups the answers that report a release by their event.
+fn releases_by_event(reply: &HostReply) -> BTreeMap<EventId, Vec<&AgentAnswer>> {
+    let mut releases: BTreeMap<EventId, Vec<&AgentAnswer>> = BTreeMap::new();
+    for answer in &reply.answers {
+        if let AnswerBody::Released { event, .. } = answer.body {
+            releases.entry(event).or_default().push(answer);
+        }
+    }
+    releases
 }

@@ -16,7 +16,7 @@ use mesh30k_membership_core::lead::{Rank, Tenure};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_types::time::TimeUs;
 
-use super::super::wire::{Bundled, ClusterLeadTimes, Message, MessageCodec};
+use super::super::wire::{AnswerGroup, Bundled, ClusterLeadTimes, EventAnswers, Message, MessageCodec};
 use super::super::*;
 use super::fixture::{AGENTS, Trio, cluster_of, context, host_key, operator, signed, unsigned};
 use super::until::holds_within;
@@ -275,6 +275,25 @@ async fn unauthorised_messages_are_dropped_and_counted() {
     let last = torn.len() - 1;
     torn[last] ^= 1;
     assert_eq!(judged(&trio, 2, &[Bytes::from(torn)], "signature").await, 1);
+}
+
+#[tokio::test]
+async fn reply_cannot_use_a_release_twice() {
+    let trio = Trio::start();
+    assert_eq!(judged(&trio, 2, &[], "answers").await, 0);
+    let now = wall_us();
+    let event = EventId::new(TimeUs(now), &[3; 32]);
+    let agent = AgentId(23);
+    let released = mesh30k_types::time::LocalTimeUs(now);
+    let body = AnswerBody::Released { event, released, late: false, is_running: false, clock_bound_us: None };
+    let answers = vec![AgentAnswer { agent, slot: agent, body }];
+    let reply = HostReply { cluster: cluster_of(23), host: NodeId(2), answers };
+    let said = EventAnswers { event, groups: vec![AnswerGroup { answer: "A".to_owned(), slots: vec![agent] }] };
+    let frame = |copies: usize, at_us: i64| {
+        sealed(context(), 2, 2, at_us, &Message::Reply { reply: reply.clone(), said: vec![said.clone(); copies] })
+    };
+    assert_eq!(judged(&trio, 2, &[frame(1, now)], "answers").await, 0);
+    assert_eq!(judged(&trio, 2, &[frame(2, now + 1)], "answers").await, 1);
 }
 
 /// The cluster lead rejects impossible answers and counts them in its metrics.
