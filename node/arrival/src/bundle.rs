@@ -10,7 +10,7 @@ use mesh30k_ledger::types::NodeId;
 use super::wire::Bundled;
 
 /// Maximum items per frame.
-const ITEMS_MAX: usize = 16;
+pub(super) const ITEMS_MAX: usize = 16;
 /// Maximum answers per frame. They take about 640 KiB if each is a miss with the longest text.
 const ANSWERS_MAX: usize = 4_096;
 

@@ -28,7 +28,7 @@ use super::wire::{Bundled, ClusterLeadTimes, EventAnswers, Message};
 /// A cluster's measurements are kept this long after its lease ends, because the node may regain the lease.
 const PARKED_US: i64 = 30_000_000;
 /// Maximum reports per message (about 16 KiB).
-const REPORTS_MAX: usize = 32;
+pub(super) const REPORTS_MAX: usize = 32;
 /// Intervals for sending latency estimates to hosts. The first applies if any cluster is active, and the second if all
 /// are idle.
 const ESTIMATES_EVERY_US: i64 = 5_000_000;

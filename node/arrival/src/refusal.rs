@@ -59,6 +59,9 @@ pub(super) enum Refusal {
     /// The reply has more answers than released results.
     #[error("reply has {said} answers to event {event}, but only {released} agents released")]
     Answers { event: EventId, said: u64, released: u64 },
+    /// A batch has more items than a correct sender puts in one message.
+    #[error("batch has {items} items, but the limit is {limit}; the sender must split it")]
+    Oversized { items: usize, limit: usize },
     /// A bounded table is full.
     #[error("{what} is full (limit {limit})")]
     Full { what: &'static str, limit: usize },
@@ -85,6 +88,7 @@ impl Refusal {
             Self::NotHost { .. } => "not_host",
             Self::ForeignAgent { .. } => "foreign_agent",
             Self::Answers { .. } => "answers",
+            Self::Oversized { .. } => "oversized",
             Self::Full { .. } => "full",
         }
     }

@@ -6,11 +6,12 @@ use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_types::wire::{Frame, WireError};
 
+use super::bundle::ITEMS_MAX;
 use super::context::Context;
 use super::convener::Convener;
 use super::coordinator::Coordinator;
 use super::host::Host;
-use super::lead::Lead;
+use super::lead::{Lead, REPORTS_MAX};
 use super::orchestrator::Orchestrator;
 use super::refusal::Refusal;
 use super::thread::Input;
@@ -248,6 +249,13 @@ impl Router {
                 self.host.on_message(&mut self.context, now, from, (cluster, tenure), &message)
             }
             Message::Reply { reply, said } => self.lead.on_reply(&mut self.context, now, from, &reply, &said),
+            // An item may scan all events or agents of its role, so the sender's limits also apply here.
+            Message::Bundle { items } if items.len() > ITEMS_MAX => {
+                Err(Refusal::Oversized { items: items.len(), limit: ITEMS_MAX })
+            }
+            Message::LeadTimes { reports } if reports.len() > REPORTS_MAX => {
+                Err(Refusal::Oversized { items: reports.len(), limit: REPORTS_MAX })
+            }
             Message::Bundle { items } => {
                 self.accept_bundle(from, items, now);
                 Ok(())

@@ -296,6 +296,25 @@ async fn reply_cannot_use_a_release_twice() {
     assert_eq!(judged(&trio, 2, &[frame(2, now + 1)], "answers").await, 1);
 }
 
+#[tokio::test]
+async fn oversized_batches_are_refused() {
+    let trio = Trio::start();
+    let now = wall_us();
+    let cluster = cluster_of(3);
+    let tenure = Tenure { fencing: FencingToken::new(1, 1), rank: Rank::Lead };
+    let item = Bundled::Estimates { cluster, tenure, estimates: Vec::new() };
+    let report = Box::new(LeadTimeReport::empty(Scope::Cluster(cluster), TimeUs(now)));
+    let report = ClusterLeadTimes { tenure, report };
+    let frames = |items: usize, reports: usize, at_us: i64| {
+        [
+            sealed(context(), 2, 2, at_us, &Message::Bundle { items: vec![item.clone(); items] }),
+            sealed(context(), 2, 2, at_us + 1, &Message::LeadTimes { reports: vec![report.clone(); reports] }),
+        ]
+    };
+    assert_eq!(judged(&trio, 2, &frames(16, 32, now), "oversized").await, 0);
+    assert_eq!(judged(&trio, 2, &frames(17, 33, now + 2), "oversized").await, 2);
+}
+
 /// The cluster lead rejects impossible answers and counts them in its metrics.
 #[tokio::test]
 async fn invalid_answers_are_counted_in_metrics() {
