@@ -4,6 +4,7 @@
 mod actions;
 mod direct;
 mod latencies;
+mod lead_claims;
 mod pace;
 mod participants;
 mod quiet;
@@ -24,6 +25,7 @@ use mesh30k_types::time::TimeUs;
 use self::actions::Actions;
 pub(super) use self::actions::SubscriberInput;
 use self::latencies::AgentLatencies;
+use self::lead_claims::LeadClaims;
 use self::pace::WakePolicy;
 use self::participants::Participants;
 use self::quiet::{QuietPeriod, QuietSchedule};
@@ -56,8 +58,7 @@ pub(super) struct Host {
     participants: Participants,
     actions: Actions,
     staged: FifoCache<EventId, StagedEvent>,
-    /// Maps each cluster to the newest lease seen in incoming messages, and to its holder.
-    acting: BTreeMap<ClusterId, (NodeId, Tenure)>,
+    claims: LeadClaims,
     /// The context hash that the hosted agents report.
     context_hash: Hash,
 }
@@ -73,7 +74,7 @@ impl Host {
             participants: Participants::default(),
             actions: Actions::new(),
             staged: FifoCache::new(EVENTS_MAX),
-            acting: BTreeMap::new(),
+            claims: LeadClaims::default(),
             context_hash: context_hash(&context.chain, &context.rules),
         }
     }
@@ -230,10 +231,7 @@ impl Host {
                 context.check_agents(cluster, rights.orders.iter().map(|order| order.agent))?;
             }
         }
-        let acting = self.acting.entry(cluster).or_insert((from, tenure));
-        if tenure >= acting.1 {
-            *acting = (from, tenure);
-        }
+        self.claims.note(now.wall_us, cluster, from, tenure);
         self.apply(context, now, message);
         self.poll(context);
         Ok(())
@@ -311,8 +309,7 @@ impl Host {
     /// incoming message.
     fn lead_of(&self, context: &Context, cluster: ClusterId) -> Option<NodeId> {
         let listed = context.view.lead(cluster, context.clock.now().mesh);
-        let acting = self.acting.get(&cluster).copied();
-        listed.into_iter().chain(acting).max_by_key(|(_, tenure)| *tenure).map(|(node, _)| node)
+        self.claims.lead(cluster, listed)
     }
 
     /// Sends a reply immediately if it answers a question. Otherwise batches the reply with other items for the same

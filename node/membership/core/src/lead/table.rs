@@ -64,8 +64,8 @@ impl LeaseTable {
     /// Checks that `node` may act for `cluster` under `tenure` at `now`.
     ///
     /// An old fencing token is rejected, unless the newer lease is a renewal for the same node. An unknown newer token
-    /// is accepted, because this table may be out of date. Only the sector's Raft group issues tokens, and `node` signs
-    /// its claim.
+    /// cannot be verified, but this table may be out of date. It is accepted unless another node's lease is still
+    /// running, because the sector grants no overlapping leases.
     ///
     /// # Errors
     /// Returns [`LeaseError::Stale`] with the newer token, or [`LeaseError::NotHolder`].
@@ -80,7 +80,8 @@ impl LeaseTable {
             let stale = LeaseError::Stale { cluster, found: tenure.fencing, newest: lease.fencing };
             return if renewed { Ok(()) } else { Err(stale) };
         }
-        let holds = tenure.fencing > lease.fencing || holder == Some((node, tenure));
+        let is_excluded = holder.is_some_and(|(lead, held)| lead != node && held.rank == Rank::Lead);
+        let holds = (tenure.fencing > lease.fencing && !is_excluded) || holder == Some((node, tenure));
         if holds { Ok(()) } else { Err(LeaseError::NotHolder { cluster, node, fencing: tenure.fencing }) }
     }
 

@@ -77,6 +77,18 @@ fn previous_token_stays_valid_after_renewal() {
     assert!(lease.until < renewed.until);
 }
 
+#[test]
+fn unknown_token_cannot_displace_a_running_lease() {
+    let mut table = LeaseTable::new();
+    let lease = table.grant(FencingToken::new(1, 1), grant(1, 2, T0, FencingToken::NONE)).unwrap();
+    let claim = Tenure { fencing: FencingToken::new(1, u64::MAX), rank: Rank::Lead };
+    assert!(matches!(table.check(CLUSTER, NodeId(9), claim, T0), Err(LeaseError::NotHolder { .. })));
+    assert!(table.check(CLUSTER, NodeId(1), claim, T0).is_ok(), "the table may lack a renewal");
+    for now in [lease.until, lease.until.plus_us(DEPUTY_MARGIN_US)] {
+        assert!(table.check(CLUSTER, NodeId(9), claim, now).is_ok(), "the table may lack the next lease");
+    }
+}
+
 /// Commits the manager's proposed grants in order.
 fn commit(manager: &mut LeaseManager, table: &mut LeaseTable, index: &mut u64, now: MeshTimeUs) {
     for grant in manager.decide(table, now) {
