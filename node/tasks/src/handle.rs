@@ -278,10 +278,10 @@ impl TaskHandle {
     }
 
     /// Runs the job of a reported conflict without payment, and returns the hash of its output. Returns `None` if the job
-    /// cannot be fetched, fails, or is too large to check.
-    pub async fn re_execute(&self, work: Work) -> Option<Hash> {
+    /// cannot be fetched with a ticket of `reporter`, fails, or is too large to check.
+    pub async fn re_execute(&self, reporter: NodeId, work: Work) -> Option<Hash> {
         let ticket = decode(&work.ticket, MESSAGE_BYTES_MAX).ok()?;
-        Some(self.verifier.run(work.job, &ticket, u64::MAX).await.ok()??.output.blob().hash)
+        Some(self.verifier.run(reporter, work.job, &ticket, u64::MAX).await.ok()??.output.blob().hash)
     }
 
     async fn serve(&self, inbox: &mut Inbox) {
@@ -360,7 +360,7 @@ impl TaskHandle {
             TaskCall::Attest { receipt, job, ticket } => {
                 let permit = self.services.control.admit(peer, &access::TASK_ATTEST.quota);
                 let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
-                self.verifier.attest(&receipt, *job, &ticket).await.map(TaskAnswer::Attestation)
+                self.verifier.attest(from.id, &receipt, *job, &ticket).await.map(TaskAnswer::Attestation)
             }
         }
     }

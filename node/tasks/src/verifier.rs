@@ -6,6 +6,7 @@ use std::time::Duration;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
 use mesh30k_ledger::query;
+use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
 use mesh30k_types::failure::Failure;
@@ -37,6 +38,7 @@ impl Verifier {
     /// Runs the job and signs an attestation if the result contradicts the receipt.
     pub(crate) async fn attest(
         &self,
+        sender: NodeId,
         receipt: &TaskReceipt,
         job: Job,
         ticket: &Ticket,
@@ -53,7 +55,7 @@ impl Verifier {
         if !is_signed || report.input != job.hash() {
             return Err(declined("the receipt is not signed by its host, or is for another job"));
         }
-        match self.run(job, ticket, report.fuel).await? {
+        match self.run(sender, job, ticket, report.fuel).await? {
             Some(run) if (run.output.blob().hash, run.fuel) == (report.output, report.fuel) => {
                 Err(declined("the receipt is correct"))
             }
@@ -65,7 +67,14 @@ impl Verifier {
     }
 
     /// Fetches and runs a job. Returns `None` if it uses clearly more than `fuel_max` or [`PROOF_FUEL_MAX`].
-    pub(crate) async fn run(&self, job: Job, ticket: &Ticket, fuel_max: u64) -> Result<Option<Finished>, Failure> {
+    pub(crate) async fn run(
+        &self,
+        sender: NodeId,
+        job: Job,
+        ticket: &Ticket,
+        fuel_max: u64,
+    ) -> Result<Option<Finished>, Failure> {
+        check_owner(ticket, sender)?;
         self.executor.check_limits(&job)?;
         let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         if bytes > INPUT_BYTES_MAX {
@@ -81,5 +90,30 @@ impl Verifier {
         };
         let too_slow = |_| Failure::failed(format!("the check took more than {} s", CHECK_TIMEOUT.as_secs()));
         tokio::time::timeout(CHECK_TIMEOUT, run).await.map_err(too_slow)?
+    }
+}
+
+/// Checks that the node that asks for a run owns its inputs. The result would otherwise reveal another node's data.
+fn check_owner(ticket: &Ticket, sender: NodeId) -> Result<(), Failure> {
+    if ticket.owner == sender {
+        return Ok(());
+    }
+    Err(Failure::declined(format!("the ticket is from node {}, but node {sender} must send its own", ticket.owner)))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::codec::{decode, encode};
+    use mesh30k_ledger::keys::Signature;
+    use mesh30k_ledger::types::{Hash, TimeMs};
+
+    use super::*;
+
+    #[test]
+    fn only_the_owner_of_a_ticket_may_ask_for_a_check() {
+        let fields = (NodeId(1), NodeId(2), vec![Hash::ZERO], TimeMs(0), Signature([0; 64]));
+        let ticket: Ticket = decode(&encode(&fields), 1_024).unwrap();
+        assert!(check_owner(&ticket, NodeId(1)).is_ok());
+        assert!(check_owner(&ticket, NodeId(3)).is_err());
     }
 }

@@ -224,13 +224,17 @@ impl Blobs {
     /// Like [`Self::fetch`], but also fetches the files of a directory. The first lease is that of the listing.
     ///
     /// # Errors
-    /// Also fails if `root` is not a directory.
+    /// Also fails if `root` is not a directory, or if the ticket names it only as a file.
     pub async fn fetch_tree(
         &self,
         ticket: &Ticket,
         root: BlobRef,
         holders: &[NodeId],
     ) -> Result<(Tree, Vec<Lease>), BlobError> {
+        // No holder checks the ticket for the files that are already on this node.
+        if !ticket.covers_files_of(&root.hash) {
+            return Err(BlobError::BadTicket(root.hash));
+        }
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(TreeError::Malformed.into());
         }

@@ -72,6 +72,17 @@ async fn one_owner_cannot_use_what_a_host_holds_for_another() {
 }
 
 #[tokio::test]
+async fn ticket_for_a_file_does_not_open_it_as_a_directory() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
+    let bait = owner.put_tree(&[b"secret".to_vec()]);
+    host.fetch(&owner, BlobRef::of(b"secret")).await.unwrap();
+    let ticket = owner.blobs.ticket(host.id, &[bait], &[], TIMEOUT);
+    assert_eq!(host.blobs.fetch_tree(&ticket, bait, &[]).await.err(), Some(BlobError::BadTicket(bait.hash)));
+}
+
+#[tokio::test]
 async fn pin_decides_which_nodes_obtain_a_blob() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;

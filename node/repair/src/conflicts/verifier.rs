@@ -122,7 +122,7 @@ impl ConflictHandle {
             }
             cooldowns.insert(reporter, begun_us + RUNNING_US);
         }
-        let output = self.tasks.re_execute(work).await;
+        let output = self.tasks.re_execute(reporter, work).await;
         let ended_us = monotonic_us();
         cooldowns().insert(reporter, ended_us + (ended_us - begun_us) * COOLDOWN_FACTOR);
         Ok(output.map_or(Finding::Nothing, Finding::Ran))

@@ -78,7 +78,7 @@ impl Proof<'_> {
         let job = self.job.clone();
         let ticket = self.ticket(node);
         let attestation = if node == services.me() {
-            self.context.verifier.attest(&receipt, job, &ticket).await.map_err(CallError::from)
+            self.context.verifier.attest(node, &receipt, job, &ticket).await.map_err(CallError::from)
         } else {
             let call = TaskCall::Attest { receipt: Box::new(receipt), job: Box::new(job), ticket: Box::new(ticket) };
             match self.context.call(node, &call, CHECK_TIMEOUT).await {
