@@ -68,6 +68,16 @@ impl Results {
             Err(error) => read(RESULTS_COPY_FILE)?.ok_or(error),
         }
     }
+
+    /// Adds the results that were stored when the run ended. They take precedence, because a run that has lost its
+    /// summary is replayed, and the replay may lack blobs.
+    fn with_stored(mut self, dir: &Path) -> Self {
+        match Self::load(dir) {
+            Ok(stored) => self.steps.extend(stored.steps),
+            Err(error) => tracing::warn!(%error, "cannot read the stored results of a run; using those of its replay"),
+        }
+        self
+    }
 }
 
 impl View {
@@ -134,7 +144,10 @@ impl View {
     /// Blocks.
     pub(super) fn results(&self, dir: &Path) -> Result<Results, FileError> {
         match &self.live {
-            Some(live) => Ok(Results { last_step: live.last_step.clone(), steps: live.observer.results() }),
+            Some(live) => {
+                let results = Results { last_step: live.last_step.clone(), steps: live.observer.results() };
+                Ok(results.with_stored(dir))
+            }
             None => Results::load(dir),
         }
     }
@@ -142,8 +155,15 @@ impl View {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
     use mesh30k_ledger::types::Uftns;
+    use mesh30k_plans_core::interpreter::Interpreter;
+    use mesh30k_plans_core::program::Program;
     use mesh30k_plans_core::record::Event;
+    use mesh30k_plans_core::value::{Contents, Value, ValueError};
+    use mesh30k_types::blob::BlobRef;
 
     use super::*;
 
@@ -157,6 +177,29 @@ mod tests {
             View::load(dir.path()).unwrap().order()
         };
         assert!(order(1, TimeMs(9_000)) < order(2, TimeMs(5)));
+    }
+
+    struct EmptyFiles;
+
+    impl Contents for EmptyFiles {
+        fn read(&self, _: BlobRef) -> Result<Vec<u8>, ValueError> {
+            Ok(Vec::new())
+        }
+    }
+
+    #[test]
+    fn incomplete_replay_keeps_the_stored_results() {
+        let dir = tempfile::tempdir().unwrap();
+        let steps = Fields::from([("report".to_owned(), Value::Bool(true))]);
+        Results { last_step: "report".to_owned(), steps: steps.clone() }.save(dir.path()).unwrap();
+
+        let program =
+            Program { name: None, budget: Uftns::ZERO, inputs: BTreeSet::new(), replaces: None, steps: Vec::new() };
+        let observer = Interpreter::new(Arc::new(program), Arc::new(EmptyFiles)).observer();
+        let mut view = View::new(Hash::ZERO, (Hash::ZERO, "plan"), &RunRecord::default(), TimeMs(0));
+        view.live = Some(Live { observer, last_step: "report".to_owned(), unconfirmed: BTreeMap::new() });
+        view.save(dir.path()).unwrap();
+        assert_eq!(Results::load(dir.path()).unwrap().steps, steps);
     }
 
     #[test]
