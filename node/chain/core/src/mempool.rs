@@ -50,6 +50,27 @@ struct Payer {
     fees: Uftns,
 }
 
+impl Payer {
+    fn add(&mut self, waiting: &Waiting) {
+        self.waiting = self.waiting.saturating_add(1);
+        self.urgent = self.urgent.saturating_add(usize::from(waiting.urgency > Urgency::None));
+        self.bytes = self.bytes.saturating_add(waiting.bytes);
+        self.fees = Uftns(self.fees.0.saturating_add(waiting.fee.0));
+    }
+
+    /// Subtracts a transaction from its payer's totals, and forgets a payer that has no others.
+    fn release(payers: &mut BTreeMap<AccountId, Self>, gone: &Waiting) {
+        let Some(paid) = payers.get_mut(&gone.payer) else { return };
+        paid.waiting = paid.waiting.saturating_sub(1);
+        paid.urgent = paid.urgent.saturating_sub(usize::from(gone.urgency > Urgency::None));
+        paid.bytes = paid.bytes.saturating_sub(gone.bytes);
+        paid.fees = Uftns(paid.fees.0.saturating_sub(gone.fee.0));
+        if paid.waiting == 0 {
+            payers.remove(&gone.payer);
+        }
+    }
+}
+
 /// The pool of pending transactions. Insertion, selection and removal take logarithmic time per transaction.
 #[derive(Debug, Default)]
 pub struct Mempool {
@@ -60,6 +81,8 @@ pub struct Mempool {
     /// Eviction index. Accounts are sorted by the priority of their last transaction, lowest first.
     by_priority: BTreeSet<(Priority, AccountId)>,
     payers: BTreeMap<AccountId, Payer>,
+    /// Like `payers`, but only for the transactions that had their account's next nonce on arrival.
+    next_nonce_payers: BTreeMap<AccountId, Payer>,
     /// Number of pending transactions per urgency.
     urgencies: BTreeMap<Urgency, usize>,
     ids: BTreeSet<TxId>,
@@ -109,12 +132,12 @@ impl Mempool {
         self.expiries.insert((signed.tx.valid_until, account, nonce));
         let alike = self.urgencies.entry(urgency).or_default();
         *alike = alike.saturating_add(1);
-        let paid = self.payers.entry(payer).or_default();
-        paid.urgent = paid.urgent.saturating_add(usize::from(urgency > Urgency::None));
-        paid.waiting = paid.waiting.saturating_add(1);
-        paid.bytes = paid.bytes.saturating_add(bytes);
-        paid.fees = Uftns(paid.fees.0.saturating_add(fee.0));
-        let waiting = Waiting { id, signed, since: now, payer, fee, bytes, urgency, bid_uftns };
+        let was_next = nonce == next_nonce;
+        let waiting = Waiting { id, signed, since: now, payer, fee, bytes, urgency, bid_uftns, was_next };
+        self.payers.entry(payer).or_default().add(&waiting);
+        if was_next {
+            self.next_nonce_payers.entry(payer).or_default().add(&waiting);
+        }
         self.change(&account, |own| {
             let passed = own.advance(next_nonce);
             own.insert(nonce, waiting);
@@ -138,7 +161,10 @@ impl Mempool {
         if valid_ms > VALIDITY_MAX_MS {
             return Err(MempoolError::ValidTooLong { hours: valid_ms.div_ceil(3_600_000) });
         }
-        let Payer { waiting, bytes: kept, fees, .. } = self.payers.get(&payer).copied().unwrap_or_default();
+        // Followers accuse a leader that leaves out an account's next transaction. Transactions that cannot be included
+        // yet must therefore not use up its share or its funds. A payer holds at most twice its limits this way.
+        let payers = if signed.tx.nonce == next { &self.next_nonce_payers } else { &self.payers };
+        let Payer { waiting, bytes: kept, fees, .. } = payers.get(&payer).copied().unwrap_or_default();
         let is_urgent = urgency > Urgency::None;
         let places = POOL_TRANSACTIONS_MAX.saturating_sub(self.ids.len()).div_ceil(PAYER_SHARE_DIVISOR);
         let room = POOL_BYTES_MAX.saturating_sub(self.bytes).div_ceil(PAYER_SHARE_DIVISOR);
@@ -383,18 +409,14 @@ impl Mempool {
             }
             self.accounts.remove(account);
         }
-        for Waiting { id, signed, payer, fee, bytes, urgency, .. } in gone {
-            self.urgencies.entry(urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
-            self.ids.remove(&id);
-            self.bytes = self.bytes.saturating_sub(bytes);
-            self.expiries.remove(&(signed.tx.valid_until, *account, signed.tx.nonce));
-            let Some(paid) = self.payers.get_mut(&payer) else { continue };
-            paid.waiting = paid.waiting.saturating_sub(1);
-            paid.urgent = paid.urgent.saturating_sub(usize::from(urgency > Urgency::None));
-            paid.bytes = paid.bytes.saturating_sub(bytes);
-            paid.fees = Uftns(paid.fees.0.saturating_sub(fee.0));
-            if paid.waiting == 0 {
-                self.payers.remove(&payer);
+        for waiting in &gone {
+            self.urgencies.entry(waiting.urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
+            self.ids.remove(&waiting.id);
+            self.bytes = self.bytes.saturating_sub(waiting.bytes);
+            self.expiries.remove(&(waiting.signed.tx.valid_until, *account, waiting.signed.tx.nonce));
+            Payer::release(&mut self.payers, waiting);
+            if waiting.was_next {
+                Payer::release(&mut self.next_nonce_payers, waiting);
             }
         }
     }

@@ -22,6 +22,8 @@ pub(super) struct Waiting {
     pub(super) urgency: Urgency,
     /// The highest affordable fee per unit of weight, in uFTNS.
     pub(super) bid_uftns: u64,
+    /// Whether it had its account's next nonce at the time of insertion.
+    pub(super) was_next: bool,
 }
 
 /// Eviction priority of a transaction. A full pool evicts the lowest first.

@@ -74,6 +74,25 @@ fn transaction_behind_a_nonce_gap_is_not_overdue_until_the_gap_closes() {
 }
 
 #[test]
+fn nonce_gaps_cannot_keep_out_the_next_nonce() {
+    // The gapped transactions use up the payer's funds, its share of the bytes, or its share of the places.
+    for (balance, bytes) in [(Uftns(44), 200), (Uftns::ftns(1), MAX_TRANSACTION_BYTES), (Uftns::ftns(1), 200)] {
+        let mut pool = Mempool::default();
+        let payer = AccountId([9; 20]);
+        let mut sponsored = |owner: u64, nonce: u64| {
+            let signed = payment(owner, nonce, 150);
+            let assessment = Assessment { payer, balance, bytes, ..assessment(&signed) };
+            pool.insert(TimeMs(0), signed.id(), signed, &assessment)
+        };
+        let gapped = (0..3_000).take_while(|owner| sponsored(*owner, 1).is_ok()).count();
+        let next = (0..3_000).take_while(|owner| sponsored(*owner, 0).is_ok()).count();
+        assert!(gapped < 3_000 && (1..=gapped).contains(&next), "{gapped} gapped, {next} next");
+        pool.expire(TimeMs(10));
+        assert!(pool.payers.is_empty() && pool.next_nonce_payers.is_empty());
+    }
+}
+
+#[test]
 fn nonce_reuse_is_rejected_but_resubmission_is_idempotent() {
     let mut pool = Mempool::default();
     let first = transaction(1, 0, 9);
