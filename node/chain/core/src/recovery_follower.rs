@@ -8,7 +8,7 @@ use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::authority::{Authority, AuthorityError};
 use mesh30k_ledger::block::Block;
-use mesh30k_ledger::finality::Certificate;
+use mesh30k_ledger::finality::{Certificate, ValidatorSet};
 use mesh30k_ledger::query;
 use mesh30k_ledger::restart::changes_of;
 use mesh30k_ledger::state::{StateError, StateRead};
@@ -132,7 +132,8 @@ impl ValidatorSetProof {
 /// Holds a verified restart command until the node reaches the last block of the old round.
 #[derive(Debug, Default)]
 pub struct RecoveryFollower {
-    next: Option<ValidatorSetChange>,
+    /// The change, and the validator set that it replaces.
+    next: Option<(ValidatorSetChange, ValidatorSet)>,
 }
 
 impl RecoveryFollower {
@@ -151,6 +152,7 @@ impl RecoveryFollower {
         tip: &FinalTip,
         place: (Epoch, Round),
     ) -> Result<bool, ValidatorSetProofError> {
+        let voters = authority.validators().clone();
         shown.verify(authority)?;
         let next = shown.in_use().iter().find(|handover| handover.leads_to() > place);
         let Some(next) = next.filter(|next| next.restart_terms().is_some()) else { return Ok(false) };
@@ -162,24 +164,29 @@ impl RecoveryFollower {
                 own: tip.height,
             });
         }
-        self.next = Some(next.clone());
+        self.next = Some((next.clone(), voters));
         Ok(true)
     }
 
     /// Returns whether `block` is the next block and is retained by the restart command. A retained block needs no
-    /// quorum of votes.
+    /// quorum of votes, but its certificate must be valid otherwise, because the node stores it and serves it in proofs.
     #[must_use]
     pub fn keeps(&self, tip: &FinalTip, block: &Block, certificate: &Certificate) -> bool {
-        let Some(terms) = self.next.as_ref().and_then(ValidatorSetChange::restart_terms) else { return false };
+        let Some((change, voters)) = &self.next else { return false };
+        let Some(terms) = change.restart_terms() else { return false };
+        let header = &block.header;
         let result = BlockResult::of(certificate);
-        let named = (result.height, result.block) == (block.header.height, block.id());
-        named && block.header.height == tip.height.next() && terms.retained.contains(&result)
+        (result.height, result.block) == (header.height, block.id())
+            && (certificate.epoch, certificate.round, certificate.parent) == (header.epoch, header.round, header.parent)
+            && header.height == tip.height.next()
+            && terms.retained.contains(&result)
+            && certificate.check_signatures(voters, &terms.context).is_ok()
     }
 
     /// Removes and returns the pending change if `tip` is the last block before it.
     pub fn due(&mut self, tip: &FinalTip) -> Option<ValidatorSetChange> {
         let here = BlockResult { height: tip.height, block: tip.block, commitment: tip.commitment };
-        self.next.take_if(|next| next.last() == here)
+        self.next.take_if(|(change, _)| change.last() == here).map(|(change, _)| change)
     }
 }
 

@@ -172,6 +172,21 @@ fn follower_accepts_retained_blocks_then_switches_set() {
 }
 
 #[test]
+fn retained_block_needs_valid_votes_of_the_old_validators() {
+    let mut follower = RecoveryFollower::default();
+    let seven = tip(&block(7, (0, 0)));
+    let retained = block(8, (0, 0));
+    assert_eq!(show(&mut follower, &shown(&[101, 102]), &seven), Ok(true));
+    let votes = certificate(&retained, &[4]);
+    assert!(follower.keeps(&seven, &retained, &votes));
+    let unsigned = Certificate { signatures: Vec::new(), ..votes.clone() };
+    let forged = Certificate { signatures: certificate(&block(7, (0, 0)), &[4]).signatures, ..votes };
+    for invalid in [unsigned, forged, certificate(&retained, &[5])] {
+        assert!(!follower.keeps(&seven, &retained, &invalid), "{invalid:?}");
+    }
+}
+
+#[test]
 fn unproven_changes_are_not_followed() {
     let mut follower = RecoveryFollower::default();
     let seven = tip(&block(7, (0, 0)));
