@@ -56,6 +56,8 @@ impl Groups {
 }
 
 /// Stores the answers from child nodes, per event and subtree.
+///
+/// Callers add answers only for events in progress. Otherwise a node could evict all others by inventing events.
 #[derive(Debug, Default)]
 pub(super) struct AnswerStore {
     reported: LinkedHashMap<(EventId, Scope), BTreeMap<Scope, Groups>>,

@@ -157,6 +157,7 @@ impl Coordinator {
             context.shared.count("foreign_agent");
         }
         if let UpMessage::Aggregate(counts) | UpMessage::Progress(counts) = &message
+            && own.machine.is_in_progress(counts.event)
             && !self.answers.note(Scope::Sector(sector), counts, answers)
         {
             context.shared.count("answers");

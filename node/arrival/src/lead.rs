@@ -259,7 +259,11 @@ impl Lead {
                 context.topology.cluster_of(slot) == Some(cluster) && !context.quarantined.contains(&slot)
             };
             let valid = self.digests.filter_valid(context, from, &releases, said);
-            self.answers.add(said.event, scope, &valid, is_member);
+            if led.machine().is_in_progress(said.event) {
+                self.answers.add(said.event, scope, &valid, is_member);
+            } else {
+                context.shared.count("unknown_event");
+            }
         }
         let actions = led.machine_mut().on_reply(arrived.mesh, reply);
         self.act(context, cluster, actions);

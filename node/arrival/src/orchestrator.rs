@@ -296,7 +296,7 @@ impl Orchestrator {
         if counts.drop_foreign_outcomes(|agent| context.topology.cluster_of(agent)) {
             context.shared.count("foreign_agent");
         }
-        if !self.answers.note(Scope::Global, counts, answers) {
+        if self.mesh.is_in_progress(counts.event) && !self.answers.note(Scope::Global, counts, answers) {
             context.shared.count("answers");
         }
         Ok(())

@@ -297,6 +297,17 @@ async fn reply_cannot_use_a_release_twice() {
 }
 
 #[tokio::test]
+async fn answers_to_an_invented_event_are_not_stored() {
+    let trio = Trio::start();
+    assert_eq!(judged(&trio, 2, &[], "unknown_event").await, 0);
+    let now = wall_us();
+    let reply = HostReply { cluster: cluster_of(23), host: NodeId(2), answers: Vec::new() };
+    let said = vec![EventAnswers { event: EventId::new(TimeUs(now), &[3; 32]), groups: Vec::new() }];
+    let frame = sealed(context(), 2, 2, now, &Message::Reply { reply, said });
+    assert_eq!(judged(&trio, 2, &[frame], "unknown_event").await, 1);
+}
+
+#[tokio::test]
 async fn oversized_batches_are_refused() {
     let trio = Trio::start();
     let now = wall_us();

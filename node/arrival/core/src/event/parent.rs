@@ -357,6 +357,12 @@ impl ParentMachine {
         self.counters
     }
 
+    /// Returns whether `event` is in progress here.
+    #[must_use]
+    pub fn is_in_progress(&self, event: EventId) -> bool {
+        self.runs.contains_key(&event)
+    }
+
     /// Returns the number of events in progress.
     #[must_use]
     pub fn active(&self) -> usize {

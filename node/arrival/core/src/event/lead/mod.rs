@@ -349,6 +349,12 @@ impl LeadMachine {
         self.members.get(&agent)?.clock.estimate(now)
     }
 
+    /// Returns whether `event` is in progress at this cluster lead.
+    #[must_use]
+    pub fn is_in_progress(&self, event: EventId) -> bool {
+        self.runs.contains_key(&event)
+    }
+
     /// Returns the fault counters.
     #[must_use]
     pub fn counters(&self) -> LeadCounters {
