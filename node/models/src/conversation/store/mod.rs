@@ -27,7 +27,7 @@ const SHARED_CONVERSATIONS_MAX: usize = CONVERSATIONS_MAX / 4 * 3;
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
-/// Maximum number of transcripts that are read at once. One counts against its caller only once it is a response.
+/// Maximum number of transcripts, lists and rows read at once. One counts against its caller only once it is a response.
 const READS_MAX: usize = 4;
 static READS: Semaphore = Semaphore::const_new(READS_MAX);
 const EXTENSION: &str = "journal";
@@ -89,12 +89,12 @@ impl ConversationStore {
     /// # Errors
     /// Fails if the directory cannot be read.
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
-        self.with_slots(move |slots| {
-            let states = slots.readable.values().map(|slot| slot.state());
-            let readable = states.map(|state| (state.token, state.row()));
-            let unreadable = slots.unreadable.iter().map(|(id, it)| (it.token(), it.row(*id)));
-            let visible = readable.chain(unreadable).filter(|(creator, _)| token.is_none() || *creator == token);
-            let mut rows: Vec<_> = visible.map(|(_, row)| row).collect();
+        self.copy_from_slots(move |slots| {
+            let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;
+            let readable = slots.readable.values().map(|slot| slot.state()).filter(|state| is_visible(state.token));
+            let unreadable = slots.unreadable.iter().filter(|(_, it)| is_visible(it.token()));
+            let mut rows: Vec<_> = readable.map(|state| state.row()).collect();
+            rows.extend(unreadable.map(|(id, it)| it.row(*id)));
             rows.sort_by_key(|row| std::cmp::Reverse(row.updated));
             Ok(rows)
         })
@@ -106,7 +106,7 @@ impl ConversationStore {
     /// # Errors
     /// Fails if the caller has no such conversation.
     pub async fn row(&self, token: Option<TokenId>, name: AgentName) -> Result<ConversationRow, ConversationError> {
-        self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
+        self.copy_from_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
     }
 
     /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred times its size.
@@ -165,6 +165,16 @@ impl ConversationStore {
         let turn = Arc::clone(&slot.turn).lock_owned().await;
         drop(place);
         Ok(Locked { slot, _turn: Arc::new(turn) })
+    }
+
+    /// Like [`Self::with_slots`], for a large result. It holds a permit of [`READS`] until the caller has the result.
+    async fn copy_from_slots<T: Send + 'static>(
+        &self,
+        copy: impl FnOnce(&mut Slots) -> Result<T, ConversationError> + Send + 'static,
+    ) -> Result<T, ConversationError> {
+        let permit = READS.acquire().await.map_err(io::Error::other)?;
+        let (copied, _permit) = self.with_slots(move |slots| Ok((copy(slots)?, permit))).await?;
+        Ok(copied)
     }
 
     async fn with_slots<T: Send + 'static>(

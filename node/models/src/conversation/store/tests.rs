@@ -124,3 +124,16 @@ async fn transcripts_of_a_token_share_a_quota() {
     store.delete(ana, "a".parse().unwrap()).await.unwrap();
     second.accept(instruct(20_000)).await.unwrap();
 }
+
+#[tokio::test]
+async fn lists_and_rows_wait_for_a_read_permit() {
+    let folder = tempfile::tempdir().unwrap();
+    let store = ConversationStore::new(folder.path().into());
+    let name = start(&store, None, "a").await.unwrap().state().name;
+    let permits = READS.acquire_many(READS_MAX as u32).await.unwrap();
+    let patience = std::time::Duration::from_millis(50);
+    assert!(tokio::time::timeout(patience, store.list(None)).await.is_err());
+    assert!(tokio::time::timeout(patience, store.row(None, name)).await.is_err());
+    drop(permits);
+    assert_eq!(store.list(None).await.unwrap(), [store.row(None, name).await.unwrap()]);
+}
