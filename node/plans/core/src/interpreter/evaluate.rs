@@ -20,6 +20,8 @@ const VALUE_BYTES: usize = 64;
 const RECORD_BYTES: usize = 1 << 10;
 /// What the bookkeeping for one step of a block, or for one of its needs, counts as, besides the name.
 const STEP_BYTES: usize = 128;
+/// What a step or an item that has started counts as. Its future has about this size while it waits.
+pub(super) const STARTED_STEP_BYTES: usize = 3 << 10;
 /// Number of copies of its id that a waiting attempt holds, in its scopes and its request.
 const ID_COPIES: usize = 8;
 
@@ -51,6 +53,11 @@ impl Evaluator {
     /// Counts the id of an attempt, which grows with the names of all enclosing steps.
     pub(super) fn charge_id(&self, id: &str) -> Result<(), ValueError> {
         self.charge(ID_COPIES * id.len())
+    }
+
+    /// Counts the futures of `count` steps or items. Call it before they are created.
+    pub(super) fn charge_started(&self, count: usize) -> Result<(), ValueError> {
+        self.charge(STARTED_STEP_BYTES * count)
     }
 
     /// Counts the memory that one instance of a block takes, with its result. Call it before the block starts.

@@ -37,6 +37,7 @@ impl Shared {
             let mut errors = BTreeMap::new();
             let mut running = FuturesUnordered::new();
             loop {
+                self.reserve(ready.len()).await;
                 running.extend(ready.drain(..).map(|index| {
                     let step = &steps[index];
                     let separator = if scope.id.is_empty() { "" } else { "/" };
@@ -76,6 +77,7 @@ impl Shared {
         match items {
             Ok(Value::List(items)) => {
                 self.visit(items.len()).await;
+                self.reserve(items.len()).await;
                 self.count(step, |progress| progress.total += items.len() as u32);
                 let runs = (0..items.len()).map(|index| {
                     let scope = item(Value::Number(index as f64), items[index].clone(), &format!("[{index}]"));
@@ -263,6 +265,13 @@ impl Shared {
             let advice = "use fewer items or rounds, or split the plan";
             let detail = format!("the run has reached its steps more than {VISITS_MAX} times; {advice}");
             self.halt(Failure::invalid(detail)).await
+        }
+    }
+
+    /// Ends the run unless it has room to start `count` more steps or items.
+    async fn reserve(&self, count: usize) {
+        if let Err(exhausted) = self.evaluator.charge_started(count) {
+            self.halt(Failure::from(exhausted)).await
         }
     }
 

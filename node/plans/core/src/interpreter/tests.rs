@@ -6,6 +6,7 @@ use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::FailureCode;
 use proptest::prelude::*;
 
+use super::evaluate::STARTED_STEP_BYTES;
 use super::*;
 use crate::catalog::Catalog;
 use crate::compile;
@@ -168,13 +169,27 @@ fn waiting_blocks_small_records_and_long_ids_count_as_processed_data() {
     let records = format!("x = {}index{};", "{a: ".repeat(20), "}".repeat(20));
     let parsed_records = format!(r#"x = json("{}${{index}}{}");"#, r#"{\"a\":"#.repeat(20), "}".repeat(20));
     let long_ids = format!(r#"{} = agent.ask(agent="a", input="x", each=range(15));"#, "n".repeat(127));
-    // One hundred instances of each body take over 1.5 MB.
-    for body in [waiting_steps, records, parsed_records, long_ids] {
+    // One hundred instances of each body take over 1.5 MB, besides the steps and items that each instance starts.
+    for (body, started) in [(waiting_steps, 2), (records, 2), (parsed_records, 2), (long_ids, 17)] {
         let program = compile(&format!("r = do(each=range(100)) {{ {body} }}"), &Catalog::offline()).unwrap();
-        let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 1_500_000);
+        let bytes_max = 1_500_000 + 100 * started * STARTED_STEP_BYTES as u64;
+        let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), bytes_max);
         assert_eq!(interpreter.advance(), []);
         let end = interpreter.end();
         assert!(matches!(&end, Some(Err(failure)) if failure.detail.contains("processed more than")), "{end:?}");
+    }
+}
+
+#[test]
+fn started_steps_and_items_count_as_processed_data() {
+    let steps: String = (0..20).map(|step| format!(r#"s{step} = agent.ask(agent="a", input="x");"#)).collect();
+    let items = r#"s = agent.ask(agent="a", input="x", each=range(20));"#.to_owned();
+    // The futures of 2,000 waiting calls take 6 MB.
+    for body in [steps, items] {
+        let program = compile(&format!("r = do(each=range(100)) {{ {body} }}"), &Catalog::offline()).unwrap();
+        let mut interpreter = Interpreter::with_limit(Arc::new(program), Arc::new(NoFiles), 5_000_000);
+        assert!(interpreter.advance().is_empty());
+        assert!(interpreter.end().unwrap().unwrap_err().to_string().contains("processed more than"));
     }
 }
 
