@@ -8,6 +8,7 @@ pub(crate) mod files;
 pub(crate) mod model;
 pub(crate) mod native;
 mod output;
+mod storage;
 pub(crate) mod task;
 
 use mesh30k_ledger::types::Hash;
@@ -20,6 +21,7 @@ use serde_json::{Value as Json, json};
 
 pub(crate) use self::describe::{describe, redact, shortened};
 pub(crate) use self::output::Output;
+pub(crate) use self::storage::StorageBudget;
 
 /// The implementation that an action has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,6 +9,7 @@ use mesh30k_plans_core::value::{INLINE_BYTES_MAX, Value};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::failure::Failure;
 
+use super::StorageBudget;
 use crate::services::Services;
 
 /// The result of a call. All methods block.
@@ -19,15 +20,28 @@ pub(crate) struct Output {
     pub(crate) leases: Vec<Lease>,
     pub(crate) cost: Uftns,
     pub(crate) carbon_ug: u64,
+    /// Counts every blob in `leases`. Once it is spent, nothing more is stored.
+    pub(crate) budget: StorageBudget,
 }
 
 impl Default for Output {
     fn default() -> Self {
-        Self { value: Value::Null, leases: Vec::new(), cost: Uftns::ZERO, carbon_ug: 0 }
+        Self {
+            value: Value::Null,
+            leases: Vec::new(),
+            cost: Uftns::ZERO,
+            carbon_ug: 0,
+            budget: StorageBudget::default(),
+        }
     }
 }
 
 impl Output {
+    /// Returns an empty result whose blobs count against `budget`.
+    pub(super) fn within(budget: &StorageBudget) -> Self {
+        Self { budget: budget.clone(), ..Self::default() }
+    }
+
     /// Returns `size` bytes as a text if they are short, and otherwise stores them as a file.
     pub(super) fn text_or_file(&mut self, services: &Services, bytes: impl Read, size: u64) -> Result<Value, Failure> {
         if size > INLINE_BYTES_MAX as u64 {
@@ -49,10 +63,12 @@ impl Output {
     }
 
     pub(super) fn import(&mut self, services: &Services, temp: &TempFile) -> Result<BlobRef, Failure> {
+        self.budget.check()?;
         Ok(self.keep(services.blobs.import(services.mesh.me(), temp.path()).map_err(unstored)?))
     }
 
     pub(super) fn bytes(&mut self, services: &Services, bytes: &[u8]) -> Result<BlobRef, Failure> {
+        self.budget.check()?;
         Ok(self.keep(services.blobs.put(services.mesh.me(), bytes).map_err(unstored)?))
     }
 
@@ -75,6 +91,7 @@ impl Output {
 
     fn keep(&mut self, lease: Lease) -> BlobRef {
         let blob = lease.blob();
+        self.budget.count([blob]);
         self.leases.push(lease);
         blob
     }

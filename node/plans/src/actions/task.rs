@@ -19,7 +19,7 @@ use mesh30k_types::job::{Limits, Mount};
 use mesh30k_types::output::{Exit, OutputIndex};
 use serde_json::json;
 
-use super::{Arguments as _, Kind, Output, digest, is_at_most_once, native};
+use super::{Arguments as _, Kind, Output, StorageBudget, digest, is_at_most_once, native};
 use crate::services::Services;
 
 /// The arguments that may differ between the parts of one task.
@@ -43,12 +43,17 @@ pub(crate) fn agent_timeout_ms(call: &Call) -> Option<u64> {
 
 /// Returns the task for calls with the same [`batch_key`], and the leases of its inputs. It has no spending limit yet.
 /// Blocks.
-pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(TaskSpec, Vec<Lease>), Failure> {
+pub(crate) fn spec(
+    services: &Services,
+    id: Hash,
+    calls: &[Call],
+    budget: &StorageBudget,
+) -> Result<(TaskSpec, Vec<Lease>), Failure> {
     let Some(first @ Call { action, arguments, .. }) = calls.first() else {
         return Err(Failure::invalid("a task needs a call"));
     };
     check_read_bytes(calls)?;
-    let mut stored = Output::default();
+    let mut stored = Output::within(budget);
     let program = match (Kind::of(action), &action.tool) {
         (Some(Kind::Wasm), _) => Program::Wasm(wasm_program(services, arguments, &mut stored)?),
         (Some(Kind::Native), _) => Program::Native(native::program(arguments, variables(services, arguments)?)),
@@ -63,11 +68,16 @@ pub(crate) fn spec(services: &Services, id: Hash, calls: &[Call]) -> Result<(Tas
 }
 
 /// Returns a call's result from the output archive of its part. The task's bill has the cost. Blocks.
-pub(crate) fn output(services: &Services, call: &Call, archive: &Lease) -> Result<Output, Failure> {
+pub(crate) fn output(
+    services: &Services,
+    call: &Call,
+    archive: &Lease,
+    budget: &StorageBudget,
+) -> Result<Output, Failure> {
     let unreadable = |error: io::Error| Failure::internal(format!("cannot read the output: {error}"));
     let mut reader = BufReader::new(File::open(archive.path()).map_err(unreadable)?);
     let index = OutputIndex::read(&mut reader).map_err(unreadable)?;
-    let mut output = Output::default();
+    let mut output = Output::within(budget);
     // A host of an unverified part writes the index, so its sizes may be wrong.
     let sizes = index.files.values().chain([&index.stdout_bytes, &index.stderr_bytes]);
     if sizes.fold(0_u64, |sum, size| sum.saturating_add(*size)) > archive.blob().size {

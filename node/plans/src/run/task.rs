@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use super::context::Context;
 use super::message::{Bill, Report, Verdict};
 use super::worker::{POLL, Worker};
-use crate::actions::{Output, is_at_most_once, native, task};
+use crate::actions::{Output, StorageBudget, is_at_most_once, native, task};
 use crate::services::{blocking, now};
 
 /// Looking for new results takes time for each part, so a large task waits this long per part between two looks.
@@ -97,7 +97,7 @@ impl Worker {
         let context = Arc::clone(&self.context);
         let services = &self.context.services;
         let (calls, verdicts, spec) = blocking(move || {
-            let spec = |calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls);
+            let spec = |calls: &[Call]| task::spec(&context.services, Hash::ZERO, calls, &StorageBudget::default());
             let mut verdicts = Vec::new();
             if let Ok(spec) = spec(&calls) {
                 return (calls, verdicts, Ok(spec));
@@ -269,7 +269,9 @@ fn verdict(
     archive: Result<Lease, TaskError>,
     is_trusted: bool,
 ) -> Verdict {
-    let output = archive.map_err(Failure::from).and_then(|it| task::output(&context.services, call, &it));
+    let output = archive
+        .map_err(Failure::from)
+        .and_then(|it| task::output(&context.services, call, &it, &StorageBudget::default()));
     let keep = |output: Output| {
         if is_trusted { context.keep(call, output) } else { context.sync(&output.leases).map(|()| output) }
     };

@@ -21,7 +21,6 @@ mod market;
 mod report;
 mod samples;
 mod sandbox;
-mod storage;
 #[cfg(test)]
 mod tests;
 mod writes;
@@ -43,9 +42,8 @@ use tokio_util::sync::CancellationToken;
 use self::market::Market;
 use self::report::Report;
 use self::sandbox::Sampler;
-use self::storage::StorageBudget;
 use self::writes::Writes;
-use crate::actions::{Kind, files};
+use crate::actions::{Kind, StorageBudget, files};
 use crate::prepared::Prepared;
 use crate::services::{Services, blocking};
 

@@ -13,7 +13,6 @@ use mesh30k_types::failure::Failure;
 
 use super::market::Part;
 use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose, parallel_max};
-use super::storage::PROPOSAL_STORED_BYTES_MAX;
 use super::{SAMPLING_MS, Simulator};
 use crate::actions::task;
 
@@ -62,12 +61,8 @@ impl Simulator<'_> {
         self.recall(index, calls, &mut entries);
         let results = chosen.iter().filter_map(|position| entries[*position].result.as_ref());
         results.for_each(|(output, _)| self.report.on_sample(index, output, &**self.services));
-        if self.storage.is_spent() {
-            let text = format!(
-                "was not fully simulated, because the samples of a token's plan have reached their limit of \
-                 {PROPOSAL_STORED_BYTES_MAX} bytes; for an estimate, ask the node's owner to simulate the plan"
-            );
-            self.report.warn(index, &text);
+        if let Err(Failure { detail, .. }) = self.storage.check() {
+            self.report.warn(index, &format!("was not fully simulated, because {detail}"));
         }
         self.extrapolate(index, calls, entries, fuel_min)
     }
@@ -88,7 +83,7 @@ impl Simulator<'_> {
             if self.storage.is_spent() {
                 break;
             }
-            match task::spec(self.services, Hash::ZERO, &batch) {
+            match task::spec(self.services, Hash::ZERO, &batch, &self.storage) {
                 Ok((TaskSpec { program: Program::Wasm(program), parts, .. }, leases)) => {
                     self.keep(leases);
                     for (position, job) in positions.into_iter().zip(parts.iter().map(|part| program.job(part))) {
@@ -96,6 +91,7 @@ impl Simulator<'_> {
                     }
                 }
                 Ok(_) => {}
+                Err(_) if self.storage.is_spent() => break,
                 Err(failure) => self.report.on_failure(index, &failure.to_string()),
             }
             if self.is_over() {
@@ -128,11 +124,12 @@ impl Simulator<'_> {
         if self.storage.is_spent() {
             return Value::Unknown;
         }
-        match task::output(self.services, call, archive) {
+        match task::output(self.services, call, archive, &self.storage) {
             Ok(output) => {
                 self.keep(output.leases);
                 output.value
             }
+            Err(_) if self.storage.is_spent() => Value::Unknown,
             Err(failure) => {
                 self.report.on_failure(index, &format!("in the sample {}, {failure}", call.id));
                 Value::Unknown
@@ -180,7 +177,7 @@ impl Simulator<'_> {
     async fn run_task(&self, calls: &[Call], timeout_ms: u64) -> Result<Option<Vec<Lease>>, Failure> {
         let mut id = Hash::ZERO;
         getrandom::fill(&mut id.0).map_err(|error| Failure::internal(format!("no random id: {error}")))?;
-        let (spec, _inputs) = task::spec(self.services, id, calls)?;
+        let (spec, _inputs) = task::spec(self.services, id, calls, &self.storage)?;
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
         let options =
