@@ -101,8 +101,12 @@ impl Topology {
     }
 
     /// Returns whether the node is eligible to lead the cluster: it belongs to the sector, votes in it, or hosts one of
-    /// the cluster's agents.
+    /// the cluster's agents. The cluster must be in the roster.
     pub(super) fn may_lead(&self, node: NodeId, cluster: ClusterId) -> bool {
+        // An invented cluster has no lease to check, and hosts and coordinators keep state for each cluster.
+        if !self.roster.clusters.contains_key(&cluster) {
+            return false;
+        }
         let record = self.roster.sectors.get(&cluster.sector);
         record.is_some_and(|record| record.nodes.contains(&node) || record.voters.contains(&node))
             || self.records_of(cluster).any(|agent| agent.node == node)

@@ -9,7 +9,7 @@ use mesh30k_arrival_core::event::{
 };
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, Scope, SectorId};
+use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope, SectorId};
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::health::Mode;
 use mesh30k_membership_core::lead::{Rank, Tenure};
@@ -275,6 +275,23 @@ async fn unauthorised_messages_are_dropped_and_counted() {
     let last = torn.len() - 1;
     torn[last] ^= 1;
     assert_eq!(judged(&trio, 2, &[Bytes::from(torn)], "signature").await, 1);
+}
+
+#[tokio::test]
+async fn nobody_leads_an_unknown_cluster() {
+    let trio = Trio::start();
+    let now = wall_us();
+    let cluster = ClusterId { sector: SectorId(0), index: 77 };
+    let tenure = Tenure { fencing: FencingToken::new(1, 1), rank: Rank::Lead };
+
+    let probe = Probe { cluster, seq: 1, work: false, agents: Vec::new() };
+    let to_host = Message::Bundle { items: vec![Bundled::Probe { tenure, probe }] };
+    assert_eq!(judged(&trio, 2, &[sealed(context(), 2, 2, now, &to_host)], "no_right").await, 1);
+
+    let summary = nobody_released(EventId::new(TimeUs(now), &[3; 32]), Scope::Cluster(cluster), TimeUs(now));
+    let message = UpMessage::Aggregate(Box::new(summary));
+    let to_coordinator = Message::Up { tenure: Some(tenure), message, answers: Vec::new() };
+    assert_eq!(judged(&trio, 2, &[sealed(context(), 2, 2, now + 1, &to_coordinator)], "no_right").await, 2);
 }
 
 #[tokio::test]
