@@ -29,6 +29,8 @@ const VOTES_TIMEOUT: Duration = Duration::from_millis(500);
 const BLOCKS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between warnings about a stalled chain.
 const STALL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// Time after which a sign log that the disk has failed is opened again, in ms.
+const SIGN_LOG_RETRY_MS: u64 = 15_000;
 /// Maximum time between loop iterations.
 const TICK: Duration = Duration::from_millis(250);
 
@@ -42,6 +44,8 @@ pub(crate) struct ValidatorDriver {
     pub(crate) ledger: LedgerHandle,
     pub(crate) peers: Peers,
     pub(crate) control: Control,
+    /// The monotonic time at which opening or writing the sign log failed with an I/O error.
+    pub(crate) sign_log_failed_at: Option<TimeMs>,
 }
 
 /// The reason an event loop ended.
@@ -51,6 +55,8 @@ pub(crate) enum Ended {
     Closed,
     /// The epoch's last block is final. Also used when the next block needs an unsupported protocol version.
     EpochOver,
+    /// The validator must start again in the same epoch, to reopen its sign log after an I/O error.
+    SignLogFailed,
 }
 
 fn now() -> TimeMs {
@@ -70,6 +76,9 @@ impl ValidatorDriver {
             self.drain_actions(&watchdog);
             if self.shared.core().has_ended() {
                 return Ended::EpochOver;
+            }
+            if self.should_reopen_sign_log() {
+                return Ended::SignLogFailed;
             }
             if let Some(error) = self.group.failure() {
                 super::stop_process(&error);
@@ -98,6 +107,16 @@ impl ValidatorDriver {
             let at = now();
             self.shared.core().push(|tracker| tracker.tick(at));
         }
+    }
+
+    /// A disk can fill up between two checks of its free space, and those checks do not see a quota.
+    fn should_reopen_sign_log(&mut self) -> bool {
+        let at = clock::monotonic();
+        if self.validator.has_write_failed() && self.sign_log_failed_at.is_none() {
+            self.sign_log_failed_at = Some(at);
+        }
+        let is_due = self.sign_log_failed_at.is_some_and(|failed_at| at.since_ms(failed_at) >= SIGN_LOG_RETRY_MS);
+        is_due && !self.ledger.disk().is_read_only()
     }
 
     fn on_notice(&self, peer: mesh30k_p2p::PeerId, body: &[u8]) {

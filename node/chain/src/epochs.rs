@@ -7,7 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_chain_core::{Core, FenceExit, Hooks, LedgerApp, RecoveryFollower, SharedCore, Validator};
-use mesh30k_consensus::finality::{ChainTracker, FinalTip, HaltReport, Observer, Proposer, TrackerConfig};
+use mesh30k_consensus::finality::sign_file::SignFileError;
+use mesh30k_consensus::finality::{
+    ChainTracker, FinalTip, HaltReport, Observer, Proposer, SignLogError, TrackerConfig,
+};
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Electorate, GroupSet, STEP_DOWN_MAX};
 use mesh30k_ledger::features::upgrades::Outdated;
@@ -143,7 +146,8 @@ impl Epochs {
                     };
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
-                    if !matches!(self.ledger.outdated(), Ok(None)) || !matches!(outcome, Outcome::Ended(_)) {
+                    let lingers = matches!(outcome, Outcome::Ended(Ended::Closed | Ended::EpochOver));
+                    if !matches!(self.ledger.outdated(), Ok(None)) || !lingers {
                         leave(seat.groups, seat.group).await;
                         self.ledger.set_validator(None);
                     }
@@ -166,7 +170,9 @@ impl Epochs {
             };
             role = match outcome {
                 Outcome::Ended(Ended::Closed) => return,
-                Outcome::Ended(Ended::EpochOver) | Outcome::Replaced => self.go_on(&groups).await,
+                Outcome::Ended(Ended::EpochOver | Ended::SignLogFailed) | Outcome::Replaced => {
+                    self.go_on(&groups).await
+                }
                 Outcome::Unfence(exit) => {
                     fencing::lift(&self.ledger, &self.dir, &mut self.key, &self.account_key, exit).await;
                     self.go_on(&groups).await
@@ -255,6 +261,8 @@ impl Epochs {
             tracker.stop_voting();
         }
         let silent = log.as_ref().err().map(ToString::to_string);
+        let is_io_error = matches!(log, Err(SignLogError::Io(_) | SignLogError::File(SignFileError::Io { .. })));
+        let sign_log_failed_at = is_io_error.then(clock::monotonic);
         if let Some(report) = halted {
             tracker.resume_halt(report);
         }
@@ -288,7 +296,8 @@ impl Epochs {
         let ledger = self.ledger.clone();
         let peers = self.peers.clone();
         let control = self.control.clone();
-        let driver = ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control };
+        let driver =
+            ValidatorDriver { me, validator, shared, woken, group, ledger, peers, control, sign_log_failed_at };
         Ok(EpochRole::Validator(Box::new(driver), Seat { votes, groups, group: id, round }))
     }
 

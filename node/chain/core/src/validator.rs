@@ -70,6 +70,7 @@ pub struct Validator<F: SignFile = DiskSignFile> {
     pub(crate) shared: Arc<SharedCore>,
     /// `None` if this validator only follows the chain and never signs.
     sign_log: Option<SignLog<F>>,
+    has_write_failed: bool,
     /// The last Raft term that this validator led. The flag is true if it may sign block headers in that term.
     led_term: Option<(u64, bool)>,
     block_gap_max_ms: u64,
@@ -84,7 +85,8 @@ impl<F: SignFile> Validator<F> {
         shared: Arc<SharedCore>,
         sign_log: Option<SignLog<F>>,
     ) -> Self {
-        Self { me, key, context, shared, sign_log, led_term: None, block_gap_max_ms: BLOCK_GAP_DEFAULT_MS }
+        let block_gap_max_ms = BLOCK_GAP_DEFAULT_MS;
+        Self { me, key, context, shared, sign_log, has_write_failed: false, led_term: None, block_gap_max_ms }
     }
 
     /// Sets the age of a public network's last block beyond which this validator steps down instead of proposing.
@@ -142,8 +144,15 @@ impl<F: SignFile> Validator<F> {
         Some(Effect::SendVote(Box::new(signed)))
     }
 
-    fn stop_signing(&self, error: &SignLogError) -> Effect {
+    /// Returns whether a write to the sign log has failed. Only a new validator with a reopened log can then sign.
+    #[must_use]
+    pub const fn has_write_failed(&self) -> bool {
+        self.has_write_failed
+    }
+
+    fn stop_signing(&mut self, error: &SignLogError) -> Effect {
         tracing::error!(%error, "validator stopped signing");
+        self.has_write_failed |= matches!(error, SignLogError::Io(_));
         self.shared.core().tracker.stop_voting();
         Effect::StopSigning(error.to_string())
     }
@@ -171,6 +180,7 @@ impl<F: SignFile> Validator<F> {
         let noted = self.sign_log.as_mut().map(|log| log.record_term(key));
         if let Some(Err(error)) = &noted {
             tracing::error!(%error, "validator cannot propose in this term");
+            self.has_write_failed |= matches!(error, SignLogError::Io(_));
         }
         self.led_term = Some((term, matches!(noted, Some(Ok(())))));
     }

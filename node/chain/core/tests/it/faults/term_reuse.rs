@@ -78,3 +78,22 @@ fn restarted_validator_does_not_propose_in_old_term() {
     unable.record_leadership(5);
     assert!(matches!(propose(&unable, 5), Proposal::StepDown { .. }), "no sign-log, no signing");
 }
+
+#[test]
+fn only_failed_write_asks_to_reopen_the_sign_log() {
+    let ink = MemorySignFile::new();
+    let mut first = leader(3, Some(&ink));
+    first.record_leadership(3);
+    first.record_leadership(2);
+    assert!(!first.has_write_failed(), "reopening does not end a refusal");
+    ink.fail_syncs_after(0);
+    first.record_leadership(4);
+    assert!(first.has_write_failed());
+    drop(first);
+
+    ink.fail_syncs_after(u32::MAX);
+    let mut reopened = leader(5, Some(&ink));
+    reopened.record_leadership(5);
+    assert!(!reopened.has_write_failed());
+    assert!(matches!(propose(&reopened, 5), Proposal::Block(_)));
+}
