@@ -293,13 +293,28 @@ impl AttachService {
         let blank = free.into_iter().find(|agent| checkpoints.content(*agent).is_some_and(|it| it.state.is_empty()));
         let agent = match blank {
             Some(agent) => agent,
-            None => {
-                let capabilities = declared.skill.capabilities().with(Capabilities::ACTUATE, declared.on_event);
-                first_id(&self.register(registrar, 1, capabilities, &known).await?)?
-            }
+            None => self.register_unused(registrar, declared, known, &taken).await?,
         };
-        checkpoints.reset(agent, declared.name)?;
+        checkpoints.assign(agent, declared.name)?;
         Ok(agent)
+    }
+
+    /// Registers an id that no other agent of this node uses. After a lost fork, the ledger hands out their ids again.
+    async fn register_unused(
+        &self,
+        registrar: &mut Registrar,
+        declared: &Declaration,
+        mut known: BTreeSet<AgentId>,
+        taken: &BTreeSet<AgentId>,
+    ) -> Result<AgentId, AttachError> {
+        let capabilities = declared.skill.capabilities().with(Capabilities::ACTUATE, declared.on_event);
+        loop {
+            let agent = first_id(&self.register(registrar, 1, capabilities, &known).await?)?;
+            if !taken.contains(&agent) && self.attached.checkpoints().is_free_for(agent, declared.name) {
+                return Ok(agent);
+            }
+            known.insert(agent);
+        }
     }
 
     /// Chooses an id for each subscriber without slots. One that replaces a disconnected namesake keeps its id.

@@ -80,6 +80,23 @@ impl Checkpoints {
         self.change(agent, |_| Some(Content { name: Some(name), ..Content::default() })).map(drop)
     }
 
+    /// Like [`Self::reset`], but moves any state that `name` has under another id. A fork may have undone that id.
+    pub(crate) fn assign(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
+        let has_state = |entry: &Entry| entry.content.name == Some(name) && !entry.content.state.is_empty();
+        let found = self.entries().iter().find(|(_, it)| has_state(it)).map(|(id, it)| (*id, Arc::clone(&it.content)));
+        let Some((old, content)) = found else { return self.reset(agent, name) };
+        if old != agent {
+            self.change(agent, |_| Some(Content::clone(&content)))?;
+            self.change(old, |_| Some(Content::default()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether `name` can get this id without erasing the state of another agent.
+    pub(crate) fn is_free_for(&self, agent: AgentId, name: AgentName) -> bool {
+        self.content(agent).is_none_or(|content| content.state.is_empty() || content.name == Some(name))
+    }
+
     /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock. Returns whether the
     /// state was saved.
     pub(crate) fn set_state(&self, agent: AgentId, state: String, may: impl Fn() -> bool) -> Result<bool, FileError> {
@@ -213,6 +230,23 @@ mod tests {
         let lost = [AgentId(5), AgentId(6), AgentId(7)];
         let find = |name: &str| restored.find_in_backup(backup.path(), &lost, name.parse().unwrap()).unwrap();
         assert_eq!([find("tally"), find("other")], [Some(AgentId(7)), None]);
+    }
+
+    #[test]
+    fn state_follows_its_name_to_a_new_id() {
+        let folder = tempfile::tempdir().unwrap();
+        let open = || Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
+        let own = open();
+        let tally: AgentName = "tally".parse().unwrap();
+        let poet: AgentName = "poet".parse().unwrap();
+        own.assign(AgentId(5), tally).unwrap();
+        assert!(own.set_state(AgentId(5), "III".to_owned(), || true).unwrap());
+        assert!(own.is_free_for(AgentId(5), tally) && !own.is_free_for(AgentId(5), poet));
+        for agent in [AgentId(5), AgentId(6)] {
+            own.assign(agent, tally).unwrap();
+            assert_eq!(open().content(agent).unwrap().state, "III");
+        }
+        assert_eq!(*open().content(AgentId(5)).unwrap(), Content::default());
     }
 
     #[test]
