@@ -1,31 +1,43 @@
 //! Tells a complete stream of a model server from one that broke off.
 
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Payload};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Payload};
 use mesh30k_tasks_core::sse::{Event, EventParser};
 
-/// Remembers the last event of a stream.
+/// Follows a stream to see whether it has ended.
 pub(super) struct StreamEnd {
     parser: EventParser,
-    last: Option<Event>,
+    completion: Completion,
+    is_last_event_an_ending: bool,
 }
 
 impl StreamEnd {
-    pub(super) const fn new() -> Self {
-        Self { parser: EventParser::new(ANSWER_BYTES_MAX), last: None }
+    pub(super) fn new() -> Self {
+        Self {
+            parser: EventParser::new(ANSWER_BYTES_MAX),
+            completion: Completion::default(),
+            is_last_event_an_ending: false,
+        }
     }
 
     pub(super) fn feed(&mut self, bytes: &[u8]) {
-        if let Some(event) = self.parser.feed(bytes).pop() {
-            // An oversized event leaves the stream incomplete.
-            self.last = event.ok();
+        // The caller ends an answer before it reaches the parser's limit.
+        for event in self.parser.feed(bytes).iter().flatten() {
+            let payload = Payload::of_event(event);
+            self.completion.read(&payload);
+            self.is_last_event_an_ending = payload.ending().is_some();
         }
     }
 
     /// Returns whether the server has ended the stream on purpose, with a terminator or with an error event.
+    pub(super) fn is_terminated(&self) -> bool {
+        let is_ending = |event: &Event| Payload::of_event(event).ending().is_some();
+        self.parser.unterminated().last().map_or(self.is_last_event_an_ending, is_ending)
+    }
+
+    /// Returns whether a stream that the server has closed is complete. Some servers send no terminator after the
+    /// finish reason.
     pub(super) fn is_complete(&self) -> bool {
-        let unterminated = self.parser.unterminated();
-        let last = unterminated.last().or(self.last.as_ref());
-        last.is_some_and(|event| Payload::of_event(event).ending().is_some())
+        self.is_terminated() || self.completion.is_finished()
     }
 }
 
@@ -34,13 +46,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_terminator_or_an_error_completes_a_stream() {
+    fn terminator_error_or_finish_reason_completes_a_stream() {
         for (end, is_complete) in [
             ("data: [DONE]\r\n\r\n: ping\n", true),
             ("data:[DONE]", true),
             ("event: response.completed\ndata: {\"type\":\"response.completed\"}\n\n", true),
             ("data: {\"error\":{\"code\":500}}\n\n", true),
             ("error: {\"code\":500}\n\n", true),
+            ("data: {\"choices\":[{\"finish_reason\":\"stop\"}]}\n\ndata: {\"choices\":[]}\n\n", true),
+            ("data: {\"choices\":[{\"index\":1,\"finish_reason\":\"stop\"}]}\n\n", false),
             ("", false),
             ("data: [DON", false),
         ] {

@@ -175,7 +175,7 @@ impl Upstream {
             let bytes = match reader.read(&mut buffer) {
                 Ok(0) => break,
                 Ok(count) => &buffer[..count],
-                Err(_) if stream_end.is_complete() => break,
+                Err(_) if stream_end.is_terminated() => break,
                 Err(error) => return Err(broken(&error)),
             };
             total += bytes.len();
