@@ -2,7 +2,7 @@
 
 use axum::Json;
 use axum::extract::{Request as HttpRequest, State};
-use axum::http::{HeaderMap, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
@@ -52,6 +52,17 @@ async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {
 
 async fn describe(State(state): State<ApiState>, Segment(id): Segment<String>) -> Result<Response, ApiError> {
     Ok(state.member()?.gateway.describe_model(&id).await.map(Json).into_response())
+}
+
+/// Turns the `x-api-key` header, which Anthropic's clients send, into the bearer token of a request to the gateway.
+pub(super) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Response {
+    if request.uri().path().starts_with("/openai/")
+        && let Some(key) = request.headers().get("x-api-key")
+        && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ".as_slice(), key.as_bytes()].concat())
+    {
+        request.headers_mut().entry(header::AUTHORIZATION).or_insert(bearer);
+    }
+    next.run(request).await
 }
 
 /// Converts the problem details for an OpenAI client into OpenAI's error format, the only one that it shows.

@@ -177,6 +177,7 @@ fn protected(routes: Router, hosts: AllowedHosts) -> Router {
 /// Adds the request guard, the body size limit, and the error format for OpenAI clients.
 pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
     routes
+        .layer(middleware::from_fn(super::openai::accept_api_key))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(Guard::new(hosts), guard))
         .layer(middleware::from_fn(super::openai::convert_errors))
