@@ -101,6 +101,7 @@ impl Reply {
                 let message = "this agent answers in plain text; use a model that serves embeddings";
                 return Err(OpenAiError::new(StatusCode::BAD_REQUEST, "unsupported_endpoint", message));
             }
+            Format::Audio(_) => return Err(OpenAiError::failed("the model server answered with audio")),
             Format::Events => reply.source = Some((answer, Decoder::Events(EventParser::new(ANSWER_BYTES_MAX)))),
             Format::Text if request.is_stream() => {
                 let mut plain = PlainText::new(request);

@@ -48,7 +48,7 @@ impl Text {
         let body = std::mem::take(&mut self.body);
         match head.format {
             _ if !head.is_success() => self.error = Some((head.status, error_message(&body))),
-            Format::Text => {
+            Format::Text | Format::Audio(_) => {
                 self.error = Some((head.status, "the answer is neither JSON nor an event stream".to_owned()))
             }
             Format::Json => self.read(&Payload::parse(&body), &body),

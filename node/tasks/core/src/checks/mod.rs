@@ -86,8 +86,16 @@ impl Checks {
     /// checking agents, whose replies complete it. The time is linear in the size of the answer.
     #[must_use]
     pub fn evaluate(&self, output: Output) -> (Verdict, Vec<AgentCheck>) {
-        let choices = output.finish();
         let mut verdict = Verdict::default();
+        let choices = match output.finish() {
+            Ok(choices) => choices,
+            Err(reason) => {
+                for (number, (check, _)) in (1..).zip(self.0.iter()) {
+                    verdict.fail(&check.label(number), &reason.to_string());
+                }
+                return (verdict, Vec::new());
+            }
+        };
         let mut questions = Vec::new();
         for (number, (check, matcher)) in (1..).zip(self.0.iter()) {
             let label = check.label(number);

@@ -6,8 +6,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use hashlink::LinkedHashMap;
 use serde_json::Value;
 
-use crate::models::payload::{items, text};
-use crate::models::{Ending, Format, Head, Payload};
+use crate::models::payload::{BlockUpdate, items, text};
+use crate::models::{ChoiceUpdate, Ending, Format, Head, Payload};
 use crate::sse::{Event, EventParser};
 
 /// An answer that is assembled as its bytes arrive. For an event stream, it keeps only the texts.
@@ -21,6 +21,16 @@ pub struct Output {
     standard: View,
     /// What a lenient client reads, once that differs. See [`Payload::separate_lines`].
     lenient: Option<View>,
+    unreadable: Option<Unreadable>,
+}
+
+/// Why no check can tell what a client will read. Every check then fails.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+pub(super) enum Unreadable {
+    #[error("the answer is audio, which cannot be checked")]
+    Audio,
+    #[error("the answer has an event with a wrong name or index, which cannot be checked")]
+    AmbiguousEvent,
 }
 
 /// The texts that one kind of client assembles. Text that it ignores must stay out of them, or a host could use that
@@ -28,7 +38,7 @@ pub struct Output {
 #[derive(Clone, Debug, Default)]
 struct View(BTreeMap<Source, Choice>);
 
-/// The place of a text in the OpenAI formats.
+/// The place of a text in the known formats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     /// A choice of a chat completion, by its index.
@@ -41,6 +51,19 @@ enum Source {
     Deltas,
     /// A whole response. In a stream, it repeats the deltas.
     Response,
+    /// A choice of a text completion, by its index.
+    Completion(u64),
+    /// The blocks of an Anthropic message, in the order in which their pieces arrive.
+    Message,
+    /// Only the deltas of that message, which is what a client prints.
+    MessageDeltas,
+    /// Each block of that message by its index, which is what a client keeps.
+    MessageBlocks,
+    Infill,
+    /// The delta events of a transcription.
+    TranscriptDeltas,
+    /// A whole transcription. In a stream, it repeats the deltas.
+    Transcript,
     /// An answer in no known format.
     Plain,
     /// Errors, and events that repeat a part of a response.
@@ -65,7 +88,8 @@ impl Output {
     pub fn new(head: Head) -> Self {
         // No event may escape the checks by its size. The caller limits the whole answer.
         let parser = EventParser::new(usize::MAX);
-        Self { head, parser, unparsed: Vec::new(), standard: View::default(), lenient: None }
+        let unreadable = matches!(head.format, Format::Audio(_)).then_some(Unreadable::Audio);
+        Self { head, parser, unparsed: Vec::new(), standard: View::default(), lenient: None, unreadable }
     }
 
     /// Returns a program's whole output.
@@ -88,13 +112,14 @@ impl Output {
 
     /// Adds the next bytes. They can end anywhere.
     pub fn feed(&mut self, bytes: &[u8]) {
-        if self.head.format != Format::Events {
-            return self.unparsed.extend_from_slice(bytes);
+        match self.head.format {
+            Format::Events => self.parser.feed(bytes).iter().flatten().for_each(|event| self.read_event(event)),
+            Format::Json | Format::Text => self.unparsed.extend_from_slice(bytes),
+            Format::Audio(_) => {}
         }
-        self.parser.feed(bytes).iter().flatten().for_each(|event| self.read_event(event));
     }
 
-    pub(super) fn finish(mut self) -> Vec<Choice> {
+    pub(super) fn finish(mut self) -> Result<Vec<Choice>, Unreadable> {
         if self.head.format == Format::Events {
             self.parser.unterminated().iter().for_each(|event| self.read_event(event));
         } else {
@@ -108,26 +133,37 @@ impl Output {
                 self.standard.add_aside(&body);
             }
         }
+        if let Some(reason) = self.unreadable {
+            return Err(reason);
+        }
         if self.standard.0.keys().all(|source| *source == Source::Aside) && self.head.format == Format::Events {
             self.standard.choice(Source::Plain);
         }
         let is_error = !self.head.is_success();
-        let is_aside = |source: Source| is_error || matches!(source, Source::Aside | Source::ChatDeltas(_));
+        let is_aside = |source: Source| {
+            is_error
+                || matches!(
+                    source,
+                    Source::Aside | Source::ChatDeltas(_) | Source::MessageDeltas | Source::MessageBlocks
+                )
+        };
         let choices = [self.standard].into_iter().chain(self.lenient).flat_map(|view| view.0);
-        choices
+        Ok(choices
             .filter(|(source, choice)| !matches!(source, Source::ChatRepeated(_)) || choice.texts().next().is_some())
             .map(|(source, choice)| Choice { is_aside: is_aside(source), ..choice })
-            .collect()
+            .collect())
     }
 
     fn read_event(&mut self, event: &Event) {
         let payload = Payload::of_event(event);
+        self.unreadable = self.unreadable.or(unreadable(&payload, event));
         let mut lines = payload.separate_lines(event).peekable();
         if lines.peek().is_none() || payload.ending() == Some(Ending::Failed) {
             self.standard.read_data(&event.data, &payload);
             self.lenient.iter_mut().for_each(|lenient| lenient.read_data(&event.data, &payload));
         }
         for (line, payload) in lines {
+            self.unreadable = self.unreadable.or(unreadable(&payload, event));
             self.lenient.get_or_insert_with(|| self.standard.clone()).read_data(line, &payload);
         }
     }
@@ -142,15 +178,14 @@ impl View {
         }
     }
 
-    /// Reads one event or one whole answer. Returns `false` if it is in none of the OpenAI formats.
+    /// Reads one event or one whole answer. Returns `false` if it is in none of the known formats.
     fn read(&mut self, payload: &Payload) -> bool {
         let value = payload.json();
-        for update in payload.choices() {
-            self.choice(Source::Chat(update.index)).add_message(update.addition());
-            let Some(delta) = update.delta else { continue };
-            self.choice(Source::ChatDeltas(update.index)).add_message(delta);
-            if let Some(message) = update.message {
-                self.choice(Source::ChatRepeated(update.index)).add_message(message);
+        payload.choices().for_each(|update| self.read_choice(update));
+        payload.blocks().for_each(|block| self.read_block(block));
+        for (source, whole) in [(Source::Infill, payload.infill()), (Source::Transcript, payload.transcript())] {
+            if let Some(whole) = whole {
+                self.choice(source).add(None, whole);
             }
         }
         for (position, item) in (0_u64..).zip(items(payload.response(), "output")) {
@@ -162,18 +197,54 @@ impl View {
                 None => response.add(Some(position), item),
             }
         }
-        if let Some(delta) = payload.delta() {
-            let kind = payload.kind();
+        let kind = payload.kind();
+        if let Some(delta) = payload.delta().filter(|_| kind == "transcript.text.delta") {
+            self.choice(Source::TranscriptDeltas).add(None, delta);
+        } else if let Some(delta) = payload.delta() {
             let path = ["item_id", "output_index"].map(|name| value.get(name));
             let deltas = self.choice(Source::Deltas);
             deltas.has_tool_calls |= kind.contains("_call");
             deltas.add((kind != "response.output_text.delta").then(|| hash_of((kind, path))), delta);
         }
-        let asides = ["/error", "/response/error", "/message", "/text", "/arguments", "/part", "/item"];
+        let asides = [
+            "/error",
+            "/response/error",
+            "/message",
+            "/text",
+            "/arguments",
+            "/part",
+            "/item",
+            "/results",
+            "/segments",
+            "/words",
+        ];
         for aside in asides.into_iter().filter_map(|pointer| value.pointer(pointer)).filter(|it| !it.is_null()) {
             self.add_aside(aside.to_string().as_bytes());
         }
         payload.is_recognised()
+    }
+
+    fn read_choice(&mut self, update: ChoiceUpdate) {
+        let is_chat = update.delta.or(update.message).is_some();
+        if let Some(piece) = update.text.filter(|piece| !is_chat || piece.as_str() != Some("")) {
+            self.choice(Source::Completion(update.index)).add(None, piece);
+        }
+        if is_chat || update.text.is_none() {
+            self.choice(Source::Chat(update.index)).add_message(update.addition());
+        }
+        let Some(delta) = update.delta else { return };
+        self.choice(Source::ChatDeltas(update.index)).add_message(delta);
+        if let Some(message) = update.message {
+            self.choice(Source::ChatRepeated(update.index)).add_message(message);
+        }
+    }
+
+    fn read_block(&mut self, block: BlockUpdate) {
+        self.choice(Source::Message).add_block(block);
+        if block.is_delta {
+            self.choice(Source::MessageDeltas).add_block(block);
+        }
+        self.choice(Source::MessageBlocks).add(Some(hash_of((block.index, block.kind))), block.value);
     }
 
     fn add_aside(&mut self, text: &[u8]) {
@@ -206,6 +277,20 @@ impl Choice {
         }
     }
 
+    fn add_block(&mut self, block: BlockUpdate) {
+        self.has_tool_calls |= block.kind.ends_with("tool_use");
+        for (name, value) in text_fields(block.value) {
+            let is_content = block.kind == "text" && name == "text";
+            let path = (!is_content).then(|| hash_of((block.index, block.kind, name)));
+            if name == "input" {
+                // The model writes all of a tool's input, including its keys and any field named `id`.
+                self.add(path, &Value::String(value.to_string()));
+            } else {
+                self.add(path, value);
+            }
+        }
+    }
+
     /// Appends each string in `value` to the text with the same path, as clients do with deltas. A `path` of `None`
     /// stands for the content. The parser limits the depth of the recursion.
     fn add(&mut self, path: Option<u64>, value: &Value) {
@@ -227,6 +312,13 @@ impl Choice {
             }
         }
     }
+}
+
+fn unreadable(payload: &Payload, event: &Event) -> Option<Unreadable> {
+    if payload.is_speech() {
+        return Some(Unreadable::Audio);
+    }
+    payload.is_ambiguous(event).then_some(Unreadable::AmbiguousEvent)
 }
 
 /// Iterates over the fields of an object, except for those that the model does not write.

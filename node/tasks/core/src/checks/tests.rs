@@ -1,10 +1,10 @@
-//! Tests of the rules, on plain text and on answers in the OpenAI formats.
+//! Tests of the rules, on plain text and on answers of model servers.
 
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::models::{Format, Head};
+use crate::models::{AudioType, Format, Head};
 
 /// The example key in the documentation of AWS.
 const KEY: &str = concat!("AKIA", "IOSFODNN7EXAMPLE");
@@ -102,6 +102,13 @@ fn whole_answers_and_errors_are_searched() {
         json!({ "type": "response.failed", "response": { "detail": KEY } }),
         json!({ "choices": [{ "delta": {}, "message": { "content": KEY } }] }),
         json!({ "unknown": KEY }),
+        json!({ "choices": [{ "text": KEY }] }),
+        json!({ "choices": [{ "delta": {}, "text": KEY }] }),
+        json!({ "content": [{ "type": "thinking", "thinking": KEY }] }),
+        json!({ "content": [{ "type": "tool_use", "input": { "id": KEY } }] }),
+        json!({ "content": KEY }),
+        json!({ "text": "a", "segments": [{ "text": KEY }] }),
+        json!({ "results": [{ "document": { "text": KEY } }] }),
     ] {
         assert!(blocked(json!("secrets"), answer(Format::Json, &body.to_string(), 7)).is_some(), "{body}");
         assert!(blocked(json!("secrets"), stream([body.clone()], "\n", 7)).is_some(), "{body}");
@@ -112,6 +119,55 @@ fn whole_answers_and_errors_are_searched() {
     assert!(blocked(json!("secrets"), Output::of_error(KEY)).is_some());
     for rule in [json!({ "max_bytes": 1 }), json!({ "schema": false })] {
         assert_eq!(blocked(rule, Output::of_error("no such model")), None);
+    }
+}
+
+/// Returns a stream whose events are named after their type, as Anthropic's are.
+fn named_stream(events: &[Value]) -> Output {
+    let named = |event: &Value| format!("event: {}\ndata: {event}\n\n", event["type"].as_str().unwrap_or("message"));
+    answer(Format::Events, &events.iter().map(named).collect::<String>(), 7)
+}
+
+fn text_delta(index: u32, piece: &str) -> Value {
+    json!({ "type": "content_block_delta", "index": index, "delta": { "type": "text_delta", "text": piece } })
+}
+
+#[test]
+fn pieces_are_joined_in_every_streamed_format() {
+    let formats: [fn(&str) -> Value; 4] = [
+        |piece| text_delta(0, piece),
+        |piece| json!({ "choices": [{ "text": piece }] }),
+        |piece| json!({ "content": piece, "stop": false }),
+        |piece| json!({ "type": "transcript.text.delta", "delta": piece }),
+    ];
+    let (start, end) = KEY.split_at(8);
+    let schema = json!({ "schema": { "type": "array" } });
+    for event in formats {
+        assert!(blocked(json!("secrets"), named_stream(&[start, end].map(event))).is_some(), "{}", event(""));
+        assert_eq!(blocked(schema.clone(), named_stream(&["[1", "]"].map(event))), None, "{}", event(""));
+        assert!(blocked(schema.clone(), named_stream(&["{", "}"].map(event))).is_some(), "{}", event(""));
+    }
+}
+
+#[test]
+fn other_blocks_do_not_split_a_secret_in_an_anthropic_stream() {
+    let (start, end) = KEY.split_at(8);
+    let block = json!({ "type": "content_block_start", "index": 1, "content_block": { "type": "text", "text": " " } });
+    let ignored = json!({ "type": "content_block_delta", "index": 0, "delta": { "type": "text", "text": " " } });
+    for (between, index) in [(text_delta(1, " "), 0), (block, 1), (ignored, 0)] {
+        let events = [text_delta(0, start), between, text_delta(index, end)];
+        assert!(blocked(json!("secrets"), named_stream(&events)).is_some(), "{events:?}");
+    }
+}
+
+#[test]
+fn answer_that_cannot_be_read_fails_every_check() {
+    for output in [
+        answer(Format::Audio(AudioType::Wav), "RIFF", 7),
+        named_stream(&[json!({ "type": "speech.audio.delta", "audio": "AAAA" })]),
+        answer(Format::Events, &format!("event: ping\ndata: {}\n\n", text_delta(0, " ")), 7),
+    ] {
+        assert!(blocked(json!({ "agent": "guard" }), output).unwrap().ends_with("cannot be checked"));
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use super::payload::{Payload, field, items, text};
 
-/// What a model has said so far, for the chat and the responses endpoints.
+/// What a model has said so far, for the chat and the responses endpoints. For others, it has only the finish reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Completion {
     /// The choices, in the order in which they first appeared. A response is one choice.
@@ -52,6 +52,9 @@ impl Completion {
     pub fn read(&mut self, payload: &Payload) {
         for update in payload.choices() {
             self.update(update.index, |choice| choice.read_message(update.addition(), update.finish_reason));
+        }
+        if let Some((index, reason)) = payload.stop() {
+            self.update(index, |choice| choice.finish_reason = Some(reason.to_owned()));
         }
         let delta = payload.delta().and_then(Value::as_str).unwrap_or_default();
         let read_response = |choice: &mut Choice| choice.read_response(payload.response());

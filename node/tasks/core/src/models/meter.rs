@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use super::payload::text;
+use super::request::PROMPT_FIELDS;
 use super::{ANSWER_BYTES_MAX, Format, Head, Payload};
 use crate::attached::Usage;
 use crate::json::parse_untrusted;
@@ -13,7 +15,8 @@ const BYTES_PER_TOKEN: usize = 4;
 /// Counts the billable tokens of one answer as its bytes arrive.
 ///
 /// The server's own count is used if it reports one, capped as in [`Usage::plausible`]. Until then, each event that has
-/// text counts as one token. The prompt is counted when the server reports it or the answer ends. An error is free.
+/// text counts as one token. The prompt is counted when the server reports it or the answer ends. An error is free,
+/// and audio costs only its prompt.
 #[derive(Debug)]
 pub struct Meter {
     head: Head,
@@ -50,6 +53,7 @@ impl Meter {
     pub fn feed(&mut self, bytes: &[u8]) -> Usage {
         match self.head.format {
             _ if !self.head.is_success() => {}
+            Format::Audio(_) => {}
             Format::Json => self.unparsed.extend_from_slice(bytes),
             Format::Text => self.text_bytes = self.text_bytes.saturating_add(bytes.len()),
             Format::Events => {
@@ -71,7 +75,7 @@ impl Meter {
     pub fn finish(&mut self, claimed: Option<Usage>) -> Usage {
         if self.head.format == Format::Json {
             let body = std::mem::take(&mut self.unparsed);
-            self.read(&Payload::parse(&body));
+            self.read_whole(&body);
         }
         // The parser is emptied, so that the ceiling does not count the last event twice.
         let parser = std::mem::replace(&mut self.parser, EventParser::new(ANSWER_BYTES_MAX));
@@ -106,14 +110,32 @@ impl Meter {
         payload.separate_lines(event).for_each(|(_, line)| self.read(&line));
     }
 
+    fn read_whole(&mut self, body: &[u8]) {
+        match parse_untrusted::<Value>(body) {
+            // llama.cpp answers a request for several infills with a list. No item has the count for all of them.
+            Ok(Value::Array(answers)) => {
+                answers.into_iter().for_each(|answer| self.read(&answer.into()));
+                self.reported = None;
+            }
+            Ok(answer) => self.read(&answer.into()),
+            Err(_) => {}
+        }
+    }
+
     /// Reads one event or one whole answer.
     fn read(&mut self, payload: &Payload) {
         let messages = payload.choices().map(|choice| choice.addition());
-        let additions = messages.chain(payload.delta()).chain(payload.whole_output());
-        let bytes = additions.map(text_bytes).fold(0, usize::saturating_add);
+        let blocks = payload.blocks().map(|block| block.value);
+        let transcript = payload.transcript().filter(|_| self.text_bytes == 0);
+        let others = [payload.delta(), payload.whole_output(), payload.infill(), transcript].into_iter().flatten();
+        let bytes = messages.chain(blocks).chain(others).map(text_bytes).fold(0, usize::saturating_add);
         self.text_bytes = self.text_bytes.saturating_add(bytes);
         self.events = self.events.saturating_add((bytes > 0).into());
-        self.reported = payload.usage().or(self.reported);
+        self.prompt_estimate = payload.announced_prompt_tokens().unwrap_or(self.prompt_estimate);
+        let prompt_tokens = self.prompt_estimate;
+        let generated = payload.final_completion_tokens().or(payload.is_speech().then_some(0));
+        let partly_reported = generated.map(|completion_tokens| Usage { prompt_tokens, completion_tokens });
+        self.reported = payload.usage().or(partly_reported).or(self.reported);
     }
 }
 
@@ -121,7 +143,7 @@ impl Meter {
 #[must_use]
 pub fn estimate_prompt_tokens(request: &[u8]) -> u32 {
     let Ok(request) = parse_untrusted::<Value>(request) else { return tokens_of(request.len()) };
-    let fields = ["messages", "input", "instructions", "tools"].into_iter().filter_map(|name| request.get(name));
+    let fields = PROMPT_FIELDS.into_iter().chain(["tools"]).filter_map(|name| request.get(name));
     tokens_of(fields.map(text_bytes).fold(0, usize::saturating_add))
 }
 
@@ -135,9 +157,14 @@ fn text_bytes(value: &Value) -> usize {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(text_bytes).fold(0, usize::saturating_add),
         Value::Object(fields) => {
-            let is_text = |name: &str| !matches!(name, "role" | "type" | "id" | "status" | "image_url" | "input_audio");
-            let texts = fields.iter().filter(|(name, _)| is_text(name));
-            texts.map(|(_, value)| text_bytes(value)).fold(0, usize::saturating_add)
+            let kind = text(value, "type");
+            let bytes = fields.iter().map(|(name, field)| match (kind, name.as_str()) {
+                (_, "role" | "type" | "id" | "status" | "image_url" | "input_audio") | ("base64", "data") => 0,
+                // The model also writes the keys and the numbers of a tool's input.
+                ("tool_use", "input") => field.to_string().len(),
+                _ => text_bytes(field),
+            });
+            bytes.fold(0, usize::saturating_add)
         }
         _ => 0,
     }
@@ -149,6 +176,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::models::AudioType;
 
     const EVENTS: Head = Head { status: 200, format: Format::Events };
 
@@ -206,10 +234,50 @@ mod tests {
         }
     }
 
+    fn sse(events: &[Value]) -> Vec<u8> {
+        events.iter().flat_map(|event| format!("data: {event}\n\n").into_bytes()).collect()
+    }
+
+    #[test]
+    fn anthropic_stream_is_counted_from_its_first_token() {
+        let usage = json!({ "input_tokens": 1, "cache_read_input_tokens": 30, "output_tokens": 0 });
+        let start = json!({ "type": "message_start", "message": { "content": [], "usage": usage } });
+        let block = json!({ "type": "content_block_start", "content_block": { "type": "text", "text": "" } });
+        let token = json!({ "type": "content_block_delta", "delta": { "type": "text_delta", "text": "word" } });
+        let end =
+            json!({ "type": "message_delta", "delta": { "stop_reason": "end_turn" }, "usage": { "output_tokens": 3 } });
+        let mut meter = Meter::new(EVENTS, 100, 20);
+        assert_eq!(meter.feed(&sse(&[start, block])), Usage::default());
+        assert_eq!(meter.feed(&sse(&[token])).completion_tokens, 1);
+        assert_eq!(meter.feed(&sse(&[end])), Usage { prompt_tokens: 31, completion_tokens: 3 });
+    }
+
+    #[test]
+    fn every_format_is_billed_without_a_reported_count() {
+        let whole = Head { status: 200, format: Format::Json };
+        for (answer, tokens) in [
+            (json!({ "choices": [{ "text": "12345678" }] }), 2),
+            (json!({ "content": [{ "type": "text", "text": "12345678" }] }), 2),
+            (json!({ "content": [{ "type": "tool_use", "name": "f", "input": { "id": 1234 } }] }), 3),
+            (json!({ "content": "12345678", "prompt": "an echo" }), 2),
+            (json!([{ "content": "1234", "timings": { "prompt_n": 1 } }, { "content": "5678" }]), 2),
+            (json!({ "text": "12345678" }), 2),
+            (json!({ "results": [{ "relevance_score": 1 }] }), 0),
+        ] {
+            assert_eq!(billed(whole, answer.to_string().as_bytes()), (20, tokens), "{answer}");
+        }
+        let piece = json!({ "type": "transcript.text.delta", "delta": "word" });
+        let done = json!({ "type": "transcript.text.done", "text": "word" });
+        assert_eq!(billed(EVENTS, &sse(&[piece, done])), (20, 1));
+        assert_eq!(billed(EVENTS, &sse(&[json!({ "type": "speech.audio.delta", "audio": "AAAA" })])), (20, 0));
+        assert_eq!(billed(Head { status: 200, format: Format::Audio(AudioType::Wav) }, &[0; 9_999]), (20, 0));
+    }
+
     #[test]
     fn inline_images_are_not_estimated_as_text() {
         let image = json!({ "type": "image_url", "image_url": { "url": "A".repeat(9_999) } });
-        let request = json!({ "messages": [{ "role": "user", "content": [image, { "text": "12345678" }] }] });
+        let block = json!({ "type": "image", "source": { "type": "base64", "data": "A".repeat(9_999) } });
+        let request = json!({ "messages": [{ "role": "user", "content": [image, block, { "text": "12345678" }] }] });
         assert_eq!(estimate_prompt_tokens(request.to_string().as_bytes()), 2);
     }
 

@@ -10,6 +10,7 @@
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
 
+mod audio_type;
 mod call_record;
 mod completion;
 mod meter;
@@ -26,6 +27,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use crate::attached::Endpoint;
+pub use audio_type::AudioType;
 pub use call_record::CallRecord;
 pub use completion::{Choice, Completion, ToolCall};
 pub use meter::{Meter, estimate_prompt_tokens};
@@ -53,12 +55,27 @@ pub struct Head {
 #[serde(rename_all = "lowercase")]
 #[schemars(rename = "AnswerFormat")]
 pub enum Format {
-    /// Server-sent events in the OpenAI format.
+    /// Server-sent events in the endpoint's format.
     Events,
-    /// One JSON object in the OpenAI format.
+    /// One JSON value in the endpoint's format.
     Json,
-    /// Plain text: the answer of a program that is not a model server, or an error that is not JSON.
+    /// Plain text: the answer of a program that is not a model server, a transcript, or an error that is not JSON.
     Text,
+    /// Generated speech.
+    Audio(AudioType),
+}
+
+impl Format {
+    /// Returns the value of the `Content-Type` header.
+    #[must_use]
+    pub const fn content_type(self) -> &'static str {
+        match self {
+            Self::Events => "text/event-stream",
+            Self::Json => "application/json",
+            Self::Text => "text/plain; charset=utf-8",
+            Self::Audio(audio) => audio.media_type(),
+        }
+    }
 }
 
 /// What an agent says about the model that it serves.

@@ -36,6 +36,22 @@ const REFUSED_FIELDS: [(&str, &str); 4] = [
     ),
     ("web_search_options mcp_servers", "runs a tool on the model server; use a tool of type `function`"),
 ];
+/// The top-level fields that hold a prompt, at any endpoint.
+pub(super) const PROMPT_FIELDS: [&str; 13] = [
+    "messages",
+    "input",
+    "content",
+    "instructions",
+    "system",
+    "prompt",
+    "suffix",
+    "input_prefix",
+    "input_suffix",
+    "input_extra",
+    "query",
+    "documents",
+    "texts",
+];
 /// Refused fields that may be `false`.
 const SWITCHES: [&str; 3] = ["background", "use_beam_search", "verbose"];
 /// The types of tool that the client runs. The model server would run any other type.
@@ -91,7 +107,7 @@ fn check_field(name: &str, value: &Value) -> Result<(), Refusal> {
     }
     let within = |refusal: Fault| Refusal::of(format!("{}{}", shorten(name), refusal.path), refusal.reason);
     match folded.as_str() {
-        "messages" | "input" | "content" | "instructions" => check_media("", value).map_err(within),
+        key if PROMPT_FIELDS.contains(&key) => check_media("", value).map_err(within),
         "tools" => check_tools(value).map_err(within),
         "service_tier" if value != "auto" && value != "default" => {
             Err(Refusal::of(shorten(name), "changes what the model's owner pays; remove it"))
