@@ -57,7 +57,7 @@ class Job:
         self.context: Path | None = Path(offer["context"]) if offer.get("context") else None
         #: True if the job starts at one instant with others, as `--together` requests.
         self.is_held: bool = offer.get("is_held", False)
-        #: For OpenAI clients: "chat/completions", "responses" or "embeddings".
+        #: For clients of the model gateway: a path such as "chat/completions".
         self.endpoint: str | None = offer.get("endpoint")
         #: When the requester gives up, as a `time.time()` value. None if never.
         self.deadline: float | None = (
@@ -93,8 +93,9 @@ class Job:
         """The conversation in OpenAI's format. A task's text is one user message."""
         if self.endpoint is None:
             return [{"role": "user", "content": self.input}]
-        if self.endpoint == "embeddings" or not isinstance(self.json, dict):
-            raise BadInput("this agent answers only requests that contain messages")
+        is_chat = self.endpoint in ("chat/completions", "responses")
+        if not is_chat or not isinstance(self.json, dict):
+            raise BadInput("this agent answers only chat/completions and responses")
         items = self.json.get("input" if self.endpoint == "responses" else "messages")
         if isinstance(items, str):
             items = [{"role": "user", "content": items}]

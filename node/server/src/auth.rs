@@ -339,8 +339,16 @@ mod tests {
         writes.sort();
         let wanted = [
             "/mcp",
+            "/openai/infill",
+            "/openai/v1/audio/speech",
+            "/openai/v1/audio/transcriptions",
+            "/openai/v1/audio/translations",
             "/openai/v1/chat/completions",
+            "/openai/v1/completions",
             "/openai/v1/embeddings",
+            "/openai/v1/messages",
+            "/openai/v1/messages/count_tokens",
+            "/openai/v1/rerank",
             "/openai/v1/responses",
             "/v1/calls",
             "/v1/councils/own",

@@ -35,6 +35,10 @@ const VALUE_BYTES: usize = 64;
 /// that type cross-origin only after a CORS preflight.
 pub(super) struct Body<T, const BYTES_MAX: usize = BODY_BYTES_MAX>(pub(super) T);
 
+/// A request body of at most `BYTES_MAX` bytes that is not JSON. Only a route that requires a token may take one,
+/// because browsers send forms cross-origin without a CORS preflight.
+pub(super) struct RawBody<const BYTES_MAX: usize>(pub(super) Bytes);
+
 /// The URL's query parameters.
 pub(super) struct Params<T>(pub(super) T);
 
@@ -60,13 +64,10 @@ impl Wait {
     }
 }
 
-impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S> for Body<T, BYTES_MAX> {
+impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MAX> {
     type Rejection = ApiError;
 
     async fn from_request(mut request: Request, state: &S) -> Result<Self, ApiError> {
-        if !is_json(request.headers()) {
-            return Err(ApiError::not_json("send the body with content-type: application/json"));
-        }
         let share = request.extensions_mut().remove::<Arc<Share>>();
         let bytes_max = share.as_ref().map_or(BYTES_MAX, |share| share.bytes_max().min(BYTES_MAX));
         // Reject an oversized Content-Length without reading the body.
@@ -80,10 +81,25 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
             None => None,
         };
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;
-        let invalid = |error: serde_json::Error| ApiError::bad_request(format!("invalid JSON body: {error}"));
-        let values = count_values(&bytes).map_err(invalid)?;
         if let Some((share, reserved)) = share.zip(reserved) {
             share.keep(reserved, bytes.len());
+        }
+        Ok(Self(bytes))
+    }
+}
+
+impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S> for Body<T, BYTES_MAX> {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, state: &S) -> Result<Self, ApiError> {
+        if !is_json(request.headers()) {
+            return Err(ApiError::not_json("send the body with content-type: application/json"));
+        }
+        let share = request.extensions().get::<Arc<Share>>().cloned();
+        let RawBody(bytes) = RawBody::<BYTES_MAX>::from_request(request, state).await?;
+        let invalid = |error: serde_json::Error| ApiError::bad_request(format!("invalid JSON body: {error}"));
+        let values = count_values(&bytes).map_err(invalid)?;
+        if let Some(share) = share {
             // Larger bodies are parsed only into structs, whose objects are much smaller than those of a `Value`.
             let is_typed = BYTES_MAX > BODY_BYTES_MAX;
             let parsed_bytes =

@@ -8,17 +8,17 @@ use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
 use mesh30k_models::{OpenAiError, Request, RequestBody};
-use mesh30k_tasks_core::models::Endpoint;
+use mesh30k_tasks_core::models::{Endpoint, Vendor};
 
 use super::bearer::Caller;
 use super::conversations::chat;
-use super::extract::{Body, Segment};
+use super::extract::{Body, RawBody, Segment};
 use super::problem::{ApiError, PROBLEM_JSON};
 use super::routes::Routes;
 use super::state::ApiState;
 
-const BASE: &str = "/openai/v1";
-const ENDPOINTS: [Endpoint; 3] = [Endpoint::Chat, Endpoint::Embeddings, Endpoint::Responses];
+/// The paths below this one are those of a model server.
+const ROOT: &str = "/openai";
 /// Maximum size of a request, in bytes. A request travels to the model's host in one message.
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of problem details that are converted, in bytes.
@@ -27,10 +27,31 @@ const PROBLEM_BYTES_MAX: usize = 64 << 10;
 pub(super) fn routes() -> Routes {
     let models =
         Routes::new().undescribed_get("/openai/v1/models", list).undescribed_get("/openai/v1/models/{*id}", describe);
-    ENDPOINTS.into_iter().fold(models, |routes, endpoint| {
+    Endpoint::ALL.into_iter().fold(models, |routes, endpoint| {
+        let path = format!("{ROOT}{}", endpoint.server_path());
+        if endpoint.info().is_form {
+            let handler = move |state, caller, headers, form| respond_to_form(endpoint, state, caller, headers, form);
+            return routes.undescribed_post(&path, handler);
+        }
         let handler = move |state, caller, headers, body| respond(endpoint, state, caller, headers, body);
-        routes.undescribed_post(&format!("{BASE}/{}", endpoint.path()), handler)
+        routes.undescribed_post(&path, handler)
     })
+}
+
+async fn respond_to_form(
+    endpoint: Endpoint,
+    state: State<ApiState>,
+    caller: Caller,
+    headers: HeaderMap,
+    RawBody(form): RawBody<REQUEST_BYTES_MAX>,
+) -> Result<Response, ApiError> {
+    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let parsed = RequestBody::parse_form(content_type, &form);
+    drop(form);
+    match parsed {
+        Ok(body) => respond(endpoint, state, caller, headers, Body(body)).await,
+        Err(error) => Ok(error.into_response()),
+    }
 }
 
 async fn respond(
@@ -43,7 +64,8 @@ async fn respond(
     let chat = chat(&state, caller)?;
     let request = Request::new(endpoint, body, chat.token);
     let answer = |request| chat.answer(request).boxed();
-    Ok(state.member()?.gateway.respond(request, &headers, answer).await.into_response())
+    let answered = state.member()?.gateway.respond(request, &headers, answer).await;
+    Ok(answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor)))
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {
@@ -56,7 +78,7 @@ async fn describe(State(state): State<ApiState>, Segment(id): Segment<String>) -
 
 /// Turns the `x-api-key` header, which Anthropic's clients send, into the bearer token of a request to the gateway.
 pub(super) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Response {
-    if request.uri().path().starts_with("/openai/")
+    if request.uri().path().starts_with(ROOT)
         && let Some(key) = request.headers().get("x-api-key")
         && let Ok(bearer) = HeaderValue::from_bytes(&[b"Bearer ".as_slice(), key.as_bytes()].concat())
     {
@@ -65,7 +87,7 @@ pub(super) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Resp
     next.run(request).await
 }
 
-/// Converts the problem details for an OpenAI client into OpenAI's error format, the only one that it shows.
+/// Converts the problem details for a client of the gateway into its SDK's error format, the only one that it shows.
 ///
 /// This is the outermost middleware, so it also covers the guard, authorisation, unknown paths and a starting node.
 pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response {
@@ -79,7 +101,9 @@ pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response
     let (mut parts, body) = response.into_parts();
     let bytes = axum::body::to_bytes(body, PROBLEM_BYTES_MAX).await.unwrap_or_default();
     let detail = serde_json::from_slice::<Problem>(&bytes).map(|problem| problem.detail).unwrap_or_default();
-    let mut converted = error(parts.status, detail, &method, uri.path()).into_response();
+    let endpoint = Endpoint::ALL.into_iter().find(|endpoint| uri.path().ends_with(endpoint.path()));
+    let vendor = endpoint.map_or(Vendor::OpenAi, |endpoint| endpoint.info().vendor);
+    let mut converted = error(parts.status, detail, &method, uri.path()).response_for(vendor);
     converted.headers_mut().extend(parts.headers.remove(header::ALLOW).map(|methods| (header::ALLOW, methods)));
     converted
 }
@@ -87,17 +111,18 @@ pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response
 /// Returns whether a request was meant for the gateway, even if the client's base URL lacks `/openai`.
 fn is_for_gateway(path: &str, status: StatusCode) -> bool {
     let endpoint = path.strip_prefix("/v1").unwrap_or(path).trim_matches('/');
-    let is_known = ENDPOINTS.iter().any(|known| known.path() == endpoint)
-        || matches!(endpoint.split('/').next(), Some("models" | "completions"));
-    path.starts_with("/openai") || (is_known && status == StatusCode::NOT_FOUND)
+    let is_known =
+        Endpoint::ALL.iter().any(|known| known.path() == endpoint) || endpoint.split('/').next() == Some("models");
+    path.starts_with(ROOT) || (is_known && status == StatusCode::NOT_FOUND)
 }
 
 fn error(status: StatusCode, detail: String, method: &Method, path: &str) -> OpenAiError {
     let code = match status {
         StatusCode::NOT_FOUND => {
+            let endpoints = Endpoint::ALL.map(Endpoint::path).join(", ");
             let message = format!(
-                "unknown path {method} {path:.80}; the base URL must end with {BASE}, and the endpoints are \
-                 chat/completions, embeddings, responses and models"
+                "unknown path {method} {path:.80}; the base URL must end with {ROOT}/v1, or with {ROOT} for \
+                 Anthropic's clients and for infill; the endpoints are {endpoints} and models"
             );
             return OpenAiError::new(status, "unknown_url", message);
         }

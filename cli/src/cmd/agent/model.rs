@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use mesh30k_api::work::{DoneRequest, FailRequest};
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{Endpoint, Format, Head, Refusal, check_request};
+use mesh30k_tasks_core::models::{Endpoint, Format, Head, Refusal, check_request, write_form};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
 
@@ -50,7 +50,7 @@ impl Model {
         }
         let body = serde_json::to_vec(&fields).map_err(invalid)?;
         check_request(endpoint, &body)?;
-        Ok(body)
+        if endpoint.info().is_form { write_form(&body) } else { Ok(body) }
     }
 
     fn proxy(&self, endpoint: Endpoint, request: &[u8], attempt: &Attempt) -> Answer {

@@ -4,12 +4,14 @@ use std::fmt;
 
 use axum::http::StatusCode;
 use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_tasks_core::models::read_form;
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::error::OpenAiError;
+use super::request::MESH_FIELD;
 
 /// A JSON object whose values keep their bytes and their order.
 ///
@@ -27,6 +29,26 @@ impl RequestBody {
             let message = format!("the request body must be a JSON object: {error}");
             OpenAiError::new(StatusCode::BAD_REQUEST, "invalid_json", message)
         })
+    }
+
+    /// Parses a multipart form, whose `content_type` names the boundary. Its part `mesh30k` is JSON.
+    ///
+    /// # Errors
+    /// Fails with status 400 unless `bytes` is such a form.
+    pub fn parse_form(content_type: &str, bytes: &[u8]) -> Result<Self, OpenAiError> {
+        let invalid = |message: String| OpenAiError::new(StatusCode::BAD_REQUEST, "invalid_form", message);
+        let mut body = Self::parse(&read_form(content_type, bytes).map_err(|refusal| invalid(refusal.message))?)?;
+        // An SDK spreads an object over parts such as `mesh30k[checks][][block]`. Ignoring them would skip the checks.
+        if body.names().any(|name| name.starts_with(MESH_FIELD) && name != MESH_FIELD) {
+            return Err(invalid(format!("send `{MESH_FIELD}` as one part of the form, with JSON as its text")));
+        }
+        if let Some(options) = body.get::<String>(MESH_FIELD)? {
+            body.set(MESH_FIELD, &Self::parse(options.as_bytes())?);
+        }
+        if body.value("stream") == "true" {
+            body.set("stream", &true);
+        }
+        Ok(body)
     }
 
     /// Returns the bytes of a field, or `None` if it is missing or null.
@@ -119,5 +141,15 @@ mod tests {
         body.remove("mesh30k");
         body.set("model", "small");
         assert_eq!(String::from_utf8(body.to_bytes()).unwrap(), format!(r#"{{"model":"small",{kept}}}"#));
+    }
+
+    #[test]
+    fn checks_in_a_form_are_read_or_refused() {
+        let parse = |name: &str| {
+            let form = format!("--b\r\nContent-Disposition: form-data; name={name}\r\n\r\n{{\"checks\":[]}}\r\n--b--");
+            RequestBody::parse_form("multipart/form-data; boundary=b", form.as_bytes())
+        };
+        assert!(parse("mesh30k").unwrap().value("mesh30k")["checks"].is_array());
+        assert_eq!(parse("mesh30k[checks]").unwrap_err().code, "invalid_form");
     }
 }

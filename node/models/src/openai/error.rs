@@ -1,9 +1,9 @@
-//! Errors in the OpenAI format.
+//! Errors in the forms that the SDKs of OpenAI and Anthropic understand.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{Endpoint, Refusal};
+use mesh30k_tasks_core::models::{Endpoint, Refusal, Vendor};
 use mesh30k_tasks_core::sse::Event;
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::{Value, json};
@@ -25,7 +25,7 @@ pub struct OpenAiError {
     pub param: Option<String>,
     /// The value of `x-should-retry`, which the official clients obey. It is never set once tokens have been paid.
     pub is_retryable: bool,
-    /// The model server's own body, which the client receives unchanged.
+    /// The model server's own JSON body, which the client receives unchanged.
     original: Option<Box<str>>,
 }
 
@@ -69,7 +69,7 @@ impl OpenAiError {
         let said = json.pointer("/error/message").and_then(Value::as_str);
         let foreign = || format!("the agent answered: {:.FOREIGN_CHARS_MAX$}", text.trim());
         Self {
-            original: said.map(|_| text.as_ref().into()),
+            original: json.is_object().then(|| text.as_ref().into()),
             is_retryable: status.is_server_error() || matches!(status.as_u16(), 408 | 409 | 429),
             ..Self::new(status, "model_server_error", said.map_or_else(foreign, str::to_owned))
         }
@@ -82,32 +82,60 @@ impl OpenAiError {
         ["context_length", "context length", "context_size", "context size"].iter().any(|sign| text.contains(sign))
     }
 
-    /// Returns the JSON body: `{"error": {"message", "type", "param", "code", "failure_code"}}`.
+    /// Returns the model server's own body, or else the JSON body in OpenAI's form.
     #[must_use]
     pub fn body(&self) -> String {
-        let kind = match self.status.as_u16() {
-            _ if self.code == "insufficient_quota" => self.code,
-            429 => "rate_limit_error",
-            400..500 => "invalid_request_error",
-            _ => "server_error",
-        };
-        let error = json!({ "message": self.message, "type": kind, "param": self.param, "code": self.code, "failure_code": self.failure_code });
-        self.original.as_deref().map_or_else(|| json!({ "error": error }).to_string(), str::to_owned)
+        self.body_for(Vendor::OpenAi)
+    }
+
+    /// Returns the response for the SDKs of `vendor`.
+    #[must_use]
+    pub fn response_for(&self, vendor: Vendor) -> Response {
+        let retry = [("x-should-retry", self.is_retryable.to_string())];
+        (self.status, [(header::CONTENT_TYPE, "application/json")], retry, self.body_for(vendor)).into_response()
     }
 
     /// Returns the event that ends a stream whose status has already been sent.
     pub(crate) fn event(&self, endpoint: Endpoint) -> Event {
-        if endpoint != Endpoint::Responses {
-            return Event { name: None, data: self.body() };
+        let vendor = endpoint.info().vendor;
+        // Clients would take a server's body without `error` for a part of the answer.
+        let original = self.original.as_deref().and_then(|body| parse_untrusted::<Value>(body.as_bytes()).ok());
+        let original = original.filter(|body| body.pointer("/error/message").is_some());
+        let mut data = original.unwrap_or_else(|| self.own_body(vendor));
+        if endpoint == Endpoint::Responses {
+            // The specification has the fields at the top level, but the official clients need `error` to raise.
+            let error = data.get("error");
+            data = json!({ "code": self.code, "message": self.message, "param": self.param, "error": error });
+        } else if vendor == Vendor::OpenAi {
+            return Event { name: None, data: data.to_string() };
         }
-        // The specification has the fields at the top level, but the official clients raise only if there is `error`.
-        let body = serde_json::from_str::<Value>(&self.body()).unwrap_or_default();
-        let code = self.code;
-        let message = &self.message;
-        let param = &self.param;
-        let data =
-            json!({ "type": "error", "code": code, "message": message, "param": param, "error": body.get("error") });
+        data["type"] = "error".into();
         Event { name: Some("error".to_owned()), data: data.to_string() }
+    }
+
+    fn body_for(&self, vendor: Vendor) -> String {
+        self.original.as_deref().map_or_else(|| self.own_body(vendor).to_string(), str::to_owned)
+    }
+
+    /// Returns `{"error": {"message", "type", "param", "code", "failure_code"}}`. Anthropic's form also has a `type`.
+    fn own_body(&self, vendor: Vendor) -> Value {
+        let kind = match (vendor, self.status.as_u16()) {
+            (Vendor::OpenAi, _) if self.code == "insufficient_quota" => self.code,
+            (Vendor::Anthropic, _) if self.code == "insufficient_quota" => "billing_error",
+            (Vendor::Anthropic, 401) => "authentication_error",
+            (Vendor::Anthropic, 403) => "permission_error",
+            (Vendor::Anthropic, 404) => "not_found_error",
+            (Vendor::Anthropic, 413) => "request_too_large",
+            (_, 429) => "rate_limit_error",
+            (_, 400..500) => "invalid_request_error",
+            (Vendor::OpenAi, _) => "server_error",
+            (Vendor::Anthropic, _) => "api_error",
+        };
+        let error = json!({ "message": self.message, "type": kind, "param": self.param, "code": self.code, "failure_code": self.failure_code });
+        match vendor {
+            Vendor::OpenAi => json!({ "error": error }),
+            Vendor::Anthropic => json!({ "type": "error", "error": error }),
+        }
     }
 }
 
@@ -145,7 +173,29 @@ impl From<Refusal> for OpenAiError {
 
 impl IntoResponse for OpenAiError {
     fn into_response(self) -> Response {
-        let retry = [("x-should-retry", self.is_retryable.to_string())];
-        (self.status, [(header::CONTENT_TYPE, "application/json")], retry, self.body()).into_response()
+        self.response_for(Vendor::OpenAi)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_in_a_stream_has_the_form_of_its_endpoint() {
+        let event = OpenAiError::failed("cut").event(Endpoint::Messages);
+        let data: Value = serde_json::from_str(&event.data).unwrap();
+        assert_eq!(event.name.as_deref(), Some("error"));
+        assert_eq!([&data["type"], &data["error"]["type"], &data["error"]["message"]], ["error", "api_error", "cut"]);
+        assert_eq!(OpenAiError::failed("cut").event(Endpoint::Completions).name, None);
+    }
+
+    #[test]
+    fn json_error_of_a_server_keeps_its_form() {
+        let body = r#"{"detail": "Not Found"}"#;
+        let error = OpenAiError::of_server(404, body.as_bytes());
+        assert_eq!(error.body_for(Vendor::Anthropic), body);
+        assert!(error.event(Endpoint::Chat).data.starts_with(r#"{"error":{"#));
+        assert!(OpenAiError::of_server(404, b"no page").body_for(Vendor::Anthropic).contains("not_found_error"));
     }
 }

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::models::{Endpoint, ModelAddress, agent_name_of};
+use mesh30k_tasks_core::models::{Endpoint, Format, ModelAddress, agent_name_of};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -47,7 +47,7 @@ impl Gateway {
             self.replays.begin(request.token, key.as_bytes(), hash)
         });
         let mut recorder = match lookup.transpose()? {
-            Some(Lookup::Repeat(recorded)) => return Ok(response(recorded.is_stream, recorded.body.into())),
+            Some(Lookup::Repeat(recorded)) => return Ok(response(recorded.format, recorded.body.into())),
             Some(Lookup::New(recorder)) => Some(recorder),
             None => None,
         };
@@ -64,12 +64,14 @@ impl Gateway {
             Some(reply) => reply,
         };
         reply.finish().await?;
-        let json = reply.into_json().unwrap_or_default();
+        let format = reply.format();
+        let summary = reply.separate_summary().and_then(|summary| header_value(&summary.to_string()));
+        let body = reply.into_body().unwrap_or_default();
         if let Some(mut recorder) = recorder.take() {
-            recorder.record(&json);
-            recorder.finish(false);
+            recorder.record(&body);
+            recorder.finish(format);
         }
-        Ok((triage, response(false, json.into())).into_response())
+        Ok((triage, summary.map(|value| [(MESH_FIELD, value)]), response(format, body.into())).into_response())
     }
 
     /// Returns the body of `GET models`.
@@ -117,12 +119,16 @@ fn triage_header(reply: &Reply) -> Option<HeaderValue> {
     let failed = note["failed"].as_array()?.len();
     let text =
         format!("{route}; models={}; failed={failed}; reason={}", Value::from(models.join(", ")), note["reason"]);
+    header_value(&text)
+}
+
+fn header_value(text: &str) -> Option<HeaderValue> {
     text.replace(|letter: char| !letter.is_ascii(), "?").try_into().ok()
 }
 
-fn response(is_stream: bool, body: Body) -> Response {
-    if !is_stream {
-        return ([(header::CONTENT_TYPE, "application/json")], body).into_response();
+fn response(format: Format, body: Body) -> Response {
+    if format != Format::Events {
+        return ([(header::CONTENT_TYPE, format.content_type())], body).into_response();
     }
     // nginx buffers a response unless it has `x-accel-buffering`.
     let headers = [("content-type", "text/event-stream"), ("cache-control", "no-cache"), ("x-accel-buffering", "no")];
@@ -135,7 +141,7 @@ fn stream_response(first: &str, events: impl Stream<Item = String> + Send + 'sta
         let text = timeout(KEEP_ALIVE, events.next()).await.unwrap_or_else(|_| Some(KEEP_ALIVE_COMMENT.to_owned()))?;
         Some((text, events))
     });
-    response(true, Body::from_stream(stream::iter([first.to_owned()]).chain(rest).map(Ok::<_, Infallible>)))
+    response(Format::Events, Body::from_stream(stream::iter([first.to_owned()]).chain(rest).map(Ok::<_, Infallible>)))
 }
 
 /// Returns the events of a reply as text. The last is an error event if the reply fails.
@@ -148,7 +154,7 @@ fn events(endpoint: Endpoint, pending: Pending, recorder: Option<Recorder>) -> i
         };
         recorder.iter_mut().for_each(|recorder| recorder.record(text.as_bytes()));
         let Some(reply) = rest else {
-            recorder.into_iter().for_each(|recorder| recorder.finish(true));
+            recorder.into_iter().for_each(|recorder| recorder.finish(Format::Events));
             return Some((text, None));
         };
         Some((text, Some((Ok(reply), recorder))))

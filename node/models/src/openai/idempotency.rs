@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::attached::TokenId;
+use mesh30k_tasks_core::models::Format;
 
 use super::error::OpenAiError;
 
@@ -22,7 +23,7 @@ const BYTES_PER_TOKEN_MAX: usize = 4 << 20;
 /// The body of a finished HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Recorded {
-    pub(super) is_stream: bool,
+    pub(super) format: Format,
     pub(super) body: Bytes,
 }
 
@@ -101,9 +102,9 @@ impl Recorder {
         }
     }
 
-    pub(super) fn finish(mut self, is_stream: bool) {
+    pub(super) fn finish(mut self, format: Format) {
         let fits = self.body.len() <= BYTES_PER_TOKEN_MAX;
-        let recorded = || State::Done(Recorded { is_stream, body: Bytes::copy_from_slice(&self.body) });
+        let recorded = || State::Done(Recorded { format, body: Bytes::copy_from_slice(&self.body) });
         self.done = Some(if fits { recorded() } else { State::Dropped });
     }
 }
@@ -139,7 +140,7 @@ mod tests {
     fn answer(replays: &Replays, key: &str, bytes: usize) {
         let mut recorder = begin(replays, key);
         recorder.record(&vec![0; bytes]);
-        recorder.finish(false);
+        recorder.finish(Format::Json);
     }
 
     fn repeat(replays: &Replays, key: &str) -> Result<usize, (&'static str, bool)> {

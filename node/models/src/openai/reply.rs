@@ -1,4 +1,4 @@
-//! A successful answer in the OpenAI format.
+//! A successful answer in the format of its endpoint.
 
 use std::collections::VecDeque;
 
@@ -11,7 +11,7 @@ use mesh30k_tasks::models::{Answer, CallEntry};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::checks::Output;
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload, Product};
 use mesh30k_tasks_core::sse::{Event, EventParser};
 use serde::Serialize;
 use serde_json::{Map, Value};
@@ -56,15 +56,15 @@ impl Summary {
 
 type Hook = Box<dyn FnOnce(Summary) -> BoxFuture<'static, Result<Summary, OpenAiError>> + Send>;
 
-/// A whole JSON object or a stream of events. Dropping a stream stops the generation.
+/// A whole answer or a stream of events. Dropping a stream stops the generation.
 ///
 /// A model server's error is an [`OpenAiError`], not a reply.
 #[derive(Default)]
 pub struct Reply {
     /// For a stream, this covers the events that have been read from the model.
     pub summary: Summary,
-    /// The JSON object, unless the reply is a stream.
-    whole: Option<RequestBody>,
+    /// `None` for a stream.
+    whole: Option<Whole>,
     source: Option<(Answer, Decoder)>,
     /// The source of a stream that this node composes.
     composed: Option<BoxStream<'static, Result<Event, OpenAiError>>>,
@@ -76,6 +76,12 @@ pub struct Reply {
     tap: Option<Tap>,
     /// The call in the history, which fails if the reply does. `None` if the reply did not come from a single call.
     entry: Option<CallEntry>,
+}
+
+enum Whole {
+    Object(RequestBody),
+    /// Audio, a transcript in plain text, or a JSON list. It has no place for the `mesh30k` field.
+    Bytes(Format, Vec<u8>),
 }
 
 enum Decoder {
@@ -93,28 +99,39 @@ impl Reply {
 
     async fn decode(request: &Request, mut answer: Answer) -> Result<Self, OpenAiError> {
         let head = answer.head();
+        let product = request.endpoint.info().product;
         let mut reply = Self::default();
         reply.summary.settle(&answer);
         match head.format {
             _ if !head.is_success() => return Err(OpenAiError::of_server(head.status, &read_all(&mut answer).await?)),
-            Format::Text if request.endpoint == Endpoint::Embeddings => {
-                let message = "this agent answers in plain text; use a model that serves embeddings";
+            Format::Text if !matches!(product, Product::Answer | Product::Transcript) => {
+                let message =
+                    format!("this agent answers in plain text; use a model that serves {}", request.endpoint.path());
                 return Err(OpenAiError::new(StatusCode::BAD_REQUEST, "unsupported_endpoint", message));
             }
-            Format::Audio(_) => return Err(OpenAiError::failed("the model server answered with audio")),
+            Format::Audio(_) if product != Product::Speech => {
+                return Err(OpenAiError::failed("the model server answered with binary data instead of JSON"));
+            }
             Format::Events => reply.source = Some((answer, Decoder::Events(EventParser::new(ANSWER_BYTES_MAX)))),
-            Format::Text if request.is_stream() => {
+            Format::Text if product == Product::Answer && request.is_stream() => {
                 let mut plain = PlainText::new(request);
                 reply.accept(plain.start());
                 reply.source = Some((answer, Decoder::Plain(plain)));
             }
-            Format::Json | Format::Text => {
-                let mut bytes = read_all(&mut answer).await?;
-                if head.format == Format::Text {
-                    bytes = PlainText::new(request).whole(&bytes, answer.bill().usage).to_string().into();
-                }
+            Format::Json | Format::Text | Format::Audio(_) => {
+                let bytes = read_all(&mut answer).await?;
                 reply.summary.settle(&answer);
-                reply.accept_whole(request.endpoint, &bytes)?;
+                let is_list = bytes.trim_ascii_start().starts_with(b"[");
+                match head.format {
+                    Format::Text if product == Product::Answer => {
+                        let wrapped = PlainText::new(request).whole(&bytes, answer.bill().usage);
+                        reply.accept_whole(request.endpoint, wrapped.to_string().as_bytes())?;
+                    }
+                    Format::Json if product == Product::Answer || !is_list => {
+                        reply.accept_whole(request.endpoint, &bytes)?
+                    }
+                    format => reply.whole = Some(Whole::Bytes(format, bytes)),
+                }
             }
         }
         Ok(reply)
@@ -186,9 +203,12 @@ impl Reply {
 
     /// Returns the texts that the client will get, for its checks. Call this before the first [`Self::next_event`].
     pub(super) fn tap(&mut self) -> Tap {
-        let format = if self.is_stream() { Format::Events } else { Format::Json };
-        let tap = Tap::new(Output::new(Head { status: 200, format }));
-        self.whole.iter().for_each(|whole| tap.feed(&whole.to_bytes()));
+        let tap = Tap::new(Output::new(Head { status: 200, format: self.format() }));
+        match &self.whole {
+            Some(Whole::Object(object)) => tap.feed(&object.to_bytes()),
+            Some(Whole::Bytes(_, bytes)) => tap.feed(bytes),
+            None => {}
+        }
         self.ready.iter().chain(&self.last).for_each(|event| tap.feed(event.to_string().as_bytes()));
         self.tap.insert(tap).clone()
     }
@@ -199,10 +219,28 @@ impl Reply {
         !has_source && self.ready.is_empty() && self.last.is_none() && self.failure.is_none()
     }
 
-    /// Returns the JSON of a whole reply with its `mesh30k` field, or `None` for a stream. Call [`Self::finish`] first.
+    /// Returns the format in which the client receives the reply.
+    pub(super) const fn format(&self) -> Format {
+        match &self.whole {
+            Some(Whole::Object(_)) => Format::Json,
+            Some(Whole::Bytes(format, _)) => *format,
+            None => Format::Events,
+        }
+    }
+
+    /// Returns the `mesh30k` object of a whole reply whose body has no place for it. Call [`Self::finish`] first.
+    pub(super) fn separate_summary(&self) -> Option<Value> {
+        matches!(self.whole, Some(Whole::Bytes(..))).then(|| self.summary.to_json())
+    }
+
+    /// Returns the body of a whole reply, or `None` for a stream. A JSON object gets its `mesh30k` field, so call
+    /// [`Self::finish`] first.
     #[must_use]
-    pub fn into_json(self) -> Option<Vec<u8>> {
-        Some(self.whole?.with(MESH_FIELD, &self.summary.to_json()).to_bytes())
+    pub fn into_body(self) -> Option<Vec<u8>> {
+        Some(match self.whole? {
+            Whole::Object(object) => object.with(MESH_FIELD, &self.summary.to_json()).to_bytes(),
+            Whole::Bytes(_, bytes) => bytes,
+        })
     }
 
     /// Reads one chunk or runs one hook. Returns `false` if there is nothing left to do.
@@ -273,13 +311,13 @@ impl Reply {
     fn accept_whole(&mut self, endpoint: Endpoint, bytes: &[u8]) -> Result<(), OpenAiError> {
         let malformed = |error| OpenAiError::failed(format!("the model server's answer is not a JSON object: {error}"));
         let mut whole: RequestBody = parse_untrusted(bytes).map_err(malformed)?;
-        if endpoint != Endpoint::Embeddings {
+        if endpoint.info().product.has_tokens() {
             let json: Value = serde_json::from_slice(bytes).map_err(malformed)?;
             self.summary.completion.read(&json.into());
         }
         // The model server must not be able to forge the bill.
         whole.remove(MESH_FIELD);
-        self.whole = Some(whole);
+        self.whole = Some(Whole::Object(whole));
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ pub(super) const MESH_FIELD: &str = "mesh30k";
 /// The options in [`MESH_FIELD`].
 const OPTIONS: [&str; 2] = ["checks", "conversation"];
 
-/// A request in the OpenAI format, and who pays for it.
+/// A request to an endpoint, and who pays for it.
 #[derive(Clone, Debug)]
 pub struct Request {
     pub endpoint: Endpoint,
@@ -46,7 +46,7 @@ impl Request {
 
     #[must_use]
     pub fn is_stream(&self) -> bool {
-        self.endpoint != Endpoint::Embeddings && self.body.value("stream") == true
+        self.endpoint.info().product.has_tokens() && self.body.value("stream") == true
     }
 
     /// Returns the option `mesh30k.{name}`, or `None` if it is missing or null.
@@ -66,12 +66,19 @@ impl Request {
     /// is the largest. Invalid values are left for the server to refuse.
     #[must_use]
     pub fn max_tokens(&self) -> Option<u32> {
-        let names: &[&str] = match self.endpoint {
-            Endpoint::Chat => &["max_tokens", "max_completion_tokens"],
-            Endpoint::Responses => &["max_output_tokens"],
-            Endpoint::Embeddings => return Some(0),
-        };
-        names.iter().filter_map(|name| self.count(name)).max()
+        let info = self.endpoint.info();
+        if !info.product.has_tokens() {
+            return Some(0);
+        }
+        info.limit_fields.iter().filter_map(|name| self.count(name)).max()
+    }
+
+    /// Returns the number of choices in the answer. A text completion has `n` for each of its prompts.
+    fn choices(&self) -> u32 {
+        let prompt = self.body.value("prompt");
+        // A list with numbers is one prompt, as tokens.
+        let prompts = prompt.as_array().filter(|items| !items.iter().any(Value::is_number)).map_or(1, Vec::len);
+        self.count("n").unwrap_or(1).saturating_mul(u32::try_from(prompts).unwrap_or(u32::MAX))
     }
 
     fn count(&self, name: &str) -> Option<u32> {
@@ -94,7 +101,7 @@ impl Request {
             body: body.into(),
             token: self.token,
             rate_max: self.rate_max,
-            max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.count("n").unwrap_or(1))),
+            max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.choices())),
             conversation: self.conversation.or_else(|| self.affinity()),
         })
     }
@@ -105,14 +112,15 @@ impl Request {
         if let Some(key) = self.body.raw("prompt_cache_key") {
             return Some(hash(&[key.get().as_bytes()]));
         }
-        let mut messages = match self.endpoint {
-            Endpoint::Chat => self.body.value("messages"),
-            Endpoint::Responses => self.body.value("input"),
-            Endpoint::Embeddings => return None,
-        };
+        let mut messages = self.body.value(self.endpoint.info().history_field?);
         let messages = messages.as_array_mut()?;
         let first = messages.iter().position(|message| message.get("role").is_some_and(|role| role == "user"))?;
         messages.truncate(first.saturating_add(1));
+        // Anthropic's clients move this mark to the latest message in each turn.
+        let blocks = messages.iter_mut().filter_map(|message| message.get_mut("content")?.as_array_mut()).flatten();
+        for block in blocks.filter_map(Value::as_object_mut) {
+            block.remove("cache_control");
+        }
         messages.push(self.body.value("instructions"));
         Some(hash(&[Value::from(std::mem::take(messages)).to_string().as_bytes()]))
     }
@@ -148,6 +156,22 @@ mod tests {
         assert_eq!(reserved(json!({ "max_tokens": 5, "max_completion_tokens": 7, "n": 3 })), Some(21));
         assert_eq!(reserved(json!({ "max_tokens": u64::MAX, "n": 2 })), Some(u32::MAX));
         assert_eq!(reserved(json!({ "max_tokens": -1 })), None);
+    }
+
+    #[test]
+    fn reservation_covers_every_prompt_of_a_text_completion() {
+        for (prompt, reserved) in [(json!(["a", "b"]), 14), (json!([1, 2]), 7), (json!("a"), 7)] {
+            let body = RequestBody::default().with("model", "m").with("n_predict", &7).with("prompt", &prompt);
+            assert_eq!(Request::new(Endpoint::Completions, body, None).to_call().unwrap().max_tokens, Some(reserved));
+        }
+    }
+
+    #[test]
+    fn cache_mark_does_not_change_the_affinity() {
+        let affinity = |block: Value| {
+            call(json!({ "messages": [{ "role": "user", "content": [block] }] })).unwrap().conversation.unwrap()
+        };
+        assert_eq!(affinity(json!({ "text": "a", "cache_control": {} })), affinity(json!({ "text": "a" })));
     }
 
     #[test]

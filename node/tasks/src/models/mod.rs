@@ -34,7 +34,7 @@ mod host;
 mod wire;
 
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Head, Meter, estimate_prompt_tokens};
+use mesh30k_tasks_core::models::{Endpoint, Head, Meter, estimate_prompt_tokens};
 
 pub use call_log::CallEntry;
 pub use client::{Answer, ModelCall, Models};
@@ -52,7 +52,10 @@ struct Prompt {
 }
 
 impl Prompt {
-    fn of(body: &[u8]) -> Self {
+    fn of(endpoint: Endpoint, body: &[u8]) -> Self {
+        if !endpoint.info().bills_prompt {
+            return Self { estimated_tokens: 0, bytes: 0 };
+        }
         let estimated_tokens = estimate_prompt_tokens(body);
         Self { estimated_tokens, bytes: body.len().min(8 * estimated_tokens as usize + MEDIA_TOKENS_MAX) }
     }

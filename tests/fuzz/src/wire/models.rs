@@ -7,7 +7,9 @@ mod wire;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Endpoint, Format, Head, Load, Meter, check_request, estimate_prompt_tokens};
+use mesh30k_tasks_core::models::{
+    Endpoint, Format, Head, Load, Meter, check_request, estimate_prompt_tokens, read_form, write_form,
+};
 use wire::{Batch, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms};
 
 use crate::strict::{choose, strict};
@@ -19,6 +21,8 @@ pub fn model_wire(bytes: &[u8]) {
     if kind == 0 {
         if let Some(Request::Open(open, _)) = strict(bytes, MESSAGE_BYTES_MAX) {
             let _ = check_request(open.endpoint, &open.body);
+            let _ = read_form("multipart/form-data; boundary=-", &open.body);
+            let _ = write_form(&open.body);
             assert!(estimate_prompt_tokens(&open.body) as usize <= open.body.len());
         }
     } else if let Some(Response::Batch(Batch { head: Some(head), bytes, usage, .. })) = strict(bytes, MESSAGE_BYTES_MAX)

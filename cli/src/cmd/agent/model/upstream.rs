@@ -11,7 +11,7 @@ use mesh30k_client::bypass_proxy_if_local;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::json::parse_untrusted;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Endpoint, Format, Head};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, AudioType, Endpoint, FORM_CONTENT_TYPE, Format, Head, Vendor};
 use serde_json::Value;
 use ureq::http::Response;
 use ureq::{Agent, Body, RequestBuilder};
@@ -30,6 +30,8 @@ const STALL_MS_MAX: u64 = 120_000;
 /// The node takes a part within this time, unless it waits for the requester to read.
 const SINK_MS_USUAL: u64 = 250;
 const CHUNK_BYTES_MAX: usize = 64 << 10;
+/// The version of Anthropic's API that its clients ask for. A client's own headers never reach the server.
+const ANTHROPIC_VERSION: &str = "2023-06-01";
 
 /// Receives the parts of an answer, each with the answer's head.
 pub(super) type Sink<'a> = &'a mut dyn FnMut(Head, &[u8]) -> Result<(), FailRequest>;
@@ -143,8 +145,15 @@ impl Upstream {
         endpoint: Endpoint,
         body: &[u8],
     ) -> Result<Response<Body>, FailRequest> {
-        let url = format!("{}/v1/{}", self.address.url, endpoint.path());
-        let send = || self.address.authorized(http.post(&url)).content_type("application/json").send(body);
+        let url = format!("{}{}", self.address.url, endpoint.server_path());
+        let content_type = if endpoint.info().is_form { FORM_CONTENT_TYPE } else { "application/json" };
+        let send = || {
+            let request = self.address.authorized(http.post(&url)).content_type(content_type);
+            match endpoint.info().vendor {
+                Vendor::Anthropic => request.header("anthropic-version", ANTHROPIC_VERSION).send(body),
+                Vendor::OpenAi => request.send(body),
+            }
+        };
         let answer = match send() {
             // The server may have closed the kept-alive connection just as the request went out.
             Err(ureq::Error::Io(_)) if is_reused => send(),
@@ -234,7 +243,7 @@ fn head_of(answer: &Response<Body>) -> Head {
     let format = match answer.body().mime_type().unwrap_or_default().trim().to_ascii_lowercase().as_str() {
         "text/event-stream" => Format::Events,
         mime if mime.ends_with("json") => Format::Json,
-        _ => Format::Text,
+        mime => AudioType::of_media_type(mime).map_or(Format::Text, Format::Audio),
     };
     Head { status: answer.status().as_u16(), format }
 }

@@ -1,10 +1,10 @@
-//! The endpoints at which an agent can serve a language model.
+//! The endpoints at which an agent can serve a model, and the table of what the mesh must know about each.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// An endpoint of the OpenAI API.
+/// An endpoint of a model server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
 pub enum Endpoint {
     #[serde(rename = "chat/completions")]
@@ -13,16 +13,166 @@ pub enum Endpoint {
     Embeddings,
     #[serde(rename = "responses")]
     Responses,
+    #[serde(rename = "completions")]
+    Completions,
+    #[serde(rename = "messages")]
+    Messages,
+    #[serde(rename = "messages/count_tokens")]
+    CountTokens,
+    #[serde(rename = "infill")]
+    Infill,
+    #[serde(rename = "rerank")]
+    Rerank,
+    #[serde(rename = "audio/transcriptions")]
+    Transcriptions,
+    #[serde(rename = "audio/translations")]
+    Translations,
+    #[serde(rename = "audio/speech")]
+    Speech,
+}
+
+/// The company whose SDKs call an endpoint. They understand only their own form of an error.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Vendor {
+    OpenAi,
+    Anthropic,
+}
+
+/// What an endpoint produces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Product {
+    /// An answer in an OpenAI format, into which the gateway can also wrap the plain text of a program.
+    Answer,
+    /// Generated text in a format that only a model server writes.
+    Text,
+    /// Generated text, which the client can also ask for without JSON.
+    Transcript,
+    /// Vectors, scores or a count. No tokens are generated.
+    Numbers,
+    /// Audio. No tokens are generated.
+    Speech,
+}
+
+/// What routing, checks and billing need to know about an endpoint.
+#[derive(Clone, Copy, Debug)]
+pub struct EndpointInfo {
+    prefix: &'static str,
+    path: &'static str,
+    pub vendor: Vendor,
+    pub product: Product,
+    /// True if clients and servers use a multipart form. Within the mesh, such a request is JSON too.
+    pub is_form: bool,
+    /// The fields that limit the generated tokens.
+    pub limit_fields: &'static [&'static str],
+    /// True if `prompt` is the text of the prompt. Elsewhere it names a template on the server.
+    pub takes_prompt: bool,
+    /// The field with the messages of a conversation, which should stay on the server that has them cached.
+    pub history_field: Option<&'static str>,
+    /// False if the model does not run, so that the prompt is free.
+    pub bills_prompt: bool,
+}
+
+impl Product {
+    /// Returns whether the server generates tokens, which a client can ask to stream.
+    #[must_use]
+    pub const fn has_tokens(self) -> bool {
+        matches!(self, Self::Answer | Self::Text | Self::Transcript)
+    }
+}
+
+impl EndpointInfo {
+    const fn new(path: &'static str, product: Product) -> Self {
+        Self {
+            prefix: "/v1/",
+            path,
+            vendor: Vendor::OpenAi,
+            product,
+            is_form: false,
+            limit_fields: &[],
+            takes_prompt: false,
+            history_field: None,
+            bills_prompt: true,
+        }
+    }
 }
 
 impl Endpoint {
-    /// Returns the path below `/v1/`.
+    /// Every endpoint that the gateway forwards.
+    pub const ALL: [Self; 11] = [
+        Self::Chat,
+        Self::Embeddings,
+        Self::Responses,
+        Self::Completions,
+        Self::Messages,
+        Self::CountTokens,
+        Self::Infill,
+        Self::Rerank,
+        Self::Transcriptions,
+        Self::Translations,
+        Self::Speech,
+    ];
+
+    /// Returns the endpoint's row of the table.
+    #[must_use]
+    pub const fn info(self) -> EndpointInfo {
+        match self {
+            Self::Chat => EndpointInfo {
+                limit_fields: &["max_tokens", "max_completion_tokens"],
+                history_field: Some("messages"),
+                ..EndpointInfo::new("chat/completions", Product::Answer)
+            },
+            Self::Embeddings => EndpointInfo::new("embeddings", Product::Numbers),
+            Self::Responses => EndpointInfo {
+                limit_fields: &["max_output_tokens"],
+                history_field: Some("input"),
+                ..EndpointInfo::new("responses", Product::Answer)
+            },
+            Self::Completions => EndpointInfo {
+                limit_fields: &["max_tokens", "n_predict"],
+                takes_prompt: true,
+                ..EndpointInfo::new("completions", Product::Text)
+            },
+            Self::Messages => EndpointInfo {
+                vendor: Vendor::Anthropic,
+                limit_fields: &["max_tokens"],
+                history_field: Some("messages"),
+                ..EndpointInfo::new("messages", Product::Text)
+            },
+            Self::CountTokens => EndpointInfo {
+                vendor: Vendor::Anthropic,
+                bills_prompt: false,
+                ..EndpointInfo::new("messages/count_tokens", Product::Numbers)
+            },
+            Self::Infill => EndpointInfo {
+                prefix: "/",
+                limit_fields: &["max_tokens", "n_predict"],
+                takes_prompt: true,
+                ..EndpointInfo::new("infill", Product::Text)
+            },
+            Self::Rerank => EndpointInfo::new("rerank", Product::Numbers),
+            Self::Transcriptions => EndpointInfo {
+                is_form: true,
+                takes_prompt: true,
+                ..EndpointInfo::new("audio/transcriptions", Product::Transcript)
+            },
+            Self::Translations => EndpointInfo {
+                is_form: true,
+                takes_prompt: true,
+                ..EndpointInfo::new("audio/translations", Product::Transcript)
+            },
+            Self::Speech => EndpointInfo::new("audio/speech", Product::Speech),
+        }
+    }
+
+    /// Returns the path without its prefix, such as `chat/completions`.
     #[must_use]
     pub const fn path(self) -> &'static str {
-        match self {
-            Self::Chat => "chat/completions",
-            Self::Embeddings => "embeddings",
-            Self::Responses => "responses",
-        }
+        self.info().path
+    }
+
+    /// Returns the path on a model server, such as `/v1/chat/completions` or `/infill`.
+    #[must_use]
+    pub fn server_path(self) -> String {
+        [self.info().prefix, self.path()].concat()
     }
 }

@@ -1,9 +1,10 @@
 //! Streamed calls to language models.
 //!
-//! A model call is an HTTP request in the OpenAI format. Its answer is the model server's status and bytes, which the
+//! A model call is an HTTP request to an [`Endpoint`]. Its answer is the model server's status and bytes, which the
 //! requester reads while the server produces them.
 //!
 //! - [`check_request`] decides whether a request may reach a model server.
+//! - [`read_form`] and [`write_form`] carry a multipart form as JSON.
 //! - [`Router`] chooses a server for each call, on the requester's node.
 //! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
 //! - [`Meter`] counts the tokens in an answer.
@@ -13,6 +14,7 @@
 mod audio_type;
 mod call_record;
 mod completion;
+mod form;
 mod meter;
 mod name;
 mod outbox;
@@ -26,10 +28,11 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use crate::attached::Endpoint;
+pub use crate::attached::{Endpoint, Product, Vendor};
 pub use audio_type::AudioType;
 pub use call_record::CallRecord;
 pub use completion::{Choice, Completion, ToolCall};
+pub use form::{FORM_CONTENT_TYPE, read_form, write_form};
 pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};

@@ -11,6 +11,7 @@ use serde::de::{Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::Endpoint;
+use super::payload::text;
 use crate::json::parse_untrusted;
 
 /// Names in error messages are truncated to this many characters.
@@ -31,7 +32,7 @@ const REFUSED_FIELDS: [(&str, &str); 4] = [
         "bypasses the limit on generated tokens; use `max_tokens` and `n`",
     ),
     (
-        "previous_response_id conversation background prompt",
+        "previous_response_id conversation background prompt container",
         "needs state on the model server, but each request can go to another machine; send the whole input",
     ),
     ("web_search_options mcp_servers", "runs a tool on the model server; use a tool of type `function`"),
@@ -56,6 +57,8 @@ pub(super) const PROMPT_FIELDS: [&str; 13] = [
 const SWITCHES: [&str; 3] = ["background", "use_beam_search", "verbose"];
 /// The types of tool that the client runs. The model server would run any other type.
 const CLIENT_TOOLS: [&str; 5] = ["function", "custom", "namespace", "local_shell", "apply_patch"];
+/// The same for Anthropic's types, which end with a date.
+const CLIENT_TOOL_PREFIXES: [&str; 4] = ["bash_", "text_editor_", "computer_", "memory_"];
 
 /// Why a request may not reach a model server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -90,24 +93,26 @@ pub fn check_request(endpoint: Endpoint, body: &[u8]) -> Result<(), Refusal> {
         if !seen.insert(fold(name)) {
             return Err(Refusal::of(shorten(name), "appears twice, in different case; remove one"));
         }
-        check_field(name, value)?;
+        check_field(endpoint, name, value)?;
     }
     Ok(())
 }
 
-fn check_field(name: &str, value: &Value) -> Result<(), Refusal> {
+fn check_field(endpoint: Endpoint, name: &str, value: &Value) -> Result<(), Refusal> {
     let folded = fold(name);
-    // llama.cpp has names such as `speculative.n_max`.
-    let stem = folded.split('.').next().unwrap_or_default();
-    if value.is_null() || (value == false && SWITCHES.contains(&stem)) {
+    let stem = stem_of(&folded);
+    if value.is_null() || (value == false && SWITCHES.contains(&stem)) || (stem == "best_of" && value == 1) {
         return Ok(());
     }
-    if let Some((_, reason)) = REFUSED_FIELDS.iter().find(|(names, _)| names.split(' ').any(|name| name == stem)) {
+    let info = endpoint.info();
+    let is_own = info.limit_fields.contains(&name) || (info.takes_prompt && name == "prompt");
+    if !is_own && let Some((_, reason)) = REFUSED_FIELDS.iter().find(|(names, _)| lists(names, stem)) {
         return Err(Refusal::of(shorten(name), reason));
     }
     let within = |refusal: Fault| Refusal::of(format!("{}{}", shorten(name), refusal.path), refusal.reason);
     match folded.as_str() {
         key if PROMPT_FIELDS.contains(&key) => check_media("", value).map_err(within),
+        key if is_url(key) => check_media(key, value).map_err(within),
         "tools" => check_tools(value).map_err(within),
         "service_tier" if value != "auto" && value != "default" => {
             Err(Refusal::of(shorten(name), "changes what the model's owner pays; remove it"))
@@ -141,7 +146,6 @@ impl Fault {
 
 /// Checks `value`, whose folded key is `key`. The parser limits the depth of the recursion.
 fn check_media(key: &str, value: &Value) -> Result<(), Fault> {
-    let is_url = key == "url" || key.ends_with("_url") || matches!(key, "image" | "audio" | "video");
     // Some servers also accept a URL where the specification has base64, which has no colon.
     let is_base64 = matches!(key, "data" | "file_data" | "images");
     match value {
@@ -151,7 +155,7 @@ fn check_media(key: &str, value: &Value) -> Result<(), Fault> {
         _ if key == "file_id" || key.ends_with("_embeds") => {
             Err(Fault::here("is not supported; send the content as a `data:` URL"))
         }
-        Value::String(text) if !text.starts_with("data:") && (is_url || (is_base64 && text.contains(':'))) => {
+        Value::String(text) if !text.starts_with("data:") && (is_url(key) || (is_base64 && text.contains(':'))) => {
             Err(Fault::here("must be a `data:` URL, because the model server may not fetch files; send it inline"))
         }
         Value::Array(items) => items
@@ -160,16 +164,34 @@ fn check_media(key: &str, value: &Value) -> Result<(), Fault> {
             .try_for_each(|(index, item)| check_media(key, item).map_err(|fault| fault.in_item(index))),
         Value::Object(fields) => fields
             .iter()
+            .filter(|(name, _)| !is_anthropic_text(key, text(value, "type"), name))
             .try_for_each(|(name, field)| check_media(&fold(name), field).map_err(|fault| fault.in_field(name))),
         _ => Ok(()),
     }
+}
+
+fn is_url(key: &str) -> bool {
+    key == "url" || key.ends_with("_url") || matches!(key, "image" | "audio" | "video" | "ref_audio")
+}
+
+/// Returns whether the field `name` of an object is an earlier tool call, a citation or a plain document in Anthropic's
+/// format. A server fetches none of them. The object has the key `key` and the type `kind`.
+fn is_anthropic_text(key: &str, kind: &str, name: &str) -> bool {
+    matches!(
+        (key, kind, name),
+        ("content", "tool_use", "input") | ("content", "text", "citations") | ("source", "text", "data")
+    )
+}
+
+fn is_client_tool(kind: &str) -> bool {
+    CLIENT_TOOLS.contains(&kind) || CLIENT_TOOL_PREFIXES.iter().any(|prefix| kind.starts_with(prefix))
 }
 
 fn check_tools(tools: &Value) -> Result<(), Fault> {
     for (index, tool) in tools.as_array().into_iter().flatten().enumerate() {
         for (name, value) in tool.as_object().into_iter().flatten() {
             let checked = match (fold(name).as_str(), value.as_str()) {
-                ("type", Some(kind)) if !CLIENT_TOOLS.contains(&kind) => {
+                ("type", Some(kind)) if !is_client_tool(kind) => {
                     Err(Fault::here("names a tool that the model server would run; use a tool of type `function`"))
                 }
                 ("tools", _) => check_tools(value),
@@ -184,6 +206,15 @@ fn check_tools(tools: &Value) -> Result<(), Fault> {
 /// Folds the case of a key. Servers written in Go, such as Ollama, match keys under Unicode case folding.
 fn fold(name: &str) -> String {
     name.to_uppercase().to_lowercase()
+}
+
+/// Returns the start of a name such as llama.cpp's `speculative.n_max`, or `options[seed]` in a form.
+fn stem_of(name: &str) -> &str {
+    name.split(['.', '[']).next().unwrap_or_default()
+}
+
+fn lists(names: &str, name: &str) -> bool {
+    names.split(' ').any(|listed| listed == name)
 }
 
 fn shorten(name: &str) -> String {
@@ -326,6 +357,32 @@ mod tests {
         ] {
             assert_eq!(refused(body), None, "{body}");
         }
+    }
+
+    #[test]
+    fn each_endpoint_takes_its_own_fields() {
+        let passes = |endpoint: Endpoint, body: &str| check_request(endpoint, body.as_bytes()).is_ok();
+        assert!(passes(Endpoint::Infill, r#"{"prompt":"a","n_predict":9}"#));
+        assert!(passes(Endpoint::Completions, r#"{"prompt":["a"],"best_of":1}"#));
+        assert!(!passes(Endpoint::Responses, r#"{"prompt":{"id":"stored"}}"#));
+        assert!(!passes(Endpoint::Messages, r#"{"n_predict":9}"#));
+        assert!(!passes(Endpoint::Rerank, r#"{"documents":[{"image":"http://10.0.0.1"}]}"#));
+        assert!(!passes(Endpoint::Speech, r#"{"ref_audio":"file:///etc/passwd"}"#));
+        assert!(!passes(Endpoint::Transcriptions, r#"{"vllm_xargs[a]":"1"}"#));
+    }
+
+    #[test]
+    fn anthropic_blocks_pass_unless_the_server_would_fetch_them() {
+        for part in [
+            r#"{"type":"tool_use","input":{"url":"https://example.com"},"cache_control":{"type":"ephemeral"}}"#,
+            r#"{"type":"document","source":{"type":"text","data":"Note: a"}}"#,
+            r#"{"type":"image","source":{"type":"base64","data":"AAAA"}}"#,
+        ] {
+            assert_eq!(refused(&with_part(part)), None, "{part}");
+        }
+        let image = r#"{"type":"image","source":{"type":"url","url":"http://10.0.0.1"}}"#;
+        let result = with_part(&format!(r#"{{"type":"tool_result","content":[{image}]}}"#));
+        assert_eq!(refused(&result).unwrap(), "messages[0].content[0].content[0].source.url");
     }
 
     proptest! {

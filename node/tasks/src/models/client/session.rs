@@ -104,7 +104,7 @@ impl<E: Into<Failure>> From<E> for AttemptError {
 impl Session {
     pub(super) fn new(shared: Arc<Shared>, call: ModelCall, updates: Sender<Update>) -> Self {
         let logged = shared.log.begin(call.token, &call.model, now());
-        Self { shared, prompt: Prompt::of(&call.body), call, updates, logged }
+        Self { shared, prompt: Prompt::of(call.endpoint, &call.body), call, updates, logged }
     }
 
     pub(super) async fn run(self, address: ModelAddress) {

@@ -165,7 +165,7 @@ impl ModelHost {
 
     fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, open: Open) -> Result<(), Failure> {
         let slots = self.admit(from, &open)?;
-        let prompt = Prompt::of(&open.body);
+        let prompt = Prompt::of(open.endpoint, &open.body);
         let mut state = self.state();
         let is_own = from.id == self.services.me();
         state.check_room(from.id, id, open.body.len(), is_own)?;
