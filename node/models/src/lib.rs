@@ -14,4 +14,4 @@ mod triage;
 
 pub use mesh30k_tasks_core::models::{Choice, Completion, ToolCall};
 pub use mesh30k_tasks_core::sse::Event;
-pub use openai::{Gateway, OpenAiError, Reply, Request, RequestBody, Summary};
+pub use openai::{Dropped, Gateway, OpenAiError, Reply, Request, RequestBody, Summary};

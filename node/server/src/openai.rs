@@ -7,7 +7,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
-use mesh30k_models::{OpenAiError, Request, RequestBody};
+use mesh30k_models::{Dropped, OpenAiError, Request, RequestBody};
 use mesh30k_tasks_core::models::{Endpoint, Vendor};
 
 use super::bearer::Caller;
@@ -59,13 +59,15 @@ async fn respond(
     State(state): State<ApiState>,
     caller: Caller,
     headers: HeaderMap,
-    Body(body): Body<RequestBody, REQUEST_BYTES_MAX>,
+    Body(mut body): Body<RequestBody, REQUEST_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
     let chat = chat(&state, caller)?;
+    let dropped = Dropped::take_from(&mut body);
     let request = Request::new(endpoint, body, chat.token);
     let answer = |request| chat.answer(request).boxed();
     let answered = state.member()?.gateway.respond(request, &headers, answer).await;
-    Ok(answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor)))
+    let response = answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor));
+    Ok((dropped, response).into_response())
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {

@@ -93,6 +93,11 @@ impl RequestBody {
         self.0.retain(|(key, _)| key != name);
     }
 
+    /// Removes the top-level fields whose names match, and returns those names.
+    pub(super) fn remove_matching(&mut self, matches: impl Fn(&str) -> bool) -> Vec<String> {
+        self.0.extract_if(.., |(name, _)| matches(name)).map(|(name, _)| name).collect()
+    }
+
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|(name, _)| name.as_str())
     }

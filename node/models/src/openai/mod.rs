@@ -1,10 +1,12 @@
 //! The OpenAI-compatible gateway.
 //!
-//! The gateway is faithful: a request reaches the model server unchanged, and so does the answer reach the client. It
-//! adds only the bill. `http` turns an HTTP request into a [`Request`], and a [`Reply`] into an HTTP response.
+//! The gateway is faithful: a request reaches the model server unchanged, apart from what is [`Dropped`], and so does
+//! the answer reach the client. It adds only the bill. `http` turns an HTTP request into a [`Request`], and a [`Reply`]
+//! into an HTTP response.
 
 mod body;
 mod checks;
+mod dropped;
 mod error;
 mod http;
 mod idempotency;
@@ -16,6 +18,7 @@ use mesh30k_tasks::models::Models;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use body::RequestBody;
+pub use dropped::Dropped;
 pub use error::OpenAiError;
 pub use reply::{Reply, Summary};
 pub use request::Request;

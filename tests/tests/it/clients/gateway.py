@@ -81,7 +81,7 @@ def every_refusal_has_the_openai_format_and_is_free():
     refused(lambda: chat(client, model=None), 400, "invalid_value", param="model")
     refused(lambda: client.post("embeddings", cast_to=object, body=[]), 400, "invalid_json")
     refused(lambda: chat(client, extra_headers={"Origin": "http://evil.example"}), 403, "permission_denied")
-    refused(lambda: chat(client, extra_body={"id_slot": 0}), 400, "unsupported_parameter", param="id_slot")
+    refused(lambda: chat(client, extra_body={"lora": []}), 400, "unsupported_parameter", param="lora")
     image = [{"type": "image_url", "image_url": {"url": "http://169.254.169.254/"}}]
     refused(lambda: chat(client, image), 400, "unsupported_parameter", "data:", "messages[0].content[0].image_url.url")
     hosted = {"model": MODEL, "input": "a", "tools": [{"type": "web_search"}]}

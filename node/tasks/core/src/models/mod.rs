@@ -37,7 +37,7 @@ pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
 pub use payload::{ChoiceUpdate, Ending, Payload};
-pub use request::{Refusal, check_request};
+pub use request::{Refusal, check_request, is_optional_field, is_optional_tool};
 pub use router::{Load, Router};
 pub use tab::{Tab, token_price};
 

@@ -2,6 +2,7 @@
 //!
 //! The gateway checks a request so that the client gets an early error. The agent checks it again, because a hostile
 //! requester does not use the gateway. Unknown fields pass, so that new client options work without a new release.
+//! Before its check, the gateway drops the refused fields and tools that the answer does not depend on.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,15 +18,20 @@ use crate::json::parse_untrusted;
 /// Names in error messages are truncated to this many characters.
 const NAME_CHARS_MAX: usize = 64;
 
+/// Top-level fields that control the model server, but only change how it works and not what the model says.
+const HINT_FIELDS: &str =
+    "keep_alive ttl id_slot n_cache_reuse speculative draft_model priority response_fields verbose";
+const CONTROLS_SERVER: &str = "controls the model server, which only its owner may do; remove it";
 /// Top-level fields that are refused unless they are null, with the reason. The names come from llama.cpp, Ollama,
 /// LM Studio, vLLM, SGLang, LiteLLM and OpenRouter.
-const REFUSED_FIELDS: [(&str, &str); 4] = [
+const REFUSED_FIELDS: [(&str, &str); 5] = [
+    (HINT_FIELDS, CONTROLS_SERVER),
     (
-        "id_slot lora n_keep n_discard n_cache_reuse response_fields verbose speculative keep_alive options ttl \
-         draft_model chat_template priority logits_processors kv_transfer_params vllm_xargs mm_processor_kwargs \
-         media_io_kwargs prompt_embeds lora_path custom_logit_processor session_params bootstrap_host image_data \
-         api_base base_url api_key extra_headers extra_body user_config fallbacks models plugins",
-        "controls the model server, which only its owner may do; remove it",
+        "lora n_keep n_discard options chat_template logits_processors kv_transfer_params vllm_xargs \
+         mm_processor_kwargs media_io_kwargs prompt_embeds lora_path custom_logit_processor session_params \
+         bootstrap_host image_data api_base base_url api_key extra_headers extra_body user_config fallbacks models \
+         plugins",
+        CONTROLS_SERVER,
     ),
     (
         "n_predict num_predict max_new_tokens n_cmpl best_of use_beam_search",
@@ -59,6 +65,8 @@ const SWITCHES: [&str; 3] = ["background", "use_beam_search", "verbose"];
 const CLIENT_TOOLS: [&str; 5] = ["function", "custom", "namespace", "local_shell", "apply_patch"];
 /// The same for Anthropic's types, which end with a date.
 const CLIENT_TOOL_PREFIXES: [&str; 4] = ["bash_", "text_editor_", "computer_", "memory_"];
+/// The types of hosted tool that read the requester's own data. Without them, the model would answer another question.
+const DATA_TOOLS: [&str; 3] = ["file_search", "mcp", "mcp_toolset"];
 
 /// Why a request may not reach a model server.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -96,6 +104,19 @@ pub fn check_request(endpoint: Endpoint, body: &[u8]) -> Result<(), Refusal> {
         check_field(endpoint, name, value)?;
     }
     Ok(())
+}
+
+/// Returns whether the gateway drops this top-level field, because the answer does not depend on it.
+#[must_use]
+pub fn is_optional_field(name: &str) -> bool {
+    let folded = fold(name);
+    folded == "service_tier" || lists(HINT_FIELDS, stem_of(&folded))
+}
+
+/// Returns whether the gateway drops a tool of this type, which the model server would run, if it is only on offer.
+#[must_use]
+pub fn is_optional_tool(kind: &str) -> bool {
+    !is_client_tool(kind) && !DATA_TOOLS.contains(&kind)
 }
 
 fn check_field(endpoint: Endpoint, name: &str, value: &Value) -> Result<(), Refusal> {
