@@ -108,6 +108,12 @@ impl Head {
         !self.is_success() && !matches!(self.status, 400 | 413 | 422)
     }
 
+    /// Returns whether the server lacks the endpoint or the model, although it may work otherwise.
+    #[must_use]
+    pub const fn is_unsupported(self) -> bool {
+        matches!(self.status, 404 | 405 | 501)
+    }
+
     /// Returns the failure that an error status stands for.
     #[must_use]
     pub fn failure(self) -> Failure {

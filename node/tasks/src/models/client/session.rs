@@ -129,6 +129,7 @@ impl Session {
         let mut tried = BTreeSet::new();
         let mut last_error = None;
         let mut last_status = None;
+        let mut unsupported = None;
         while tried.len() < SERVERS_MAX {
             let server = match self.choose(address, &tried).await {
                 Ok(Some(server)) => server,
@@ -142,6 +143,9 @@ impl Session {
             match outcome {
                 Ok(ending) => return Ok(ending),
                 Err(AttemptError::Cancelled) => return Ok(Ending::Cancelled),
+                Err(AttemptError::Status(head, bytes)) if head.is_unsupported() => {
+                    unsupported = Some((server, head, bytes))
+                }
                 Err(AttemptError::Status(head, bytes)) => last_status = Some((server, head, bytes)),
                 Err(AttemptError::Error(error)) => match error.code {
                     FailureCode::Budget if has_begun => return Err(error),
@@ -158,7 +162,9 @@ impl Session {
                 },
             }
         }
-        let Some((server, head, bytes)) = last_status else {
+        // A server that failed for another reason may have the endpoint, so its error says whether to retry.
+        let unsupported = unsupported.filter(|_| last_error.is_none());
+        let Some((server, head, bytes)) = last_status.or(unsupported) else {
             return Err(last_error.unwrap_or_else(|| Failure::unavailable(format!("{} has no server", address.name))));
         };
         let _ = self.updates.send(Update::Part { head, bytes, bill: self.bill(server, Usage::default()) }).await;
