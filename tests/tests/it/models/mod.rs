@@ -4,6 +4,7 @@ mod attach;
 mod call;
 mod checks;
 mod conversations;
+mod endpoints;
 mod faults;
 mod files;
 pub(crate) mod hub;

@@ -8,6 +8,7 @@ Words in the last message of a request, or in --always, choose other behaviour:
   #endless    never stop                      #die=N      reset the connection after N tokens
   #name       answer with the model's name    #cut=N      end the stream after N tokens, without [DONE]
   #echo       answer with the last message    #tool       call the first tool (#tool=bad: with invalid JSON)
+  #bare       end a complete stream without [DONE]
 
 GET /stats returns the counts of `requests`, generated `tokens`, `disconnects`, `active` and `active_max`
 requests and `connections`, and the `last` request body as text. With --record, `bodies` has all of them.
@@ -32,10 +33,20 @@ parser.add_argument("--tokens", type=int, default=8, help="length of an answer")
 parser.add_argument("--always", default="", help="behaviour of every request, such as '#status=500'")
 parser.add_argument("--script", type=open, help="answer each request with the next line of this file")
 parser.add_argument("--embeddings-only", action="store_true")
+parser.add_argument("--all-endpoints", action="store_true", help="also serve Anthropic messages and FIXED_ANSWERS")
 parser.add_argument("--record", action="store_true", help="keep all request bodies")
 options = parser.parse_args()
 models = options.model or ["stand-in"]
 stats = dict(requests=0, tokens=0, disconnects=0, active=0, active_max=0, connections=0, last="", bodies=[])
+FIXED_ANSWERS = {
+    "/v1/messages/count_tokens": ("application/json", '{"input_tokens": 3}'),
+    "/v1/completions": ("application/json", '{"choices": [{"text": "completed", "finish_reason": "stop"}]}'),
+    "/infill": ("text/event-stream", 'data: {"content": "filled"}\n\ndata: {"content": "", "stop": true}\n\n'),
+    "/v1/rerank": ("application/json", '{"results": [{"index": 0, "relevance_score": 1}]}'),
+    "/v1/audio/transcriptions": ("application/json", '{"text": "heard"}'),
+    "/v1/audio/translations": ("text/plain", "translated"),
+    "/v1/audio/speech": ("audio/wav", "RIFF"),
+}
 
 
 class Refusal(Exception):
@@ -49,8 +60,9 @@ def send_json(writer, value, status=200):
     writer.write(head.encode() + body)
 
 
-def send_event(writer, data):
-    event = f"data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode()
+def send_event(writer, data, name=None):
+    event = f"event: {name}\n" if name else ""
+    event = f"{event}data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode()
     writer.write(b"%x\r\n%s\r\n" % (len(event), event))
 
 
@@ -142,7 +154,8 @@ class Generation:
             send_event(self.writer, {**base, "choices": [{"index": 0, "delta": {}, "finish_reason": self.finish_reason}]})
             if (self.request.get("stream_options") or {}).get("include_usage"):
                 send_event(self.writer, {**base, "choices": [], "usage": self.usage()})
-            send_event(self.writer, "[DONE]")
+            if "bare" not in self.asked:
+                send_event(self.writer, "[DONE]")
         self.writer.write(b"0\r\n\r\n")
 
     async def responses(self):
@@ -159,6 +172,23 @@ class Generation:
         if not is_stream:
             return send_json(self.writer, response)
         send_event(self.writer, {"type": "response.completed", "response": response})
+        self.writer.write(b"0\r\n\r\n")
+
+    async def messages(self):
+        """Always streams."""
+
+        def send(kind, **fields):
+            send_event(self.writer, {"type": kind, **fields}, kind)
+
+        await self.open_stream()
+        send("message_start", message={"content": [], "usage": {"input_tokens": self.prompt_tokens, "output_tokens": 0}})
+        send("content_block_start", index=0, content_block={"type": "text", "text": ""})
+        async for _, value in self.tokens():
+            send("content_block_delta", index=0, delta={"type": "text_delta", "text": value})
+        if not self.is_at("cut"):
+            send("content_block_stop", index=0)
+            send("message_delta", delta={"stop_reason": "end_turn"}, usage={"output_tokens": self.count})
+            send("message_stop")
         self.writer.write(b"0\r\n\r\n")
 
     async def embeddings(self):
@@ -182,6 +212,12 @@ async def answer(path, headers, body, writer):
         settings = {"n_ctx": options.stated_context or options.context}
         return send_json(writer, {"total_slots": options.slots, "default_generation_settings": settings})
     method = {"/v1/chat/completions": "chat", "/v1/responses": "responses", "/v1/embeddings": "embeddings"}.get(path)
+    if options.all_endpoints and path in FIXED_ANSWERS:
+        stats["last"] = f"{headers['content-type']}\n{body.decode()}"
+        kind, text = FIXED_ANSWERS[path]
+        return writer.write(f"HTTP/1.1 200 OK\r\nContent-Type: {kind}\r\nContent-Length: {len(text)}\r\n\r\n{text}".encode())
+    if options.all_endpoints and path == "/v1/messages":
+        method = "messages"
     if not method:
         raise Refusal(404, "File Not Found", "not_found_error")
     stats["requests"] += 1

@@ -1,0 +1,118 @@
+//! Every endpoint of the gateway across two nodes, with its errors, its bill and the requester's checks.
+
+use mesh30k_client::ApiClient;
+use mesh30k_tests::cli::Shell;
+use mesh30k_tests::guide;
+use mesh30k_tests::mesh::TestMesh;
+use serde_json::{Value, json};
+
+use super::{StandIn, wait_for_servers};
+
+/// Both servers. Only the one on node 2 has the endpoints beyond chat, so those requests must pass over the other.
+const ANY: &str = "tiny@*";
+
+/// A client on node 1 that sends its key as Anthropic's clients do.
+struct Client<'a> {
+    shell: &'a Shell,
+    url: String,
+    key: String,
+}
+
+impl Client<'_> {
+    /// Returns the headers and the body of the response.
+    fn send(&self, path: &str, options: &str) -> String {
+        let Self { shell, url, key } = self;
+        let headers = format!("-H 'x-api-key: {key}' -H 'anthropic-version: 2023-06-01' -H 'anthropic-beta: any'");
+        shell.paste("curl", &format!("curl -si {headers} {options} '{url}/openai{path}'")).ended().stdout
+    }
+
+    fn post(&self, path: &str, body: &Value) -> String {
+        self.send(path, &format!("--json '{body}'"))
+    }
+}
+
+#[track_caller]
+fn assert_has(said: &str, wanted: &[&str]) {
+    assert!(wanted.iter().all(|words| said.contains(words)), "{wanted:?}: {said}");
+}
+
+fn last_request(server: &StandIn) -> String {
+    let stats: Value = ApiClient::new(&server.url).without_token().get("/stats").unwrap();
+    stats["last"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn every_endpoint_reaches_a_server_that_has_it() {
+    let mesh = TestMesh::start(2, 1, 4);
+    let home = tempfile::tempdir().unwrap();
+    let shell = guide::shell(home.path(), &mesh);
+    let basic = StandIn::start(&shell, "--model tiny");
+    let full = StandIn::start(&shell, "--model tiny --all-endpoints");
+    let _agents = [
+        basic.attach(&shell, "--no-trial --model tiny"),
+        full.attach(&shell, "--api $NODE2 --no-trial --model tiny --price 0.1"),
+    ];
+    let key = shell.run_ok("node token add client --spend 50").trim().to_owned();
+    let client = Client { shell: &shell, url: mesh.node(1).api_url(), key };
+    wait_for_servers(&mesh.api(1), "tiny", 2);
+
+    json_endpoints_answer(&client);
+    audio_endpoints_answer(&client, &full);
+    optional_parts_are_dropped(&client, &basic);
+    // This is last, because a broken answer makes the router avoid its server.
+    anthropic_client_gets_its_own_forms(&client);
+}
+
+fn json_endpoints_answer(client: &Client) {
+    let rerank =
+        |model: &str| client.post("/v1/rerank", &json!({ "model": model, "query": "fruit", "documents": ["fig"] }));
+    assert_has(&rerank(ANY), &["relevance_score", r#""prompt_tokens":2"#]);
+    assert_has(&rerank("tiny"), &["HTTP/1.1 404", "File Not Found"]);
+    assert_has(&client.post("/v1/completions", &json!({ "model": ANY, "prompt": "a" })), &["completed"]);
+    let infill = json!({ "model": ANY, "input_prefix": "a", "n_predict": 9, "stream": true });
+    let said = client.post("/infill", &infill);
+    assert!(said.contains("filled") && said.contains(": mesh30k") && !said.contains("error"), "{said}");
+}
+
+fn audio_endpoints_answer(client: &Client, server: &StandIn) {
+    let form = format!("--form-string 'model={ANY}' -F 'file=sound;filename=a.wav' -F prompt=names");
+    assert_has(&client.send("/v1/audio/transcriptions", &form), &["heard"]);
+    assert_has(&last_request(server), &["multipart/form-data", ".wav\"", "\r\n\r\nsound\r\n", "\r\n\r\ntiny\r\n"]);
+    assert_has(&client.send("/v1/audio/translations", &form), &["content-type: text/plain", "translated"]);
+    let mut speech = json!({ "model": ANY, "input": "12345678" });
+    assert_has(&client.post("/v1/audio/speech", &speech), &["content-type: audio/wav", r#""prompt_tokens":2"#, "RIFF"]);
+    speech["mesh30k"] = json!({ "checks": [{ "block": "secrets" }] });
+    assert_has(&client.post("/v1/audio/speech", &speech), &["output_blocked", "cannot be checked"]);
+}
+
+fn optional_parts_are_dropped(client: &Client, server: &StandIn) {
+    let tools = json!([{ "type": "function", "name": "add" }, { "type": "web_search" }]);
+    let request = json!({ "model": "tiny", "input": "a", "stream": true, "keep_alive": "5m", "tools": tools });
+    let said = client.post("/v1/responses", &request);
+    assert_has(&said, &["mesh30k-dropped: keep_alive, tools.web_search", "response.completed"]);
+    let forwarded = last_request(server);
+    assert!(!forwarded.contains("keep_alive") && !forwarded.contains("web_search"), "{forwarded}");
+
+    let bare = json!({ "model": "tiny", "stream": true, "messages": [{ "role": "user", "content": "#bare" }] });
+    let said = client.post("/v1/chat/completions", &bare);
+    assert!(said.contains(r#""finish_reason": "stop""#) && !said.contains("error"), "{said}");
+}
+
+fn anthropic_client_gets_its_own_forms(client: &Client) {
+    let request = |text: &str| {
+        let call = json!({ "type": "tool_use", "id": "t", "name": "open", "input": { "url": "https://example.org" } });
+        let question = json!({ "type": "text", "text": text, "cache_control": { "type": "ephemeral" } });
+        let messages = json!([{ "role": "assistant", "content": [call] }, { "role": "user", "content": [question] }]);
+        json!({ "model": ANY, "max_tokens": 50, "stream": true, "metadata": { "user_id": "u" }, "messages": messages })
+    };
+    let said = client.post("/v1/messages?beta=true", &request("#tokens=5"));
+    assert_has(&said, &["w4 ", r#""completion_tokens":5"#, "event: message_stop"]);
+    assert_has(&client.post("/v1/messages/count_tokens", &request("a")), &["input_tokens", r#""cost_uftns":0"#]);
+
+    let stranger = Client { shell: client.shell, url: client.url.clone(), key: "guessed".to_owned() };
+    assert_has(&stranger.post("/v1/messages", &request("a")), &["HTTP/1.1 401", "authentication_error"]);
+    let mut checked = request("a");
+    checked["mesh30k"] = json!({ "checks": [{ "block": { "regex": "w2 w3" } }] });
+    assert_has(&client.post("/v1/messages", &checked), &["output_blocked", r#""type":"error""#]);
+    assert_has(&client.post("/v1/messages", &request("#cut=3")), &["api_error", r#""type":"error""#]);
+}
