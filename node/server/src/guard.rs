@@ -13,6 +13,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tracing::{Instrument as _, Span};
 
 use super::auth::permission_of;
+use super::cors::allowed_origin;
 use super::hosts::AllowedHosts;
 use super::problem::ApiError;
 use mesh30k_runtime::access::ROUTE_CLASSES;
@@ -37,7 +38,7 @@ impl Guard {
     /// load and show why its other requests are refused.
     fn check(&self, request: &Request) -> Result<(), ApiError> {
         self.hosts.check_host(request.headers())?;
-        if permission_of(request) == Permission::Public {
+        if permission_of(request) == Permission::Public || allowed_origin(&self.hosts, request).is_some() {
             return Ok(());
         }
         self.hosts.check_origin(request.headers())

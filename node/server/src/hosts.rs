@@ -17,7 +17,7 @@ const PROXY_HEADERS: [&str; 4] = ["forwarded", "x-forwarded-", "x-real-ip", "via
 pub struct AllowedHosts {
     /// The setting `api.allowed_hosts`: host names, each allowed on any port.
     pub hosts: Vec<String>,
-    /// The setting `api.allowed_origins`: origins to allow in addition to those of `hosts`.
+    /// The setting `api.allowed_origins`: origins to allow in addition to those of `hosts`. Only these get CORS.
     pub origins: Vec<String>,
 }
 
@@ -50,8 +50,9 @@ impl AllowedHosts {
         let host = headers.get(header::HOST).map_or("", text);
         if let Some(origin) = headers.get_all(header::ORIGIN).iter().map(text).find(|it| !self.has_origin(it, host)) {
             return Err(ApiError::forbidden(format!(
-                "cross-origin requests are not allowed; if `{origin:.300}` is your reverse proxy, add \
-                 `allowed_origins = [\"{origin:.300}\"]` to the [api] section of the node's configuration and restart it"
+                "cross-origin requests are not allowed; if `{origin:.300}` is your reverse proxy, or your page that calls \
+                 models, add `allowed_origins = [\"{origin:.300}\"]` to the [api] section of the node's \
+                 configuration and restart it"
             )));
         }
         if headers.get_all(FETCH_SITE).iter().any(|site| site != "same-origin" && site != "none") {
@@ -72,7 +73,12 @@ impl AllowedHosts {
         let is_own = origin.starts_with("http://")
             && is_loopback(name)
             && split_authority(host).is_some_and(|(own, own_port)| is_loopback(own) && own_port == port);
-        is_own || self.has_host(name) || self.origins.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
+        is_own || self.has_host(name) || self.lists_origin(origin)
+    }
+
+    /// Returns whether `api.allowed_origins` names this origin.
+    pub(super) fn lists_origin(&self, origin: &str) -> bool {
+        self.origins.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin))
     }
 }
 

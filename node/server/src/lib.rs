@@ -6,7 +6,8 @@
 //! A request passes through these layers:
 //!
 //! 1. `connections` limits the number of connections, and closes idle and stalled ones.
-//! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits.
+//! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits. `cors` opens the model
+//!    gateway to the pages that the owner has named.
 //! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`]. `shares` bounds
 //!    each caller's requests and bytes.
 //! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
@@ -31,6 +32,7 @@ mod carbon;
 mod conflicts;
 mod connections;
 mod conversations;
+mod cors;
 mod councils;
 mod dashboard;
 mod dry_run;

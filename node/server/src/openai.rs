@@ -91,7 +91,7 @@ pub(super) async fn accept_api_key(mut request: HttpRequest, next: Next) -> Resp
 
 /// Converts the problem details for a client of the gateway into its SDK's error format, the only one that it shows.
 ///
-/// This is the outermost middleware, so it also covers the guard, authorisation, unknown paths and a starting node.
+/// It wraps the other checks, so it also covers the guard, authorisation, unknown paths and a starting node.
 pub(super) async fn convert_errors(request: HttpRequest, next: Next) -> Response {
     let method = request.method().clone();
     let uri = request.uri().clone();

@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize, authorize_tool};
 use super::connections::{self, Limits};
+use super::cors::cors;
 use super::guard::{Guard, guard};
 use super::hosts::AllowedHosts;
 use super::problem::ApiError;
@@ -174,13 +175,14 @@ fn protected(routes: Router, hosts: AllowedHosts) -> Router {
     guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method), hosts)
 }
 
-/// Adds the request guard, the body size limit, and the error format for OpenAI clients.
+/// Adds the request guard, the body size limit, and the error format and CORS for the gateway's clients.
 pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
     routes
         .layer(middleware::from_fn(super::openai::accept_api_key))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .layer(middleware::from_fn_with_state(Guard::new(hosts), guard))
+        .layer(middleware::from_fn_with_state(Guard::new(hosts.clone()), guard))
         .layer(middleware::from_fn(super::openai::convert_errors))
+        .layer(middleware::from_fn_with_state(Arc::new(hosts), cors))
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {

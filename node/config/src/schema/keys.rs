@@ -151,7 +151,7 @@ pub(crate) const KEYS: &[Key] = &[
         Kind::Origins,
         "[]",
         "",
-        "Browser origins to allow besides those of api.allowed_hosts. If set, even local reads need a token.",
+        "Origins of pages that may call models (CORS), or of a reverse proxy. If set, even local reads need a token.",
     ),
     key("agents.count", Kind::Integer(0, 3_000), "2", "agents", "Number of agents to host."),
     key(
