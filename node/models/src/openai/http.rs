@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -15,12 +14,10 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::idempotency::{Lookup, Recorder};
+use super::keep_alive::{self, KeepAlive};
 use super::request::MESH_FIELD;
 use super::{AUTO, Gateway, OpenAiError, Reply, Request, TRIAGE_NOTE};
 
-/// The longest silence in a stream. Until then its status is held back, so that an early error can still set it.
-const KEEP_ALIVE: Duration = Duration::from_secs(2);
-const KEEP_ALIVE_COMMENT: &str = ": keep-alive\n\n";
 /// Number of models that an error message names.
 const NAMED_MODELS_MAX: usize = 20;
 /// The response header that has the route, the models and the reason of a request to [`AUTO`].
@@ -51,15 +48,16 @@ impl Gateway {
             Some(Lookup::New(recorder)) => Some(recorder),
             None => None,
         };
+        let KeepAlive { status_wait, text: filler } = KeepAlive::of(endpoint, headers);
         let mut pending = answer(request);
-        let early = if is_stream { timeout(KEEP_ALIVE, &mut pending).await.ok() } else { Some((&mut pending).await) };
+        let early = if is_stream { timeout(status_wait, &mut pending).await.ok() } else { Some((&mut pending).await) };
         let early = early.transpose()?;
         let triage = early.as_ref().and_then(triage_header).map(|value| [(TRIAGE_HEADER, value)]);
         let mut reply = match early {
-            None => return Ok(stream_response(KEEP_ALIVE_COMMENT, events(endpoint, pending, recorder))),
+            None => return Ok(stream_response(filler, filler, events(endpoint, pending, recorder))),
             Some(reply) if reply.is_stream() => {
                 let events = events(endpoint, future::ok(reply).boxed(), recorder);
-                return Ok((triage, stream_response("", events)).into_response());
+                return Ok((triage, stream_response("", filler, events)).into_response());
             }
             Some(reply) => reply,
         };
@@ -135,10 +133,10 @@ fn response(format: Format, body: Body) -> Response {
     (headers, body).into_response()
 }
 
-/// Sends `first`, then `events` with a comment in every silence, so that no read timeout of the client fires.
-fn stream_response(first: &str, events: impl Stream<Item = String> + Send + 'static) -> Response {
-    let rest = stream::unfold(events.boxed(), |mut events| async move {
-        let text = timeout(KEEP_ALIVE, events.next()).await.unwrap_or_else(|_| Some(KEEP_ALIVE_COMMENT.to_owned()))?;
+/// Sends `first`, then `events` with `filler` in every silence, so that no read timeout of the client fires.
+fn stream_response(first: &str, filler: &'static str, events: impl Stream<Item = String> + Send + 'static) -> Response {
+    let rest = stream::unfold(events.boxed(), move |mut events| async move {
+        let text = timeout(keep_alive::INTERVAL, events.next()).await.unwrap_or_else(|_| Some(filler.to_owned()))?;
         Some((text, events))
     });
     response(Format::Events, Body::from_stream(stream::iter([first.to_owned()]).chain(rest).map(Ok::<_, Infallible>)))

@@ -10,6 +10,7 @@ mod dropped;
 mod error;
 mod http;
 mod idempotency;
+mod keep_alive;
 mod plain;
 mod reply;
 mod request;

@@ -135,11 +135,9 @@ def main():
             server.post(path, json=body | {"max_tokens": 1, "max_output_tokens": 1})
             cached = prompt
         direct, meshed = server.post(path, json=body), mesh.post(path, json=body)
-        # On a slow machine, a stream's status can go out before the server's error. The error is then an event.
-        first = 2 if status != 200 and meshed.text.startswith(": keep-alive") else 0
         if direct.status_code != status or words not in direct.text:
             failures.append(f"{name}: wanted {status} with {words}, but the server said {direct.status_code} {direct.text[:2000]}")
-        elif comparable(direct)[first:] != comparable(meshed)[first:]:
+        elif comparable(direct) != comparable(meshed):
             failures.append(f"{name}:\n  direct {direct.text[:2000]}\n  mesh {meshed.status_code} {meshed.text[:2000]}")
     print(*failures, f"{len(CASES) - len(failures)} of {len(CASES)} kinds of request agree", sep="\n")
     sys.exit(bool(failures))

@@ -132,9 +132,10 @@ def repeated_key_is_paid_once():
 
 def silent_stream_stays_alive_and_a_disconnect_stops_it():
     client, before = new_client("leaving"), stats()
+    impatient = bearer(client) | {"x-stainless-read-timeout": "4"}
     for tokens in [0, 2]:
         request = body(f"#stall={tokens}", stream=True)
-        with http.stream("POST", f"{BASE}/chat/completions", json=request, headers=bearer(client)) as answer:
+        with http.stream("POST", f"{BASE}/chat/completions", json=request, headers=impatient) as answer:
             lines = answer.iter_lines()
             events = (line for line in lines if line.startswith("data:"))
             same((answer.status_code, [f"w{i} " in next(events) for i in range(tokens)]), (200, [True] * tokens))

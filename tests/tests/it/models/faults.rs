@@ -122,8 +122,7 @@ fn errors_keep_their_status(buyer: &Buyer) {
         for status in [400, 401, 429, 500] {
             let seen = buyer.ask("tiny", &format!("#status={status}"), is_stream);
             seen.assert_error(&format!("the stand-in answers {status}"));
-            // On a slow machine, a stream's status has been sent before the error is known.
-            assert!(seen.status == status || is_stream, "{seen:?}");
+            assert_eq!(seen.status, status, "{seen:?}");
         }
         buyer.ask("tiny", &"long ".repeat(2_000), is_stream).assert_error("exceeds the available context size");
         buyer.ask("tiny", "#die=0", is_stream).assert_error("model server");
