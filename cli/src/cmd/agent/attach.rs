@@ -108,7 +108,7 @@ pub(crate) struct Attach {
     /// Maximum number of concurrent tasks [default: 1; for a model, the slots of its server, or else 4]
     #[arg(long)]
     slots: Option<u16>,
-    /// Timeout for each task or action.
+    /// Timeout for each task or action. For a model, the longest time that its server may send nothing.
     #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(TIMEOUT_S * SECOND_MS))]
     #[arg(value_parser = Span::within(SECOND_MS, TIMEOUT_S_MAX * SECOND_MS))]
     timeout: Span,

@@ -58,7 +58,8 @@ fn seller_earns_exactly_what_clients_received() {
     let setup = &Setup::start(3);
     let shell = setup.shell(SELLER);
     let node = setup.mesh.api(BUYER);
-    let [server, slow] = [(); 2].map(|()| StandIn::start(&shell, "--model tiny --context 2000"));
+    let [server, slow] =
+        [0, 10].map(|rate| StandIn::start(&shell, &format!("--model tiny --context 2000 --rate {rate}")));
     let _agents = [
         server.attach(&shell, "--model tiny --no-trial"),
         slow.attach(&shell, "brief --model tiny --timeout 4s --no-trial"),
@@ -69,7 +70,7 @@ fn seller_earns_exactly_what_clients_received() {
     let audit = Audit::of(setup.mesh.api(BUYER), node.node_account(setup.mesh.id(BUYER)).unwrap());
 
     let tokens = thread::scope(|scope| {
-        let overdue = scope.spawn(|| overdue_answers_end(&setup.buyer, &slow));
+        let overdue = scope.spawn(|| only_silent_answers_end(&setup.buyer, &slow));
         errors_keep_their_status(&setup.buyer);
         long_answers_are_complete(&setup.buyer)
             + broken_answers_fail(&setup.buyer)
@@ -156,14 +157,19 @@ fn broken_answers_fail(buyer: &Buyer) -> u64 {
     cases.into_iter().map(cost).sum()
 }
 
-fn overdue_answers_end(buyer: &Buyer, server: &StandIn) -> u64 {
-    let cases = [("#stall=0", "did not answer within"), ("#stall=3", "stalled"), ("#endless", "did not end within")];
-    let costs = in_parallel(&cases, |(prompt, words)| {
+/// The agent's timeout is 4 s, and the complete answer takes 5 s.
+fn only_silent_answers_end(buyer: &Buyer, server: &StandIn) -> u64 {
+    let cases = [("#stall=0", Some("did not answer within")), ("#stall=3", Some("stalled")), ("#tokens=50", None)];
+    let costs = in_parallel(&cases, |(prompt, error)| {
         let seen = buyer.ask("brief", prompt, true);
+        let Some(words) = error else {
+            assert_eq!(seen.tokens(), 50, "{seen:?}");
+            return billed(&seen);
+        };
         seen.assert_error(words);
         seen.tokens()
     });
-    wait_for_idle(server, 3);
+    wait_for_idle(server, 2);
     costs.into_iter().sum()
 }
 

@@ -25,10 +25,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum idle time of a connection that is reused. llama.cpp and vLLM close idle connections after 5 s.
 const REUSE_MAX: Duration = Duration::from_secs(4);
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// Maximum silence in mid-answer. It is long, because Ollama sends nothing while it generates a tool call.
-const STALL_MS_MAX: u64 = 120_000;
-/// The node takes a part within this time, unless it waits for the requester to read.
-const SINK_MS_USUAL: u64 = 250;
 const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// The version of Anthropic's API that its clients ask for. A client's own headers never reach the server.
 const ANTHROPIC_VERSION: &str = "2023-06-01";
@@ -51,14 +47,15 @@ pub(super) struct Upstream {
     idle: Mutex<Vec<Agent>>,
 }
 
-/// Where the time of a request went. The time that the requester takes to read does not count against the server.
+/// What a request waits for. Only the server's silence is limited, never the duration of an answer.
 #[derive(Clone, Copy)]
-struct Progress {
-    begun: TimeMs,
-    /// When the sink last returned.
-    resumed: Option<TimeMs>,
-    is_in_sink: bool,
-    sink_ms: u64,
+enum Progress {
+    /// The server has sent nothing since the request began.
+    Asked(TimeMs),
+    /// The requester is reading, which the node limits.
+    InSink,
+    /// The server has sent nothing since the sink last returned.
+    Resumed(TimeMs),
 }
 
 impl Address {
@@ -94,7 +91,8 @@ impl Upstream {
 
     /// Posts `body`, and passes the answer to `sink` as it arrives. An error status is an answer too.
     ///
-    /// Closes the connection if the attempt is cancelled or takes too long, which stops the generation.
+    /// Closes the connection if the attempt is cancelled, or if the server is silent for the attempt's time limit. That
+    /// stops the generation.
     pub(super) fn post(
         &self,
         endpoint: Endpoint,
@@ -105,12 +103,11 @@ impl Upstream {
         let idle = lock(&self.idle).pop();
         let is_reused = idle.is_some();
         let http = idle.unwrap_or_else(|| self.address.client(None));
-        let progress = Mutex::new(Progress { begun: monotonic(), resumed: None, is_in_sink: false, sink_ms: 0 });
+        let progress = Mutex::new(Progress::Asked(monotonic()));
         let mut timed_sink = |head, bytes: &[u8]| {
-            let entered = monotonic();
-            lock(&progress).is_in_sink = true;
+            *lock(&progress) = Progress::InSink;
             let result = sink(head, bytes);
-            lock(&progress).on_sink_returned(entered, monotonic());
+            *lock(&progress) = Progress::Resumed(monotonic());
             result
         };
         let (result, verdict) = thread::scope(|scope| {
@@ -208,27 +205,16 @@ impl Upstream {
 }
 
 impl Progress {
-    fn on_sink_returned(&mut self, entered: TimeMs, now: TimeMs) {
-        self.is_in_sink = false;
-        self.resumed = Some(now);
-        self.sink_ms = self.sink_ms.saturating_add(now.since_ms(entered).saturating_sub(SINK_MS_USUAL));
-    }
-
-    /// Returns the failure, if the server or the requester has used up `limit`.
+    /// Returns the failure, if the server has been silent for `limit`.
     fn overdue(self, now: TimeMs, limit: SpanMs) -> Option<FailRequest> {
-        let stall = SpanMs(STALL_MS_MAX.min(limit.0 / 2));
-        let is_late = now.since_ms(self.begun).saturating_sub(self.sink_ms) >= limit.0;
-        match self.resumed {
-            _ if self.sink_ms >= limit.0 => {
-                Some(permanent_failure(format!("the requester took more than {limit} to read the answer")))
-            }
-            _ if self.is_in_sink => None,
-            None if is_late => Some(retryable_failure(format!("the model server did not answer within {limit}"))),
-            Some(resumed) if now.since_ms(resumed) >= stall.0 => {
-                Some(retryable_failure(format!("the model server stalled: it sent nothing for {stall}")))
-            }
-            _ => is_late.then(|| retryable_failure(format!("the model server's answer did not end within {limit}"))),
-        }
+        let (since, problem) = match self {
+            Self::Asked(since) => (since, "did not answer within"),
+            Self::Resumed(since) => (since, "stalled: it sent nothing for"),
+            Self::InSink => return None,
+        };
+        let failure =
+            || retryable_failure(format!("the model server {problem} {limit}; its owner can raise --timeout"));
+        (now.since_ms(since) >= limit.0).then(failure)
     }
 }
 
@@ -257,15 +243,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slow_requester_is_not_blamed_on_the_server() {
+    fn only_the_silence_of_the_server_is_limited() {
         let limit = SpanMs(10_000);
-        let at = TimeMs;
-        let mut progress = Progress { begun: at(0), resumed: None, is_in_sink: true, sink_ms: 0 };
-        assert!(progress.overdue(at(60_000), limit).is_none());
-        progress.on_sink_returned(at(2_000), at(11_000));
-        assert!(progress.overdue(at(11_000), limit).is_none());
-        assert!(progress.overdue(at(16_000), limit).is_some_and(|it| it.retry && it.reason.contains("stalled")));
-        progress.on_sink_returned(at(11_000), at(13_000));
-        assert!(progress.overdue(at(13_000), limit).is_some_and(|it| !it.retry));
+        let overdue = |progress: Progress, now_ms: u64| progress.overdue(TimeMs(now_ms), limit);
+        assert!(overdue(Progress::Asked(TimeMs(0)), 9_999).is_none());
+        assert!(overdue(Progress::Asked(TimeMs(0)), 10_000).is_some_and(|it| it.retry));
+        assert!(overdue(Progress::InSink, 60_000).is_none());
+        let resumed = Progress::Resumed(TimeMs(60_000));
+        assert!(overdue(resumed, 69_999).is_none());
+        assert!(overdue(resumed, 70_000).is_some_and(|it| it.retry && it.reason.contains("stalled")));
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_api::models::ModelBill;
 use mesh30k_ledger::features::carbon::Footprint;
-use mesh30k_ledger::types::{AgentId, TimeMs};
+use mesh30k_ledger::types::{AgentId, SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
@@ -43,8 +43,9 @@ const READ_RETRY_MS: u64 = 5_000;
 const DEMAND_MS: u64 = 2_000;
 /// A call is given up after its host has waited this long for a payment.
 const PAYMENT_WAIT_MS: u64 = 20_000;
-/// A call is given up after its host has sent nothing for this long, although it responds.
-const STALL_MAX_MS: u64 = 900_000;
+/// A call is given up after its host has sent nothing for this long, although it responds. An honest host ends a silent
+/// call itself, after the time that the model's owner has set.
+const STALL_MAX_MS: u64 = 3_600_000;
 /// A server counts as failed if the caller gives up after waiting this long for the first token.
 const PATIENCE_MS: u64 = 30_000;
 /// The interval between two reads of one answer, per answer that is being read. It limits the node to 2,500 reads per
@@ -431,7 +432,7 @@ impl Attempt<'_> {
             return Err(failure.context(format_args!("node {} waits for a payment", self.server.host)));
         }
         if waited_ms > STALL_MAX_MS {
-            return Err(Failure::unavailable("the host has sent nothing for 15 minutes"));
+            return Err(Failure::unavailable(format!("the host has sent nothing for {}", SpanMs(STALL_MAX_MS))));
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use mesh30k_tasks_core::checks::Output;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter};
 use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{sleep, timeout};
 
 use super::ModelHost;
 use super::call::Call;
@@ -28,7 +28,7 @@ const SILENCE_CHECK: Duration = Duration::from_secs(1);
 const QUEUE_WAIT: Duration = Duration::from_secs(300);
 /// The agent must wait while this many bytes of its answer are unread (backpressure).
 const UNREAD_BYTES_MAX: usize = 64 << 10;
-/// Maximum total time that an agent waits for the requester during one answer.
+/// Maximum time that an agent waits for the requester to make room for one chunk.
 const BACKPRESSURE_MAX: Duration = Duration::from_secs(120);
 /// A shorter answer says too little about the model's speed.
 pub(in crate::models) const MEASURED_TOKENS_MIN: u32 = 8;
@@ -88,7 +88,6 @@ impl Generation {
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
         let mut draft = None;
-        let mut patience = BACKPRESSURE_MAX;
         let outcome = loop {
             match pending.next().await {
                 Ok(Chunk { head, bytes }) => {
@@ -97,7 +96,7 @@ impl Generation {
                     // Until the first token, the requester can still move the call to another server.
                     if usage.completion_tokens > 0 && !can_block {
                         self.publish(draft, usage);
-                        self.wait_for_room(&mut patience).await?;
+                        self.wait_for_room().await?;
                     }
                 }
                 Err(outcome) => break outcome,
@@ -161,14 +160,12 @@ impl Generation {
         });
     }
 
-    /// Waits until the requester has read enough, and deducts the time from `patience`.
-    async fn wait_for_room(&self, patience: &mut Duration) -> Result<(), Failure> {
+    /// Waits until the requester has read enough.
+    async fn wait_for_room(&self) -> Result<(), Failure> {
         let mut changes = self.changes.clone();
         let is_full =
             || self.host.state().calls.get(&self.key).is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX);
-        let deadline = Instant::now() + *patience;
-        let waited = timeout_at(deadline, async { while is_full() && changes.changed().await.is_ok() {} }).await;
-        *patience = deadline.saturating_duration_since(Instant::now());
+        let waited = timeout(BACKPRESSURE_MAX, async { while is_full() && changes.changed().await.is_ok() {} }).await;
         waited.map_err(|_| Failure::failed("the requester reads the answer too slowly"))
     }
 
