@@ -25,6 +25,8 @@ const NEXT: &str = "/v1/work/next?wait_ms=25000";
 /// lease.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for a part of an answer. The node holds it for up to two minutes while the requester is behind or cut off.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(150);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DELIVERY_TRIES: usize = 3;
 
@@ -44,12 +46,13 @@ impl Server {
     pub(super) fn serve(&self) {
         // A client keeps only a few connections alive, so each slot has its own.
         let client = self.client.with_new_timeout(REQUEST_TIMEOUT);
+        let chunk_client = self.client.with_new_timeout(CHUNK_TIMEOUT);
         let mut is_unreachable = false;
         while !self.is_stopping.load(Ordering::Relaxed) {
             match client.post::<_, Option<Job>>(NEXT, &()) {
                 Ok(job) => {
                     is_unreachable = false;
-                    job.iter().for_each(|job| self.work(&client, job));
+                    job.iter().for_each(|job| self.work(&client, &chunk_client, job));
                 }
                 Err(ClientError::Refused(problem)) if problem.status == 401 => return,
                 Err(_) => {
@@ -62,9 +65,9 @@ impl Server {
         }
     }
 
-    fn work(&self, client: &ApiClient, job: &Job) {
+    fn work(&self, client: &ApiClient, chunk_client: &ApiClient, job: &Job) {
         let attempt = if job.is_held { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
-        let attempt = &attempt.with_node(client.clone(), job.lease).with_context(job.context.clone());
+        let attempt = &attempt.with_node(chunk_client.clone(), job.lease).with_context(job.context.clone());
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&job.state);

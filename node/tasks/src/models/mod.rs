@@ -26,12 +26,14 @@
 //! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an account with a
 //!   charge that is more than 5 s old.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
-//! - A call moves to another server only before its first token.
+//! - A call moves to another server only before its first token. After that, both sides wait for the end of a network gap.
 
 pub(crate) mod call_log;
 mod client;
 mod host;
 mod wire;
+
+use std::time::Duration;
 
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Endpoint, Head, Meter, estimate_prompt_tokens};
@@ -40,6 +42,8 @@ pub use call_log::CallEntry;
 pub use client::{Answer, ModelCall, Models};
 pub(crate) use host::ModelHost;
 
+/// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time to reconnect.
+const GAP_MAX: Duration = Duration::from_secs(50);
 /// Allowance for the tokens of a request's images and audio.
 const MEDIA_TOKENS_MAX: usize = 16_384;
 

@@ -222,12 +222,15 @@ fn killed_host_fails_only_the_answers_that_it_began(setup: &mut Setup) {
     });
     wait_for_servers(&setup.mesh.api(BUYER), "pool", 3);
     let begun = AtomicUsize::new(0);
+    let ended = AtomicUsize::new(0);
     let Setup { mesh, buyer, .. } = setup;
     let ask = |(): &()| {
         let mut call = buyer.begin("pool@*", "hello", json!({ "stream": true }));
         call.read_until(|seen| seen.tokens() > 0);
         begun.fetch_add(usize::from(!call.seen.reasoning.is_empty()), Ordering::Relaxed);
-        call.finish()
+        let seen = call.finish();
+        ended.fetch_add(1, Ordering::Relaxed);
+        seen
     };
     let answers = thread::scope(|scope| {
         let answers = scope.spawn(|| in_parallel(&[(); 24], ask));
@@ -236,6 +239,12 @@ fn killed_host_fails_only_the_answers_that_it_began(setup: &mut Setup) {
             count => Err(count.to_string()),
         });
         mesh.kill(VICTIM);
+        wait_until("the other calls have failed over", OUTCOME_TIMEOUT, || match ended.load(Ordering::Relaxed) {
+            22 => Ok(()),
+            count => Err(count.to_string()),
+        });
+        // Until the victim says that it has lost the two answers, the buyer takes its absence for a network gap.
+        mesh.restart(VICTIM);
         answers.join().unwrap()
     });
     for seen in &answers {

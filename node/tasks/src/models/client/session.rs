@@ -1,5 +1,7 @@
 //! One call from the requester's side: chooses a server, fails over, and reads the answer.
 
+mod exchange;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,8 +19,9 @@ use mesh30k_tasks_core::models::{
 use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::sync::mpsc::Sender;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
+use self::exchange::READ_TIMEOUT;
 use super::answer::Update;
 use super::directory::Server;
 use super::link::{LinkError, RETRY_PAUSE};
@@ -28,17 +31,11 @@ use crate::attached::one_line;
 use crate::models::Prompt;
 use crate::models::call_log::LoggedCall;
 use crate::models::host::MEASURED_TOKENS_MIN;
-use crate::models::wire::{Batch, CallId, Open, Read, Request, Response};
+use crate::models::wire::{Batch, CallId, Request, Response};
 use crate::services::now;
 
 /// Maximum number of servers that one call tries.
 const SERVERS_MAX: usize = 5;
-/// Timeout of a read. The host responds within a second.
-const READ_TIMEOUT: Duration = Duration::from_secs(4);
-/// The slowest accepted upload of a request, in bytes per millisecond.
-const BYTES_PER_MS_MIN: u64 = 50;
-/// A read of an answer that has begun is repeated for this long. It allows one more try after a timeout.
-const READ_RETRY_MS: u64 = 5_000;
 /// A host that waits this long for a payment may be owed tokens that this node has not counted.
 const DEMAND_MS: u64 = 2_000;
 /// A call is given up after its host has waited this long for a payment.
@@ -66,6 +63,9 @@ pub(super) struct Session {
 /// The call on one server.
 struct Attempt<'a> {
     session: &'a Session,
+    address: ModelAddress,
+    /// The servers that the call has used, including this one.
+    tried: &'a BTreeSet<AgentId>,
     server: Server,
     id: CallId,
     reservation: Reservation,
@@ -139,7 +139,7 @@ impl Session {
             };
             tried.insert(server.terms.agent);
             self.log_usage(server, Usage::default());
-            let (outcome, has_begun) = self.attempt(server).await;
+            let (outcome, has_begun) = self.attempt(server, address, &tried).await;
             let on_host = |reason: &str| format!("{} on node {}: {reason}", server.name, server.host);
             match outcome {
                 Ok(ending) => return Ok(ending),
@@ -186,11 +186,18 @@ impl Session {
     }
 
     /// Runs the call on a chosen server, and settles it. Also returns whether a part of the answer was passed on.
-    async fn attempt(&self, server: Server) -> (Result<Ending, AttemptError>, bool) {
+    async fn attempt(
+        &self,
+        server: Server,
+        address: ModelAddress,
+        tried: &BTreeSet<AgentId>,
+    ) -> (Result<Ending, AttemptError>, bool) {
         let shared = &self.shared;
         let agent = server.terms.agent;
         let mut attempt = Attempt {
             session: self,
+            address,
+            tried,
             server,
             id: shared.next_id.fetch_add(1, Ordering::Relaxed),
             reservation: Reservation::new(Arc::clone(shared), server, self.call.token),
@@ -292,7 +299,12 @@ impl Attempt<'_> {
         let mut first_head = None;
         for index in 0.. {
             let next_read = Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
+            let asked = Instant::now();
             let batch = session.unless_cancelled(self.read(index)).await??;
+            if asked.elapsed() >= READ_TIMEOUT {
+                // No payment could reach the host during the gap.
+                self.unpaid_since = None;
+            }
             session.shared.router().on_load(self.server.terms.agent, batch.load, monotonic());
             self.is_ended = batch.end.is_some();
             first_head = first_head.or(batch.head);
@@ -327,34 +339,6 @@ impl Attempt<'_> {
             }
         }
         Err(LinkError::malformed().into())
-    }
-
-    /// Gets one batch. Before the first token, a failure ends the attempt at once, because another server can take over.
-    async fn read(&self, index: u64) -> Result<Batch, Failure> {
-        let Session { shared, call, .. } = self.session;
-        let Server { host, name, terms } = self.server;
-        let read = Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens };
-        let started = monotonic();
-        loop {
-            let (request, timeout) = if index == 0 {
-                let is_delegated = call.token.is_some();
-                let open = Open { terms, name, endpoint: call.endpoint, is_delegated, body: call.body.to_vec() };
-                (
-                    Request::Open(open, read),
-                    READ_TIMEOUT + Duration::from_millis(call.body.len() as u64 / BYTES_PER_MS_MIN),
-                )
-            } else {
-                (Request::Read(read), READ_TIMEOUT)
-            };
-            match shared.link.send(host, request, timeout).await {
-                Ok(Response::Batch(batch)) => return Ok(batch),
-                Ok(_) => return Err(LinkError::malformed().into()),
-                Err(LinkError::Unreachable(_) | LinkError::Refused(Failure { code: FailureCode::Busy, .. }))
-                    if self.meter.is_some() && monotonic().since_ms(started) < READ_RETRY_MS => {}
-                Err(error) => return Err(error.into()),
-            }
-            sleep(RETRY_PAUSE).await;
-        }
     }
 
     /// Counts a batch and sends it to the caller.

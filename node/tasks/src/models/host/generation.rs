@@ -18,11 +18,11 @@ use super::ModelHost;
 use super::call::Call;
 use crate::attached::{Chunk, Origin, Pending};
 use crate::executor::ListedJob;
-use crate::models::Prompt;
 use crate::models::wire::{CallId, Completed, Open, Terms};
+use crate::models::{GAP_MAX, Prompt};
 
-/// A call is closed if its requester neither reads nor pays for this long.
-const SILENCE_MAX_MS: u64 = 30_000;
+/// A call is closed if its requester neither reads nor pays for this long. After a gap, a payment may be due first.
+const SILENCE_MAX_MS: u64 = (GAP_MAX.as_secs() + 10) * 1_000;
 const SILENCE_CHECK: Duration = Duration::from_secs(1);
 /// Maximum wait for a free slot. OpenAI clients give up after ten minutes.
 const QUEUE_WAIT: Duration = Duration::from_secs(300);

@@ -1,0 +1,81 @@
+//! The messages of one call to its host, and their retries during a network gap.
+
+use std::time::Duration;
+
+use mesh30k_types::failure::{Failure, FailureCode};
+use tokio::time::{Instant, sleep};
+
+use super::super::link::{LinkError, RETRY_PAUSE};
+use super::{Attempt, Session};
+use crate::models::GAP_MAX;
+use crate::models::wire::{Batch, Open, Read, Request, Response};
+
+/// Timeout of a read. The host responds within a second.
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(4);
+/// Timeout of a repeated read. It lets a large batch pass the host's slow uplink.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The slowest accepted upload of a request, in bytes per millisecond.
+const BYTES_PER_MS_MIN: u64 = 50;
+
+impl Attempt<'_> {
+    /// Gets one batch. The first read also opens the call.
+    pub(super) async fn read(&self, index: u64) -> Result<Batch, Failure> {
+        let read = Read { id: self.id, index, tokens_max: self.reservation.covered.completion_tokens };
+        let response = if index == 0 { self.open(read).await? } else { self.ask(Request::Read(read), 0).await? };
+        let Response::Batch(batch) = response else { return Err(LinkError::malformed().into()) };
+        Ok(batch)
+    }
+
+    /// Sends the request. It is not repeated, because the host may have started the call.
+    async fn open(&self, read: Read) -> Result<Response, Failure> {
+        let Session { shared, call, .. } = self.session;
+        let open = Open {
+            terms: self.server.terms,
+            name: self.server.name,
+            endpoint: call.endpoint,
+            is_delegated: call.token.is_some(),
+            body: call.body.to_vec(),
+        };
+        let timeout = READ_TIMEOUT + transfer_time_max(open.body.len());
+        Ok(shared.link.send(self.server.host, Request::Open(open, read), timeout).await?)
+    }
+
+    /// Sends a message that carries `bytes` of the request. Repeats it during a gap, unless the call can fail over.
+    async fn ask(&self, request: Request, bytes: usize) -> Result<Response, Failure> {
+        let started = Instant::now();
+        let mut timeout = READ_TIMEOUT;
+        let mut must_stay = self.meter.is_some();
+        loop {
+            let sent =
+                self.session.shared.link.send(self.server.host, request.clone(), timeout + transfer_time_max(bytes));
+            let error = match sent.await {
+                Ok(response) => return Ok(response),
+                Err(error) => error,
+            };
+            let is_transient = matches!(
+                error,
+                LinkError::Unreachable(_) | LinkError::Refused(Failure { code: FailureCode::Busy, .. })
+            );
+            if !is_transient || started.elapsed() >= GAP_MAX {
+                return Err(error.into());
+            }
+            // A gap shows as silence. A host that closes the connection has probably stopped, and lost the call.
+            must_stay = must_stay || (started.elapsed() >= READ_TIMEOUT && !self.has_other_server().await);
+            if !must_stay {
+                return Err(error.into());
+            }
+            timeout = RETRY_TIMEOUT;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Returns whether the model has a server that the call has not tried. The lookup fails if none is reachable.
+    async fn has_other_server(&self) -> bool {
+        let servers = Box::pin(self.session.shared.directory.servers(self.address, true)).await;
+        servers.is_ok_and(|servers| servers.iter().any(|server| !self.tried.contains(&server.terms.agent)))
+    }
+}
+
+fn transfer_time_max(bytes: usize) -> Duration {
+    Duration::from_millis(bytes as u64 / BYTES_PER_MS_MIN)
+}
