@@ -17,6 +17,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
 use mesh30k_api::json::{count_values, parsed_bytes};
+use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -100,8 +101,8 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
         let invalid = |error: serde_json::Error| ApiError::bad_request(format!("invalid JSON body: {error}"));
         let values = count_values(&bytes).map_err(invalid)?;
         if let Some(share) = share {
-            // Larger bodies are parsed only into structs, whose objects are much smaller than those of a `Value`.
-            let is_typed = BYTES_MAX > BODY_BYTES_MAX;
+            // Bodies above a model's limit are parsed only into structs, which are much smaller than a `Value`.
+            let is_typed = BYTES_MAX > REQUEST_BYTES_MAX;
             let parsed_bytes =
                 if is_typed { values.saturating_mul(VALUE_BYTES) } else { parsed_bytes(&bytes).map_err(invalid)? };
             charge_values(&share, values, parsed_bytes)?;
@@ -235,7 +236,7 @@ mod tests {
         let json = format!("[{}0]", r#"{"":0},"#.repeat(500_000));
         let request = Request::post("/").header("content-type", "application/json").extension(share);
         let request = request.body(axum::body::Body::from(json)).unwrap();
-        let parsed = Body::<serde::de::IgnoredAny>::from_request(request, &()).await;
+        let parsed = Body::<serde::de::IgnoredAny, REQUEST_BYTES_MAX>::from_request(request, &()).await;
         assert_eq!(parsed.err().unwrap().0.status, 413);
     }
 }

@@ -8,7 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::FutureExt as _;
 use mesh30k_api::problem::Problem;
 use mesh30k_models::{Dropped, OpenAiError, Request, RequestBody};
-use mesh30k_tasks_core::models::{Endpoint, Vendor};
+use mesh30k_tasks_core::models::{Endpoint, REQUEST_BYTES_MAX, Vendor};
 
 use super::bearer::Caller;
 use super::conversations::chat;
@@ -19,8 +19,6 @@ use super::state::ApiState;
 
 /// The paths below this one are those of a model server.
 const ROOT: &str = "/openai";
-/// Maximum size of a request, in bytes. A request travels to the model's host in one message.
-const REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Maximum size of problem details that are converted, in bytes.
 const PROBLEM_BYTES_MAX: usize = 64 << 10;
 

@@ -14,6 +14,9 @@ use super::chat::Chat;
 use super::turn::{Turn, TurnOptions};
 use crate::{Event, OpenAiError, Reply, Request, Summary};
 
+/// Maximum size of a turn's request, in bytes. A turn can outlive its client, and with it the limit on its token's memory.
+const TURN_BYTES_MAX: usize = 2 << 20;
+
 /// Turns the events of a turn into an OpenAI answer.
 struct TurnReader {
     turn: Turn,
@@ -147,6 +150,12 @@ impl TurnReader {
 fn check(request: &Request) -> Result<(), OpenAiError> {
     if request.endpoint != Endpoint::Chat {
         return Err(OpenAiError::invalid("mesh30k.conversation", "a conversation needs the chat/completions endpoint"));
+    }
+    let bytes = request.body.to_bytes().len();
+    if bytes > TURN_BYTES_MAX {
+        let message =
+            format!("the request has {bytes} bytes, but the limit in a conversation is {TURN_BYTES_MAX}; shorten it");
+        return Err(OpenAiError::invalid("messages", message));
     }
     let has_several = request.body.value("n").as_u64().is_some_and(|choices| choices > 1);
     let unsupported = [("n", has_several), ("logprobs", request.body.value("logprobs") == true)];

@@ -16,7 +16,7 @@ use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
-use mesh30k_tasks_core::models::ModelInfo;
+use mesh30k_tasks_core::models::{ModelInfo, REQUEST_BYTES_MAX};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
@@ -122,8 +122,9 @@ impl Attached {
         origin: Origin,
         hold: Option<watch::Sender<Progress>>,
     ) -> Result<Pending, WorkError> {
-        if offer.input.len() > INPUT_BYTES_MAX {
-            let reason = format!("the input has {} bytes; the limit is {INPUT_BYTES_MAX}", offer.input.len());
+        let bytes_max = if offer.endpoint.is_some() { REQUEST_BYTES_MAX } else { INPUT_BYTES_MAX };
+        if offer.input.len() > bytes_max {
+            let reason = format!("the input has {} bytes; the limit is {bytes_max}", offer.input.len());
             return Err(WorkError::Failed { reason, retry: false, exit_code: None });
         }
         self.with(agent, |it| it.check_takes_jobs()).transpose()?;
@@ -161,8 +162,12 @@ impl Attached {
         origin: Origin,
     ) -> Result<Pending, WorkError> {
         let mut changes = self.0.changes.subscribe();
+        let is_full = |it: &mut Attachment| it.worker.queue_depth() >= usize::from(it.registration.declared.slots);
         loop {
-            match self.offer(agent, offer.clone(), origin) {
+            // A request to a model can be large, so it is copied only when a slot is free.
+            let must_wait = offer.endpoint.is_some() && self.with(agent, is_full) == Some(true);
+            let offered = if must_wait { Err(WorkError::Busy) } else { self.offer(agent, offer.clone(), origin) };
+            match offered {
                 Err(WorkError::Busy) => drop(timeout(POLL_INTERVAL, changes.changed()).await),
                 offered => return offered,
             }

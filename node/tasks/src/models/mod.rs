@@ -12,6 +12,7 @@
 //! ```text
 //! requester                              host                        agent
 //!   Open (the request's body)       -->  waits for a slot       -->  calls the model server
+//!   Upload, if the body is large    -->
 //!   Read, repeated                  <--  counts and charges     <--  posts chunks
 //!   Close                           -->  cancels the job
 //!

@@ -28,7 +28,7 @@ pub(super) struct Terms {
 pub(super) enum Request {
     /// Asks for details of agents that the sender may call.
     Describe(Subject),
-    /// Starts a call, and reads its first batch.
+    /// Starts a call, and reads its first batch. If the request is incomplete, the response is `Accepted` instead.
     Open(Open, Read),
     Read(Read),
     /// Ends a call, and stops its generation.
@@ -43,6 +43,12 @@ pub(super) enum Request {
         terms: Terms,
         release: TxId,
     },
+    /// Sends the next piece of a call's request. It may be repeated.
+    Upload {
+        id: CallId,
+        offset: u32,
+        piece: Vec<u8>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -53,7 +59,10 @@ pub(super) struct Open {
     pub(super) endpoint: Endpoint,
     /// True if a token made the call, and not the owner of the requester's node.
     pub(super) is_delegated: bool,
+    /// A small request. A large one follows in pieces.
     pub(super) body: Vec<u8>,
+    /// The size of the whole request.
+    pub(super) body_bytes: u32,
 }
 
 /// A long poll for the next batch. Repeating an index returns the same batch.

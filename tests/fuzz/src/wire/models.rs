@@ -8,7 +8,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
-    Endpoint, Format, Head, Load, Meter, check_request, estimate_prompt_tokens, read_form, write_form,
+    Endpoint, Format, Head, Load, Meter, Upload, check_request, estimate_prompt_tokens, read_form, write_form,
 };
 use wire::{Batch, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms};
 
@@ -20,6 +20,7 @@ pub fn model_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 2) else { return };
     if kind == 0 {
         if let Some(Request::Open(open, _)) = strict(bytes, MESSAGE_BYTES_MAX) {
+            let _ = Upload::new(open.body_bytes as usize, &open.body);
             let _ = check_request(open.endpoint, &open.body);
             let _ = read_form("multipart/form-data; boundary=-", &open.body);
             let _ = write_form(&open.body);
@@ -36,12 +37,14 @@ pub fn model_wire(bytes: &[u8]) {
 
 /// Returns the seed inputs.
 pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
+    let body = br#"{"model":"m","messages":[{"role":"user","content":[{"type":"text","text":"hi"}]}]}"#;
     let open = Open {
         terms: Terms { agent: AgentId(5), rate: Uftns(1_000) },
         name: "m".parse().expect("the name is valid"),
         endpoint: Endpoint::Chat,
         is_delegated: true,
-        body: br#"{"model":"m","messages":[{"role":"user","content":[{"type":"text","text":"hi"}]}]}"#.to_vec(),
+        body: body.to_vec(),
+        body_bytes: body.len() as u32,
     };
     let event = r#"{"choices":[{"delta":{"content":"hi"}}],"usage":{"prompt_tokens":9,"completion_tokens":1}}"#;
     let batch = Batch {

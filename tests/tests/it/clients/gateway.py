@@ -88,7 +88,7 @@ def every_refusal_has_the_openai_format_and_is_free():
     refused(lambda: client.responses.create(**hosted), 400, "unsupported_parameter", param="tools[0].type")
     refused(lambda: chat(client, max_tokens=10**9), 429, "insufficient_quota", "max_tokens")
     refused(lambda: chat(poor), 429, "insufficient_quota", "0.000100 FTNS")
-    with send_raw(client, b"", length=3 << 20) as connection:
+    with send_raw(client, b"", length=(32 << 20) + 1) as connection:
         answer = connection.makefile().read()
         assert answer.startswith("HTTP/1.1 413") and '"code":"request_too_large"' in answer, answer
     same((stats()["requests"] - before, spent(client), spent(poor)), (0, 0, 0))

@@ -8,6 +8,7 @@
 //! - [`Router`] chooses a server for each call, on the requester's node.
 //! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
 //! - [`Meter`] counts the tokens in an answer.
+//! - [`Upload`] receives a large request in pieces.
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
 
@@ -22,6 +23,7 @@ pub(crate) mod payload;
 mod request;
 mod router;
 mod tab;
+mod upload;
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -40,6 +42,10 @@ pub use payload::{ChoiceUpdate, Ending, Payload};
 pub use request::{Refusal, check_request, is_optional_field, is_optional_tool};
 pub use router::{Load, Router};
 pub use tab::{Tab, token_price};
+pub use upload::{
+    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, REQUEST_BYTES_MAX, Upload, check_request_size, next_piece_bytes,
+    transfer_time_max,
+};
 
 /// Maximum size of an answer, in bytes. A streamed token takes a few hundred bytes of JSON.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;

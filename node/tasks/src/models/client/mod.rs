@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::search::DescribedRow;
 use mesh30k_ledger::query;
@@ -21,10 +22,11 @@ use mesh30k_ledger::types::{AccountId, Hash, Uftns};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
-use mesh30k_tasks_core::models::{Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router};
+use mesh30k_tasks_core::models::{
+    Endpoint, INLINE_BYTES_MAX, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size,
+};
 use mesh30k_types::failure::{Failure, FailureCode};
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use self::answer::Answer;
 use self::debts::Debts;
@@ -37,13 +39,17 @@ use super::call_log::CallLog;
 use crate::attached::{Attached, TokenId};
 use crate::requester::Context;
 
+/// Maximum size of the large requests of all calls in progress, in bytes. The API also limits each token, but a call
+/// outlives its client until the host has closed it.
+const LARGE_REQUESTS_BYTES_MAX: usize = 512 << 20;
+
 /// A request to a language model.
 #[derive(Clone, Debug)]
 pub struct ModelCall {
     /// The model's exact name, optionally followed by `@ACCOUNT`, `@MEMBER` or `@*`.
     pub model: String,
     pub endpoint: Endpoint,
-    /// The request's JSON, at most 2 MiB.
+    /// The request's JSON, at most 32 MiB.
     pub body: Bytes,
     /// The spending token that pays. `None` stands for the node's owner.
     pub token: Option<TokenId>,
@@ -73,6 +79,8 @@ struct Shared {
     reading: AtomicU32,
     /// The part of the account's balance that calls in progress have reserved, in uFTNS.
     reserved_uftns: AtomicU64,
+    /// One permit for each free byte of [`LARGE_REQUESTS_BYTES_MAX`].
+    memory: Arc<Semaphore>,
 }
 
 impl Models {
@@ -95,6 +103,7 @@ impl Models {
             next_id: AtomicU64::new(wall_us().unsigned_abs()),
             reading: AtomicU32::new(0),
             reserved_uftns: AtomicU64::new(0),
+            memory: Arc::new(Semaphore::new(LARGE_REQUESTS_BYTES_MAX)),
         })))
     }
 
@@ -147,16 +156,25 @@ impl Models {
     /// Fails if no server gave an answer. An error status from the last server is an answer.
     pub async fn call(&self, call: ModelCall) -> Result<Answer, Failure> {
         let address = self.address(&call.model)?;
-        let bytes = call.body.len();
-        if bytes > INPUT_BYTES_MAX {
-            return Err(Failure::invalid(format!("the request has {bytes} bytes, but the limit is {INPUT_BYTES_MAX}")));
-        }
+        check_request_size(&call.body)?;
+        let memory = self.reserve_memory(call.body.len())?;
         // A separate task closes the call and settles its bill even if the caller loses interest.
         let (updates, receiver) = mpsc::channel(1);
         let session = Session::new(Arc::clone(&self.0), call, updates);
         let entry = session.logged.entry();
-        spawn("model-client", Box::pin(session.run(address)));
+        spawn("model-client", Box::pin(session.run(address)).map(move |()| drop(memory)));
         Answer::first(receiver, entry).await
+    }
+
+    /// Reserves the memory of a request. A small one needs none, so large ones cannot lock it out.
+    fn reserve_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let permits = if bytes <= INLINE_BYTES_MAX { 0 } else { bytes as u32 };
+        Arc::clone(&self.0.memory).try_acquire_many_owned(permits).map_err(|_| {
+            Failure::busy(format!(
+                "a request of {bytes} bytes would exceed this node's limit of {LARGE_REQUESTS_BYTES_MAX} bytes for \
+                 the requests in progress; try again later"
+            ))
+        })
     }
 
     /// Parses a model's address. In a private mesh, a member's name can stand for its account.

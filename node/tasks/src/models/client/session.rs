@@ -300,7 +300,7 @@ impl Attempt<'_> {
         for index in 0.. {
             let next_read = Instant::now() + READ_INTERVAL * session.shared.reading.load(Ordering::Relaxed);
             let asked = Instant::now();
-            let batch = session.unless_cancelled(self.read(index)).await??;
+            let batch = session.unless_cancelled(Box::pin(self.read(index))).await??;
             if asked.elapsed() >= READ_TIMEOUT {
                 // No payment could reach the host during the gap.
                 self.unpaid_since = None;

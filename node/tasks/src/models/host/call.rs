@@ -3,22 +3,22 @@
 use mesh30k_ledger::types::{AccountId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Format, Head, Load, Outbox, Tab};
+use mesh30k_tasks_core::models::{Format, Head, Load, Outbox, Tab, Upload};
 use mesh30k_types::failure::Failure;
 use tokio::sync::watch;
 
-use crate::models::Prompt;
-use crate::models::wire::{Batch, Completed, Open, Read, Terms};
+use crate::models::wire::{Batch, Completed, Read, Terms};
 
 /// A call from its `Open` until its `Close`. Dropping it stops the generation.
 pub(super) struct Call {
     pub(super) account: AccountId,
     pub(super) terms: Terms,
-    pub(super) request_bytes: usize,
-    prompt: Prompt,
+    pub(super) upload: Upload,
+    /// The estimated tokens of the prompt, once the request is complete.
+    pub(super) prompt_estimate: u32,
     /// When the agent got the job.
     pub(super) started: Option<TimeMs>,
-    /// When the requester last read, unless it was behind with its payments or had read everything.
+    /// When the requester last sent a piece or read, unless it was behind with its payments or had read everything.
     pub(super) heard: TimeMs,
     pub(super) outbox: Outbox,
     pub(super) head: Option<Head>,
@@ -29,12 +29,12 @@ pub(super) struct Call {
 }
 
 impl Call {
-    pub(super) fn new(account: AccountId, open: &Open, prompt: Prompt) -> Self {
+    pub(super) fn new(account: AccountId, terms: Terms, upload: Upload) -> Self {
         Self {
             account,
-            terms: open.terms,
-            request_bytes: open.body.len(),
-            prompt,
+            terms,
+            upload,
+            prompt_estimate: 0,
             started: None,
             heard: monotonic(),
             outbox: Outbox::default(),
@@ -98,7 +98,7 @@ impl Call {
             Some(_) => 0,
         };
         if !is_abandoned && !matches!(self.end, Some(Err(_))) {
-            self.outbox.close(self.prompt.estimated_tokens, tab, now);
+            self.outbox.close(self.prompt_estimate, tab, now);
         }
         (self.outbox.delivered(), if is_billed && !is_abandoned { 0 } else { worked_ms })
     }

@@ -9,13 +9,13 @@ use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter, check_request_size, transfer_time_max};
 use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
 
-use super::ModelHost;
 use super::call::Call;
+use super::{ModelHost, gone};
 use crate::attached::{Chunk, Origin, Pending};
 use crate::executor::ListedJob;
 use crate::models::wire::{CallId, Completed, Open, Terms};
@@ -55,7 +55,7 @@ struct Draft {
 
 impl Generation {
     /// Generates the answer, and then keeps it until the call is closed or abandoned.
-    pub(super) async fn run(self, mut listed: ListedJob, open: Open, account: AccountId, prompt: Prompt) {
+    pub(super) async fn run(self, mut listed: ListedJob, open: Open, account: AccountId) {
         let host = &self.host;
         let Terms { agent, .. } = open.terms;
         let work = async {
@@ -63,7 +63,7 @@ impl Generation {
                 biased;
                 refusal = host.executor.kill_switch.stopped(agent) => Err(refusal),
                 refusal = host.executor.kill_switch.denied(Skill::Infer.module()) => Err(refusal),
-                end = listed.unless_interrupted(self.generate(open, account, prompt)) => end,
+                end = listed.unless_interrupted(self.generate(open, account)) => end,
             };
             self.change(|call| call.end = Some(end));
             std::future::pending().await
@@ -75,7 +75,11 @@ impl Generation {
         }
     }
 
-    async fn generate(&self, open: Open, account: AccountId, prompt: Prompt) -> Result<Completed, Failure> {
+    async fn generate(&self, mut open: Open, account: AccountId) -> Result<Completed, Failure> {
+        open.body = self.receive(open.body_bytes as usize).await?;
+        check_request_size(&open.body)?;
+        let prompt = Prompt::of(open.endpoint, &open.body);
+        self.change(|call| call.prompt_estimate = prompt.estimated_tokens);
         let services = &self.host.services;
         let terms = open.terms;
         let _running = services.running.enter(terms.agent);
@@ -124,6 +128,24 @@ impl Generation {
         self.record_speed(terms.agent, usage, wall_us);
         self.host.record_work((self.key.0, account), terms, usage, wall_us, energy);
         Ok(Completed { wall_us, flags })
+    }
+
+    /// Waits for the whole request, which has `bytes`.
+    async fn receive(&self, bytes: usize) -> Result<Vec<u8>, Failure> {
+        let mut changes = self.changes.clone();
+        let received = async {
+            loop {
+                let mut body = None;
+                self.with_call(|call| body = call.upload.take());
+                if body.is_some() || changes.changed().await.is_err() {
+                    return body;
+                }
+            }
+        };
+        let limit = GAP_MAX + transfer_time_max(bytes);
+        let late =
+            || Failure::unavailable(format!("the request's {bytes} bytes did not arrive in {} s", limit.as_secs()));
+        timeout(limit, received).await.map_err(|_| late())?.ok_or_else(gone)
     }
 
     /// Waits until the call is first in the queue. A call whose tab is overdue leaves the queue until that is paid.
@@ -197,10 +219,16 @@ impl Generation {
     }
 
     fn change(&self, change: impl FnOnce(&mut Call)) {
-        // The requester may have reused the id of a closed call.
-        if let Some(call) = self.host.state().calls.get_mut(&self.key).filter(|_| self.changes.has_changed().is_ok()) {
+        self.with_call(|call| {
             change(call);
             call.notify();
+        });
+    }
+
+    fn with_call(&self, act: impl FnOnce(&mut Call)) {
+        // The requester may have reused the id of a closed call.
+        if let Some(call) = self.host.state().calls.get_mut(&self.key).filter(|_| self.changes.has_changed().is_ok()) {
+            act(call);
         }
     }
 }

@@ -17,9 +17,9 @@ use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
-use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, Usage};
+use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::credit::Credit;
-use mesh30k_tasks_core::models::Load;
+use mesh30k_tasks_core::models::{Load, Upload};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -30,7 +30,6 @@ use self::billing::Tabs;
 use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
-use super::Prompt;
 use super::wire::{
     Batch, CallId, DESCRIBED_MAX, Described, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Subject, Terms,
 };
@@ -45,7 +44,7 @@ const HOLD: Duration = Duration::from_secs(1);
 /// Maximum number of open calls and of their requests' bytes. One other node may use a quarter of each. This node
 /// does not count the calls of others, so they cannot lock it out.
 const CALLS_MAX: usize = 1_024;
-const REQUEST_BYTES_MAX: usize = 256 << 20;
+const REQUESTS_BYTES_MAX: usize = 256 << 20;
 
 /// Serves calls to this node's models.
 pub(crate) struct ModelHost {
@@ -115,8 +114,13 @@ impl ModelHost {
             Request::Describe(Subject::Models) => Response::Models(self.describe_models(&node()?)),
             Request::Describe(Subject::Agents(agents)) => Response::Agents(self.describe_agents(&node()?, &agents)),
             Request::Open(open, read) => {
+                let is_complete = open.body.len() == open.body_bytes as usize;
                 self.open(&node()?, read.id, open)?;
-                Response::Batch(self.read(id, read).await?)
+                if is_complete { Response::Batch(self.read(id, read).await?) } else { Response::Accepted }
+            }
+            Request::Upload { id: call, offset, piece } => {
+                self.add_piece((id, call), offset as usize, &piece)?;
+                Response::Accepted
             }
             Request::Read(read) => Response::Batch(self.read(id, read).await?),
             Request::Close(call) => Response::Closed(self.close((id, call), false)),
@@ -163,12 +167,12 @@ impl ModelHost {
         served.collect()
     }
 
-    fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, open: Open) -> Result<(), Failure> {
+    fn open(self: &Arc<Self>, from: &NodeRecord, id: CallId, mut open: Open) -> Result<(), Failure> {
         let slots = self.admit(from, &open)?;
-        let prompt = Prompt::of(open.endpoint, &open.body);
+        let upload = Upload::new(open.body_bytes as usize, &std::mem::take(&mut open.body))?;
         let mut state = self.state();
         let is_own = from.id == self.services.me();
-        state.check_room(from.id, id, open.body.len(), is_own)?;
+        state.check_room(from.id, id, upload.total_bytes(), is_own)?;
         if let wait_ms @ 1.. = state.credit.wait_ms(&from.account, monotonic()) {
             return Err(Failure::busy(format!(
                 "account {} has left too many answers unread; try again in {}",
@@ -192,10 +196,22 @@ impl ModelHost {
             *agent = new();
         }
         let turn = Arc::clone(&agent.turn);
-        let call = Call::new(from.account, &open, prompt);
+        let call = Call::new(from.account, open.terms, upload);
         let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), turn, gate };
         state.calls.insert((from.id, id), call);
-        spawn("model-call", Box::pin(generation.run(listed, open, from.account, prompt)));
+        spawn("model-call", Box::pin(generation.run(listed, open, from.account)));
+        Ok(())
+    }
+
+    fn add_piece(&self, key: (NodeId, CallId), offset: usize, piece: &[u8]) -> Result<(), Failure> {
+        let mut state = self.state();
+        let call = state.calls.get_mut(&key).ok_or_else(gone)?;
+        // Only a call that is still uploading stays open this way. Any other must read and pay.
+        if !call.upload.is_complete() {
+            call.heard = monotonic();
+        }
+        call.upload.add(offset, piece)?;
+        call.notify();
         Ok(())
     }
 
@@ -227,16 +243,12 @@ impl ModelHost {
         if services.mesh.sectors().quarantined().contains(&agent) {
             return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
         }
-        if open.body.len() > INPUT_BYTES_MAX {
-            return Err(Failure::invalid(format!("the request is larger than {INPUT_BYTES_MAX} bytes")));
-        }
         self.executor.kill_switch.check_agent(agent)?;
         self.executor.kill_switch.check_module(Skill::Infer.module())?;
         Ok(row.slots.into())
     }
 
     async fn read(&self, from: NodeId, read: Read) -> Result<Batch, Failure> {
-        let gone = || Failure::unavailable("the host has stopped the call, or was restarted");
         let mut changes = self.state().calls.get(&(from, read.id)).ok_or_else(gone)?.watch();
         let mut payments = self.payments.subscribe();
         let deadline = Instant::now() + HOLD;
@@ -271,16 +283,23 @@ impl ModelHost {
     }
 }
 
+fn gone() -> Failure {
+    Failure::unavailable("the host has stopped the call, or was restarted")
+}
+
 impl State {
     fn check_room(&self, from: NodeId, id: CallId, bytes: usize, is_own: bool) -> Result<(), Failure> {
         let fits = |share: usize, is_counted: &dyn Fn(NodeId) -> bool| {
-            let sizes = || self.calls.iter().filter(|(key, _)| is_counted(key.0)).map(|(_, call)| call.request_bytes);
-            sizes().count() < CALLS_MAX / share && sizes().sum::<usize>() + bytes <= REQUEST_BYTES_MAX / share
+            let sizes =
+                || self.calls.iter().filter(|(key, _)| is_counted(key.0)).map(|(_, call)| call.upload.total_bytes());
+            sizes().count() < CALLS_MAX / share && sizes().sum::<usize>() + bytes <= REQUESTS_BYTES_MAX / share
         };
         let is_same = |node| node == from;
         let has_room = if is_own { fits(1, &is_same) } else { fits(1, &|_| true) && fits(4, &is_same) };
         if self.calls.contains_key(&(from, id)) || !has_room {
-            return Err(Failure::busy("the host has too many calls in progress; try again later"));
+            return Err(Failure::busy(format!(
+                "the host has too many calls in progress to take a request of {bytes} bytes; try again later"
+            )));
         }
         Ok(())
     }

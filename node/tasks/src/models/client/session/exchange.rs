@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mesh30k_tasks_core::models::{FIRST_PIECE_BYTES, INLINE_BYTES_MAX, next_piece_bytes, transfer_time_max};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{Instant, sleep};
 
@@ -14,8 +15,6 @@ use crate::models::wire::{Batch, Open, Read, Request, Response};
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout of a repeated read. It lets a large batch pass the host's slow uplink.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
-/// The slowest accepted upload of a request, in bytes per millisecond.
-const BYTES_PER_MS_MIN: u64 = 50;
 
 impl Attempt<'_> {
     /// Gets one batch. The first read also opens the call.
@@ -26,18 +25,39 @@ impl Attempt<'_> {
         Ok(batch)
     }
 
-    /// Sends the request. It is not repeated, because the host may have started the call.
+    /// Sends the request, and makes the first read. `Open` is not repeated, because the host may have started the call.
     async fn open(&self, read: Read) -> Result<Response, Failure> {
         let Session { shared, call, .. } = self.session;
+        let is_inline = call.body.len() <= INLINE_BYTES_MAX;
         let open = Open {
             terms: self.server.terms,
             name: self.server.name,
             endpoint: call.endpoint,
             is_delegated: call.token.is_some(),
-            body: call.body.to_vec(),
+            body: if is_inline { call.body.to_vec() } else { Vec::new() },
+            body_bytes: call.body.len() as u32,
         };
         let timeout = READ_TIMEOUT + transfer_time_max(open.body.len());
-        Ok(shared.link.send(self.server.host, Request::Open(open, read), timeout).await?)
+        let response = shared.link.send(self.server.host, Request::Open(open, read), timeout).await?;
+        if is_inline {
+            return Ok(response);
+        }
+        self.upload(&call.body).await?;
+        self.ask(Request::Read(read), 0).await
+    }
+
+    async fn upload(&self, body: &[u8]) -> Result<(), Failure> {
+        let mut rest = body;
+        let mut piece_bytes = FIRST_PIECE_BYTES;
+        while !rest.is_empty() {
+            let offset = (body.len() - rest.len()) as u32;
+            let (piece, after) = rest.split_at(piece_bytes.min(rest.len()));
+            let started = Instant::now();
+            self.ask(Request::Upload { id: self.id, offset, piece: piece.to_vec() }, piece.len()).await?;
+            piece_bytes = next_piece_bytes(piece.len(), started.elapsed());
+            rest = after;
+        }
+        Ok(())
     }
 
     /// Sends a message that carries `bytes` of the request. Repeats it during a gap, unless the call can fail over.
@@ -74,8 +94,4 @@ impl Attempt<'_> {
         let servers = Box::pin(self.session.shared.directory.servers(self.address, true)).await;
         servers.is_ok_and(|servers| servers.iter().any(|server| !self.tried.contains(&server.terms.agent)))
     }
-}
-
-fn transfer_time_max(bytes: usize) -> Duration {
-    Duration::from_millis(bytes as u64 / BYTES_PER_MS_MIN)
 }
