@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use mesh30k_api::jobs::JobKind;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::topology::NodeRecord;
@@ -89,16 +90,26 @@ impl ModelHost {
         while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
             let permit = inbound.admit(&access::MODEL.quota).map_err(|error| Failure::busy(error.to_string()));
             let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
-            let host = Arc::clone(&self);
-            spawn("model-request", async move {
-                let response = async {
-                    let _permit = permit?;
-                    let request = decode(&body, MESSAGE_BYTES_MAX)
-                        .map_err(|error| Failure::unavailable(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
-                    host.answer(host.services.ledger.roster().node_of(&peer), request).await
-                };
-                reply.send(encode(&Box::pin(response).await).into());
+            let admitted: Result<_, Failure> = permit.and_then(|permit| {
+                let request: Request = decode(&body, MESSAGE_BYTES_MAX)
+                    .map_err(|error| Failure::unavailable(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
+                Ok((permit, request))
             });
+            let is_open = matches!(admitted, Ok((_, Request::Open(..))));
+            let host = Arc::clone(&self);
+            let mut respond = Box::pin(async move {
+                let response = match admitted {
+                    Ok((_permit, request)) => host.answer(host.services.ledger.roster().node_of(&peer), request).await,
+                    Err(failure) => Err(failure),
+                };
+                reply.send(encode(&response).into());
+            });
+            // A call is entered before the next message is read. Otherwise its `Close` could overtake it, and the call
+            // would keep a slot although its client has gone.
+            let is_answered = is_open && respond.as_mut().now_or_never().is_some();
+            if !is_answered {
+                spawn("model-request", respond);
+            }
         }
     }
 
