@@ -11,6 +11,9 @@ use crate::sse::{Event, EventParser};
 
 /// Assumed number of bytes per token.
 const BYTES_PER_TOKEN: usize = 4;
+/// The fields that hold inline media, whose length says little about their tokens.
+const MEDIA_FIELDS: [&str; 7] =
+    ["image_url", "images", "input_audio", "audio_url", "video_url", "input_video", "file_data"];
 
 /// Counts the billable tokens of one answer as its bytes arrive.
 ///
@@ -159,7 +162,8 @@ fn text_bytes(value: &Value) -> usize {
         Value::Object(fields) => {
             let kind = text(value, "type");
             let bytes = fields.iter().map(|(name, field)| match (kind, name.as_str()) {
-                (_, "role" | "type" | "id" | "status" | "image_url" | "input_audio") | ("base64", "data") => 0,
+                (_, "role" | "type" | "id" | "status") | ("base64", "data") => 0,
+                (_, name) if MEDIA_FIELDS.contains(&name) => 0,
                 // The model also writes the keys and the numbers of a tool's input.
                 ("tool_use", "input") => field.to_string().len(),
                 _ => text_bytes(field),
@@ -215,6 +219,14 @@ mod tests {
         let body = inflated.to_string();
         assert_eq!(billed(Head { status: 200, format: Format::Json }, body.as_bytes()), (356, 8));
         assert_eq!(billed(Head { status: 400, format: Format::Json }, body.as_bytes()), (0, 0));
+    }
+
+    #[test]
+    fn inline_files_and_videos_are_not_estimated_as_text() {
+        let data = "A".repeat(9_999);
+        let content = json!([{ "file": { "file_data": data } }, { "video_url": { "url": data } }, { "text": "1234" }]);
+        let request = json!({ "messages": [{ "content": content, "images": [data] }] });
+        assert_eq!(estimate_prompt_tokens(request.to_string().as_bytes()), 1);
     }
 
     #[test]
