@@ -28,7 +28,7 @@ pub(super) struct Setup {
 }
 
 impl Setup {
-    fn start(nodes: u32) -> Self {
+    pub(super) fn start(nodes: u32) -> Self {
         let mesh = TestMesh::start(nodes as usize, 1, 2 * nodes);
         let buyer = Buyer::new(mesh.api(BUYER), "buyer", 10_000_000);
         Self { mesh, buyer, home: tempfile::tempdir().unwrap() }
@@ -167,6 +167,11 @@ fn only_silent_answers_end(buyer: &Buyer, server: &StandIn) -> u64 {
             return billed(&seen);
         };
         seen.assert_error(words);
+        assert_eq!(
+            seen.status == 200,
+            seen.tokens() > 0,
+            "a late error before the first token sets the status: {seen:?}"
+        );
         seen.tokens()
     });
     wait_for_idle(server, 2);

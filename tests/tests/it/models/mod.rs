@@ -8,6 +8,7 @@ mod endpoints;
 mod faults;
 mod files;
 pub(crate) mod hub;
+mod limits;
 mod stand_in;
 
 pub(crate) use stand_in::{StandIn, wait_for_servers};
