@@ -1,7 +1,7 @@
 //! Cross-origin resource sharing (CORS) for the model gateway.
 //!
-//! A page whose origin is in `api.allowed_origins` may call the gateway, with an API key like any other client. No other
-//! route sends CORS headers, and credentials are never allowed.
+//! A page whose origin is in `api.allowed_origins` may call the gateway, with an API key like any other client. No
+//! other route sends CORS headers, and credentials are never allowed.
 
 use std::sync::Arc;
 

@@ -50,9 +50,9 @@ impl AllowedHosts {
         let host = headers.get(header::HOST).map_or("", text);
         if let Some(origin) = headers.get_all(header::ORIGIN).iter().map(text).find(|it| !self.has_origin(it, host)) {
             return Err(ApiError::forbidden(format!(
-                "cross-origin requests are not allowed; if `{origin:.300}` is your reverse proxy, or your page that calls \
-                 models, add `allowed_origins = [\"{origin:.300}\"]` to the [api] section of the node's \
-                 configuration and restart it"
+                "cross-origin requests are not allowed; if `{origin:.300}` is your reverse proxy, or your page that \
+                 calls models, add `allowed_origins = [\"{origin:.300}\"]` to the [api] section of the \
+                 node's configuration and restart it"
             )));
         }
         if headers.get_all(FETCH_SITE).iter().any(|site| site != "same-origin" && site != "none") {

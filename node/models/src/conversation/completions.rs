@@ -14,7 +14,8 @@ use super::chat::Chat;
 use super::turn::{Turn, TurnOptions};
 use crate::{Event, OpenAiError, Reply, Request, Summary};
 
-/// Maximum size of a turn's request, in bytes. A turn can outlive its client, and with it the limit on its token's memory.
+/// Maximum size of a turn's request, in bytes. A turn can outlive its client, so its token's memory limit does not
+/// cover it.
 const TURN_BYTES_MAX: usize = 2 << 20;
 
 /// Turns the events of a turn into an OpenAI answer.

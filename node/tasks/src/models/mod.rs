@@ -27,7 +27,7 @@
 //! - A host delivers at most 512 unpaid generated tokens of one answer, and starts no answer for an account with a
 //!   charge that is more than 5 s old.
 //! - A spending token is charged before the tokens are read, so it never exceeds its limit.
-//! - A call moves to another server only before its first token. After that, both sides wait for the end of a network gap.
+//! - A call moves to another server only before its first token. After that, both sides wait out a network gap.
 
 pub(crate) mod call_log;
 mod client;
