@@ -38,7 +38,11 @@ pub(super) struct Body<T, const BYTES_MAX: usize = BODY_BYTES_MAX>(pub(super) T)
 
 /// A request body of at most `BYTES_MAX` bytes that is not JSON. Only a route that requires a token may take one,
 /// because browsers send forms cross-origin without a CORS preflight.
-pub(super) struct RawBody<const BYTES_MAX: usize>(pub(super) Bytes);
+pub(super) struct RawBody<const BYTES_MAX: usize> {
+    pub(super) bytes: Bytes,
+    /// The caller's limits. The owner has none.
+    share: Option<Arc<Share>>,
+}
 
 /// The URL's query parameters.
 pub(super) struct Params<T>(pub(super) T);
@@ -82,10 +86,10 @@ impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MA
             None => None,
         };
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;
-        if let Some((share, reserved)) = share.zip(reserved) {
+        if let Some((share, reserved)) = share.as_ref().zip(reserved) {
             share.keep(reserved, bytes.len());
         }
-        Ok(Self(bytes))
+        Ok(Self { bytes, share })
     }
 }
 
@@ -96,19 +100,29 @@ impl<S: Send + Sync, T: DeserializeOwned, const BYTES_MAX: usize> FromRequest<S>
         if !is_json(request.headers()) {
             return Err(ApiError::not_json("send the body with content-type: application/json"));
         }
-        let share = request.extensions().get::<Arc<Share>>().cloned();
-        let RawBody(bytes) = RawBody::<BYTES_MAX>::from_request(request, state).await?;
-        let invalid = |error: serde_json::Error| ApiError::bad_request(format!("invalid JSON body: {error}"));
-        let values = count_values(&bytes).map_err(invalid)?;
-        if let Some(share) = share {
-            // Bodies above a model's limit are parsed only into structs, which are much smaller than a `Value`.
-            let is_typed = BYTES_MAX > REQUEST_BYTES_MAX;
-            let parsed_bytes =
-                if is_typed { values.saturating_mul(VALUE_BYTES) } else { parsed_bytes(&bytes).map_err(invalid)? };
-            charge_values(&share, values, parsed_bytes)?;
-        }
-        serde_json::from_slice(&bytes).map(Self).map_err(invalid)
+        let body = RawBody::<BYTES_MAX>::from_request(request, state).await?;
+        body.charge_json(&body.bytes)?;
+        serde_json::from_slice(&body.bytes).map(Self).map_err(invalid_json)
     }
+}
+
+impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
+    /// Checks the JSON that this body is or stands for, and charges the caller for the memory of its values.
+    pub(super) fn charge_json(&self, json: &[u8]) -> Result<(), ApiError> {
+        let values = count_values(json).map_err(invalid_json)?;
+        let Some(share) = &self.share else { return Ok(()) };
+        // Bodies above a model's limit are parsed only into structs, which are much smaller than a `Value`.
+        let is_typed = BYTES_MAX > REQUEST_BYTES_MAX;
+        let parsed_bytes =
+            if is_typed { values.saturating_mul(VALUE_BYTES) } else { parsed_bytes(json).map_err(invalid_json)? };
+        // A form grows when its file becomes Base64.
+        let added_bytes = json.len().saturating_sub(self.bytes.len());
+        charge_values(share, values, parsed_bytes.saturating_add(added_bytes))
+    }
+}
+
+fn invalid_json(error: serde_json::Error) -> ApiError {
+    ApiError::bad_request(format!("invalid JSON body: {error}"))
 }
 
 /// Charges the memory that parsing this many JSON values will take.
@@ -238,5 +252,16 @@ mod tests {
         let request = request.body(axum::body::Body::from(json)).unwrap();
         let parsed = Body::<serde::de::IgnoredAny, REQUEST_BYTES_MAX>::from_request(request, &()).await;
         assert_eq!(parsed.err().unwrap().0.status, 413);
+    }
+
+    #[tokio::test]
+    async fn form_is_charged_for_the_json_that_it_becomes() {
+        let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
+        share.charge(CALLER_CHARGED_BYTES_MAX - (1 << 20)).unwrap();
+        let request = Request::post("/").extension(share).body(axum::body::Body::from("form")).unwrap();
+        let form = RawBody::<REQUEST_BYTES_MAX>::from_request(request, &()).await.unwrap();
+        form.charge_json(br#"{"model":"m"}"#).unwrap();
+        form.charge_json(format!("[{}0]", "{},".repeat(5_000)).as_bytes()).unwrap_err();
+        form.charge_json(format!("\"{}\"", "A".repeat(2 << 20)).as_bytes()).unwrap_err();
     }
 }

@@ -19,6 +19,8 @@ use super::state::ApiState;
 
 /// The paths below this one are those of a model server.
 const ROOT: &str = "/openai";
+/// Maximum size of a form, in bytes. It travels as JSON, in which its file is a third larger.
+const FORM_BYTES_MAX: usize = REQUEST_BYTES_MAX / 4 * 3;
 /// Maximum size of problem details that are converted, in bytes.
 const PROBLEM_BYTES_MAX: usize = 64 << 10;
 
@@ -41,15 +43,16 @@ async fn respond_to_form(
     state: State<ApiState>,
     caller: Caller,
     headers: HeaderMap,
-    RawBody(form): RawBody<REQUEST_BYTES_MAX>,
+    form: RawBody<FORM_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
     let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    let parsed = RequestBody::parse_form(content_type, &form);
+    let body = match RequestBody::parse_form(content_type, &form.bytes) {
+        Ok(body) => body,
+        Err(error) => return Ok(error.into_response()),
+    };
+    form.charge_json(&body.to_bytes())?;
     drop(form);
-    match parsed {
-        Ok(body) => respond(endpoint, state, caller, headers, Body(body)).await,
-        Err(error) => Ok(error.into_response()),
-    }
+    respond(endpoint, state, caller, headers, Body(body)).await
 }
 
 async fn respond(
