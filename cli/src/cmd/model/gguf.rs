@@ -12,6 +12,8 @@ const HEADER_BYTES_MAX: u64 = 128 << 20;
 /// Only the start of a longer string is kept.
 const TEXT_BYTES_MAX: u64 = 128;
 const DIMENSIONS_MAX: u64 = 4;
+/// Tensor data begins at a multiple of this many bytes, unless the header says otherwise.
+const DEFAULT_ALIGNMENT: u64 = 32;
 const STRING: u64 = 8;
 const ARRAY: u64 = 9;
 
@@ -28,23 +30,22 @@ impl Header {
     /// Reads the header of a file of `file_bytes`.
     ///
     /// # Errors
-    /// Fails if the file is not GGUF, ends before its last tensor begins, or is one part of a split model.
+    /// Fails if the file is not GGUF, ends before its last tensor does, or is one part of a split model.
     pub(super) fn read(file: impl Read, file_bytes: u64) -> Result<Self> {
         let mut parser = Parser(BufReader::new(file).take(HEADER_BYTES_MAX));
         ensure!(
             parser.integer(4).ok() == Some(u32::from_le_bytes(*b"GGUF").into()),
             "it is not a GGUF file; convert the model with llama.cpp's convert_hf_to_gguf.py"
         );
-        let (header, last_offset) = parser.header().map_err(|error| match error.downcast_ref::<io::Error>() {
+        let (header, needed_bytes) = parser.header().map_err(|error| match error.downcast_ref::<io::Error>() {
             Some(io) if io.kind() == ErrorKind::UnexpectedEof => {
                 anyhow!("its GGUF header is damaged or incomplete; download the file again")
             }
             _ => error,
         })?;
-        let needed_bytes = (HEADER_BYTES_MAX - parser.0.limit()).saturating_add(last_offset);
         ensure!(
-            needed_bytes < file_bytes,
-            "it has {file_bytes} bytes, but its header describes more than {needed_bytes}; download the file again"
+            needed_bytes <= file_bytes,
+            "it is truncated: it has {file_bytes} bytes, but its header describes {needed_bytes}; download it again"
         );
         Ok(header)
     }
@@ -53,18 +54,19 @@ impl Header {
 struct Parser<R>(Take<BufReader<R>>);
 
 impl<R: Read> Parser<R> {
-    /// Returns the header and the offset of the last tensor. Each turn of a loop consumes input, which bounds it.
+    /// Returns the header and the size that the file must have. Each turn of a loop consumes input, which bounds it.
     fn header(&mut self) -> Result<(Header, u64)> {
         let version = self.integer(4)?;
         ensure!(matches!(version, 2 | 3), "it has GGUF version {version}; only versions 2 and 3 are supported");
         let tensors = self.integer(8)?;
         let fields = self.integer(8)?;
         let mut header = Header::default();
-        let mut last_offset = 0;
+        let mut alignment = DEFAULT_ALIGNMENT;
         for _ in 0..fields {
             match (self.text()?.as_str(), self.integer(4)?) {
                 ("general.name", STRING) => header.name = Some(self.text()?),
                 ("general.license", STRING) => header.licence = Some(self.text()?),
+                ("general.alignment", kind) => alignment = self.integer(width(kind)?)?,
                 ("split.count", kind) => {
                     let parts = self.integer(width(kind)?)?;
                     ensure!(parts <= 1, "it is one of {parts} parts; join them with `llama-gguf-split --merge`");
@@ -73,6 +75,8 @@ impl<R: Read> Parser<R> {
             }
         }
         ensure!(tensors > 0, "it has no tensors, so it is not a model");
+        ensure!(alignment.is_power_of_two(), "its alignment is {alignment}; the file is damaged");
+        let mut data_bytes = 0;
         for _ in 0..tensors {
             self.text()?;
             let dimensions = self.integer(4)?;
@@ -82,11 +86,13 @@ impl<R: Read> Parser<R> {
                 values = values.saturating_mul(self.integer(8)?);
             }
             header.parameters = header.parameters.saturating_add(values);
-            let _kind = self.integer(4)?;
+            let kind = self.integer(4)?;
             let offset = self.integer(8)?;
-            last_offset = last_offset.max(offset);
+            data_bytes = offset.saturating_add(tensor_bytes(kind, values)).max(data_bytes);
         }
-        Ok((header, last_offset))
+        let header_bytes = HEADER_BYTES_MAX - self.0.limit();
+        let data_start = if tensors == 0 { header_bytes } else { header_bytes.next_multiple_of(alignment) };
+        Ok((header, data_start.saturating_add(data_bytes)))
     }
 
     /// Like llama.cpp, this refuses nested arrays.
@@ -131,27 +137,63 @@ fn width(kind: u64) -> Result<u64> {
     })
 }
 
+/// Returns the size of a tensor with this many values. The block sizes are `GGML_QUANT_SIZES` of llama.cpp's gguf-py 0.19.
+fn tensor_bytes(kind: u64, values: u64) -> u64 {
+    let (block_values, block_bytes) = match kind {
+        24 => (1, 1),
+        1 | 25 | 30 => (1, 2),
+        0 | 26 => (1, 4),
+        27 | 28 => (1, 8),
+        39 => (32, 17),
+        2 | 20 => (32, 18),
+        3 => (32, 20),
+        6 => (32, 22),
+        7 => (32, 24),
+        8 => (32, 34),
+        40 => (64, 36),
+        41 => (128, 18),
+        19 => (256, 50),
+        34 => (256, 54),
+        29 => (256, 56),
+        16 | 35 => (256, 66),
+        17 => (256, 74),
+        22 => (256, 82),
+        10 => (256, 84),
+        18 => (256, 98),
+        11 | 21 => (256, 110),
+        23 => (256, 136),
+        12 => (256, 144),
+        13 => (256, 176),
+        14 => (256, 210),
+        // A newer llama.cpp may know this type.
+        _ => return 1,
+    };
+    (values / block_values).saturating_mul(block_bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    /// Returns a file with a vocabulary and two tensors. The second tensor begins 4 bytes before the end.
+    /// Returns a file with a vocabulary and two tensors.
     fn file(parts: u16) -> Vec<u8> {
         let word = |n: u32| n.to_le_bytes().to_vec();
         let long = |n: u64| n.to_le_bytes().to_vec();
         let text = |text: &str| [long(text.len() as u64), text.into()].concat();
-        [
+        let mut bytes = [
             vec![b"GGUF".to_vec(), word(3), long(2), long(4)],
             vec![text("tokens"), word(9), word(8), long(2), text("a"), text(&"b".repeat(300))],
             vec![text("general.name"), word(8), text("Tiny"), text("general.license"), word(8), text("mit")],
             vec![text("split.count"), word(2), parts.to_le_bytes().to_vec()],
             vec![text("t"), word(2), long(2), long(3), word(0), long(0)],
-            vec![text("u"), word(1), long(1), word(0), long(24), vec![0; 28]],
+            vec![text("u"), word(1), long(1), word(0), long(32)],
         ]
         .concat()
-        .concat()
+        .concat();
+        bytes.resize(bytes.len().next_multiple_of(32) + 36, 0);
+        bytes
     }
 
     fn read(bytes: &[u8]) -> Result<Header> {
@@ -164,7 +206,7 @@ mod tests {
         let licence = Some("mit".into());
         let whole = file(1);
         assert_eq!(read(&whole).unwrap(), Header { name, licence, parameters: 7 });
-        assert!((0..whole.len() - 3).all(|length| read(&whole[..length]).is_err()));
+        assert!((0..whole.len()).all(|length| read(&whole[..length]).is_err()));
         assert!(read(&file(3)).unwrap_err().to_string().contains("one of 3 parts"));
     }
 

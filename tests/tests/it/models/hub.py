@@ -30,7 +30,8 @@ def gguf(values):
 
     fields = text(b"general.license") + struct.pack("<I", 8) + text(b"mit")
     tensor = text(b"weights") + struct.pack("<IQIQ", 1, values, 0, 0)
-    return b"GGUF" + struct.pack("<IQQ", 3, 1, 1) + fields + tensor + bytes(4 * values)
+    header = b"GGUF" + struct.pack("<IQQ", 3, 1, 1) + fields + tensor
+    return header + bytes(-len(header) % 32 + 4 * values)
 
 
 FILES = {"Tiny-Q4_K_M.gguf": gguf(500_000), "Tiny-Q8_0.gguf": gguf(600_000)}
