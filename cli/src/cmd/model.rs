@@ -1,14 +1,17 @@
 //! `mesh30k model`: model files that the nodes of a mesh share and serve.
 //!
-//! A model file is a blob with a listing on the market. The listing's title is the model's name, and its description
+//! A model is a blob, or a directory of blobs, with a listing on the market. The listing's title is the model's name, and its description
 //! records the source and the licence. The ledger has no other record of models.
 
 mod add;
 mod download;
+mod file_set;
 mod gguf;
 mod hub;
+mod inspect;
 mod list;
 mod llama_server;
+mod local_files;
 mod serve;
 mod stored;
 
@@ -20,8 +23,10 @@ use crate::session::Session;
 
 const ADD_HELP: &str = "Examples:
   mesh30k model add qwen3-8b-q4.gguf
+  mesh30k model add gemma3-00001-of-00002.gguf --projector mmproj-f16.gguf
   mesh30k model add hf:Qwen/Qwen3-8B-GGUF:Q4_K_M --name qwen3-8b
 
+Repeat the command to resume an interrupted download.
 Every node of the mesh can download the model.
 With --price it must buy the model first.
 HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";

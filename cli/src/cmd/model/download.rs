@@ -1,95 +1,172 @@
-//! Streams a file from Hugging Face into the blob store, without a temporary copy.
+//! Resumable downloads from Hugging Face.
+//!
+//! A download is a file in the user's cache, named by its checksum. It continues where it stopped, after a broken
+//! connection and when the command runs again.
 
-use std::io::{self, Read};
+use std::fs::{self, File, TryLockError};
+use std::io::{self, IsTerminal as _, Read, Write};
+use std::path::{Path, PathBuf};
 use std::thread;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_backoff::Backoff;
-use mesh30k_client::ApiClient;
-use mesh30k_types::blob::BlobRef;
+use mesh30k_terminal::{erase_line, prompt};
 use sha2::{Digest as _, Sha256};
 
 use super::hub::{Hub, HubFile};
+use super::local_files::cache_folder;
 use crate::output::note;
 use crate::units::size;
 
 /// Maximum number of consecutive requests that deliver nothing.
 const ATTEMPTS_MAX: u32 = 6;
-/// Delay before each request but the first.
+/// Delay after a request that delivered nothing.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(1_000, 5_000);
-/// Progress is printed after each tenth of the file, but at most once for this many bytes.
+const BUFFER_BYTES: usize = 256 << 10;
+/// A terminal's progress line is redrawn after this many bytes.
+const REDRAW_BYTES: u64 = 1 << 20;
+/// Without a terminal, progress is printed after each tenth of the file, but at most once for this many bytes.
 const PROGRESS_BYTES_MIN: u64 = 64 << 20;
 
-/// A reader that resumes after a broken connection. It fails instead of ending if the checksum is wrong, so the node
-/// never stores a damaged file.
-pub(super) struct Download<'a> {
-    hub: &'a Hub,
-    file: &'a HubFile,
-    body: ureq::BodyReader<'static>,
+/// A file in the cache. It is locked against other processes until this value is dropped.
+pub(super) struct Download {
+    path: PathBuf,
+    content: File,
     done_bytes: u64,
-    hasher: Sha256,
-    /// Kept here because the upload would report it as a failure of the node.
-    failure: Option<anyhow::Error>,
+    checksum: Checksum,
 }
 
-impl<'a> Download<'a> {
-    pub(super) fn store(hub: &'a Hub, file: &'a HubFile, node: &ApiClient) -> Result<BlobRef> {
-        let body = hub.get(&file.url, 0)?.into_body().into_reader();
-        note(format_args!("Downloading {} ({}).", file.source, size(file.bytes)));
-        let mut download = Self { hub, file, body, done_bytes: 0, hasher: Sha256::new(), failure: None };
-        let stored = node.put_blob_stream(&mut download);
-        download.failure.map_or_else(|| Ok(stored?), Err)
+/// Computes the SHA-256 checksum of what is written to it.
+#[derive(Default)]
+pub(super) struct Checksum(Sha256);
+
+impl Download {
+    /// Downloads what the cache lacks of `file`, and verifies all of it.
+    pub(super) fn complete(hub: &Hub, file: &HubFile) -> Result<Self> {
+        let HubFile { source, bytes, sha256, .. } = file;
+        let mut download = Self::open(file)?;
+        match download.done_bytes {
+            0 => note(format_args!("Downloading {source} ({}).", size(*bytes))),
+            done => note(format_args!("Resuming {source} at {} of {}.", size(done), size(*bytes))),
+        }
+        let received = download.receive(hub, file);
+        if io::stderr().is_terminal() {
+            erase_line();
+        }
+        received.with_context(|| {
+            let done = size(download.done_bytes);
+            format!("the download stopped at {done} of {}; repeat the command to resume it", size(*bytes))
+        })?;
+        let found = download.checksum.digits();
+        if found != *sha256 {
+            download.remove()?;
+            bail!("{source} has the SHA-256 checksum {found} instead of {sha256}; try again");
+        }
+        Ok(download)
     }
 
-    fn next(&mut self, buffer: &mut [u8]) -> Result<usize> {
-        let HubFile { source, bytes, sha256, .. } = self.file;
-        let left = usize::try_from(bytes.saturating_sub(self.done_bytes)).unwrap_or(usize::MAX);
-        if left == 0 {
-            let found = hex::encode(self.hasher.clone().finalize());
-            ensure!(found == *sha256, "{source} has the SHA-256 checksum {found} instead of {sha256}; try again");
-            return Ok(0);
-        }
-        let length = buffer.len().min(left);
-        let count = self.read_with_retries(&mut buffer[..length])?;
-        self.hasher.update(&buffer[..count]);
-        let before = self.done_bytes;
-        let step = (bytes / 10).max(PROGRESS_BYTES_MIN);
-        self.done_bytes += count as u64;
-        if before / step < self.done_bytes / step {
-            note(format_args!("  {} of {}", size(self.done_bytes), size(*bytes)));
-        }
-        Ok(count)
+    pub(super) fn path(&self) -> &Path {
+        &self.path
     }
 
-    fn read_with_retries(&mut self, buffer: &mut [u8]) -> Result<usize> {
-        let mut failure = anyhow!("the server sent no data");
-        for attempt in 0..ATTEMPTS_MAX {
-            if let Ok(count @ 1..) = self.body.read(buffer) {
-                return Ok(count);
-            }
-            if let Some(earlier) = attempt.checked_sub(1) {
-                thread::sleep(RETRY_BACKOFF.delay(earlier));
-            }
-            match self.hub.get(&self.file.url, self.done_bytes) {
-                Ok(rest) if rest.status() == 206 || self.done_bytes == 0 => self.body = rest.into_body().into_reader(),
-                Ok(_) => failure = anyhow!("the server cannot resume a download"),
-                Err(error) => failure = error,
+    pub(super) fn remove(&self) -> Result<()> {
+        fs::remove_file(&self.path).with_context(|| format!("cannot remove {}", self.path.display()))
+    }
+
+    fn open(file: &HubFile) -> Result<Self> {
+        let path = cache_folder("downloads")?.join(&file.sha256);
+        let failure = || format!("cannot open {}", path.display());
+        let mut content =
+            File::options().read(true).write(true).create(true).truncate(false).open(&path).with_context(failure)?;
+        match content.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => bail!("another command is downloading {}; wait for it", file.source),
+            Err(TryLockError::Error(error)) => return Err(error).with_context(failure),
+        }
+        let mut checksum = Checksum::default();
+        // This also moves the file's position to its end.
+        let done_bytes = io::copy(&mut content, &mut checksum).with_context(failure)?;
+        Ok(Self { path, content, done_bytes, checksum })
+    }
+
+    fn receive(&mut self, hub: &Hub, file: &HubFile) -> Result<()> {
+        let mut failures = 0;
+        while self.done_bytes < file.bytes {
+            let before = self.done_bytes;
+            let failure = match rest_of(hub, file, before) {
+                Ok(body) => {
+                    self.save(body, file.bytes)?;
+                    anyhow!("the server sent no data")
+                }
+                // The first request of a download reports a wrong token at once.
+                Err(error) if before == 0 && failures == 0 => return Err(error),
+                Err(error) => error,
+            };
+            if self.done_bytes > before {
+                failures = 0;
+            } else if failures + 1 < ATTEMPTS_MAX {
+                thread::sleep(RETRY_BACKOFF.delay(failures));
+                failures += 1;
+            } else {
+                return Err(failure);
             }
         }
-        let done = size(self.done_bytes);
-        let total = size(self.file.bytes);
-        Err(failure.context(format!("the download stopped at {done} of {total}; try again")))
+        Ok(())
+    }
+
+    /// Writes `body` to the file until it ends or its connection breaks. Fails only if the disk does.
+    fn save(&mut self, mut body: impl Read, total_bytes: u64) -> Result<()> {
+        let is_terminal = io::stderr().is_terminal();
+        let step = if is_terminal { REDRAW_BYTES } else { (total_bytes / 10).max(PROGRESS_BYTES_MIN) };
+        let mut buffer = vec![0; BUFFER_BYTES];
+        while let Ok(count @ 1..) = body.read(&mut buffer) {
+            let received = &buffer[..count];
+            self.content.write_all(received).with_context(|| format!("cannot write {}", self.path.display()))?;
+            self.checksum.write_all(received)?;
+            let before = self.done_bytes;
+            self.done_bytes += count as u64;
+            if before / step == self.done_bytes / step {
+                continue;
+            }
+            let percent = self.done_bytes.saturating_mul(100) / total_bytes;
+            let progress = format!("  {} of {} ({percent} %)", size(self.done_bytes), size(total_bytes));
+            if is_terminal {
+                erase_line();
+                prompt(&progress);
+            } else {
+                note(progress);
+            }
+        }
+        Ok(())
     }
 }
 
-impl Read for Download<'_> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if buffer.is_empty() {
-            return Ok(0);
-        }
-        self.next(buffer).map_err(|error| {
-            self.failure = Some(error);
-            io::Error::other("the download failed")
-        })
+/// Requests the content of `file` from byte `start`.
+fn rest_of(hub: &Hub, file: &HubFile, start: u64) -> Result<io::Take<ureq::BodyReader<'static>>> {
+    let response = hub.get(&file.url, start)?;
+    let is_partial = response.status() == 206;
+    let mut body = response.into_body().into_reader();
+    if !is_partial {
+        let mut known = Read::take(&mut body, start);
+        io::copy(&mut known, &mut io::sink()).context("the server cannot resume a download")?;
+    }
+    Ok(body.take(file.bytes.saturating_sub(start)))
+}
+
+impl Checksum {
+    /// Returns the checksum in hexadecimal.
+    pub(super) fn digits(&self) -> String {
+        hex::encode(self.0.clone().finalize())
+    }
+}
+
+impl Write for Checksum {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.update(bytes);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }

@@ -24,13 +24,22 @@ pub(super) struct Header {
     pub(super) licence: Option<String>,
     /// The number of values in all tensors.
     pub(super) parameters: u64,
+    pub(super) tensors: u64,
+    /// Whether the file is the vision projector of a model.
+    pub(super) is_projector: bool,
+    /// The number of files of a split model. It is 0 or 1 for other files.
+    pub(super) parts: u64,
+    /// The position of this file among the parts, from 0.
+    pub(super) part_index: u64,
+    /// Only a split model states this.
+    pub(super) tensors_in_all_parts: u64,
 }
 
 impl Header {
     /// Reads the header of a file of `file_bytes`.
     ///
     /// # Errors
-    /// Fails if the file is not GGUF, ends before its last tensor does, or is one part of a split model.
+    /// Fails if the file is not GGUF, or ends before its last tensor does.
     pub(super) fn read(file: impl Read, file_bytes: u64) -> Result<Self> {
         let mut parser = Parser(BufReader::new(file).take(HEADER_BYTES_MAX));
         ensure!(
@@ -60,21 +69,20 @@ impl<R: Read> Parser<R> {
         ensure!(matches!(version, 2 | 3), "it has GGUF version {version}; only versions 2 and 3 are supported");
         let tensors = self.integer(8)?;
         let fields = self.integer(8)?;
-        let mut header = Header::default();
+        let mut header = Header { tensors, ..Header::default() };
         let mut alignment = DEFAULT_ALIGNMENT;
         for _ in 0..fields {
             match (self.text()?.as_str(), self.integer(4)?) {
                 ("general.name", STRING) => header.name = Some(self.text()?),
                 ("general.license", STRING) => header.licence = Some(self.text()?),
                 ("general.alignment", kind) => alignment = self.integer(width(kind)?)?,
-                ("split.count", kind) => {
-                    let parts = self.integer(width(kind)?)?;
-                    ensure!(parts <= 1, "it is one of {parts} parts; join them with `llama-gguf-split --merge`");
-                }
+                ("general.architecture", STRING) => header.is_projector = self.text()? == "clip",
+                ("split.count", kind) => header.parts = self.integer(width(kind)?)?,
+                ("split.no", kind) => header.part_index = self.integer(width(kind)?)?,
+                ("split.tensors.count", kind) => header.tensors_in_all_parts = self.integer(width(kind)?)?,
                 (_, kind) => self.skip_value(kind)?,
             }
         }
-        ensure!(tensors > 0, "it has no tensors, so it is not a model");
         ensure!(alignment.is_power_of_two(), "its alignment is {alignment}; the file is damaged");
         let mut data_bytes = 0;
         for _ in 0..tensors {
@@ -137,7 +145,7 @@ fn width(kind: u64) -> Result<u64> {
     })
 }
 
-/// Returns the size of a tensor with this many values. The block sizes are `GGML_QUANT_SIZES` of llama.cpp's gguf-py 0.19.
+/// Returns the size of a tensor with this many values. The block sizes are `GGML_QUANT_SIZES` of gguf-py 0.19.
 fn tensor_bytes(kind: u64, values: u64) -> u64 {
     let (block_values, block_bytes) = match kind {
         24 => (1, 1),
@@ -201,13 +209,15 @@ mod tests {
     }
 
     #[test]
-    fn reads_a_whole_model_and_refuses_a_part_of_one() {
+    fn reads_a_whole_file_and_refuses_a_truncated_one() {
         let name = Some("Tiny".into());
         let licence = Some("mit".into());
-        let whole = file(1);
-        assert_eq!(read(&whole).unwrap(), Header { name, licence, parameters: 7 });
+        let whole = file(3);
+        assert_eq!(
+            read(&whole).unwrap(),
+            Header { name, licence, parameters: 7, tensors: 2, parts: 3, ..Header::default() }
+        );
         assert!((0..whole.len()).all(|length| read(&whole[..length]).is_err()));
-        assert!(read(&file(3)).unwrap_err().to_string().contains("one of 3 parts"));
     }
 
     proptest! {

@@ -1,10 +1,10 @@
-//! Finds a GGUF file in a Hugging Face repository.
+//! Finds the GGUF files of a model in a Hugging Face repository.
 
 use std::str::FromStr;
 use std::time::Duration;
 use std::{env, fs};
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use mesh30k_client::bypass_proxy_if_local;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -13,6 +13,7 @@ use ureq::config::RedirectAuthHeaders;
 use ureq::http::Response;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
 
+use super::file_set::{FileSet, parts_of, stem};
 use crate::diagnosis::facts::proxy_variable;
 use crate::exit::UsageError;
 use crate::fetch::failure;
@@ -20,6 +21,8 @@ use crate::fetch::failure;
 const DEFAULT_ENDPOINT: &str = "https://huggingface.co";
 /// The quantisation that llama.cpp and Ollama also choose by default.
 const DEFAULT_QUANTISATION: &str = "Q4_K_M";
+/// The precisions of a projector, the preferred one first.
+const PROJECTOR_PRECISIONS: [&str; 4] = ["f16", "bf16", "q8_0", "f32"];
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// ureq has no idle timeout. This limit on each response ends a stalled download, and a running one is resumed.
 const BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -33,15 +36,31 @@ pub(super) struct Address {
     path: Option<String>,
 }
 
+/// Which vision projector to take from a repository.
+#[derive(Clone, Copy)]
+pub(super) enum Projector<'a> {
+    /// The one that fits the model, if the repository has any.
+    Automatic,
+    Named(&'a str),
+    Omitted,
+}
+
+/// A model in a repository.
+pub(super) struct HubModel {
+    /// The address of its first part, as `model add` accepts it.
+    pub(super) source: String,
+    pub(super) files: FileSet<HubFile>,
+    pub(super) licence: Option<String>,
+}
+
 /// One file at one commit.
 pub(super) struct HubFile {
-    /// The file's address, as `model add` accepts it.
+    /// The file's address, for messages.
     pub(super) source: String,
     pub(super) url: String,
     pub(super) bytes: u64,
-    /// In hexadecimal.
+    /// 64 hexadecimal digits.
     pub(super) sha256: String,
-    pub(super) licence: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -84,24 +103,37 @@ impl Hub {
         Ok(Self { agent: config.build().into(), endpoint, token: variable("HF_TOKEN") })
     }
 
-    /// Chooses the file that `address` names, on the repository's main branch.
-    pub(super) fn find(&self, address: &Address) -> Result<HubFile> {
+    /// Chooses the files that `address` names, on the repository's main branch.
+    pub(super) fn find(&self, address: &Address, projector: Projector<'_>) -> Result<HubModel> {
         let endpoint = &self.endpoint;
         let repo = &address.repo;
         let info: Value = self.json(&format!("{endpoint}/api/models/{repo}"))?;
         let commit = escaped(info["sha"].as_str().unwrap_or("main"));
         let entries: Vec<Entry> = self.json(&format!("{endpoint}/api/models/{repo}/tree/{commit}?recursive=true"))?;
-        let Entry { path, lfs } = address.choose(&entries)?;
-        let lfs = lfs.as_ref().with_context(|| format!("{repo} has no SHA-256 checksum for {path}"))?;
+        let first = address.choose(&entries)?;
+        let projector = match projector {
+            Projector::Automatic => projector_for(first, &entries)?,
+            Projector::Named(path) => Some(path),
+            Projector::Omitted => None,
+        };
+        let paths = FileSet { parts: parts_of(first), projector: projector.map(str::to_owned) };
+        let files = paths.try_map(|path| {
+            let entry = entries.iter().find(|entry| entry.path == *path);
+            let entry = entry.ok_or_else(|| UsageError(format!("{repo} has no file {path}")))?;
+            // The checksum becomes the name of a local file.
+            let is_checksum = |text: &str| text.len() == 64 && text.bytes().all(|digit| digit.is_ascii_hexdigit());
+            let lfs = entry.lfs.as_ref().filter(|lfs| is_checksum(&lfs.oid));
+            let lfs = lfs.with_context(|| format!("{repo} has no SHA-256 checksum for {path}"))?;
+            Ok(HubFile {
+                source: format!("hf:{repo}/{path}"),
+                url: format!("{endpoint}/{repo}/resolve/{commit}/{}", escaped(path)),
+                bytes: lfs.size,
+                sha256: lfs.oid.to_ascii_lowercase(),
+            })
+        })?;
         // The licence `other` has its name in a second field.
         let licence = ["license_name", "license"].iter().find_map(|field| info["cardData"][field].as_str());
-        Ok(HubFile {
-            source: format!("hf:{repo}/{path}"),
-            url: format!("{endpoint}/{repo}/resolve/{commit}/{}", escaped(path)),
-            bytes: lfs.size,
-            sha256: lfs.oid.to_ascii_lowercase(),
-            licence: licence.map(str::to_owned),
-        })
+        Ok(HubModel { source: format!("hf:{repo}/{first}"), files, licence: licence.map(str::to_owned) })
     }
 
     /// Requests the content of `url` from byte `start`.
@@ -146,45 +178,69 @@ impl FromStr for Address {
 }
 
 impl Address {
-    fn choose<'a>(&self, entries: &'a [Entry]) -> Result<&'a Entry> {
+    /// Returns the path of the model, or of its first part.
+    fn choose<'a>(&self, entries: &'a [Entry]) -> Result<&'a str> {
         let repo = &self.repo;
-        // A projector (mmproj) belongs to a vision model, and cannot run alone.
-        let is_model = |entry: &&Entry| entry.path.ends_with(".gguf") && !entry.path.contains("mmproj");
-        let models: Vec<_> = entries.iter().filter(is_model).collect();
+        let mut models: Vec<&str> = gguf_files(entries).filter(|path| !is_projector(path)).collect();
+        models.sort_unstable_by_key(|path| (stem(path), *path));
+        models.dedup_by(|later, first| is_part_of(later, first));
         let wanted = self.path.as_deref().or(self.quantisation.as_deref());
-        let tag = wanted.unwrap_or(DEFAULT_QUANTISATION).to_ascii_lowercase();
-        let is_wanted = |entry: &&Entry| match &self.path {
-            Some(path) => entry.path == *path,
+        let is_wanted = |model: &&str| match &self.path {
+            Some(path) => path.as_str() == *model || is_part_of(path, model),
             None if wanted.is_none() && models.len() == 1 => true,
-            None => {
-                let name = entry.path.to_ascii_lowercase();
-                let stem = split_stem(&name).unwrap_or_else(|| name.trim_end_matches(".gguf"));
-                stem.strip_suffix(&tag).is_some_and(|rest| rest.is_empty() || rest.ends_with(['-', '.', '_', '/']))
-            }
+            None => has_tag(model, wanted.unwrap_or(DEFAULT_QUANTISATION)),
         };
-        let found: Vec<_> = models.iter().copied().filter(is_wanted).collect();
-        let names = |entries: &[&Entry]| {
-            entries.iter().take(SUGGESTED_FILES_MAX).map(|entry| entry.path.as_str()).collect::<Vec<_>>().join(", ")
-        };
+        let found: Vec<&str> = models.iter().copied().filter(is_wanted).collect();
         let wanted = wanted.unwrap_or(DEFAULT_QUANTISATION);
         bail!(UsageError(match found[..] {
             [] if models.is_empty() => format!("{repo} has no GGUF file; use a repository whose name ends in -GGUF"),
-            [] => format!("{repo} has no {wanted}; use hf:{repo}/FILE with one of {}", names(&models)),
-            [first, ..] if found.iter().all(|entry| split_stem(&entry.path).is_some()) => format!(
-                "{} is one part of a split model; download all parts, join them with `llama-gguf-split --merge`, and \
-                 add that file",
-                first.path
-            ),
+            [] => format!("{repo} has no {wanted}; use hf:{repo}/FILE with one of {}", suggested(&models)),
             [only] => return Ok(only),
-            _ => format!("{repo} has several {wanted}; use hf:{repo}/FILE with one of {}", names(&found)),
+            // Some repositories have the same model both whole and split.
+            [first, second] if stem(first) == stem(second) => return Ok(first),
+            _ => format!("{repo} has several {wanted}; use hf:{repo}/FILE with one of {}", suggested(&found)),
         }))
     }
 }
 
-/// Returns `NAME` for a file named `NAME-00001-of-00003.gguf`.
-fn split_stem(path: &str) -> Option<&str> {
-    let (stem, part) = path.strip_suffix(".gguf")?.rsplit_once("-of-")?.0.rsplit_once('-')?;
-    part.parse::<u32>().is_ok().then_some(stem)
+/// Chooses a projector: in the model's folder if there is one, and then by its precision.
+fn projector_for<'a>(model: &str, entries: &'a [Entry]) -> Result<Option<&'a str>> {
+    let folder = |path: &str| path.rsplit_once('/').map(|(folder, _)| folder.to_owned());
+    let rank = |path: &str| {
+        let precision = PROJECTOR_PRECISIONS.iter().take_while(|tag| !has_tag(path, tag)).count();
+        (folder(path) != folder(model), precision)
+    };
+    let mut found: Vec<&str> = gguf_files(entries).filter(|path| is_projector(path)).collect();
+    let best = found.iter().copied().map(rank).min();
+    found.retain(|path| Some(rank(path)) == best);
+    let advice = "the repository has several vision projectors; use --no-projector, or --projector with one of";
+    ensure!(found.len() <= 1, UsageError(format!("{advice} {}", suggested(&found))));
+    Ok(found.pop())
+}
+
+fn gguf_files(entries: &[Entry]) -> impl Iterator<Item = &str> {
+    entries.iter().map(|entry| entry.path.as_str()).filter(|path| path.ends_with(".gguf"))
+}
+
+fn is_projector(path: &str) -> bool {
+    path.to_ascii_lowercase().contains("mmproj")
+}
+
+/// Returns whether two paths are parts of the same split model.
+fn is_part_of(path: &str, other: &str) -> bool {
+    let count = |path: &str| path.rsplit_once("-of-").map(|(_, count)| count.to_owned());
+    stem(path) == stem(other) && count(path) == count(other)
+}
+
+/// Returns whether a file's name ends with a quantisation such as `Q4_K_M`.
+fn has_tag(path: &str, tag: &str) -> bool {
+    let name = stem(path).to_ascii_lowercase();
+    let rest = name.strip_suffix(tag.to_ascii_lowercase().as_str());
+    rest.is_some_and(|rest| rest.is_empty() || rest.ends_with(['-', '.', '_', '/']))
+}
+
+fn suggested(paths: &[&str]) -> String {
+    paths[..paths.len().min(SUGGESTED_FILES_MAX)].join(", ")
 }
 
 /// Percent-encodes a path for a URL.
@@ -197,6 +253,20 @@ fn escaped(path: &str) -> String {
 mod tests {
     use super::*;
 
+    fn entries(files: &str) -> Vec<Entry> {
+        files.split(' ').map(|path| Entry { path: path.into(), lfs: None }).collect()
+    }
+
+    #[test]
+    fn projector_is_chosen_by_folder_and_precision() {
+        let chosen = |model: &str, files: &str| projector_for(model, &entries(files)).map(|it| it.map(str::to_owned));
+        let all = "mmproj-BF16.gguf mmproj-F16.gguf mmproj-F32.gguf big/mmproj-Q8_0.gguf";
+        assert_eq!(chosen("Q8_0/m.gguf", all).unwrap().unwrap(), "mmproj-F16.gguf");
+        assert_eq!(chosen("big/m.gguf", all).unwrap().unwrap(), "big/mmproj-Q8_0.gguf");
+        assert_eq!(chosen("m.gguf", "m.gguf").unwrap(), None);
+        assert!(chosen("a.gguf", "mmproj-a-f16.gguf mmproj-b-f16.gguf").unwrap_err().is::<UsageError>());
+    }
+
     #[test]
     fn address_selects_one_file_or_says_what_to_do() {
         let all = "README.md mmproj-F16.gguf m-BF16.gguf m-F16.gguf m.q4_k_m.gguf m-Q2_K.gguf m-Q2_K_L.gguf \
@@ -208,13 +278,16 @@ mod tests {
             ("a/b:Q2_K", all, "m-Q2_K.gguf"),
             ("a/b/m-BF16.gguf", all, "m-BF16.gguf"),
             ("a/b:Q6_K", all, "a/b has several Q6_K; use hf:a/b/FILE with one of a-Q6_K.gguf, b-Q6_K.gguf"),
-            ("a/b:Q8_0", all, "Q8_0/m-Q8_0-00001-of-00002.gguf is one part of a split model"),
+            ("a/b:Q8_0", all, "Q8_0/m-Q8_0-00001-of-00002.gguf"),
+            ("a/b/Q8_0/m-Q8_0-00002-of-00002.gguf", all, "Q8_0/m-Q8_0-00001-of-00002.gguf"),
+            ("a/b", "m-00002-of-00002.gguf m-00001-of-00002.gguf", "m-00001-of-00002.gguf"),
+            ("a/b", "q4_k_m.gguf q4_k_m-00001-of-00002.gguf", "q4_k_m-00001-of-00002.gguf"),
             ("a/b:Q8_0", "only.gguf", "a/b has no Q8_0"),
             ("a/b", "model.safetensors", "a/b has no GGUF file"),
         ] {
-            let entries: Vec<_> = files.split(' ').map(|path| Entry { path: path.into(), lfs: None }).collect();
+            let entries = entries(files);
             let chosen = address.parse::<Address>().unwrap().choose(&entries);
-            let said = chosen.map_or_else(|error| error.to_string(), |entry| entry.path.clone());
+            let said = chosen.map_or_else(|error| error.to_string(), str::to_owned);
             assert!(said.starts_with(wanted), "{address}: {said}");
         }
         assert!(["", "a", "a/", "../b", "a/b?c"].iter().all(|text| text.parse::<Address>().is_err()));

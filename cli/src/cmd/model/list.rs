@@ -68,7 +68,7 @@ impl Entry {
             });
             let stored = [
                 listing,
-                file.map(|file| size(file.blob.size)),
+                file.map(|file| size(file.size_bytes())),
                 file.and_then(|file| file.licence.clone()),
                 file.and_then(|file| file.source.clone()),
             ];

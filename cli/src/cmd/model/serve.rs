@@ -1,23 +1,18 @@
 //! `mesh30k model serve`: fetches a model file, starts llama.cpp's server and attaches it as an agent.
 
 use std::io::Write as _;
-use std::path::PathBuf;
-use std::{env, fs};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::{Args, Parser};
 use mesh30k_client::ApiClient;
-use mesh30k_files::Access;
 use mesh30k_ledger::types::Uftns;
-use mesh30k_types::blob::BlobRef;
 use tempfile::NamedTempFile;
 
 use super::llama_server::LlamaServer;
+use super::local_files::LocalFiles;
 use super::stored::StoredModel;
 use crate::cmd::agent::Agent;
-use crate::content::hash_file;
 use crate::exit::UsageError;
-use crate::files::create_with;
 use crate::output::{note, or_dash};
 use crate::render::Output;
 use crate::session::Session;
@@ -58,7 +53,7 @@ impl ServeArgs {
         let program = LlamaServer::find(&self.arguments)?;
         let node = session.home_node()?;
         let model = self.fetch(session, &node)?;
-        let path = local_path(session, &node, model.blob)?;
+        let files = LocalFiles::of(session, &node, &model)?;
         note(format_args!("Loading {} (licence: {}).", model.name, or_dash(model.licence.as_ref())));
         // Without a key, other users of this machine could bypass the price and the allowlist.
         let mut secret = [0; 16];
@@ -66,8 +61,9 @@ impl ServeArgs {
         getrandom::fill(&mut secret).map_err(|error| anyhow::anyhow!("cannot create an API key: {error}"))?;
         let key = hex::encode(secret);
         let parallel = self.slots.into_iter().flat_map(|slots| ["--parallel".to_owned(), slots.to_string()]);
-        let arguments: Vec<_> = parallel.chain(self.arguments.clone()).collect();
-        let server = LlamaServer::start(&program, &path, &model.name, &key, &arguments)?;
+        let projector = files.projector.iter().flat_map(|path| ["--mmproj".to_owned(), path.display().to_string()]);
+        let arguments: Vec<_> = parallel.chain(projector).chain(self.arguments.clone()).collect();
+        let server = LlamaServer::start(&program, &files.model, &model.name, &key, &arguments)?;
         key_file.write_all(key.as_bytes())?;
         let mut words =
             ["agent", "attach", "--model", &model.name, "--server", &server.url].map(str::to_owned).to_vec();
@@ -116,26 +112,4 @@ impl ServeArgs {
         let choices: Vec<_> = named.iter().take(SUGGESTED_LISTINGS_MAX).map(choice).collect();
         bail!(UsageError(format!("{reason}; instead of {name}, give the id of a listing: {}", choices.join(", "))))
     }
-}
-
-/// Returns the path of a pinned blob in the node's store. If this user cannot read it there, copies it to the cache.
-fn local_path(session: &Session, node: &ApiClient, blob: BlobRef) -> Result<PathBuf> {
-    let BlobRef { hash, size } = blob;
-    if let Some((dir, me)) = session.local_node().zip(node.status()?.node) {
-        let stored = dir.path().join(format!("blobs/{me}/{hash}-{size}"));
-        if fs::File::open(&stored).is_ok() {
-            return Ok(stored);
-        }
-    }
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
-    let folder = cache.context("there is no directory for the model's file; set HOME")?.join("mesh30k/models");
-    let copy = folder.join(format!("{hash}.gguf"));
-    if hash_file(&copy).ok() != Some(hash) {
-        note(format_args!("The node's files are not readable here; copying the model to {}.", folder.display()));
-        fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-        drop(fs::remove_file(&copy));
-        let writing = || format!("writing {}", copy.display());
-        create_with(&copy, Access::Shared, |out| node.read_blob(blob, out)?.with_context(writing))?;
-    }
-    Ok(copy)
 }

@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns, plain_line};
 use mesh30k_types::blob::BlobRef;
 use serde::Serialize;
 
+use super::file_set::FileSet;
 use super::gguf::Header;
 use crate::exit::RefusedError;
 use crate::output::note;
@@ -17,6 +18,8 @@ use crate::units::size;
 
 /// The first line of the description. Other listings of the kind `model` can be any file or directory.
 const FORMAT: &str = "Format: GGUF";
+/// The field with the size of all files, in bytes. Only a directory has it.
+const DIRECTORY_FIELD: &str = "Directory size";
 /// Three such values and the other fields fit into a listing's description.
 const VALUE_BYTES_MAX: usize = 256;
 /// The limit of a listing's title.
@@ -27,7 +30,10 @@ const NAME_BYTES_MAX: usize = 80;
 pub(super) struct StoredModel {
     pub(super) listing: Hash,
     pub(super) name: String,
+    /// The model's only file, or the directory of its files.
     pub(super) blob: BlobRef,
+    is_directory: bool,
+    size_bytes: u64,
     pub(super) source: Option<String>,
     pub(super) licence: Option<String>,
     pub(super) seller: AccountId,
@@ -52,10 +58,13 @@ impl StoredModel {
         let Item::Model(content) = record.item else { return None };
         let about = record.terms.about.strip_prefix(FORMAT)?;
         let field = |name: &str| about.lines().find_map(|line| Some(line.strip_prefix(name)?.trim().to_owned()));
+        let directory_bytes = field(&format!("{DIRECTORY_FIELD}:")).map(|text| text.parse::<u64>()).transpose().ok()?;
         Some(Self {
             listing: id,
             name: valid_name(&record.terms.title).ok()?,
             blob: BlobRef { hash: content.hash, size: content.size },
+            is_directory: directory_bytes.is_some(),
+            size_bytes: directory_bytes.unwrap_or(content.size),
             source: field("Source:"),
             licence: field("Licence:"),
             seller: record.seller,
@@ -64,34 +73,75 @@ impl StoredModel {
         })
     }
 
+    /// Returns the size of all the model's files. [`Self::files`] checks it.
+    pub(super) const fn size_bytes(&self) -> u64 {
+        self.size_bytes
+    }
+
+    /// Returns the files of a model that the node has.
+    pub(super) fn files(&self, node: &ApiClient) -> Result<FileSet<BlobRef>> {
+        let files = FileSet::read(node, self.blob, self.is_directory)?;
+        let found = files.size_bytes();
+        let claimed = self.size_bytes;
+        ensure!(found == claimed, "listing {} claims {claimed} bytes, but has {found}", self.listing.short());
+        Ok(files)
+    }
+
     /// Returns whether the user can rely on the listing's text. On a public network, anyone can claim any name.
     pub(super) fn is_trusted(&self, session: &Session, is_private: bool) -> bool {
         is_private || session.sender(NODE_KEY).is_ok_and(|(account, _)| account == self.seller)
     }
 
-    /// Fetches the file unless this node has it, and pins it.
+    /// Fetches the files unless this node has them, and pins them.
     pub(super) fn fetch(&self, node: &ApiClient) -> Result<()> {
-        let Self { name, price_uftns: price, .. } = self;
+        let Self { name, price_uftns: price, is_directory, .. } = self;
         let hash = self.blob.hash.to_string();
         let mut is_public = false;
         if node.find_blob(&self.blob.hash)?.is_none() {
             let advice = format!("{name} costs {price}; buy it with `mesh30k market buy {}`", self.listing.short());
             ensure!(price.is_zero(), RefusedError(advice));
-            note(format_args!("Fetching {name} ({}) from other nodes.", size(self.blob.size)));
+            // The node counts a fetched blob twice: as the sender's, and then as its own.
+            let what = format!("fetching {name} ({})", size(self.size_bytes));
+            check_room(node, &what, self.size_bytes.saturating_mul(2))?;
+            note(format_args!("Fetching {name} ({}) from other nodes.", size(self.size_bytes)));
             // Anyone can list the hash of a private blob, so this node passes on only what the seller has delivered.
-            is_public = node.fetch_blob(&hash, Some(self.node)).is_ok();
-            if !is_public {
-                node.fetch_blob(&hash, None).with_context(|| format!("cannot fetch {name} from node {}", self.node))?;
-            }
+            // A directory that came without its files may also name private blobs.
+            is_public = match node.fetch_blob(&hash, Some(self.node)) {
+                Ok(row) => row.is_directory || !is_directory,
+                Err(_) => {
+                    let failure = || format!("cannot fetch {name} from node {}", self.node);
+                    node.fetch_blob(&hash, None).with_context(failure)?;
+                    false
+                }
+            };
         }
-        let new = || BlobPin { name: name.clone(), is_public, ..BlobPin::default() };
+        self.files(node)?;
+        let new = || BlobPin { name: name.clone(), is_directory: *is_directory, is_public, ..BlobPin::default() };
         node.pin_blob(&hash, &node.blob(&hash)?.pin.unwrap_or_else(new))?;
         Ok(())
     }
 }
 
+/// Fails before a long transfer if the node's pins and replicas leave less than `bytes` of its quota.
+pub(super) fn check_room(node: &ApiClient, what: &str, bytes: u64) -> Result<()> {
+    let list = node.blobs(false)?;
+    let kept_bytes = list.blobs.iter().fold(0_u64, |sum, row| sum.saturating_add(row.total_bytes));
+    let needed_bytes = kept_bytes.saturating_add(bytes);
+    // The node also counts its index of each blob, which has 1/256 of the blob's size.
+    let needed_mib = needed_bytes.saturating_add(needed_bytes / 256).div_ceil(1 << 20);
+    let quota_mib = list.quota_bytes >> 20;
+    let advice = format!(
+        "{what} needs a blob quota of {needed_mib} MiB, but the node has {quota_mib} MiB, of which {} are in use; \
+         raise blobs.quota_mib, or remove blobs with `mesh30k node blob remove`",
+        size(kept_bytes)
+    );
+    ensure!(needed_mib <= quota_mib, RefusedError(advice));
+    Ok(())
+}
+
 /// Returns the description of a model's listing.
-pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>) -> String {
+pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>, files: &FileSet<BlobRef>) -> String {
+    let directory_bytes = files.is_directory().then(|| files.size_bytes().to_string());
     let parameters = header.parameters.to_string();
     let fields = [
         ("Model", header.name.as_deref()),
@@ -99,6 +149,7 @@ pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>) -
         ("Source", Some(source)),
         ("Licence", header.licence.as_deref()),
         ("SHA-256", sha256.and_then(|digits| digits.get(..64))),
+        (DIRECTORY_FIELD, directory_bytes.as_deref()),
     ];
     let line = |(name, value): (&str, Option<&str>)| {
         let value = plain_line(value?);
@@ -136,8 +187,10 @@ mod tests {
     #[test]
     fn header_cannot_overflow_the_description_or_add_fields() {
         let text = format!("\nSource: hf:forged/{}", "é".repeat(2_000));
-        let header = Header { name: Some(text.clone()), licence: Some(text.clone()), parameters: u64::MAX };
-        let about = description(&header, &text, Some(&"0".repeat(2_000)));
-        assert!(about.len() <= 1_024 && about.lines().count() == 6, "{about}");
+        let header =
+            Header { name: Some(text.clone()), licence: Some(text.clone()), parameters: u64::MAX, ..Header::default() };
+        let files = FileSet { parts: vec![BlobRef { size: u64::MAX, ..BlobRef::of(b"") }; 2], projector: None };
+        let about = description(&header, &text, Some(&"0".repeat(2_000)), &files);
+        assert!(about.len() <= 1_024 && about.lines().count() == 7, "{about}");
     }
 }

@@ -2,6 +2,8 @@
 
 Every repository has the same two files, and needs the token `secret`. The first download of a file breaks in the middle.
 The repository `lab/damaged` delivers wrong bytes. Each download is printed.
+`lab/large` instead has a split model and a projector, which are also written to `large/`. `lab/stalled` has the same
+files, but never answers a request for the rest of a file.
 """
 
 import hashlib
@@ -9,14 +11,16 @@ import http.server
 import json
 import pathlib
 import struct
+import threading
 
 LLAMA_SERVER = """#!/usr/bin/env python3
 import argparse, os, sys
 parser = argparse.ArgumentParser()
-for name in "model", "alias", "host", "port", "parallel", "ctx-size":
+for name in "model", "alias", "host", "port", "parallel", "ctx-size", "mmproj":
     parser.add_argument(f"--{name}")
 given = parser.parse_args()
 assert given.host == "127.0.0.1" and open(given.model, "rb").read(4) == b"GGUF"
+print(given.mmproj, file=open("llama-server.projector", "w"), flush=True)
 print(os.getpid(), given.model, file=open("llama-server.started", "w"), flush=True)
 script = os.path.join(os.path.dirname(sys.argv[0]), "stand_in.py")
 options = ["--model", given.alias, "--port", given.port, "--api-key", os.environ["LLAMA_API_KEY"], "--always", "#name"]
@@ -24,31 +28,43 @@ os.execvp("python3", ["python3", script, *options])
 """
 
 
-def gguf(values):
+def gguf(values, architecture=b"llama", **split):
     def text(value):
         return struct.pack("<Q", len(value)) + value
 
     fields = text(b"general.license") + struct.pack("<I", 8) + text(b"mit")
+    fields += text(b"general.architecture") + struct.pack("<I", 8) + text(architecture)
+    for name, number in split.items():
+        fields += text(f"split.{name}".replace("_", ".").encode()) + struct.pack("<IH", 2, number)
     tensor = text(b"weights") + struct.pack("<IQIQ", 1, values, 0, 0)
-    header = b"GGUF" + struct.pack("<IQQ", 3, 1, 1) + fields + tensor
+    header = b"GGUF" + struct.pack("<IQQ", 3, 1, 2 + len(split)) + fields + tensor
     return header + bytes(-len(header) % 32 + 4 * values)
 
 
 FILES = {"Tiny-Q4_K_M.gguf": gguf(500_000), "Tiny-Q8_0.gguf": gguf(600_000)}
+LARGE = {
+    "Q4_K_M/Large-Q4_K_M-00001-of-00002.gguf": gguf(500_000, no=0, count=2, tensors_count=2),
+    "Q4_K_M/Large-Q4_K_M-00002-of-00002.gguf": gguf(300_000, no=1, count=2, tensors_count=2),
+    "mmproj-F16.gguf": gguf(100_000, b"clip"),
+}
 
 
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
+        files = LARGE if "/large/" in self.path or "/stalled/" in self.path else FILES
         if self.headers["Authorization"] != "Bearer secret":
             self.reply(401, b"")
         elif "/tree/c0ffee" in self.path:
-            lfs = {path: {"oid": hashlib.sha256(data).hexdigest(), "size": len(data)} for path, data in FILES.items()}
-            self.reply(200, json.dumps([{"path": path, "lfs": lfs[path]} for path in FILES]).encode())
+            lfs = {path: {"oid": hashlib.sha256(data).hexdigest(), "size": len(data)} for path, data in files.items()}
+            self.reply(200, json.dumps([{"path": path, "lfs": lfs[path]} for path in files]).encode())
         elif self.path.startswith("/api/models/"):
             self.reply(200, json.dumps({"sha": "c0ffee", "cardData": {"license": "apache-2.0"}}).encode())
         else:
-            data = FILES[self.path.split("/resolve/c0ffee/")[1]]
+            data = files[self.path.split("/resolve/c0ffee/")[1]]
             if start := self.headers["Range"]:
+                if "/stalled/" in self.path:
+                    print("no more data", flush=True)
+                    threading.Event().wait()
                 rest = data[int(start.removeprefix("bytes=").removesuffix("-")) :]
                 self.reply(206, rest.replace(b"\0", b"\1") if "damaged" in self.path else rest)
             else:
@@ -66,6 +82,9 @@ class Handler(http.server.BaseHTTPRequestHandler):
 
 
 pathlib.Path("tiny.gguf").write_bytes(gguf(1_000))
+pathlib.Path("large/Q4_K_M").mkdir(parents=True, exist_ok=True)
+for path, data in LARGE.items():
+    pathlib.Path("large", path).write_bytes(data)
 pathlib.Path("llama-server").write_text(LLAMA_SERVER)
 pathlib.Path("llama-server").chmod(0o755)
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)

@@ -30,9 +30,15 @@ impl Hub {
         let path = env::var("PATH").unwrap();
         let script = format!(
             "program=$(command -v mesh30k)\nexport PATH='{folder}:{path}' HF_ENDPOINT={url} HF_TOKEN=secret\n\
+             unset XDG_CACHE_HOME\n\
              exec $program model {arguments}"
         );
         shell.paste(arguments.split(' ').next().unwrap(), &script)
+    }
+
+    /// Waits until a download from `lab/stalled` has received half of its file.
+    pub(crate) fn wait_for_stall(&self) {
+        self.process.wait_for("no more data");
     }
 
     pub(crate) fn downloads(&self) -> usize {

@@ -9,6 +9,7 @@ mod faults;
 mod files;
 pub(crate) mod hub;
 mod limits;
+mod split;
 mod stand_in;
 
 pub(crate) use stand_in::{StandIn, wait_for_servers};
