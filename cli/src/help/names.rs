@@ -9,6 +9,7 @@ pub(super) const MOVED: &[(&str, &str)] = &[
     ("log", "node logs"),
     ("task run", "run"),
     ("escrow", "task escrow"),
+    ("escrow cancel", "task escrow --cancel"),
     ("plan watch", "plan wait"),
     ("agent checkpoints", "agent list --checkpoints"),
     ("agent forget", "agent detach --delete-state"),

@@ -119,7 +119,7 @@ fn owed(why: &mut DiagnosisBuilder, UnpaidPart { escrow, price, open_until }: &U
                  node's result."
             .to_owned(),
     };
-    let command = format!("mesh30k task escrow show {escrow}");
+    let command = format!("mesh30k task escrow {escrow}");
     why.cause(format!("This node completed a part of a task for {price}. {outlook}"), Some(&command));
 }
 
