@@ -4,7 +4,9 @@
 //! records the source and the licence. The ledger has no other record of models.
 
 mod add;
+mod client_settings;
 mod download;
+mod env;
 mod file_set;
 mod gguf;
 mod hub;
@@ -35,12 +37,22 @@ const SERVE_HELP: &str = "Examples:
   mesh30k model serve qwen3-8b
   mesh30k model serve qwen3-8b --slots 4 -- --ctx-size 32768";
 
+const ENV_HELP: &str = r#"Examples:
+  mesh30k model env opencode
+  mesh30k model env claude qwen3-8b
+
+To apply the settings to your shell, run the command inside eval "$(...)".
+They contain a new token named env-CLIENT, which replaces the previous one."#;
+
 /// Share, find and serve language models.
 #[derive(Subcommand)]
 pub(crate) enum Model {
     /// Download a model from Hugging Face or add a GGUF file, share it, and print its name.
     #[command(after_help = ADD_HELP)]
     Add(add::AddArgs),
+    /// Print the shell settings that connect a coding agent or an SDK to the mesh's models.
+    #[command(after_help = ENV_HELP)]
+    Env(env::EnvArgs),
     /// List the mesh's models, with their servers and measured speed.
     #[command(visible_alias = "search")]
     #[command(after_help = "Examples:\n  mesh30k model list\n  mesh30k model list qwen apache")]
@@ -57,6 +69,7 @@ impl Model {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
             Self::Add(args) => args.run(session),
+            Self::Env(args) => args.run(session),
             Self::List { words } => list::run(session, &words),
             Self::Serve(args) => args.run(session),
         }

@@ -1,0 +1,121 @@
+//! `mesh30k model env`: creates a token for a client program, and prints the client's settings.
+
+use std::cmp::Reverse;
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use mesh30k_api::tokens::{RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::Uftns;
+use mesh30k_types::agent_name::AgentName;
+use serde::Deserialize;
+
+use super::client_settings::{Client, Connection, is_plain_name};
+use crate::exit::UsageError;
+use crate::render::Output;
+use crate::session::Session;
+
+/// Arguments of `model env`.
+#[derive(Args)]
+pub(crate) struct EnvArgs {
+    /// The program to set up.
+    #[arg(value_enum)]
+    client: Client,
+    /// The model that it uses [default: the one with the largest context window]
+    model: Option<String>,
+    /// Total spending limit of the token [default: what the client's previous token has left, or 0]
+    #[arg(long, value_name = "FTNS", help_heading = "Payment")]
+    spend: Option<Uftns>,
+}
+
+/// The gateway's list of models.
+#[derive(Deserialize)]
+struct ModelList {
+    data: Vec<ListedModel>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ListedModel {
+    id: String,
+    /// The context size in tokens, if it is known.
+    max_model_len: Option<u64>,
+}
+
+impl EnvArgs {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        let node = session.home_node()?;
+        let listed: ModelList = node.get("/openai/v1/models")?;
+        let ListedModel { id: model, max_model_len: context_tokens } = choose(listed.data, self.model.as_deref())?;
+        let name: AgentName = format!("env-{}", self.client.name()).parse()?;
+        let previous = node.get::<Vec<TokenRow>>("/v1/tokens")?.into_iter().find(|row| row.name == name);
+        let left = previous.map(|row| Uftns(row.limit_uftns.0.saturating_sub(row.spent_uftns.0)));
+        let limit_uftns = self.spend.or(left).unwrap_or(Uftns::ZERO);
+        let token = replace_token(&node, previous, TokenRequest { name, limit_uftns, jobs: None })?;
+
+        let connection = Connection { gateway: format!("{}/openai", node.base()), token, model, context_tokens };
+        let mut out = Output::new(&connection);
+        out.lines(self.client.script(&connection));
+        match context_tokens {
+            Some(tokens) => {
+                out.hint(format_args!("The model is {}, with {tokens} tokens of context.", connection.model))
+            }
+            None => out.hint(format_args!("The model is {}. Its context size is unknown.", connection.model)),
+        }
+        if !limit_uftns.is_zero() {
+            out.hint(format_args!("The token {name} can spend up to {limit_uftns} from this node's account."));
+        } else if session.members().is_empty() {
+            out.hint(format_args!("The token {name} can use only free models. To pay for others, add --spend FTNS."));
+        }
+        if previous.is_some() {
+            out.hint(format_args!("The previous token {name} is revoked, so restart any client that still uses it."));
+        }
+        out.hint(format_args!("In a shell that has evaluated these settings, {}.", self.client.next_step()));
+        Ok(out)
+    }
+}
+
+/// Returns the model that the user has named, or else the one with the largest context window.
+fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedModel> {
+    let Some(wanted) = wanted else {
+        models.retain(|model| model.id != "auto" && is_plain_name(&model.id));
+        let largest = models.into_iter().min_by_key(|model| Reverse(model.max_model_len));
+        let advice = "no model is served; start one with `mesh30k model serve` or `mesh30k agent attach --model`";
+        return largest.ok_or_else(|| UsageError(advice.to_owned()).into());
+    };
+    let advice =
+        format!("clients could misread the name `{wanted}`; serve the model under a name of letters and digits");
+    ensure!(is_plain_name(wanted), UsageError(advice));
+    let without_owner = wanted.rsplit_once('@').map(|(name, _)| name);
+    let Some(model) = models.iter().find(|model| model.id == wanted || Some(model.id.as_str()) == without_owner) else {
+        bail!(UsageError(format!("no member serves a model named {wanted}; see `mesh30k model list`")));
+    };
+    Ok(ListedModel { id: wanted.to_owned(), max_model_len: model.max_model_len })
+}
+
+/// The node keeps only the hash of a token, so it cannot return the previous one.
+fn replace_token(node: &ApiClient, previous: Option<TokenRow>, request: TokenRequest) -> Result<String> {
+    if let Some(TokenRow { name, jobs, .. }) = previous {
+        let advice = format!("the token {name} has job rights; remove it with `mesh30k node token revoke {name}`");
+        ensure!(jobs.is_none(), UsageError(advice));
+        node.post::<_, RevokeAnswer>(&format!("/v1/tokens/{name}/revoke"), &())?;
+    }
+    Ok(node.post::<_, TokenAnswer>("/v1/tokens", &request)?.token)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_is_the_largest_context_with_a_plain_name() {
+        let chosen = |wanted: Option<&str>| {
+            let all = [("a", None), ("auto", Some(9)), ("b", Some(2)), ("c", Some(1)), ("{file:key}", Some(9))];
+            let models = all.map(|(id, max_model_len)| ListedModel { id: id.to_owned(), max_model_len });
+            choose(Vec::from(models), wanted).map(|model| (model.id, model.max_model_len))
+        };
+        assert_eq!(chosen(None).unwrap(), ("b".to_owned(), Some(2)));
+        assert_eq!(chosen(Some("c@ana")).unwrap(), ("c@ana".to_owned(), Some(1)));
+        assert!(chosen(Some("d")).is_err() && chosen(Some("{file:key}")).is_err());
+        assert!(choose(Vec::new(), None).unwrap_err().is::<UsageError>());
+    }
+}
