@@ -27,11 +27,11 @@ others=$!
 trap wait EXIT
 python3 -m venv python
 python/bin/pip install --quiet --no-compile --disable-pip-version-check \
-    mcp==2.4.1 openai==3.76.1 openai-agents==0.28.0 gguf==0.19.0 huggingface_hub==2.8.0
+    anthropic==2.25.0 mcp==2.4.1 openai==3.76.1 openai-agents==0.28.0 gguf==0.19.0 huggingface_hub==2.8.0
 HF_HUB_DISABLE_PROGRESS_BARS=1 python/bin/python "$tools/small-model.py" smollm2.gguf
 wait "$others"
 
 # Check that the tools start, and compile the Python modules now so that no test waits for that.
 llama/bin/llama-server --version 2>/dev/null
-PYTHONDONTWRITEBYTECODE='' python/bin/python -c 'import agents, httpcore2, mcp, openai.resources.chat, openai.resources.responses'
+PYTHONDONTWRITEBYTECODE='' python/bin/python -c 'import agents, anthropic.resources.messages, httpcore2, mcp, openai.resources.chat, openai.resources.responses'
 echo "$wanted" >complete

@@ -1,6 +1,7 @@
 //! The official MCP and OpenAI clients buy inference from a real model on another node, using the documented commands.
 
 mod mcp;
+mod sessions;
 
 use std::path::PathBuf;
 use std::time::Duration;
