@@ -153,6 +153,8 @@ pub struct AttachedRow {
     pub work_us: Option<(u64, u64)>,
     /// Why the agent's resident program exited, if it has not polled for work since.
     pub failure: Option<String>,
+    /// Why the agent's model is failing, as the agent last reported.
+    pub model_failure: Option<String>,
     /// The owner's output checks.
     pub checks: Vec<Check>,
     /// The state of the agent's circuit breaker and its cause, unless the breaker is closed.

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
-pub use mesh30k_tasks_core::models::{Endpoint, Format, Head, ModelInfo, agent_name_of};
+pub use mesh30k_tasks_core::models::{Abilities, Endpoint, Format, Head, ModelInfo, ModelState, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use mesh30k_tasks_core::attached::payload::{self, PayloadError};
 use mesh30k_tasks_core::attached::{LeaseId, Offer, Usage};
-use mesh30k_tasks_core::models::Head;
+use mesh30k_tasks_core::models::{Abilities, Head, ModelState};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -163,6 +163,21 @@ pub struct SuperviseAnswer {
     pub has_started: bool,
     /// True if the supervisor must restart the program, because it hangs or an operator ran `doctor --fix`.
     pub restart: bool,
+}
+
+/// Request body of `POST /v1/work/model`: what the agent's model server says now. It replaces the declared values
+/// until the node restarts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ModelReport {
+    pub state: ModelState,
+    /// The size of one request's context window, if known.
+    pub context_tokens: Option<u32>,
+    /// The number of the model's parameters, if known.
+    pub parameters: Option<u64>,
+    pub abilities: Abilities,
+    /// Why the model is failing. Only the node's owner can read it.
+    pub failure: Option<String>,
 }
 
 /// An empty response: `{}`.

@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{
-    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, STATE_BYTES_MAX, STDERR_BYTES_MAX,
-    StateRequest, SuperviseAnswer, SuperviseRequest,
+    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ModelReport, STATE_BYTES_MAX,
+    STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
 };
 use mesh30k_ledger::types::{Scope, is_unprintable};
 use mesh30k_runtime::clock::system_ahead_us;
@@ -38,6 +38,7 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/events/next", events::next, "Wait for the next notices to a token's subscribers")
         .post("/v1/work/events/report", events::report, "Report what subscribers did in an event")
         .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
+        .post("/v1/work/model", report_model, "Report the state and the abilities of the agent's model")
         .post("/v1/work/detach", detach, "Detach the agent that owns the token")
 }
 
@@ -172,6 +173,15 @@ async fn supervise(
         member.mesh.journal().warn(ChangeKind::Failure, Scope::Agent(agent), "crashed", reason);
     }
     Ok(Json(member.attached.supervise(agent, ended.as_deref(), &log).ok_or(WorkError::Absent)?))
+}
+
+async fn report_model(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Body(report): Body<ModelReport>,
+) -> Result<Json<Accepted>, ApiError> {
+    state.member()?.attached.report_model(agent, report);
+    Ok(Json(Accepted {}))
 }
 
 /// Detaches the calling agent. Unlike the owner's route, it keeps a saved definition.

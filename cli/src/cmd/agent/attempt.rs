@@ -36,6 +36,9 @@ pub(super) trait Backend: Send + Sync {
         gate.pass().map_err(|why| retryable_failure(why.to_string()))?;
         self.answer(offer, attempt)
     }
+
+    /// Keeps the node informed of the backend's health. It has its own thread, and need not return.
+    fn watch(&self, _node: &ApiClient) {}
 }
 
 /// A handle to a running attempt. Clones share the same state.

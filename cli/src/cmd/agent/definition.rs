@@ -275,13 +275,15 @@ impl Definition {
         let price = self.price.as_deref().map(str::parse::<Uftns>).transpose().context("invalid price")?;
         let spend = self.spend.as_deref().map(str::parse::<Uftns>).transpose().context("invalid spending limit")?;
         let skill = self.skill.or(usual).unwrap_or_default();
-        let slots = found.map_or(1, |found| found.slots.unwrap_or(MODEL_SLOTS).min(MODEL_SLOTS_MAX));
+        let slots = found.map_or(1, |found| found.facts.slots.unwrap_or(MODEL_SLOTS).min(MODEL_SLOTS_MAX));
         // Clients use the name that the owner typed: the model's, unless the agent has a name of its own.
         let id = self.model.clone().filter(|id| agent_name_of(id) == Ok(name)).unwrap_or_else(|| name.to_string());
         let model = found.filter(|_| skill == Skill::Infer).map(|found| ModelInfo {
             id,
-            context_tokens: self.context.or(found.context_tokens),
-            parameters: found.parameters,
+            context_tokens: self.context.or(found.facts.context_tokens),
+            parameters: found.facts.parameters,
+            state: found.facts.state,
+            abilities: found.facts.abilities,
         });
         Ok(Declaration {
             tools: Vec::new(),

@@ -3,10 +3,12 @@
 //! A job with an endpoint is proxied: the request reaches the server with only `model` changed, and the server's status
 //! and bytes go to the node as they arrive. Any other job is text in, text out.
 
+mod facts;
 mod lookup;
 mod stream_end;
 mod text;
 mod upstream;
+mod watched;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +23,7 @@ pub(in crate::cmd) use self::lookup::Found;
 use self::text::Text;
 pub(in crate::cmd) use self::upstream::API_KEY_VARIABLE;
 use self::upstream::Upstream;
+pub(super) use self::watched::Watched;
 use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure, text_of};
 
 /// Maximum number of tokens in the answer to a trial, so that a slow or thinking model attaches quickly.

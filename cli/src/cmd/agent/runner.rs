@@ -17,7 +17,7 @@ use mesh30k_types::agent_name::AgentName;
 use super::action::Actor;
 use super::attempt::Backend;
 use super::definition::Definition;
-use super::model::{Found, Model};
+use super::model::{Found, Watched};
 use super::person::Person;
 use super::resident::Resident;
 use super::serve::Server;
@@ -89,6 +89,7 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         prints_results: AtomicBool::new(false),
         is_stopping: AtomicBool::new(false),
     });
+    server.spawn_watch();
     let subscribe = |actor| Subscriber::new(&server.client, attached.agent, actor, server.limit);
     let subscriber = actor.filter(|_| definition.on_event && !definition.resident).map(subscribe).transpose()?;
     follow_parent(session, &owner, name, definition, parent, (Arc::clone(&server), end.clone()));
@@ -172,7 +173,7 @@ fn backend(
     }
     if let Some(found) = found {
         announce(found.summary());
-        return Ok((Arc::new(Model::new(found)), None));
+        return Ok((Arc::new(Watched::new(found, definition.context)), None));
     }
     if let Some(mut program) = definition.program()? {
         if definition.has_concurrent_runs() {

@@ -42,6 +42,13 @@ pub(super) struct Server {
 }
 
 impl Server {
+    /// Runs [`Backend::watch`] until this process ends.
+    pub(super) fn spawn_watch(&self) {
+        let backend = Arc::clone(&self.backend);
+        let client = self.client.with_new_timeout(REQUEST_TIMEOUT);
+        thread::spawn(move || backend.watch(&client));
+    }
+
     /// Serves work until the agent is detached. Survives restarts of the node.
     pub(super) fn serve(&self) {
         // A client keeps only a few connections alive, so each slot has its own.

@@ -133,7 +133,7 @@ mod tests {
 
     fn row(id: &str, price: u64, context_tokens: u32) -> ModelRow {
         ModelRow {
-            model: ModelInfo { id: id.to_owned(), context_tokens: Some(context_tokens), parameters: None },
+            model: ModelInfo { id: id.to_owned(), context_tokens: Some(context_tokens), ..ModelInfo::default() },
             name: agent_name_of(id).unwrap(),
             agent: AgentId(0),
             host: NodeId(1),

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use mesh30k_api::agents::{AttachedRow, Declaration, LogRow};
 use mesh30k_api::reviews::{QUESTION_BYTES_MAX, ReviewRow};
+use mesh30k_api::work::ModelReport;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, SpanMs, TimeMs, plain_line};
 use mesh30k_platform::launch::Progress;
@@ -75,6 +76,7 @@ pub(super) struct Attachment {
     pub(super) log: VecDeque<LogRow>,
     /// Why the resident program exited, until it polls again.
     pub(super) failure: Option<String>,
+    pub(super) model_report: Option<ModelReport>,
     jobs: BTreeMap<LeaseId, OpenJob>,
     /// Hash of the last job's input, if that job was a trial task. An event of the owner that directly follows it with
     /// the same input is the trial event.
@@ -113,6 +115,7 @@ impl Attachment {
             breaker,
             log,
             failure: None,
+            model_report: None,
             jobs,
             last_trial: None,
         }
@@ -285,6 +288,7 @@ impl Attachment {
             reliability_ppm: record.reliability_ppm(now_us),
             work_us: record.work_us(),
             failure: self.failure.clone(),
+            model_failure: self.model_report.as_ref().and_then(|report| report.failure.clone()),
             checks: self.registration.declared.checks.clone().into(),
             breaker: self.breaker.describe(now_us),
             tools: self.registration.declared.tools.len(),

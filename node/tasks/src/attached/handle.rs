@@ -16,7 +16,7 @@ use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
-use mesh30k_tasks_core::models::{ModelInfo, REQUEST_BYTES_MAX};
+use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
@@ -172,13 +172,6 @@ impl Attached {
                 offered => return offered,
             }
         }
-    }
-
-    /// Returns the model that an agent serves. Without a declared model, it has the agent's name.
-    pub(crate) fn model(&self, agent: AgentId) -> Option<ModelInfo> {
-        let (name, model) =
-            self.with(agent, |it| (it.registration.declared.name, it.registration.declared.model.clone()))?;
-        Some(model.unwrap_or_else(|| ModelInfo { id: name.to_string(), context_tokens: None, parameters: None }))
     }
 
     /// Returns the tools of an agent. The list is empty unless the agent is an MCP server.

@@ -25,6 +25,7 @@ mod events;
 mod handle;
 mod heartbeat;
 mod holds;
+mod models;
 mod parent_job;
 mod pending;
 mod reconciler;

@@ -1,12 +1,15 @@
-//! Finds a model on a server, and asks the server for the model's limits.
+//! Finds a model on a server, and asks the server about it. No question loads or wakes a model.
 
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_api::models::ModelState;
+use mesh30k_api::work::ModelReport;
 use mesh30k_tasks::attached::one_line;
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde_json::{Value, json};
 
+use super::facts::Facts;
 use super::upstream::{API_KEY_VARIABLE, Address, error_message};
 
 /// Default addresses of Ollama, llama.cpp and vLLM.
@@ -16,17 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const LISTED_MAX: usize = 20;
 
 /// A model on a server.
+#[derive(Clone)]
 pub(in crate::cmd) struct Found {
     pub(super) address: Address,
     /// The name that the owner gave.
     wanted: String,
     /// The server's name for the model.
     pub(super) id: String,
-    /// The context window of one request.
-    pub(in crate::cmd) context_tokens: Option<u32>,
-    pub(in crate::cmd) parameters: Option<u64>,
-    /// The number of requests that the server runs at once.
-    pub(in crate::cmd) slots: Option<u16>,
+    pub(in crate::cmd) facts: Facts,
+    /// The entry of `/v1/models` from which `facts` come. It is null after a failure, which may be a restart.
+    entry: Value,
 }
 
 impl Found {
@@ -50,7 +52,34 @@ impl Found {
         let ids: Vec<_> = models.iter().map(|(_, entry)| entry["id"].as_str().unwrap_or_default()).collect();
         let explain = |error| if problems.is_empty() { error } else { anyhow!("{error}; {problems}") };
         let index = choose(wanted, &ids).map_err(explain)?;
-        Self::describe(models[index].0.clone(), wanted, ids[index], &models[index].1)
+        let (address, entry) = &models[index];
+        let facts = describe(address, ids[index], entry, None)?;
+        Ok(Self {
+            address: Address::clone(address),
+            wanted: wanted.to_owned(),
+            id: ids[index].to_owned(),
+            facts,
+            entry: entry.clone(),
+        })
+    }
+
+    /// Asks the same address again. Another server may answer there now, with its own name for the model.
+    pub(in crate::cmd) fn refresh(&mut self) -> Result<()> {
+        let previous = std::mem::take(&mut self.entry);
+        let models = list(&self.address)?;
+        let ids: Vec<_> = models.iter().map(|entry| entry["id"].as_str().unwrap_or_default()).collect();
+        let index = ids.iter().position(|id| *id == self.id).map_or_else(|| choose(&self.wanted, &ids), Ok)?;
+        let entry = &models[index];
+        self.facts = describe(&self.address, ids[index], entry, (*entry == previous).then_some(self.facts))?;
+        self.id = ids[index].to_owned();
+        self.entry = entry.clone();
+        Ok(())
+    }
+
+    /// Returns the facts as a report to the node.
+    pub(in crate::cmd) const fn report(&self) -> ModelReport {
+        let Facts { state, context_tokens, parameters, abilities, .. } = self.facts;
+        ModelReport { state, context_tokens, parameters, abilities, failure: None }
     }
 
     /// Returns a sentence that says which model was found, and where.
@@ -58,31 +87,33 @@ impl Found {
         let alias = if self.id == self.wanted { String::new() } else { format!(" as {}", one_line(&self.id)) };
         format!("{} is served at {}{alias}", self.wanted, self.address.url)
     }
+}
 
-    fn describe(address: Address, wanted: &str, id: &str, entry: &Value) -> Result<Self> {
-        let mut context = entry["max_model_len"].as_u64();
-        let mut parameters = entry["meta"]["n_params"].as_u64();
-        let mut slots = None;
-        if entry["owned_by"] == "llamacpp" {
-            // llama.cpp lists its models without a key, so a wrong key first shows here.
-            let properties = ask(&address, "/props", None)?;
-            context = properties["default_generation_settings"]["n_ctx"].as_u64();
-            slots = properties["total_slots"].as_u64();
-        } else if context.is_none() {
-            // Only Ollama has this route. Its `context_length` is the size in training, which it does not use.
-            let shown = ask(&address, "/api/show", Some(json!({ "model": id }))).unwrap_or_default();
-            let mut settings = shown["parameters"].as_str().unwrap_or_default().lines();
-            context = settings.find_map(|line| line.strip_prefix("num_ctx")?.trim().parse().ok());
-            parameters = parameters.or(shown["model_info"]["general.parameter_count"].as_u64());
+/// Asks for what `entry` does not say. `known` holds the last facts, if the entry has not changed since.
+fn describe(address: &Address, id: &str, entry: &Value, known: Option<Facts>) -> Result<Facts> {
+    let listed = Facts::of_entry(entry);
+    if entry["owned_by"] == "llamacpp" {
+        // llama.cpp lists its models without a key, so a wrong key first shows here.
+        let properties = ask(address, "/props", None)?;
+        if properties["role"] != "router" {
+            return Ok(listed.with_properties(&properties));
         }
-        Ok(Self {
-            address,
-            wanted: wanted.to_owned(),
-            id: id.to_owned(),
-            context_tokens: context.and_then(|tokens| tokens.try_into().ok()).filter(|tokens| *tokens > 0),
-            parameters,
-            slots: slots.and_then(|slots| slots.try_into().ok()).filter(|slots| *slots > 0),
-        })
+        if matches!(listed.state, ModelState::Unloaded | ModelState::Loading) {
+            return Ok(listed);
+        }
+        let escaped: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        return Ok(listed.with_properties(&ask(address, &format!("/props?model={escaped}&autoload=false"), None)?));
+    }
+    if listed.context_tokens.is_some() {
+        return Ok(listed);
+    }
+    // Only Ollama has these routes. It reads the model's file for `/api/show`, so that answer is reused.
+    let show = || ask(address, "/api/show", Some(json!({ "model": id }))).ok().filter(|it| it["details"].is_object());
+    match known.or_else(|| show().as_ref().map(Facts::of_shown)) {
+        Some(facts) if facts.state != ModelState::Unknown => {
+            Ok(facts.with_running(&ask(address, "/api/ps", None)?, id))
+        }
+        _ => Ok(listed),
     }
 }
 

@@ -16,6 +16,7 @@ mod audio_type;
 mod call_record;
 mod completion;
 mod form;
+mod info;
 mod meter;
 mod name;
 mod outbox;
@@ -35,6 +36,7 @@ pub use audio_type::AudioType;
 pub use call_record::CallRecord;
 pub use completion::{Choice, Completion, ToolCall};
 pub use form::{FORM_CONTENT_TYPE, read_form, write_form};
+pub use info::{Abilities, Fit, ModelInfo, ModelState, RequestNeeds};
 pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
@@ -85,18 +87,6 @@ impl Format {
             Self::Audio(audio) => audio.media_type(),
         }
     }
-}
-
-/// What an agent says about the model that it serves.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ModelInfo {
-    /// The name that clients use. [`agent_name_of`] must map it to the agent's name.
-    pub id: String,
-    /// The size of one request's context window, if known.
-    pub context_tokens: Option<u32>,
-    /// The number of the model's parameters, if known.
-    pub parameters: Option<u64>,
 }
 
 impl Head {

@@ -1,0 +1,147 @@
+//! What is known about a served model, and how well it suits a request.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::json::parse_untrusted;
+
+/// What an agent says about the model that it serves.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+)]
+#[serde(deny_unknown_fields)]
+pub struct ModelInfo {
+    /// The name that clients use. [`super::agent_name_of`] must map it to the agent's name.
+    pub id: String,
+    /// The size of one request's context window, if known.
+    pub context_tokens: Option<u32>,
+    /// The number of the model's parameters, if known.
+    pub parameters: Option<u64>,
+    #[serde(default)]
+    pub state: ModelState,
+    #[serde(default)]
+    pub abilities: Abilities,
+}
+
+/// Whether a server can answer at once.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+)]
+#[serde(rename_all = "lowercase")]
+pub enum ModelState {
+    /// The server does not say whether the model is loaded.
+    #[default]
+    Unknown,
+    Loaded,
+    Loading,
+    /// The next request loads the model.
+    Unloaded,
+    /// The server does not respond, or cannot load the model.
+    Failing,
+}
+
+/// What a model accepts besides text. A value is absent if the server does not say.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize, JsonSchema,
+)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(rename = "ModelAbilities")]
+pub struct Abilities {
+    pub images: Option<bool>,
+    pub audio: Option<bool>,
+    pub tools: Option<bool>,
+}
+
+/// What a request asks of a model.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RequestNeeds {
+    prompt_tokens: u32,
+    images: bool,
+    audio: bool,
+    tools: bool,
+}
+
+/// How well a server suits a request. A smaller value is better.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Fit {
+    /// Nothing is known to stand in the way.
+    Warm,
+    /// The server must first load the model.
+    Cold,
+    /// The estimated prompt exceeds the context by this many tokens.
+    TooSmall(u32),
+    LacksAbility,
+    Failing,
+}
+
+impl ModelInfo {
+    /// Returns how well this server suits a request. What the server has not reported does not count against it.
+    #[must_use]
+    pub fn fit(&self, needs: RequestNeeds) -> Fit {
+        let Abilities { images, audio, tools } = self.abilities;
+        let asked = [(needs.images, images), (needs.audio, audio), (needs.tools, tools)];
+        let excess_tokens = self.context_tokens.map_or(0, |context| needs.prompt_tokens.saturating_sub(context));
+        match self.state {
+            ModelState::Failing => Fit::Failing,
+            _ if asked.contains(&(true, Some(false))) => Fit::LacksAbility,
+            _ if excess_tokens > 0 => Fit::TooSmall(excess_tokens),
+            ModelState::Unloaded => Fit::Cold,
+            ModelState::Unknown | ModelState::Loaded | ModelState::Loading => Fit::Warm,
+        }
+    }
+}
+
+impl RequestNeeds {
+    /// Reads a request in any of the JSON formats. Other requests need no abilities.
+    #[must_use]
+    pub fn of(request: &[u8], prompt_tokens: u32) -> Self {
+        let plain = Self { prompt_tokens, ..Self::default() };
+        let Ok(request) = parse_untrusted::<Value>(request) else { return plain };
+        let has = |types: &[&str]| {
+            ["messages", "input"].into_iter().filter_map(|name| request.get(name)).any(|it| has_part(it, types))
+        };
+        Self {
+            prompt_tokens,
+            images: has(&["image_url", "input_image", "image"]),
+            audio: has(&["input_audio"]),
+            tools: request.get("tools").and_then(Value::as_array).is_some_and(|tools| !tools.is_empty()),
+        }
+    }
+}
+
+/// Returns whether messages contain a part of one of these types. The parser limits the depth of the recursion.
+fn has_part(value: &Value, types: &[&str]) -> bool {
+    if let Value::Array(items) = value {
+        return items.iter().any(|item| has_part(item, types));
+    }
+    value.get("type").and_then(Value::as_str).is_some_and(|kind| types.contains(&kind))
+        || ["content", "output"].into_iter().filter_map(|name| value.get(name)).any(|inner| has_part(inner, types))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_reported_lack_counts_against_a_server() {
+        let needs = |request: Value, tokens| RequestNeeds::of(request.to_string().as_bytes(), tokens);
+        let result = json!({ "type": "tool_result", "content": [{ "type": "image" }] });
+        let image = needs(json!({ "messages": [{ "content": [result] }] }), 10);
+        let mention = needs(json!({ "messages": [{ "content": "image_url" }], "tools": [] }), 10);
+        let blind = ModelInfo {
+            context_tokens: Some(100),
+            state: ModelState::Unloaded,
+            abilities: Abilities { images: Some(false), audio: None, tools: Some(false) },
+            ..ModelInfo::default()
+        };
+        assert_eq!(blind.fit(image), Fit::LacksAbility);
+        assert_eq!(blind.fit(mention), Fit::Cold);
+        assert_eq!(blind.fit(needs(json!({}), 130)), Fit::TooSmall(30));
+        assert_eq!(ModelInfo::default().fit(image), Fit::Warm);
+        assert_eq!(ModelInfo { state: ModelState::Failing, ..blind }.fit(mention), Fit::Failing);
+    }
+}

@@ -1,0 +1,38 @@
+//! What attached agents report about their models.
+
+use mesh30k_api::work::ModelReport;
+use mesh30k_ledger::types::AgentId;
+use mesh30k_tasks_core::models::ModelInfo;
+
+use super::attachment::one_line;
+use super::handle::Attached;
+
+impl Attached {
+    /// Returns the model that an agent serves, as it last reported it. Without a declared model, it has the agent's name.
+    pub(crate) fn model(&self, agent: AgentId) -> Option<ModelInfo> {
+        self.with(agent, |it| {
+            let declared = &it.registration.declared;
+            let named = || ModelInfo { id: declared.name.to_string(), ..ModelInfo::default() };
+            let model = declared.model.clone().unwrap_or_else(named);
+            match it.model_report {
+                Some(ModelReport { state, context_tokens, parameters, abilities, .. }) => {
+                    ModelInfo { id: model.id, context_tokens, parameters, state, abilities }
+                }
+                None => model,
+            }
+        })
+    }
+
+    /// Replaces what is known about an agent's model, and logs a new failure.
+    pub fn report_model(&self, agent: AgentId, mut report: ModelReport) {
+        report.failure = report.failure.as_deref().map(one_line);
+        self.with(agent, |it| {
+            let previous = it.model_report.take().and_then(|previous| previous.failure);
+            match &report.failure {
+                Some(reason) if report.failure != previous => it.note(&format!("the model is failing: {reason}")),
+                _ => {}
+            }
+            it.model_report = Some(report);
+        });
+    }
+}
