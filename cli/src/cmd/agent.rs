@@ -167,7 +167,7 @@ fn skill_and_subscription(row: &AttachedRow) -> String {
 
 const fn state(row: &AttachedRow) -> &'static str {
     match (row.is_present, row.queue_depth) {
-        _ if row.failure.is_some() => "failing",
+        _ if row.failure.is_some() || row.model_failure.is_some() => "failing",
         (false, _) => "away",
         _ if row.breaker.is_some() => "tripped",
         (true, 0) => "idle",
@@ -218,7 +218,8 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     for SavedRow { name, failure, .. } in &saved {
         failure.iter().for_each(|reason| out.line(format!("{name} is failing and is being restarted: {reason}")));
     }
-    for AttachedRow { name, breaker, .. } in &attached {
+    for AttachedRow { name, breaker, model_failure, .. } in &attached {
+        model_failure.iter().for_each(|reason| out.line(format!("{name} is failing: {reason}")));
         breaker.iter().for_each(|state| out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`")));
     }
     out.lines(attached.iter().filter_map(context_line));
@@ -306,7 +307,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         out.line(format!("  earned    {income} for {parts} paid tasks since {since}"));
     }
     saved.iter().for_each(|it| out.line(format!("  saved     {}", it.file.display())));
-    let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref());
+    let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref()).or(row.model_failure.as_ref());
     failure.iter().for_each(|reason| out.line(format!("  failure   {reason}")));
     Ok(out)
 }

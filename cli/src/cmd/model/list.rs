@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use mesh30k_api::models::ModelRow;
+use mesh30k_api::models::{ModelRow, ModelState};
 use mesh30k_ledger::types::Uftns;
+use mesh30k_terminal::grouped;
 use serde::Serialize;
 
 use super::stored::StoredModel;
@@ -12,6 +13,9 @@ use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::{price, size};
+
+/// Maximum number of hosts that one cell names.
+const NAMED_HOSTS_MAX: usize = 3;
 
 /// The files and servers with one name. Nothing proves that a server runs one of these files.
 #[derive(Default, Serialize)]
@@ -28,7 +32,7 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     for file in StoredModel::search(&node, &words)? {
         entries.entry(file.name.clone()).or_default().files.push(file);
     }
-    for server in node.get::<Vec<ModelRow>>("/v1/model-servers")? {
+    for server in node.get::<Vec<ModelRow>>("/v1/model-servers?all=true")? {
         let name = &server.model.id;
         if entries.contains_key(name) || words.split_whitespace().all(|word| name.to_lowercase().contains(word)) {
             entries.entry(name.clone()).or_default().servers.push(server);
@@ -43,17 +47,55 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
         ));
         return Ok(out);
     }
-    let headings = ["name", "servers", "tokens/s", "per 1,000 tokens", "listing", "size", "licence", "source"];
-    out.table(&headings, &[1, 2, 5], entries.iter().flat_map(Entry::rows).collect());
+    let headings = [
+        "name",
+        "servers",
+        "loaded on",
+        "context",
+        "tokens/s",
+        "per 1,000 tokens",
+        "listing",
+        "size",
+        "licence",
+        "source",
+    ];
+    out.table(&headings, &[1, 3, 4, 7], entries.iter().flat_map(|entry| entry.rows(session)).collect());
+    for entry in &entries {
+        if let Some(hosts) = entry.hosts(session, ModelState::Failing) {
+            out.line(format!("{} is failing on {hosts}; for the reason, run `mesh30k agent list` there", entry.name));
+        }
+    }
     Ok(out)
 }
 
 impl Entry {
+    /// Names the hosts on which the model is in `state`, if there are any.
+    fn hosts(&self, session: &Session, state: ModelState) -> Option<String> {
+        let servers: Vec<_> = self.servers.iter().filter(|server| server.model.state == state).collect();
+        let names = Vec::from_iter(servers.iter().take(NAMED_HOSTS_MAX).map(|server| session.node_label(server.host)));
+        match servers.len() - names.len() {
+            _ if names.is_empty() => None,
+            0 => Some(names.join(", ")),
+            more => Some(format!("{} and {more} more", names.join(", "))),
+        }
+    }
+
+    /// Returns the cells that describe the servers which are not failing.
+    fn server_cells(&self, session: &Session) -> [String; 5] {
+        let healthy = self.servers.iter().filter(|server| server.model.state != ModelState::Failing);
+        let loading = || self.hosts(session, ModelState::Loading).map(|hosts| format!("{hosts} (loading)"));
+        [
+            healthy.clone().count().to_string(),
+            or_dash(self.hosts(session, ModelState::Loaded).or_else(loading)),
+            range(healthy.clone().filter_map(|server| server.model.context_tokens), |it| grouped(u64::from(it))),
+            range(healthy.clone().filter_map(|server| server.tokens_per_s), |it| it.to_string()),
+            range::<Uftns>(healthy.map(|server| server.price_uftns), price),
+        ]
+    }
+
     /// Returns one row for each distinct file. The first row also describes the servers.
-    fn rows(&self) -> Vec<Vec<String>> {
-        let speed = range(self.servers.iter().filter_map(|server| server.tokens_per_s), |it| it.to_string());
-        let prices = range::<Uftns>(self.servers.iter().map(|server| server.price_uftns), price);
-        let mut served = Some([self.servers.len().to_string(), speed, prices]);
+    fn rows(&self, session: &Session) -> Vec<Vec<String>> {
+        let mut served = Some(self.server_cells(session));
         let mut files: Vec<Option<&StoredModel>> = Vec::new();
         for file in &self.files {
             if !files.iter().flatten().any(|other| other.blob == file.blob) {

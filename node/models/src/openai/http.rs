@@ -102,10 +102,25 @@ impl Gateway {
     }
 
     async fn model_objects(&self) -> BTreeMap<String, Value> {
-        let mut ids: Vec<String> = self.models.list().await.into_iter().map(|row| row.model.id).collect();
-        ids.extend((!ids.is_empty()).then(|| AUTO.to_owned()));
-        let object = |id: &str| json!({ "id": id, "object": "model", "created": 0, "owned_by": MESH_FIELD });
-        ids.into_iter().map(|id| (id.clone(), object(&id))).collect()
+        // A request goes to a server whose context is large enough, so the largest one counts.
+        let mut contexts = BTreeMap::<String, Option<u32>>::new();
+        for row in self.models.list().await {
+            let largest = contexts.entry(row.model.id).or_default();
+            *largest = row.model.context_tokens.max(*largest);
+        }
+        if !contexts.is_empty() {
+            contexts.insert(AUTO.to_owned(), None);
+        }
+        let object = |id: &str, context_tokens: Option<u32>| {
+            let mut object = json!({ "id": id, "object": "model", "created": 0, "owned_by": MESH_FIELD });
+            if let Some(tokens) = context_tokens {
+                // Clients know the field names of vLLM and of OpenRouter.
+                object["max_model_len"] = tokens.into();
+                object["context_length"] = tokens.into();
+            }
+            object
+        };
+        contexts.into_iter().map(|(id, context_tokens)| (id.clone(), object(&id, context_tokens))).collect()
     }
 }
 

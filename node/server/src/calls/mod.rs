@@ -22,6 +22,8 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks::attached::{ParentJob, TokenError, TokenId};
 use mesh30k_tasks::{Task, TaskError};
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 pub(super) use self::pinned::call_pinned;
 use self::spec::Work;
@@ -34,6 +36,15 @@ use super::state::ApiState;
 use super::tasks::{detached, find};
 
 type Answer<T> = Result<Json<T>, ApiError>;
+
+/// Query parameters of `GET /v1/model-servers`.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ModelParams {
+    /// Also list the agents whose model is failing.
+    #[serde(default)]
+    all: bool,
+}
 
 /// A call that has no task yet.
 struct NewCall {
@@ -133,8 +144,9 @@ async fn show(
     result::wait(&task, wait.duration()).await.map(Json)
 }
 
-async fn models(State(state): State<ApiState>) -> Answer<Vec<ModelRow>> {
-    Ok(Json(state.member()?.tasks.models().list().await))
+async fn models(State(state): State<ApiState>, Params(params): Params<ModelParams>) -> Answer<Vec<ModelRow>> {
+    let models = state.member()?.tasks.models();
+    Ok(Json(if params.all { models.list_with_failing().await } else { models.list().await }))
 }
 
 async fn budget(State(state): State<ApiState>, SpenderAuth(token): SpenderAuth) -> Answer<BudgetAnswer> {

@@ -34,7 +34,13 @@ pub(super) fn routes() -> Routes {
 async fn native(State(state): State<ApiState>) -> Result<Json<Diagnosis>, ApiError> {
     let tasks = &state.member()?.tasks;
     let native = tasks.native_findings().await.map_err(|error| ApiError::internal(&error))?;
-    let findings = tasks.machine().drain_finding().into_iter().chain(native).collect();
+    let failing = state.member()?.attached.rows().into_iter().filter(|row| row.model_failure.is_some());
+    // The reason may name a private address, so it needs the owner token.
+    let models = failing.map(|row| {
+        let finding = Severity::Warn.of(FindingKind::Agents, format!("the model {} is failing", row.name));
+        finding.with_remedy("for the reason, run `mesh30k agent list`")
+    });
+    let findings = tasks.machine().drain_finding().into_iter().chain(models).chain(native).collect();
     Ok(Json(Diagnosis { source: "this machine".to_owned(), findings }))
 }
 

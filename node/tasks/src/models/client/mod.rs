@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
-use mesh30k_api::models::ModelRow;
+use mesh30k_api::models::{ModelRow, ModelState};
 use mesh30k_api::search::DescribedRow;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, Uftns};
@@ -122,6 +122,13 @@ impl Models {
 
     /// Returns the reachable agents that serve a model to this node, by model. The list may be 2 s old.
     pub async fn list(&self) -> Vec<ModelRow> {
+        let mut rows = self.list_with_failing().await;
+        rows.retain(|row| row.model.state != ModelState::Failing);
+        rows
+    }
+
+    /// Like [`Self::list`], with the agents whose model is failing.
+    pub async fn list_with_failing(&self) -> Vec<ModelRow> {
         self.0.directory.list().await
     }
 
