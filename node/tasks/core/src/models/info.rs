@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::Endpoint;
 use crate::json::parse_untrusted;
 
 /// What an agent says about the model that it serves.
@@ -94,21 +95,35 @@ impl ModelInfo {
 }
 
 impl RequestNeeds {
-    /// Reads a request in any of the JSON formats. Other requests need no abilities.
+    /// Reads a request to any endpoint. `prompt_tokens` is the estimate for the whole request.
     #[must_use]
-    pub fn of(request: &[u8], prompt_tokens: u32) -> Self {
+    pub fn of(endpoint: Endpoint, request: &[u8], prompt_tokens: u32) -> Self {
         let plain = Self { prompt_tokens, ..Self::default() };
+        if endpoint.info().is_form {
+            return Self { audio: true, ..plain };
+        }
         let Ok(request) = parse_untrusted::<Value>(request) else { return plain };
         let has = |types: &[&str]| {
             ["messages", "input"].into_iter().filter_map(|name| request.get(name)).any(|it| has_part(it, types))
         };
         Self {
-            prompt_tokens,
+            prompt_tokens: prompt_tokens.checked_div(batch_size(endpoint, &request)).unwrap_or(prompt_tokens),
             images: has(&["image_url", "input_image", "image"]),
-            audio: has(&["input_audio"]),
+            audio: has(&["input_audio", "audio_url"]),
             tools: request.get("tools").and_then(Value::as_array).is_some_and(|tools| !tools.is_empty()),
         }
     }
+}
+
+/// Returns the number of a request's inputs, each of which has the whole context window.
+fn batch_size(endpoint: Endpoint, request: &Value) -> u32 {
+    let inputs = match endpoint {
+        Endpoint::Embeddings => request.get("input"),
+        Endpoint::Completions => request.get("prompt"),
+        Endpoint::Rerank => request.get("documents").or_else(|| request.get("texts")),
+        _ => None,
+    };
+    inputs.and_then(Value::as_array).map_or(1, |inputs| u32::try_from(inputs.len()).unwrap_or(u32::MAX))
 }
 
 /// Returns whether messages contain a part of one of these types. The parser limits the depth of the recursion.
@@ -128,7 +143,8 @@ mod tests {
 
     #[test]
     fn only_a_reported_lack_counts_against_a_server() {
-        let needs = |request: Value, tokens| RequestNeeds::of(request.to_string().as_bytes(), tokens);
+        let needs =
+            |request: Value, tokens| RequestNeeds::of(Endpoint::Messages, request.to_string().as_bytes(), tokens);
         let result = json!({ "type": "tool_result", "content": [{ "type": "image" }] });
         let image = needs(json!({ "messages": [{ "content": [result] }] }), 10);
         let mention = needs(json!({ "messages": [{ "content": "image_url" }], "tools": [] }), 10);
@@ -143,5 +159,22 @@ mod tests {
         assert_eq!(blind.fit(needs(json!({}), 130)), Fit::TooSmall(30));
         assert_eq!(ModelInfo::default().fit(image), Fit::Warm);
         assert_eq!(ModelInfo { state: ModelState::Failing, ..blind }.fit(mention), Fit::Failing);
+    }
+
+    #[test]
+    fn needs_are_read_from_every_endpoint() {
+        let abilities = Abilities { images: Some(false), audio: Some(false), tools: Some(true) };
+        let model = ModelInfo { context_tokens: Some(100), abilities, ..ModelInfo::default() };
+        let output = json!({ "type": "function_call_output", "output": [{ "type": "input_image" }] });
+        for (endpoint, request, fit) in [
+            (Endpoint::Responses, json!({ "input": [output] }), Fit::LacksAbility),
+            (Endpoint::Responses, json!({ "input": ["a", "b"] }), Fit::TooSmall(50)),
+            (Endpoint::Transcriptions, json!({ "file": {} }), Fit::LacksAbility),
+            (Endpoint::Embeddings, json!({ "input": ["a", "b"] }), Fit::Warm),
+            (Endpoint::Rerank, json!({ "documents": [] }), Fit::TooSmall(50)),
+        ] {
+            let needs = RequestNeeds::of(endpoint, request.to_string().as_bytes(), 150);
+            assert_eq!(model.fit(needs), fit, "{endpoint:?} {request}");
+        }
     }
 }

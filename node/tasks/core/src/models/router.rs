@@ -4,6 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use hashlink::LruCache;
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 
+use super::info::Fit;
 use crate::recent_failures::RecentFailures;
 
 /// Maximum number of servers and of conversations that the router remembers.
@@ -13,6 +14,8 @@ const CONVERSATIONS_MAX: usize = 16_384;
 const LOAD_VALID_MS: u64 = 10_000;
 /// A conversation leaves a full server if another one is predicted to finish this much earlier, in percent.
 const STAY_PERCENT: u64 = 150;
+/// Another server loads the model once every server that has it loaded has this many jobs per slot.
+const JOBS_PER_SLOT_MAX: u64 = 2;
 
 /// A server's capacity and load, as its host reports them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -46,6 +49,29 @@ impl Default for Router {
 }
 
 impl Router {
+    /// Returns the candidates that suit a request best, for [`Self::choose`].
+    ///
+    /// It returns an unsuitable server if there is no other, because the client understands that server's own error.
+    #[must_use]
+    pub fn shortlist(&self, candidates: &[(AgentId, Fit)], recent: &RecentFailures, now: TimeMs) -> Vec<AgentId> {
+        let rank = |(agent, fit): (AgentId, Fit)| (fit.max(Fit::Cold), recent.is_last_resort(agent, now));
+        let best = candidates.iter().copied().map(rank).min();
+        let mut suitable = Vec::new();
+        let mut warm = Vec::new();
+        let mut has_room = false;
+        for (agent, fit) in candidates.iter().copied().filter(|candidate| Some(rank(*candidate)) == best) {
+            suitable.push(agent);
+            let server = self.servers.peek(&agent).copied().unwrap_or_default();
+            // A call in progress loads the model before the host's next report says so.
+            if fit == Fit::Warm || server.own > 0 {
+                let (jobs, slots) = server.jobs_and_slots(now);
+                has_room |= jobs < slots.saturating_mul(JOBS_PER_SLOT_MAX);
+                warm.push(agent);
+            }
+        }
+        if has_room { warm } else { suitable }
+    }
+
     /// Chooses one of `candidates`, and counts a call to it until [`Self::on_ended`]. The first candidate wins a tie.
     ///
     /// A `conversation` stays with its previous server, which has its prompt cached, unless that server is full and
@@ -180,6 +206,23 @@ mod tests {
         recent.on_failure(first, NOW);
         assert_ne!(router.choose(&AGENTS, &recent, conversation, NOW), Some(first));
         assert_eq!(router.choose(&[first], &recent, conversation, NOW), Some(first));
+    }
+
+    #[test]
+    fn shortlist_prefers_a_suitable_server_and_then_a_loaded_one() {
+        let mut router = Router::default();
+        let mut recent = RecentFailures::default();
+        let shortlist = |router: &Router, recent: &RecentFailures, fits: [Fit; 3]| {
+            router.shortlist(&Vec::from_iter(AGENTS.into_iter().zip(fits)), recent, NOW)
+        };
+        assert_eq!(shortlist(&router, &recent, [Fit::Failing, Fit::TooSmall(9), Fit::TooSmall(1)]), [AGENTS[2]]);
+        assert_eq!(shortlist(&router, &recent, [Fit::Failing; 3]), AGENTS);
+        let mixed = [Fit::Cold, Fit::Warm, Fit::LacksAbility];
+        assert_eq!(shortlist(&router, &recent, mixed), [AGENTS[1]]);
+        router.on_load(AGENTS[1], Load { slots: 2, foreign: 4 }, NOW);
+        assert_eq!(shortlist(&router, &recent, mixed), [AGENTS[0], AGENTS[1]]);
+        recent.on_failure(AGENTS[1], NOW);
+        assert_eq!(shortlist(&Router::default(), &recent, mixed), [AGENTS[0]]);
     }
 
     #[test]

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::models::ModelRow;
-use mesh30k_ledger::types::{AccountId, NodeId, Skill, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Skill, TimeMs, Uftns};
 use mesh30k_membership_core::health::Demand;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::models::{ModelAddress, Owners, agent_name_of};
+use mesh30k_tasks_core::models::{Fit, ModelAddress, ModelInfo, Owners, RequestNeeds, agent_name_of};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
 use mesh30k_tasks_core::sybil::median_price;
@@ -30,6 +30,8 @@ const LIST_MS: u64 = 2_000;
 /// Maximum number of hosts that are asked for their models, and of models per host.
 pub(super) const LISTED_MAX: usize = 128;
 pub(super) const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A call waits this long to learn which of several servers suits it. A slower host counts as not loaded.
+const ROUTING_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An agent that serves a model, and the price that this node pays it.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +45,8 @@ struct Cached {
     at: TimeMs,
     is_refreshing: bool,
     servers: Vec<Server>,
+    /// What the hosts of `servers` have said about their models.
+    models: BTreeMap<AgentId, ModelInfo>,
 }
 
 pub(super) struct Directory {
@@ -82,6 +86,21 @@ impl Directory {
         }
     }
 
+    /// Returns how well each of the servers from [`Self::servers`] suits a request.
+    pub(super) fn fits(&self, address: ModelAddress, servers: &[Server], needs: RequestNeeds) -> Vec<(AgentId, Fit)> {
+        let services = &self.context.services;
+        let fit = |server: &Server| {
+            let agent = server.terms.agent;
+            let fit = if server.host == services.me() {
+                services.attached.model(agent).map(|model| model.fit(needs))
+            } else {
+                self.remote().get(&address).and_then(|cached| cached.models.get(&agent)).map(|model| model.fit(needs))
+            };
+            (agent, fit.unwrap_or(Fit::Cold))
+        };
+        servers.iter().map(fit).collect()
+    }
+
     pub(super) async fn list(&self) -> Vec<ModelRow> {
         let services = &self.context.services;
         let mut listed = self.listed.lock().await;
@@ -99,7 +118,7 @@ impl Directory {
                 hosts.insert(record.host);
             }
         }
-        let mut rows = join_all(hosts.into_iter().map(|host| self.describe(host))).await.concat();
+        let mut rows = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await.concat();
         // A host describes a new agent before the registry has it, but a call needs the registry.
         let registered: BTreeSet<_> = records.iter().map(|record| (record.agent, record.name)).collect();
         rows.retain(|row| row.host == services.me() || registered.contains(&(row.agent, Some(row.name))));
@@ -108,9 +127,9 @@ impl Directory {
         rows
     }
 
-    async fn describe(&self, host: NodeId) -> Vec<ModelRow> {
+    async fn describe(&self, host: NodeId, timeout: Duration) -> Vec<ModelRow> {
         let request = Request::Describe(Subject::Models);
-        let Ok(Response::Models(served)) = self.link.send(host, request, DESCRIBE_TIMEOUT).await else {
+        let Ok(Response::Models(served)) = self.link.send(host, request, timeout).await else {
             return Vec::new();
         };
         let services = &self.context.services;
@@ -149,12 +168,29 @@ impl Directory {
         let found = Box::pin(self.find(address)).await;
         match &found {
             Ok(servers) => {
-                let cached = Cached { at: monotonic(), is_refreshing: false, servers: servers.clone() };
+                let models = Box::pin(self.models_of(address, servers)).await;
+                let cached = Cached { at: monotonic(), is_refreshing: false, servers: servers.clone(), models };
                 self.remote().insert(address, cached)
             }
             Err(_) => self.remote().remove(&address),
         };
         found
+    }
+
+    /// Asks the hosts of `servers` about their models, unless there is nothing to choose from.
+    async fn models_of(&self, address: ModelAddress, servers: &[Server]) -> BTreeMap<AgentId, ModelInfo> {
+        if servers.len() < 2 && self.own(address).is_none() {
+            return BTreeMap::new();
+        }
+        let hosts: BTreeSet<NodeId> = servers.iter().take(LISTED_MAX).map(|server| server.host).collect();
+        let described = join_all(hosts.into_iter().map(|host| self.describe(host, ROUTING_TIMEOUT))).await;
+        let mut models = BTreeMap::new();
+        for row in described.into_iter().flatten() {
+            if row.name == address.name {
+                models.insert(row.agent, row.model);
+            }
+        }
+        models
     }
 
     /// Looks in the registry for the servers on other nodes whose price is near the median.

@@ -14,7 +14,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, token_price,
+    ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, RequestNeeds, token_price,
 };
 use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
@@ -179,8 +179,13 @@ impl Session {
             servers.retain(|server| server.terms.rate <= rate_max);
         }
         servers.retain(|server| !tried.contains(&server.terms.agent));
-        let agents: Vec<_> = servers.iter().map(|server| server.terms.agent).collect();
+        let needs = match servers.len() {
+            0 | 1 => RequestNeeds::default(),
+            _ => RequestNeeds::of(self.call.endpoint, &self.call.body, self.prompt.estimated_tokens),
+        };
+        let fits = self.shared.directory.fits(address, &servers, needs);
         let recent = self.shared.context.recent_failures();
+        let agents = self.shared.router().shortlist(&fits, &recent, monotonic());
         let chosen = self.shared.router().choose(&agents, &recent, self.call.conversation, monotonic());
         Ok(servers.into_iter().find(|server| Some(server.terms.agent) == chosen))
     }

@@ -9,7 +9,7 @@ use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter, check_request_size, transfer_time_max};
+use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter, ModelState, check_request_size, transfer_time_max};
 use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
@@ -88,6 +88,7 @@ impl Generation {
         self.change(|call| call.started = Some(monotonic()));
         let started = self.host.executor.energy().start();
         let started_us = monotonic_us();
+        let state = services.attached.model(terms.agent).map(|model| model.state);
         let checks = pending.checks.take();
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
@@ -125,7 +126,10 @@ impl Generation {
             None => Vec::new(),
         };
         self.publish(&mut draft, usage);
-        self.record_speed(terms.agent, usage, wall_us);
+        // The time to load a model says nothing about its speed.
+        if matches!(state, Some(ModelState::Loaded | ModelState::Unknown)) {
+            self.record_speed(terms.agent, usage, wall_us);
+        }
         self.host.record_work((self.key.0, account), terms, usage, wall_us, energy);
         Ok(Completed { wall_us, flags })
     }
