@@ -47,7 +47,7 @@ pub enum JobKind {
     Wasi,
     /// A task's call to an attached agent.
     Agent,
-    /// A streamed call to a language model.
+    /// A streamed call to a language model, or the memory of a loaded model.
     Model,
 }
 

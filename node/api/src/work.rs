@@ -1,5 +1,6 @@
 //! `/v1/work`: the job protocol for attached programs. Every request requires the agent's token.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU8;
 use std::path::PathBuf;
 
@@ -178,6 +179,34 @@ pub struct ModelReport {
     pub abilities: Abilities,
     /// Why the model is failing. Only the node's owner can read it.
     pub failure: Option<String>,
+}
+
+/// Response of `POST /v1/work/model`. It matters only to an agent that loads its model itself.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct ModelOrders {
+    /// True if the agent has no reservation, the owner has stopped it, or the node is draining.
+    pub must_unload: bool,
+    /// The most memory that a reservation can have.
+    pub memory_limit_bytes: u64,
+}
+
+/// Request body of `POST /v1/work/model/reserve`. The reservation lasts until the agent reports that its model is
+/// neither loading nor loaded, or stops polling for work.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReserveRequest {
+    pub memory_bytes: u64,
+    /// The default is 1 on a machine with a GPU, and otherwise 0.
+    #[serde(default)]
+    pub gpus: Option<u32>,
+}
+
+/// Response of `POST /v1/work/model/reserve`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "ModelReserveAnswer")]
+pub struct ReserveAnswer {
+    /// The environment variables that select the reserved GPUs.
+    pub variables: BTreeMap<String, String>,
 }
 
 /// An empty response: `{}`.

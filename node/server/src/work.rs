@@ -10,10 +10,10 @@ use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{
-    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ModelReport, STATE_BYTES_MAX,
-    STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
+    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ModelOrders, ModelReport, ReserveAnswer,
+    ReserveRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
 };
-use mesh30k_ledger::types::{Scope, is_unprintable};
+use mesh30k_ledger::types::{Scope, Skill, is_unprintable};
 use mesh30k_runtime::clock::system_ahead_us;
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_tasks::attached::{Chunk, one_line};
@@ -39,6 +39,7 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/events/report", events::report, "Report what subscribers did in an event")
         .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
         .post("/v1/work/model", report_model, "Report the state and the abilities of the agent's model")
+        .post("/v1/work/model/reserve", reserve_model, "Reserve memory and GPUs for the agent's model")
         .post("/v1/work/detach", detach, "Detach the agent that owns the token")
 }
 
@@ -179,9 +180,22 @@ async fn report_model(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Body(report): Body<ModelReport>,
-) -> Result<Json<Accepted>, ApiError> {
-    state.member()?.attached.report_model(agent, report);
-    Ok(Json(Accepted {}))
+) -> Result<Json<ModelOrders>, ApiError> {
+    Ok(Json(state.member()?.tasks.machine().report_model(agent, report)))
+}
+
+async fn reserve_model(
+    State(state): State<ApiState>,
+    AgentAuth(agent): AgentAuth,
+    Body(wanted): Body<ReserveRequest>,
+) -> Result<Json<ReserveAnswer>, ApiError> {
+    let attached = &state.member()?.attached;
+    // Any other program could keep the owner's jobs from running.
+    if attached.row(agent).is_none_or(|row| row.skill != Skill::Infer) {
+        return Err(ApiError::refused("only an agent with the skill `infer` can reserve memory"));
+    }
+    let reserved = state.member()?.tasks.machine().reserve_model(agent, wanted);
+    reserved.map(Json).map_err(|failure| ApiError::refused(failure.to_string()).with_code(failure.code))
 }
 
 /// Detaches the calling agent. Unlike the owner's route, it keeps a saved definition.

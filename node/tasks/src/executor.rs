@@ -5,6 +5,7 @@ mod holds;
 mod jobs;
 mod listings;
 mod live_logs;
+mod loaded_models;
 mod native;
 mod reservations;
 mod token_jobs;
@@ -18,7 +19,7 @@ use futures::future::try_join_all;
 use mesh30k_blobs::{BlobError, Lease, Ticket};
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{AccountId, AgentClass, Hash, NodeId, Purpose};
+use mesh30k_ledger::types::{AccountId, AgentClass, AgentId, Hash, NodeId, Purpose};
 use mesh30k_native::Logs;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
@@ -38,6 +39,7 @@ pub(crate) use self::jobs::{JobTable, ListedJob, NewJob, UnrecordedRun};
 pub(crate) use self::listings::check_task_listings;
 use self::listings::{ListingBudget, ListingPermit, Listings, check_listings};
 use self::live_logs::LiveLogs;
+use self::loaded_models::LoadedModel;
 pub(crate) use self::native::NativeOffer;
 use crate::kill_switch::KillSwitch;
 use crate::meter::EnergyMeter;
@@ -135,6 +137,7 @@ pub(crate) struct Executor {
     holds: Holds,
     listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
+    loaded_models: Mutex<BTreeMap<AgentId, LoadedModel>>,
 }
 
 impl Inputs {
@@ -173,6 +176,7 @@ impl Executor {
             holds: Holds::default(),
             listings: Listings::default(),
             reservations: Mutex::default(),
+            loaded_models: Mutex::default(),
         }
     }
 

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
 use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
+use mesh30k_api::work::{ModelOrders, ModelReport, ReserveAnswer, ReserveRequest};
+use mesh30k_ledger::types::AgentId;
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_types::failure::Failure;
 
 use crate::executor::Executor;
 use crate::host::Host;
@@ -53,6 +56,20 @@ impl Machine {
         blocking(move || table.set_draining(is_draining)).await?;
         tracing::info!(is_draining, "the owner changed whether the node takes jobs");
         Ok(())
+    }
+
+    /// Reserves memory and GPUs for an agent's model, beside the jobs.
+    ///
+    /// # Errors
+    /// Returns `Busy` if there may be room later, and `Declined` if the model exceeds the owner's limit.
+    pub fn reserve_model(&self, agent: AgentId, wanted: ReserveRequest) -> Result<ReserveAnswer, Failure> {
+        self.executor.reserve_model(agent, wanted)
+    }
+
+    /// Records the state of an agent's model. A model that is neither loading nor loaded loses its reservation.
+    #[must_use]
+    pub fn report_model(&self, agent: AgentId, report: ModelReport) -> ModelOrders {
+        self.executor.report_model(agent, report)
     }
 
     /// Returns a warning while the node is draining.

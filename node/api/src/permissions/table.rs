@@ -232,6 +232,7 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /v1/work/events/next",
             "POST /v1/work/events/report",
             "POST /v1/work/model",
+            "POST /v1/work/model/reserve",
             "POST /v1/work/next",
             "POST /v1/work/supervise",
             "POST /v1/work/{lease}/chunk",

@@ -36,7 +36,7 @@ pub(crate) struct GpuPool {
 }
 
 /// The GPUs of one part. Dropping it frees them.
-pub(crate) struct GpuLease(Vec<OwnedMutexGuard<Gpu>>);
+pub struct GpuLease(Vec<OwnedMutexGuard<Gpu>>);
 
 impl GpuPool {
     /// Finds the GPUs in the file system at `root` that this process may use. `variable` reads its environment.
@@ -66,7 +66,8 @@ impl GpuLease {
     }
 
     /// Returns the variables that select these GPUs. An unconfined job has nothing else to go by.
-    pub(crate) fn variables(&self) -> BTreeMap<String, String> {
+    #[must_use]
+    pub fn variables(&self) -> BTreeMap<String, String> {
         let names = [(GpuVendor::Nvidia, "CUDA_VISIBLE_DEVICES"), (GpuVendor::Amd, "ROCR_VISIBLE_DEVICES")];
         let variable = |(vendor, name): (GpuVendor, &str)| {
             let own = self.0.iter().filter(|gpu| gpu.vendor == vendor);

@@ -36,7 +36,7 @@ mod view;
 
 pub use enforcement::{Confinement, Enforcement};
 pub use environment::{Environments, Prefix, Resolved};
-pub use gpu::{Gpu, GpuVendor};
+pub use gpu::{Gpu, GpuLease, GpuVendor};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
 pub use protocol::NativeExecution;

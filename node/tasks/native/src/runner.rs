@@ -22,7 +22,7 @@ use tokio::net::TcpSocket;
 use tokio::sync::{OnceCell, watch};
 
 use crate::enforcement::{Confinement, Enforcement};
-use crate::gpu::{Gpu, GpuPool};
+use crate::gpu::{Gpu, GpuLease, GpuPool};
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
 use crate::pool::HelperPool;
@@ -220,6 +220,14 @@ impl Runner {
     #[must_use]
     pub fn gpus(&self) -> &[Gpu] {
         &self.0.gpus.all
+    }
+
+    /// Takes GPUs for a process that this runner does not start.
+    ///
+    /// # Errors
+    /// Returns `Busy` if fewer than `count` are free.
+    pub fn lease_gpus(&self, count: u32) -> Result<GpuLease, Failure> {
+        self.0.gpus.lease(count)
     }
 
     /// Checks that this machine can run `command`. Returns the hash of its file, unless the job brings that file.

@@ -107,6 +107,13 @@ impl Pool {
         Reserved { grant, admitted }
     }
 
+    /// Takes memory and GPUs without waiting. Returns `None` if they are not free.
+    #[must_use]
+    pub fn hold(self: &Arc<Self>, claim: Claim) -> Option<Grant> {
+        let ticket = self.change(|state, now_ms| state.queue.hold(claim, now_ms))?;
+        Some(Grant { pool: Arc::clone(self), ticket })
+    }
+
     fn enter(self: &Arc<Self>, enter: impl FnOnce(&mut Queue, u64) -> Ticket) -> (Grant, watch::Receiver<bool>) {
         let (sender, admitted) = watch::channel(false);
         let ticket = self.change(|state, now_ms| {

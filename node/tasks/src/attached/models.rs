@@ -24,7 +24,7 @@ impl Attached {
     }
 
     /// Replaces what is known about an agent's model, and logs a new failure.
-    pub fn report_model(&self, agent: AgentId, mut report: ModelReport) {
+    pub(crate) fn report_model(&self, agent: AgentId, mut report: ModelReport) {
         report.failure = report.failure.as_deref().map(one_line);
         self.with(agent, |it| {
             let previous = it.model_report.take().and_then(|previous| previous.failure);

@@ -209,6 +209,11 @@ impl Entry {
 }
 
 impl ListedJob {
+    /// Returns whether the owner has stopped the job.
+    pub(super) fn is_interrupted(&self) -> bool {
+        self.table.state().entries.get(&self.id).is_none_or(|entry| entry.interrupt.is_none())
+    }
+
     /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again after an error.
     pub(crate) async fn unless_interrupted<T>(
         &mut self,

@@ -58,6 +58,7 @@ impl Executor {
     /// Applies the timeouts of reservations and grants.
     pub(crate) fn sweep_reservations(&self) {
         self.reservations().sweep(monotonic());
+        self.sweep_loaded_models();
         self.services.sandbox.pool().admit_due();
     }
 

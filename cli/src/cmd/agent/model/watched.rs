@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::models::ModelState;
-use mesh30k_api::work::{Accepted, ModelReport};
+use mesh30k_api::work::{ModelOrders, ModelReport};
 use mesh30k_client::ApiClient;
 use mesh30k_tasks_core::attached::Offer;
 
@@ -64,7 +64,7 @@ impl Backend for Watched {
         loop {
             let report = self.check(&mut found);
             // An unchanged report is sent too, because the node forgets it when it restarts.
-            let is_reported = node.post::<_, Accepted>("/v1/work/model", &report).is_ok();
+            let is_reported = node.post::<_, ModelOrders>("/v1/work/model", &report).is_ok();
             thread::sleep(PAUSE);
             if is_reported && report.failure.is_none() {
                 let _ = answers.recv_timeout(IDLE_PAUSE);

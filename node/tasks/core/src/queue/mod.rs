@@ -260,6 +260,17 @@ impl Queue {
         self.insert(Entry::new(claim, now_ms))
     }
 
+    /// Adds a parked job, which holds memory and GPUs for an unknown time. Returns `None` if they are not free now.
+    pub fn hold(&mut self, claim: Claim, now_ms: u64) -> Option<Ticket> {
+        let entry = Entry::new(claim, now_ms);
+        if !self.room_beside(|_| true).fits(&entry) {
+            return None;
+        }
+        let ticket = self.insert(entry);
+        self.park(ticket, now_ms);
+        Some(ticket)
+    }
+
     fn insert(&mut self, entry: Entry) -> Ticket {
         self.advance(entry.arrived_ms);
         let ticket = Ticket(self.next_ticket);

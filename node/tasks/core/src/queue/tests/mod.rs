@@ -78,6 +78,18 @@ fn full_queue_evicts_the_lowest_priority_of_the_largest_person() {
 }
 
 #[test]
+fn held_memory_delays_a_job_and_is_never_overcommitted() {
+    let mut queue = queue(1);
+    let model = Claim { needs: Capacity { cpus: 0, ..MACHINE }, ..claim(1, 0) };
+    let held = queue.hold(model, 0).unwrap();
+    let job = queue.enter(claim(2, 1), 0);
+    assert_eq!((queue.hold(model, 0), queue.admit(0)), (None, None));
+    queue.leave(held, 0);
+    assert_eq!(admitted(&mut queue, 0), [job]);
+    assert_eq!(queue.hold(model, 0), None);
+}
+
+#[test]
 fn parked_job_keeps_its_memory_and_resumes_first() {
     let mut queue = queue(1);
     let parked = queue.enter(claim(1, 8), 0);
