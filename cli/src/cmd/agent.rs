@@ -9,6 +9,7 @@ mod gate;
 mod job_dir;
 mod log;
 mod model;
+mod on_demand;
 mod person;
 mod program;
 mod reaper;
@@ -25,7 +26,7 @@ use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 use clap::Subcommand;
-use mesh30k_api::agents::{AttachedRow, CheckpointRow, SavedRow};
+use mesh30k_api::agents::{AttachedRow, CheckpointRow, MODEL_SERVICE, SavedRow};
 use mesh30k_api::earnings::AgentEarnings;
 use mesh30k_api::work::Accepted;
 use mesh30k_client::ApiClient;
@@ -35,6 +36,8 @@ use mesh30k_terminal::{grouped, millis};
 use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
+pub(super) use self::model::Found;
+pub(super) use self::on_demand::{ModelAgent, ModelTerms, save_model_service};
 use crate::member_names::with_names;
 use crate::output::{from_now, or_dash, percent};
 use crate::render::Output;
@@ -207,7 +210,11 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         ]
     });
     let absent = absent.iter().map(|it| {
-        let state = if it.failure.is_some() { "failing" } else { "starting" };
+        let state = match it.failure {
+            Some(_) => "failing",
+            None if it.name.as_str() == MODEL_SERVICE => "running",
+            None => "starting",
+        };
         [it.name.as_str(), "-", "-", state, "-", "-", "-", "-", "yes", "-"].map(str::to_owned).to_vec()
     });
     out.table(

@@ -8,14 +8,20 @@ mod client_settings;
 mod download;
 mod env;
 mod file_set;
+mod footprint;
 mod gguf;
 mod hub;
 mod inspect;
+mod keeper;
 mod list;
 mod llama_server;
 mod local_files;
 mod serve;
+mod service;
+mod settings;
 mod stored;
+
+use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Subcommand;
@@ -34,8 +40,13 @@ With --price it must buy the model first.
 HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
 
 const SERVE_HELP: &str = "Examples:
-  mesh30k model serve qwen3-8b
-  mesh30k model serve qwen3-8b --slots 4 -- --ctx-size 32768";
+  mesh30k model serve
+  mesh30k model serve qwen3-8b --idle 1h -- --ctx-size 65536
+  mesh30k model serve --off
+
+The node saves these settings, which replace any earlier ones. It fetches and
+loads a model when a request needs it. llama-server is not sandboxed, so on a
+public network a name stands only for a model of this node's account.";
 
 const ENV_HELP: &str = r#"Examples:
   mesh30k model env opencode
@@ -53,16 +64,22 @@ pub(crate) enum Model {
     /// Print the shell settings that connect a coding agent or an SDK to the mesh's models.
     #[command(after_help = ENV_HELP)]
     Env(env::EnvArgs),
-    /// List the mesh's models, with their servers and measured speed.
+    /// List the mesh's models, with their servers, context size and speed.
     #[command(visible_alias = "search")]
     #[command(after_help = "Examples:\n  mesh30k model list\n  mesh30k model list qwen apache")]
     List {
         /// Words that the name, the source or the licence must contain.
         words: Vec<String>,
     },
-    /// Fetch a model from other nodes, and serve it with llama.cpp until Ctrl-C.
+    /// Serve models with llama.cpp on demand, now and after every restart.
     #[command(after_help = SERVE_HELP)]
     Serve(serve::ServeArgs),
+    /// Run the saved model service until stdin is closed (used by the node).
+    #[command(hide = true, after_help = "Example: mesh30k model run agents/model-serve.toml")]
+    Run {
+        /// The settings that `model serve` has saved.
+        file: PathBuf,
+    },
 }
 
 impl Model {
@@ -72,6 +89,7 @@ impl Model {
             Self::Env(args) => args.run(session),
             Self::List { words } => list::run(session, &words),
             Self::Serve(args) => args.run(session),
+            Self::Run { file } => service::run(session, &file),
         }
     }
 }

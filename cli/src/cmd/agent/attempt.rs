@@ -51,6 +51,7 @@ pub(super) struct Attempt {
     context: Option<PathBuf>,
     limit: SpanMs,
     is_over: Arc<AtomicBool>,
+    has_sent: Arc<AtomicBool>,
     log: Arc<Mutex<Vec<u8>>>,
     state: Arc<Mutex<String>>,
     /// The node that takes parts of the output, and the job's lease there.
@@ -90,8 +91,8 @@ impl Attempt {
 
     /// Returns an attempt whose time limit begins in [`Self::release`].
     pub(super) fn paused(limit: SpanMs) -> Self {
-        let (begun, hold, is_over, log, state) = Default::default();
-        Self { begun, hold, context: None, limit, is_over, log, state, node: None }
+        let (begun, hold, is_over, has_sent, log, state) = Default::default();
+        Self { begun, hold, context: None, limit, is_over, has_sent, log, state, node: None }
     }
 
     /// Makes [`Self::end`] cancel `hold`.
@@ -133,12 +134,18 @@ impl Attempt {
     /// A part is never sent twice, because the node may have taken it. The failure is permanent, because a requester
     /// can cause it by not reading.
     pub(super) fn send(&self, head: Option<Head>, bytes: &[u8]) -> Result<(), FailRequest> {
+        self.has_sent.store(true, Ordering::Relaxed);
         let Some((client, lease)) = &self.node else { return Ok(()) };
         match client.post(&format!("/v1/work/{lease}/chunk"), &ChunkRequest::new(head, bytes.to_vec())) {
             Ok(Accepted {}) => Ok(()),
             Err(ClientError::Refused(problem)) => Err(permanent_failure(problem.detail)),
             Err(_) => Err(permanent_failure("the agent's node did not take the next part of the answer")),
         }
+    }
+
+    /// Returns whether a part of the output may have reached the node.
+    pub(super) fn has_sent(&self) -> bool {
+        self.has_sent.load(Ordering::Relaxed)
     }
 
     /// Locks the agent's saved state. The node sends the initial value with the job, and the backend may change it.

@@ -28,7 +28,7 @@ const PUBLIC_PRICE: Uftns = Uftns(10_000);
 pub(super) const TIMEOUT_S: u64 = 600;
 pub(super) const TIMEOUT_S_MAX: u64 = 604_800;
 /// The default number of slots of a model whose server does not tell its own.
-const MODEL_SLOTS: u16 = 4;
+pub(super) const MODEL_SLOTS: u16 = 4;
 /// The most slots that a model gets by default. A node has 256 for all its agents.
 const MODEL_SLOTS_MAX: u16 = 64;
 const API_KEY_BYTES_MAX: u64 = 8 << 10;

@@ -1,6 +1,6 @@
 //! `mesh30k agent attach --save`: writes an agent's definition to the data directory, where the node finds it.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::sync_channel;
 use std::thread;
 use std::time::Duration;
@@ -32,17 +32,41 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, input: Option<&str>) -> Result<Output> {
     let text = definition.to_file_text()?;
     let owner = patient_owner(session, definition)?;
-    // Through a tunnel, the directory that the node names is on another machine.
-    if ApiClient::new(owner.base()).token().ok() != Some(owner.token()?) {
-        bail!(RefusedError(
-            "--save writes to the node's data directory; run it on the node's machine, as the user that runs the node"
-                .to_owned()
-        ));
-    }
     if let Some(found) = definition.find_model()? {
         announce(found.summary());
     }
-    let (saved, attached) = list(&owner)?;
+    let example = definition.example_call(name);
+    let session = session.clone();
+    let definition = definition.clone();
+    let input = input.map(str::to_owned);
+    let (file, (state, row)) = install(&owner, name, &text, move |owner, revision| {
+        let row = wait_until_attached(owner, name, revision)?;
+        let readiness = trial::introduce(&session, owner, &row, &definition, input.as_deref())?;
+        Ok((readiness.word(), wait_until_attached(owner, name, revision)?))
+    })?;
+    let mut out = Output::new(&row);
+    out.line(format!("{name} is {state} and starts with the node. It is saved in {}.", file.display()));
+    out.line(format!("  {example}"));
+    Ok(out)
+}
+
+/// Writes the file of a saved agent, and calls `confirm` with its revision. Returns the file's path and that result.
+///
+/// If `confirm` fails or a signal arrives first, the previous file is restored.
+pub(super) fn install<T: Send + 'static>(
+    owner: &ApiClient,
+    name: AgentName,
+    text: &str,
+    confirm: impl FnOnce(&ApiClient, Hash) -> Result<T> + Send + 'static,
+) -> Result<(PathBuf, T)> {
+    // Through a tunnel, the directory that the node names is on another machine.
+    if ApiClient::new(owner.base()).token().ok() != Some(owner.token()?) {
+        bail!(RefusedError(
+            "saving writes to the node's data directory; run this on the node's machine, as the user that runs the node"
+                .to_owned()
+        ));
+    }
+    let (saved, attached) = list(owner)?;
     if saved.iter().all(|row| row.name != name) {
         if attached.iter().any(|row| row.name == name && row.is_present) {
             bail!(RefusedError(format!(
@@ -60,23 +84,10 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, i
     on_signal(end.clone(), Err(anyhow::Error::new(ProgramExit(ExitCode::Interrupted as u8))))?;
     private_file::replace(&file, text.as_bytes())?;
     let revision = Hash::of(text.as_bytes());
-    thread::spawn({
-        let session = session.clone();
-        let owner = owner.clone();
-        let definition = definition.clone();
-        let input = input.map(str::to_owned);
-        move || {
-            let started = wait_until_attached(&owner, name, revision)
-                .and_then(|row| trial::introduce(&session, &owner, &row, &definition, input.as_deref()))
-                .and_then(|readiness| Ok((readiness.word(), wait_until_attached(&owner, name, revision)?)));
-            drop(end.send(started));
-        }
-    });
-    let (state, row) = ends.recv()?.inspect_err(|_| undo(&owner, name, &file, previous.as_deref()))?;
-    let mut out = Output::new(&row);
-    out.line(format!("{name} is {state} and starts with the node. It is saved in {}.", file.display()));
-    out.line(format!("  {}", definition.example_call(name)));
-    Ok(out)
+    let client = owner.clone();
+    thread::spawn(move || drop(end.send(confirm(&client, revision))));
+    let confirmed = ends.recv()?.inspect_err(|_| undo(owner, name, &file, previous.as_deref()))?;
+    Ok((file, confirmed))
 }
 
 /// Returns the node's saved agents and its attached agents.
@@ -84,8 +95,18 @@ pub(super) fn list(owner: &ApiClient) -> Result<(Vec<SavedRow>, Vec<AttachedRow>
     Ok((owner.get("/v1/saved-agents")?, owner.get("/v1/agents")?))
 }
 
-/// Waits until the node runs this revision of the file. The process of an earlier revision has detached by then.
 fn wait_until_attached(owner: &ApiClient, name: AgentName, revision: Hash) -> Result<AttachedRow> {
+    wait_for_agents(owner, name, revision, &[name])?.pop().with_context(|| format!("{name} is not attached"))
+}
+
+/// Waits until the node runs this revision of the file `name`, and `agents` are attached. The process of an earlier
+/// revision has detached by then.
+pub(super) fn wait_for_agents(
+    owner: &ApiClient,
+    name: AgentName,
+    revision: Hash,
+    agents: &[AgentName],
+) -> Result<Vec<AttachedRow>> {
     let begun = monotonic();
     while Duration::from_millis(monotonic().since_ms(begun)) < REGISTER_TIMEOUT {
         let (saved, attached) = list(owner)?;
@@ -93,8 +114,10 @@ fn wait_until_attached(owner: &ApiClient, name: AgentName, revision: Hash) -> Re
             if let Some(reason) = saved.failure {
                 bail!("the node cannot start {name}: {reason}");
             }
-            if let Some(row) = attached.into_iter().find(|row| row.name == name && row.is_present) {
-                return Ok(row);
+            let rows: Vec<_> =
+                attached.into_iter().filter(|row| agents.contains(&row.name) && row.is_present).collect();
+            if rows.len() == agents.len() {
+                return Ok(rows);
             }
         }
         thread::sleep(POLL_INTERVAL);

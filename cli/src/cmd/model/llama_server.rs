@@ -1,45 +1,61 @@
 //! Runs llama.cpp's server as a child process.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use mesh30k_ledger::types::SpanMs;
+use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::die_with_parent;
-use rustix::process::{Signal, getpid, kill_process};
+use serde::{Deserialize, Serialize};
 
+use super::local_files::LocalFiles;
 use crate::exit::UsageError;
 use crate::fetch::fetch;
 
 const PROGRAM: &str = "llama-server";
 /// The options that this command sets.
 const RESERVED: [&str; 7] = ["--host", "--port", "--model", "-m", "--alias", "-a", "--api-key"];
-const LOG_LINES_MAX: usize = 12;
+/// The variables that the program may need in order to start.
+const SAVED_VARIABLES: [&str; 2] = ["PATH", "LD_LIBRARY_PATH"];
+const LOG_LINES_MAX: usize = 24;
 const LOG_LINE_BYTES_MAX: u64 = 1_024;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const HEALTH_BYTES_MAX: u64 = 4_096;
 
-/// A server on a loopback port. It is killed when this value is dropped, and when this process dies.
+/// An installation of llama.cpp. It is saved, because the node may run in another environment than the user's shell.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Llama {
+    /// The absolute path of `llama-server`.
+    pub(super) program: PathBuf,
+    pub(super) arguments: Vec<String>,
+    /// The directory to which paths in `arguments` are relative.
+    directory: PathBuf,
+    environment: BTreeMap<String, String>,
+}
+
+/// A server on a loopback port. It is killed when this value is dropped, and when the thread that started it ends.
 pub(super) struct LlamaServer {
     pub(super) url: String,
+    /// Without a key, other users of this machine could bypass the price and the allowlist.
+    pub(super) key: String,
+    model: PathBuf,
     child: Child,
     /// Ends when the server does, and returns the last lines of its log.
     log: Option<JoinHandle<String>>,
-    /// While this is set, the server's exit sends SIGTERM to this process, which then detaches its agent.
-    is_serving: Arc<AtomicBool>,
 }
 
-impl LlamaServer {
+impl Llama {
     /// Finds the program, and checks the user's `arguments` for it.
-    pub(super) fn find(arguments: &[String]) -> Result<PathBuf> {
+    pub(super) fn find(arguments: Vec<String>) -> Result<Self> {
         if let Some(option) = arguments.iter().find(|it| RESERVED.contains(&it.replace('_', "-").as_str())) {
             bail!(UsageError(format!(
                 "`model serve` sets {option}; remove it, or start {PROGRAM} yourself and use `mesh30k agent attach`"
@@ -48,63 +64,94 @@ impl LlamaServer {
         let folders = std::env::var_os("PATH").unwrap_or_default();
         let found = std::env::split_paths(&folders).map(|folder| folder.join(PROGRAM)).find(|path| path.is_file());
         let advice = "install llama.cpp, for example with `brew install llama.cpp` or `conda install llama.cpp`";
-        found.ok_or_else(|| UsageError(format!("{PROGRAM} is not in PATH; {advice}")).into())
+        let program = found.ok_or_else(|| UsageError(format!("{PROGRAM} is not in PATH; {advice}")))?;
+        let variable = |name: &str| Some((name.to_owned(), std::env::var(name).ok()?));
+        Ok(Self {
+            program: std::path::absolute(program)?,
+            arguments,
+            directory: std::env::current_dir().context("cannot read the working directory")?,
+            environment: SAVED_VARIABLES.into_iter().filter_map(variable).collect(),
+        })
     }
 
-    /// Starts the server, and waits until it has loaded the model. Call this on the main thread.
-    pub(super) fn start(program: &Path, model: &Path, name: &str, key: &str, arguments: &[String]) -> Result<Self> {
+    /// Returns a command for one of llama.cpp's programs. An option in `arguments` overrides `context_tokens`.
+    pub(super) fn command(&self, program: &Path, context_tokens: Option<u32>) -> Command {
+        let mut command = Command::new(program);
+        command.envs(&self.environment).envs(context_tokens.map(|tokens| ("LLAMA_ARG_CTX_SIZE", tokens.to_string())));
+        if self.directory.is_dir() {
+            command.current_dir(&self.directory);
+        }
+        die_with_parent(command.process_group(0).stdin(Stdio::null()));
+        command
+    }
+
+    /// Starts the server, which then loads the model. `variables` select its GPUs.
+    pub(super) fn start(
+        &self,
+        files: &LocalFiles,
+        name: &str,
+        context_tokens: Option<u32>,
+        variables: &BTreeMap<String, String>,
+    ) -> Result<LlamaServer> {
+        let mut secret = [0; 16];
+        getrandom::fill(&mut secret).map_err(|error| anyhow!("cannot create an API key: {error}"))?;
+        let key = hex::encode(secret);
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let (output, input) = io::pipe()?;
-        let mut command = Command::new(program);
-        command.args(arguments).arg("--model").arg(model).args(["--alias", name, "--host", "127.0.0.1"]);
+        let mut command = self.command(&self.program, context_tokens);
+        command.args(&self.arguments).arg("--model").arg(&files.model).args(["--alias", name, "--host", "127.0.0.1"]);
+        if let Some(projector) = &files.projector {
+            command.arg("--mmproj").arg(projector);
+        }
         // Other users can read the arguments of a process, but not its environment.
-        command.args(["--port", &address.port().to_string()]).env("LLAMA_API_KEY", key);
-        // In its own process group, the server does not receive Ctrl-C before the agent is detached.
-        die_with_parent(command.process_group(0).stdin(Stdio::null()).stdout(input.try_clone()?).stderr(input));
-        let child = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
+        command.args(["--port", &address.port().to_string()]).env("LLAMA_API_KEY", &key);
+        // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots. Nothing reserves that.
+        command.env("LLAMA_ARG_CACHE_RAM", "0").envs(variables).stdout(input.try_clone()?).stderr(input);
+        let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         drop(command);
-        let is_serving = Arc::new(AtomicBool::new(false));
-        let must_signal = Arc::clone(&is_serving);
-        let log = thread::spawn(move || {
-            let log = last_lines(output);
-            if must_signal.swap(false, Ordering::SeqCst) {
-                let _ = kill_process(getpid(), Signal::TERM);
+        let log = thread::spawn(move || last_lines(output));
+        Ok(LlamaServer { url: format!("http://{address}"), key, model: files.model.clone(), child, log: Some(log) })
+    }
+}
+
+impl LlamaServer {
+    /// Waits until the server has loaded its model. Fails if it exits, exceeds `limit`, or is no longer wanted.
+    pub(super) fn await_loaded(&mut self, limit: SpanMs, is_wanted: impl Fn() -> bool) -> Result<()> {
+        let begun = monotonic();
+        while fetch(&format!("{}/health", self.url), HEALTH_BYTES_MAX, HEALTH_TIMEOUT).is_err() {
+            if let Some(status) = self.child.try_wait()? {
+                let log = self.log.take().and_then(|log| log.join().ok()).unwrap_or_default();
+                // The caller of the model reads this, and has no use for a path on this machine.
+                let cause = cause_in(&log).replace(&self.model.display().to_string(), "FILE");
+                bail!("{PROGRAM} ended while loading ({status}): {cause}");
             }
-            log
-        });
-        let mut server = Self { url: format!("http://{address}"), child, log: Some(log), is_serving };
-        while fetch(&format!("{}/health", server.url), HEALTH_BYTES_MAX, HEALTH_TIMEOUT).is_err() {
-            if server.child.try_wait()?.is_some() {
-                return Err(server.failure());
+            if monotonic().since_ms(begun) >= limit.0 {
+                bail!("{PROGRAM} did not load the model within {limit}, and was stopped");
+            }
+            if !is_wanted() {
+                bail!("the model is no longer served");
             }
             thread::sleep(HEALTH_INTERVAL);
         }
-        server.is_serving.store(true, Ordering::SeqCst);
-        Ok(server)
+        Ok(())
     }
 
-    /// Stops the server.
-    ///
-    /// # Errors
-    /// Fails with the end of its log if it had already exited.
-    pub(super) fn stop(mut self) -> Result<()> {
-        if self.is_serving.swap(false, Ordering::SeqCst) { Ok(()) } else { Err(self.failure()) }
-    }
-
-    fn failure(&mut self) -> anyhow::Error {
-        let status = self.child.wait().map_or_else(|error| error.to_string(), |status| status.to_string());
-        let log = self.log.take().and_then(|log| log.join().ok()).unwrap_or_default();
-        log.lines().for_each(|line| crate::output::note(format_args!("  | {line}")));
-        anyhow!("{PROGRAM} ended ({status}); see its log above, and if memory is short, add `-- --ctx-size 4096`")
+    pub(super) fn is_running(&mut self) -> bool {
+        matches!(self.child.try_wait(), Ok(None))
     }
 }
 
 impl Drop for LlamaServer {
     fn drop(&mut self) {
-        self.is_serving.store(false, Ordering::SeqCst);
         drop(self.child.kill());
         drop(self.child.wait());
     }
+}
+
+/// Returns the line of a log that best explains why the server ended.
+fn cause_in(log: &str) -> &str {
+    let specific = log.lines().find_map(|line| Some(line.split_once("error loading model: ")?.1));
+    specific.or_else(|| log.lines().rfind(|line| !line.trim().is_empty())).unwrap_or("it wrote no log")
 }
 
 /// Reads `output` to its end, and returns its last lines.
@@ -120,5 +167,26 @@ fn last_lines(output: impl Read) -> String {
         if lines.len() > LOG_LINES_MAX {
             lines.pop_front();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns why a shell script does not load a model within `limit_ms`. The model's path is its `$1`.
+    fn failure_of(script: &str, limit_ms: u64) -> String {
+        let arguments = vec!["-c".to_owned(), script.to_owned()];
+        let llama = Llama { program: "/bin/sh".into(), arguments, directory: "/".into(), environment: BTreeMap::new() };
+        let files = LocalFiles { model: "/private/m.gguf".into(), projector: None };
+        let mut server = llama.start(&files, "m", None, &BTreeMap::new()).unwrap();
+        server.await_loaded(SpanMs(limit_ms), || true).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn damaged_file_and_hanging_server_are_explained() {
+        let damaged = failure_of("echo \"E error loading model: $1 is corrupted\"; echo exiting; exit 1", 60_000);
+        assert!(damaged.ends_with("(exit status: 1): FILE is corrupted"), "{damaged}");
+        assert!(failure_of("exec sleep 60", 1).contains("did not load the model within"));
     }
 }

@@ -1,39 +1,50 @@
-//! `mesh30k model serve`: fetches a model file, starts llama.cpp's server and attaches it as an agent.
-
-use std::io::Write as _;
+//! `mesh30k model serve`: saves which models this node serves. The node then runs the [`super::service`].
 
 use anyhow::{Result, bail};
-use clap::{Args, Parser};
+use clap::Args;
+use mesh30k_api::agents::{MODEL_SERVICE, SavedRow};
+use mesh30k_api::work::Accepted;
 use mesh30k_client::ApiClient;
-use mesh30k_ledger::types::Uftns;
-use tempfile::NamedTempFile;
+use mesh30k_ledger::types::{SpanMs, Uftns};
+use serde_json::json;
 
-use super::llama_server::LlamaServer;
-use super::local_files::LocalFiles;
+use super::llama_server::Llama;
+use super::settings::{MODELS_MAX, Settings, fetch_first};
 use super::stored::StoredModel;
-use crate::cmd::agent::Agent;
+use crate::cmd::agent::{ModelTerms, save_model_service};
 use crate::exit::UsageError;
 use crate::output::{note, or_dash};
 use crate::render::Output;
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
+use crate::when::{DAY_MS, MINUTE_MS, SECOND_MS, Span};
 
 const SUGGESTED_LISTINGS_MAX: usize = 5;
 
 /// Arguments of `model serve`.
 #[derive(Args)]
 pub(crate) struct ServeArgs {
-    /// The model's name, or the id of its listing.
-    name: String,
-    /// Who may call the model: anyone, owner, a member or an account. Repeatable. [default: anyone]
+    /// The names of the models, or the ids of their listings [default: every model that this node trusts]
+    names: Vec<String>,
+    /// Stop serving models, and delete the saved settings.
+    #[arg(long, conflicts_with = "names")]
+    off: bool,
+    /// Who may call the models: anyone, owner, a member or an account. Repeatable. [default: anyone]
     #[arg(long, value_name = "WHO")]
     allow: Vec<String>,
     /// Price per 1,000 tokens [default: 0.01, or 0 in a private mesh]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
-    /// Maximum number of concurrent requests [default: as llama-server chooses]
-    #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
+    /// Maximum number of concurrent requests to each model [default: 4]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=64))]
     slots: Option<u16>,
-    /// Skip the trial request.
+    /// GPUs that each loaded model reserves [default: 1 on a machine with a GPU]
+    #[arg(long, value_name = "N")]
+    gpus: Option<u32>,
+    /// Unload a model after this time without a request.
+    #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(10 * MINUTE_MS))]
+    #[arg(value_parser = Span::within(SECOND_MS, 365 * DAY_MS))]
+    idle: Span,
+    /// Skip the trial request to each named model.
     #[arg(long)]
     no_trial: bool,
     /// More arguments for llama-server.
@@ -41,75 +52,85 @@ pub(crate) struct ServeArgs {
     arguments: Vec<String>,
 }
 
-/// A command line of `mesh30k agent`.
-#[derive(Parser)]
-struct AgentCommand {
-    #[command(subcommand)]
-    command: Agent,
-}
-
 impl ServeArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let program = LlamaServer::find(&self.arguments)?;
-        let node = session.home_node()?;
-        let model = self.fetch(session, &node)?;
-        let files = LocalFiles::of(session, &node, &model)?;
-        note(format_args!("Loading {} (licence: {}).", model.name, or_dash(model.licence.as_ref())));
-        // Without a key, other users of this machine could bypass the price and the allowlist.
-        let mut secret = [0; 16];
-        let mut key_file = NamedTempFile::new()?;
-        getrandom::fill(&mut secret).map_err(|error| anyhow::anyhow!("cannot create an API key: {error}"))?;
-        let key = hex::encode(secret);
+        if self.off {
+            return stop(&session.home_node()?);
+        }
+        if self.names.len() > MODELS_MAX {
+            bail!(UsageError(format!("{} models are named, but a node serves at most {MODELS_MAX}", self.names.len())));
+        }
         let parallel = self.slots.into_iter().flat_map(|slots| ["--parallel".to_owned(), slots.to_string()]);
-        let projector = files.projector.iter().flat_map(|path| ["--mmproj".to_owned(), path.display().to_string()]);
-        let arguments: Vec<_> = parallel.chain(projector).chain(self.arguments.clone()).collect();
-        let server = LlamaServer::start(&program, &files.model, &model.name, &key, &arguments)?;
-        key_file.write_all(key.as_bytes())?;
-        let mut words =
-            ["agent", "attach", "--model", &model.name, "--server", &server.url].map(str::to_owned).to_vec();
-        words.push(format!("--api-key-file={}", key_file.path().display()));
-        words.extend(self.allow.iter().map(|who| format!("--allow={who}")));
-        words.extend(self.price.map(|price| format!("--price={price}")));
-        words.extend(self.no_trial.then(|| "--no-trial".to_owned()));
-        let served = AgentCommand::try_parse_from(words)?.command.run(session);
-        server.stop().and(served)
-    }
-
-    /// Fetches the file from the first listing that delivers it.
-    fn fetch(&self, session: &Session, node: &ApiClient) -> Result<StoredModel> {
-        let mut fetched = Err(UsageError(format!(
-            "the mesh has no model file named {}; see `mesh30k model list`, or add one with `mesh30k model add`",
-            self.name
-        ))
-        .into());
-        for model in self.listings(session, node)? {
-            fetched = model.fetch(node).map(|()| model);
-            if fetched.is_ok() {
-                break;
+        let llama = Llama::find(parallel.chain(self.arguments).collect())?;
+        let node = session.home_node()?;
+        let mut settings = Settings {
+            names: Vec::new(),
+            listings: Vec::new(),
+            account: session.sender(NODE_KEY).ok().map(|(account, _)| account),
+            idle_ms: self.idle.ms,
+            gpus: self.gpus,
+            terms: ModelTerms::new(session, &self.allow, self.price, self.slots)?,
+            llama,
+        };
+        for name in self.names {
+            // An id comes first, so that a listing cannot take the id of another one as its name.
+            if let Some(model) = node.listing(&name, None).ok().and_then(StoredModel::of) {
+                settings.listings.push(model.listing);
+            } else {
+                check_name(session, &node, &name)?;
+                settings.names.push(name);
             }
         }
-        fetched
-    }
-
-    /// Returns the listings that the name stands for. They all have the same file.
-    fn listings(&self, session: &Session, node: &ApiClient) -> Result<Vec<StoredModel>> {
-        let name = &self.name;
-        let is_private = node.status()?.kind.is_private();
-        // An id comes first, so that a listing cannot take the id of another one as its name.
-        if let Some(model) = node.listing(name, None).ok().and_then(StoredModel::of) {
-            return Ok(vec![model]);
+        let is_named = !settings.serves_all();
+        let models = settings.models(&node)?;
+        if is_named {
+            for listings in models.values() {
+                let model = fetch_first(&node, listings)?;
+                note(format_args!("{} is on this node (licence: {}).", model.name, or_dash(model.licence.as_ref())));
+            }
+        } else if models.len() == MODELS_MAX {
+            note(format_args!("A node serves at most {MODELS_MAX} models. To choose them, give their names."));
         }
-        let mut named = StoredModel::search(node, name)?;
-        named.retain(|model| model.name == *name);
-        let trusted: Vec<_> = named.iter().filter(|model| model.is_trusted(session, is_private)).cloned().collect();
-        let reason = match trusted.first() {
-            Some(first) if trusted.iter().any(|model| model.blob != first.blob) => "different files have this name",
-            None if !named.is_empty() => "anyone can use this name on a public network",
-            _ => return Ok(trusted),
-        };
-        let names = session.names();
-        let choice = |model: &StoredModel| format!("{} (from {})", model.listing.short(), names.of(&model.seller));
-        let choices: Vec<_> = named.iter().take(SUGGESTED_LISTINGS_MAX).map(choice).collect();
-        bail!(UsageError(format!("{reason}; instead of {name}, give the id of a listing: {}", choices.join(", "))))
+        let names: Vec<String> = models.into_keys().collect();
+        let has_trial = is_named && !self.no_trial;
+        let file = save_model_service(session, &settings.to_file_text()?, &names, is_named, has_trial)?;
+        let mut out = Output::new(&json!({ "models": names, "serves_all": !is_named, "file": file }));
+        out.line(match (is_named, node.status()?.kind.is_private()) {
+            (true, _) => format!("This node serves {}, also after a restart.", names.join(", ")),
+            (false, true) => "This node serves every model that a member adds, also after a restart.".to_owned(),
+            (false, false) => "This node serves every model that its account adds, also after a restart.".to_owned(),
+        });
+        out.line(format!("A request loads a model, and {} without one unloads it.", SpanMs(settings.idle_ms)));
+        out.hint("To stop, run `mesh30k model serve --off`.");
+        Ok(out)
     }
+}
+
+fn stop(node: &ApiClient) -> Result<Output> {
+    let saved: Vec<SavedRow> = node.get("/v1/saved-agents")?;
+    if saved.iter().all(|row| row.name.as_str() != MODEL_SERVICE) {
+        return Ok(Output::new(&Accepted {}).with_line("`model serve` was not in use on this node."));
+    }
+    let answer: Accepted = node.post(&format!("/v1/agents/{MODEL_SERVICE}/detach"), &())?;
+    Ok(Output::new(&answer).with_line("This node stops serving models. It keeps their files."))
+}
+
+/// Checks that a name stands for trusted listings, which all have the same file.
+fn check_name(session: &Session, node: &ApiClient, name: &str) -> Result<()> {
+    let is_private = node.status()?.kind.is_private();
+    let mut named = StoredModel::search(node, name)?;
+    named.retain(|model| model.name == name);
+    let trusted: Vec<_> = named.iter().filter(|model| model.is_trusted(session, is_private)).collect();
+    let reason = match trusted.first() {
+        Some(first) if trusted.iter().any(|model| model.blob != first.blob) => "different files have this name",
+        Some(_) => return Ok(()),
+        None if named.is_empty() => bail!(UsageError(format!(
+            "the mesh has no model file named {name}; see `mesh30k model list`, or add one with `mesh30k model add`"
+        ))),
+        None => "anyone can use this name on a public network",
+    };
+    let names = session.names();
+    let choice = |model: &StoredModel| format!("{} (from {})", model.listing.short(), names.of(&model.seller));
+    let choices: Vec<_> = named.iter().take(SUGGESTED_LISTINGS_MAX).map(choice).collect();
+    bail!(UsageError(format!("{reason}; instead of {name}, give the id of a listing: {}", choices.join(", "))))
 }

@@ -192,7 +192,7 @@ pub(crate) const KEYS: &[Key] = &[
         Kind::Integer(0, 1 << 30),
         "0",
         "MiB",
-        "Memory for all jobs of other nodes together; 0 for half of the machine's memory, but at least 1024.",
+        "Memory for other nodes' jobs and for loaded models; 0 for half of the machine's memory, but at least 1024.",
     ),
     key("resources.back_off_when_busy", Kind::Bool, "true", "", "Offer only the cores that other programs leave idle."),
     key("resources.back_off_when_hot", Kind::Bool, "true", "", "Accept no new jobs while the CPU is hot."),

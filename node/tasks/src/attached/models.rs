@@ -8,7 +8,7 @@ use super::attachment::one_line;
 use super::handle::Attached;
 
 impl Attached {
-    /// Returns the model that an agent serves, as it last reported it. Without a declared model, it has the agent's name.
+    /// Returns an agent's model as last reported. Without a declared model, it has the agent's name.
     pub(crate) fn model(&self, agent: AgentId) -> Option<ModelInfo> {
         self.with(agent, |it| {
             let declared = &it.registration.declared;

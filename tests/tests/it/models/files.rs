@@ -28,8 +28,7 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
     ends(hub.model(&buyer, "serve tiny"), 2, "anyone can use this name");
     ends(hub.model(&buyer, &format!("serve {listing}")), 4, "buy it with");
     buyer.run_ok(&format!("market buy {listing}"));
-    let serving = hub.model(&buyer, &format!("serve {listing} --price 0.02 --no-trial"));
-    serving.wait_for("is ready");
+    ends(hub.model(&buyer, &format!("serve {listing} --price 0.02 --no-trial")), 0, "serves tiny");
     for node in [1, 2] {
         let blobs = mesh.api(node).as_owner().unwrap().blobs(false).unwrap().blobs;
         assert!(blobs.iter().all(|row| !row.pin.as_ref().unwrap().is_public), "a sold file is public: {blobs:?}");
@@ -44,5 +43,7 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
         let said = ask(model);
         assert!(said.starts_with(&format!("HTTP/1.1 {status}")), "{model}: {said}");
     }
-    assert_eq!(serving.interrupt().code, Some(0));
+    // Without names, the buyer no longer trusts the seller's file.
+    ends(hub.model(&buyer, "serve"), 0, "every model that its account adds");
+    wait_for_servers(&mesh.api(2), "tiny", 0);
 }

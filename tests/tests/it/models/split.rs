@@ -46,14 +46,13 @@ fn split_model_resumes_and_reaches_other_nodes_whole() {
     ends(hub.model(&seller, &format!("add {} --name free", PARTS[1])), 0, "Added free");
     let free = listed(2)[0]["files"][0].clone();
     let serves = |model: &Value| {
-        let serving = hub.model(&buyer, &format!("serve {} --no-trial", model["listing"].as_str().unwrap()));
-        serving.wait_for("is ready");
+        // The trial request loads the model.
+        ends(hub.model(&buyer, &format!("serve {}", model["listing"].as_str().unwrap())), 0, "answered");
         let started = fs::read_to_string(buyer.home().join("llama-server.started")).unwrap();
         let first = Path::new(started.trim().split_once(' ').unwrap().1);
         let second = first.with_file_name("model-00002-of-00002.gguf");
         assert!(first.ends_with("model-00001-of-00002.gguf") && first.is_symlink(), "{started}");
         assert!(fs::read(first).unwrap() == original(PARTS[0]) && fs::read(second).unwrap() == original(PARTS[1]));
-        assert_eq!(serving.interrupt().code, Some(0));
         fs::read_to_string(buyer.home().join("llama-server.projector")).unwrap()
     };
     assert_eq!(serves(&free).trim(), "None");

@@ -11,6 +11,7 @@ mod nat;
 mod pruning;
 mod quarantine;
 mod recovery;
+mod serving;
 mod strangers;
 
 use std::path::PathBuf;

@@ -3,8 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 use serde_json::json;
 
 use super::Member;
@@ -23,32 +22,19 @@ fn one_download_serves_the_mesh_and_auto_chooses_a_model() {
     ends(model(&ana, "add hf:lab/tiny:q8_0 --name tiny"), 0, "2.3 MiB, licence apache-2.0");
     ben.prints("model list apache", "hf:lab/tiny/Tiny-Q8_0.gguf");
     ends(model(&ben, "serve tiny -- --host 0.0.0.0"), 2, "sets --host");
-    ends(model(&ben, "serve tiny -- --typo"), 1, "unrecognized arguments: --typo");
+    ends(model(&ben, "serve tiny -- --typo"), 4, "unrecognized arguments: --typo");
 
-    let serving = model(&ben, "serve tiny");
-    serving.wait_for("is ready");
+    ends(model(&ben, "serve tiny"), 0, "tiny answered");
     let (_, file) = llama_server(&ben);
     assert!(Path::new(&file).starts_with(ben.dir()), "the server reads a second copy, {file}");
     ends(model(&ben, "add hf:lab/tiny/Tiny-Q8_0.gguf --name tiny"), 0, "Added tiny");
     assert_eq!(hub.downloads(), 2, "only the damaged and the first good file come from the hub");
     ana.prints("model list", "tiny 1");
     auto_chooses(&ana);
-
-    // The command and its server end together, whichever is killed.
-    kill_process(llama_server(&ben).0, Signal::KILL).unwrap();
-    ends(serving, 1, "llama-server ended");
-    let serving = model(&ben, "serve tiny --no-trial");
-    serving.wait_for("is ready");
-    drop(serving);
-    let command_line = format!("/proc/{}/cmdline", llama_server(&ben).0.as_raw_nonzero());
-    wait_until("the server has ended", OUTCOME_TIMEOUT, || match fs::read_to_string(&command_line) {
-        Ok(command) if !command.is_empty() => Err(command),
-        _ => Ok(()),
-    });
 }
 
 /// Returns the process and the model file of the member's latest server.
-fn llama_server(member: &Member) -> (Pid, String) {
+pub(super) fn llama_server(member: &Member) -> (Pid, String) {
     let started = fs::read_to_string(member.shell.home().join("llama-server.started")).unwrap();
     let (pid, file) = started.trim().split_once(' ').unwrap();
     (Pid::from_raw(pid.parse().unwrap()).unwrap(), file.to_owned())

@@ -1,0 +1,110 @@
+//! Estimates the memory that llama.cpp needs for a model, and chooses a context size that fits.
+
+use std::io::Read as _;
+use std::process::Stdio;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::Result;
+use mesh30k_runtime::clock::monotonic;
+
+use super::llama_server::Llama;
+use super::local_files::LocalFiles;
+
+/// llama.cpp's own estimator, which is installed beside its server.
+const ESTIMATOR: &str = "llama-fit-params";
+const ESTIMATOR_TIMEOUT_MS: u64 = 30_000;
+const ESTIMATOR_POLL: Duration = Duration::from_millis(20);
+const ESTIMATE_BYTES_MAX: u64 = 4_096;
+/// The server's options that change its memory. The estimator refuses many of the others.
+const SIZING_OPTIONS: [&str; 10] = [
+    "-c",
+    "--ctx-size",
+    "-np",
+    "--parallel",
+    "-ctk",
+    "--cache-type-k",
+    "-ctv",
+    "--cache-type-v",
+    "-ub",
+    "--ubatch-size",
+];
+/// The context sizes to try. A model's own size can take many times the memory of its weights.
+const CONTEXT_TOKENS: [u32; 4] = [32_768, 16_384, 8_192, 4_096];
+/// The context size and the memory beyond the weights, if there is no estimate.
+const GUESSED_CONTEXT_TOKENS: u32 = 8_192;
+const GUESSED_EXTRA_BYTES: u64 = 512 << 20;
+
+/// A context size, and the memory that the model needs with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Footprint {
+    /// `None` leaves the choice to the model, or to the owner's `--ctx-size`.
+    pub(super) context_tokens: Option<u32>,
+    pub(super) memory_bytes: u64,
+}
+
+impl Footprint {
+    /// Returns the largest footprint within `limit_bytes`, or else the smallest. The files have `size_bytes`.
+    pub(super) fn of(llama: &Llama, files: &LocalFiles, size_bytes: u64, limit_bytes: u64) -> Result<Self> {
+        let projector_bytes = files.projector.as_ref().map(std::fs::metadata).transpose()?.map_or(0, |it| it.len());
+        let total = |tokens| Some(estimate(llama, files, tokens)?.saturating_add(projector_bytes).max(size_bytes));
+        // Old versions have no estimator. If it cannot read the file, the server says why.
+        let guess = Self {
+            context_tokens: Some(GUESSED_CONTEXT_TOKENS),
+            memory_bytes: size_bytes.saturating_add(size_bytes / 4).saturating_add(GUESSED_EXTRA_BYTES),
+        };
+        Ok(Self::choose(limit_bytes, total).unwrap_or(guess))
+    }
+
+    fn choose(limit_bytes: u64, estimate: impl Fn(Option<u32>) -> Option<u64>) -> Option<Self> {
+        let mut chosen = Self { context_tokens: None, memory_bytes: estimate(None)? };
+        for tokens in CONTEXT_TOKENS {
+            let memory_bytes = estimate(Some(tokens))?;
+            if memory_bytes < chosen.memory_bytes {
+                chosen = Self { context_tokens: Some(tokens), memory_bytes };
+            }
+            if chosen.memory_bytes <= limit_bytes {
+                break;
+            }
+        }
+        Some(chosen)
+    }
+}
+
+/// Runs the estimator, which reads only the header of the file. Returns bytes.
+fn estimate(llama: &Llama, files: &LocalFiles, context_tokens: Option<u32>) -> Option<u64> {
+    let mut command = llama.command(&llama.program.with_file_name(ESTIMATOR), context_tokens);
+    let sizing = llama.arguments.windows(2).filter(|pair| SIZING_OPTIONS.contains(&pair[0].as_str()));
+    command.args(sizing.flatten()).arg("--model").arg(&files.model).args(["--fit-print", "on"]);
+    // No GPU is reserved yet.
+    command.env("CUDA_VISIBLE_DEVICES", "").env("ROCR_VISIBLE_DEVICES", "");
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    let begun = monotonic();
+    while matches!(child.try_wait(), Ok(None)) && monotonic().since_ms(begun) < ESTIMATOR_TIMEOUT_MS {
+        thread::sleep(ESTIMATOR_POLL);
+    }
+    drop(child.kill());
+    child.wait().ok().filter(|status| status.success())?;
+    // Each line has a device, and its MiB for the weights, the context and the computation.
+    let mut text = String::new();
+    child.stdout.take()?.take(ESTIMATE_BYTES_MAX).read_to_string(&mut text).ok()?;
+    let mib = text.split_whitespace().filter_map(|word| word.parse::<u64>().ok()).fold(0, u64::saturating_add);
+    (mib > 0).then(|| mib.saturating_mul(1 << 20))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn context_shrinks_until_the_model_fits_and_never_exceeds_its_own() {
+        let context = |own_tokens: u32, limit_bytes: u64| {
+            let estimate = |tokens: Option<u32>| Some(1_000 + u64::from(tokens.unwrap_or(own_tokens)));
+            Footprint::choose(limit_bytes, estimate).unwrap().context_tokens
+        };
+        assert_eq!(context(262_144, u64::MAX), Some(32_768));
+        assert_eq!(context(262_144, 10_000), Some(8_192));
+        assert_eq!(context(262_144, 0), Some(4_096));
+        assert_eq!(context(2_048, u64::MAX), None);
+    }
+}

@@ -1,0 +1,180 @@
+//! The supervisor of one model: loads it when a request waits, and unloads it when it is idle or has crashed.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use mesh30k_api::models::ModelState;
+use mesh30k_api::work::{ModelReport, ReserveRequest};
+use mesh30k_client::ClientError;
+use mesh30k_ledger::types::SpanMs;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_types::failure::FailureCode;
+
+use super::footprint::Footprint;
+use super::llama_server::LlamaServer;
+use super::local_files::LocalFiles;
+use super::settings::{Settings, fetch_first};
+use crate::cmd::agent::{Found, ModelAgent};
+use crate::output::sentence;
+use crate::session::Session;
+use crate::units::size;
+
+/// Interval between two reports on a model that is not loaded.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between two looks at a loaded model's process, and between two tries to reserve memory.
+const TICK: Duration = Duration::from_millis(200);
+/// Interval between two health checks of a loaded model.
+const CHECK_MS: u64 = 2_000;
+/// A server that fails this many health checks in a row is stopped.
+const FAILED_CHECKS_MAX: u32 = 3;
+/// A load waits this long for memory that jobs or busy models hold.
+const ROOM_WAIT_MS: u64 = 60_000;
+/// A server hangs if it takes longer to load than this time, plus the time to read its files at this rate.
+const LOAD_MS_MIN: u64 = 120_000;
+const LOAD_BYTES_PER_MS_MIN: u64 = 20_000;
+
+/// What the keepers of one node share.
+pub(super) struct Shared {
+    pub(super) session: Session,
+    pub(super) settings: Settings,
+    agents: Mutex<BTreeMap<String, Arc<ModelAgent>>>,
+}
+
+/// The thread that owns one model's server.
+pub(super) struct Keeper {
+    pub(super) shared: Arc<Shared>,
+    pub(super) name: String,
+    pub(super) agent: Arc<ModelAgent>,
+}
+
+/// The node has no room at the moment, which says nothing about the model.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct NoRoom(String);
+
+impl Shared {
+    pub(super) fn new(session: Session, settings: Settings) -> Self {
+        Self { session, settings, agents: Mutex::default() }
+    }
+
+    /// Locks the attached agents, by model.
+    pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<String, Arc<ModelAgent>>> {
+        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Keeper {
+    /// Runs until the agent is detached. The model's files have `size_bytes`.
+    pub(super) fn run(&self, size_bytes: u64) {
+        let mut known = ModelReport { state: ModelState::Unloaded, ..ModelReport::default() };
+        // Requests go to other members at once if the model cannot fit here.
+        let limit_bytes = self.agent.report(&known).map(|orders| orders.memory_limit_bytes);
+        let too_large = limit_bytes.ok().and_then(|limit_bytes| check_size(size_bytes, limit_bytes).err());
+        let mut failure = too_large.as_ref().map(sentence);
+        while !self.agent.is_detached() {
+            let state = if failure.is_some() { ModelState::Failing } else { ModelState::Unloaded };
+            // A lost report is repeated in the next round.
+            drop(self.agent.report(&ModelReport { state, failure: failure.clone(), ..known.clone() }));
+            if !self.agent.await_request(REPORT_INTERVAL) {
+                continue;
+            }
+            failure = match self.load(&known) {
+                Ok((server, found)) => {
+                    known = found.report();
+                    self.supervise(server, found);
+                    None
+                }
+                Err(error) => {
+                    let reason = sentence(&error);
+                    self.agent.on_failed(format!("cannot load the model: {reason}"));
+                    (!error.is::<NoRoom>()).then_some(reason)
+                }
+            };
+        }
+    }
+
+    fn load(&self, known: &ModelReport) -> Result<(LlamaServer, Found)> {
+        let Shared { session, settings, .. } = &*self.shared;
+        let orders = self.agent.report(&ModelReport { state: ModelState::Loading, ..known.clone() })?;
+        let node = session.home_node()?;
+        let models = settings.models(&node)?;
+        let listings = models.get(&self.name).map_or(&[][..], Vec::as_slice);
+        listings.iter().try_for_each(|model| check_size(model.size_bytes(), orders.memory_limit_bytes))?;
+        let model = fetch_first(&node, listings)?;
+        let files = LocalFiles::of(session, &node, model)?;
+        let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), orders.memory_limit_bytes)?;
+        let variables = self.reserve(ReserveRequest { memory_bytes: footprint.memory_bytes, gpus: settings.gpus })?;
+        let mut server = settings.llama.start(&files, &self.name, footprint.context_tokens, &variables)?;
+        let limit = SpanMs(LOAD_MS_MIN + model.size_bytes() / LOAD_BYTES_PER_MS_MIN);
+        server.await_loaded(limit, || !self.agent.is_detached())?;
+        let found = Found::look_up(&self.name, Some(server.url.as_str()), Some(server.key.as_str()))?;
+        self.agent.report(&found.report())?;
+        Ok((server, found))
+    }
+
+    /// Reserves memory and GPUs, and evicts idle models until they are free. Returns the variables for the GPUs.
+    fn reserve(&self, wanted: ReserveRequest) -> Result<BTreeMap<String, String>> {
+        let begun = monotonic();
+        loop {
+            let problem = match self.agent.reserve(wanted) {
+                Err(ClientError::Refused(problem)) if problem.failure_code != Some(FailureCode::Declined) => problem,
+                reserved => return Ok(reserved?),
+            };
+            if problem.failure_code != Some(FailureCode::Busy) || monotonic().since_ms(begun) >= ROOM_WAIT_MS {
+                return Err(NoRoom(problem.detail).into());
+            }
+            let agents: Vec<_> = self.shared.agents().values().cloned().collect();
+            ModelAgent::evict_one(&agents);
+            thread::sleep(TICK);
+        }
+    }
+
+    /// Lets requests use the server, until it is idle, crashes or hangs. Then stops it.
+    fn supervise(&self, mut server: LlamaServer, mut found: Found) {
+        self.agent.on_loaded(found.clone());
+        let mut idle_ms = self.shared.settings.idle_ms;
+        let mut checked = monotonic();
+        let mut failed_checks = 0;
+        while server.is_running() && failed_checks < FAILED_CHECKS_MAX && !self.agent.is_detached() {
+            if self.agent.unload_if_idle(idle_ms) {
+                return;
+            }
+            if monotonic().since_ms(checked) >= CHECK_MS {
+                failed_checks = if found.refresh().is_ok() { 0 } else { failed_checks + 1 };
+                // A server that sleeps keeps its reservation, because it wakes without asking.
+                let report = ModelReport { state: ModelState::Loaded, ..found.report() };
+                if self.agent.report(&report).is_ok_and(|orders| orders.must_unload) {
+                    idle_ms = 0;
+                }
+                checked = monotonic();
+            }
+            thread::sleep(TICK);
+        }
+        self.agent.on_crashed();
+    }
+}
+
+/// Fails before a download if the files alone exceed the node's memory limit.
+fn check_size(size_bytes: u64, limit_bytes: u64) -> Result<()> {
+    ensure!(
+        size_bytes <= limit_bytes,
+        "the model has {}, but the host offers {} of memory; its owner can raise `resources.memory_mib`",
+        size(size_bytes),
+        size(limit_bytes)
+    );
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn model_that_is_too_large_names_its_size_and_the_limit() {
+        let reason = check_size(5 << 30, 4 << 30).unwrap_err().to_string();
+        assert!(reason.contains("has 5.0 GiB, but the host offers 4.0 GiB"), "{reason}");
+    }
+}

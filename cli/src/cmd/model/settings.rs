@@ -1,0 +1,106 @@
+//! What `mesh30k model serve` saves: which models a node serves, and how.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, ensure};
+use mesh30k_api::agents::DEFINITION_BYTES_MAX;
+use mesh30k_api::market::ListingsQuery;
+use mesh30k_client::{ApiClient, ClientError};
+use mesh30k_ledger::types::{AccountId, Hash};
+use serde::{Deserialize, Serialize};
+
+use super::llama_server::Llama;
+use super::stored::StoredModel;
+use crate::cmd::agent::ModelTerms;
+use crate::exit::UsageError;
+use crate::files::read_text;
+
+/// Maximum number of models that a node serves. With four slots each, they take half of the node's slots.
+pub(super) const MODELS_MAX: usize = 32;
+const HEAD: &str = "# Written by `mesh30k model serve`. The node restarts its models when this file changes.\n";
+
+/// The settings of the model service. Without `names` and `listings`, it serves every trusted model.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Settings {
+    /// Each stands for the trusted listings with that name.
+    pub(super) names: Vec<String>,
+    /// The listings that the owner has chosen by id, and so trusts.
+    pub(super) listings: Vec<Hash>,
+    /// The node's account, which is the only one that it trusts on a public network.
+    pub(super) account: Option<AccountId>,
+    /// A model is unloaded after this time without a request.
+    pub(super) idle_ms: u64,
+    pub(super) gpus: Option<u32>,
+    pub(super) terms: ModelTerms,
+    pub(super) llama: Llama,
+}
+
+impl Settings {
+    pub(super) fn read(file: &Path) -> Result<Self> {
+        let text = read_text(file, DEFINITION_BYTES_MAX)?;
+        let invalid =
+            |error: toml::de::Error| UsageError(format!("{} is invalid: {}", file.display(), error.message()));
+        Ok(toml::from_str(&text).map_err(invalid)?)
+    }
+
+    pub(super) fn to_file_text(&self) -> Result<String> {
+        let text = format!("{HEAD}{}", toml::to_string(self)?);
+        let advice = format!("the settings have {} bytes; the limit is {DEFINITION_BYTES_MAX}", text.len());
+        ensure!(text.len() as u64 <= DEFINITION_BYTES_MAX, UsageError(advice));
+        Ok(text)
+    }
+
+    pub(super) fn serves_all(&self) -> bool {
+        self.names.is_empty() && self.listings.is_empty()
+    }
+
+    /// Returns the listings of each model to serve, by name. There are at most [`MODELS_MAX`] names.
+    pub(super) fn models(&self, node: &ApiClient) -> Result<BTreeMap<String, Vec<StoredModel>>> {
+        let mut found = Vec::new();
+        if self.serves_all() {
+            found = self.trusted(node, "")?;
+        }
+        for name in &self.names {
+            found.extend(self.trusted(node, name)?.into_iter().filter(|model| model.name == *name));
+        }
+        for id in &self.listings {
+            match node.listing(&id.to_string(), None) {
+                Ok(row) => found.extend(StoredModel::of(row)),
+                // The seller has withdrawn it.
+                Err(ClientError::Refused(problem)) if problem.status == 404 => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let mut models = BTreeMap::<String, Vec<StoredModel>>::new();
+        for model in found {
+            if models.len() < MODELS_MAX || models.contains_key(&model.name) {
+                models.entry(model.name.clone()).or_default().push(model);
+            }
+        }
+        Ok(models)
+    }
+
+    /// Returns the trusted models that contain `words`. The node filters them, so other accounts cannot crowd them out.
+    fn trusted(&self, node: &ApiClient, words: &str) -> Result<Vec<StoredModel>> {
+        let mut query =
+            ListingsQuery { words: words.to_owned(), kind: Some("model".into()), ..ListingsQuery::default() };
+        if !node.status()?.kind.is_private() {
+            query.seller = Some(self.account.context("the node's account is unknown; give the id of a listing")?);
+        }
+        Ok(node.listings(&query)?.rows.into_iter().filter_map(StoredModel::of).collect())
+    }
+}
+
+/// Fetches a model from the first of its listings that delivers it.
+pub(super) fn fetch_first<'a>(node: &ApiClient, listings: &'a [StoredModel]) -> Result<&'a StoredModel> {
+    let (first, others) = listings.split_first().context("the model's listing was withdrawn")?;
+    ensure!(
+        others.iter().all(|model| model.blob == first.blob),
+        "different files have the name {}; withdraw one, or give `mesh30k model serve` the id of a listing",
+        first.name
+    );
+    let fetched = first.fetch(node).map(|()| first);
+    fetched.or_else(|error| others.iter().find(|model| model.fetch(node).is_ok()).ok_or(error))
+}

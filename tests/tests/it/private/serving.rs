@@ -1,0 +1,104 @@
+//! Model servers that come and go: the node follows their state, and loads models on demand.
+
+use std::fs;
+
+use mesh30k_api::jobs::JobList;
+use mesh30k_api::models::{ModelRow, ModelState};
+use mesh30k_client::{ClientError, in_parallel};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::{Value, json};
+
+use super::Member;
+use super::models::llama_server;
+use crate::models::hub::{Hub, ends};
+use crate::models::{StandIn, wait_for_servers};
+
+fn ask(member: &Member, model: &str, text: &str) -> Result<Value, ClientError> {
+    let body = json!({ "model": model, "messages": [{ "role": "user", "content": text }] });
+    member.api().post("/openai/v1/chat/completions", &body)
+}
+
+/// Waits until exactly these models hold memory on the member's machine.
+#[track_caller]
+fn wait_for_reservations(member: &Member, models: &[&str]) {
+    wait_until("the models hold memory", OUTCOME_TIMEOUT, || {
+        let list: JobList = member.api().get("/v1/jobs").map_err(|error| error.to_string())?;
+        let holders = list.jobs.iter().filter(|job| job.needs.memory_bytes > 0);
+        let names: Vec<&str> = holders.map(|job| job.program.as_str()).collect();
+        if names == models { Ok(()) } else { Err(format!("{list:?}")) }
+    });
+}
+
+#[track_caller]
+fn wait_for_exit(server: Pid) {
+    let command_line = format!("/proc/{}/cmdline", server.as_raw_nonzero());
+    wait_until("the server has ended", OUTCOME_TIMEOUT, || match fs::read_to_string(&command_line) {
+        Ok(command) if !command.is_empty() => Err(command),
+        _ => Ok(()),
+    });
+}
+
+#[test]
+fn model_is_loaded_on_demand_and_survives_crashes() {
+    let mut ana = Member::init("ana");
+    let hub = Hub::start(&ana.shell);
+    ends(hub.model(&ana.shell, "serve"), 0, "every model that a member adds");
+    ends(hub.model(&ana.shell, "add tiny.gguf --name one"), 0, "Added one");
+    ends(hub.model(&ana.shell, "add hf:lab/tiny:q8_0 --name two"), 0, "Added two");
+    assert_eq!(wait_for_servers(&ana.api(), "one", 1)[0].model.state, ModelState::Unloaded);
+    in_parallel(&[(); 50], |()| ask(&ana, "one", "Hello").unwrap());
+    wait_for_reservations(&ana, &["one"]);
+    ana.prints("model list", "one 1 ana 1,048,576");
+
+    kill_process(llama_server(&ana).0, Signal::KILL).unwrap();
+    ask(&ana, "one", "Hello").unwrap();
+
+    // The server ends with its node. After the restart, the memory suffices for one model.
+    ana.shell.run_ok("node config set resources.memory_mib 600");
+    let (server, _) = llama_server(&ana);
+    ana.node = None;
+    wait_for_exit(server);
+    ana.resume();
+    ana.wait_ready();
+    for model in ["one", "two"] {
+        wait_for_servers(&ana.api(), model, 1);
+        ask(&ana, model, "Hello").unwrap();
+        wait_for_reservations(&ana, &[model]);
+    }
+
+    // A refused trial restores the settings, and `--off` deletes them.
+    let (server, _) = llama_server(&ana);
+    ends(hub.model(&ana.shell, "serve one --gpus 99"), 4, "99 GPUs, but the host offers 600 MiB");
+    ends(hub.model(&ana.shell, "serve --off"), 0, "stops serving");
+    wait_for_exit(server);
+    wait_for_reservations(&ana, &[]);
+}
+
+#[test]
+fn requests_follow_the_context_and_the_health_of_servers() {
+    let ana = Member::init("ana");
+    let ben = ana.add("ben");
+    let small = StandIn::start(&ana.shell, "--model m --context 100");
+    let large = StandIn::start(&ben.shell, "--model m --context 5000");
+    let _agents = [small.attach(&ana.shell, "--model m --no-trial"), large.attach(&ben.shell, "--model m --no-trial")];
+    wait_for_servers(&ana.api(), "m", 2);
+    let listed_context = || ana.api().get::<Value>("/openai/v1/models/m").unwrap()["max_model_len"].clone();
+    assert_eq!(listed_context(), 5_000);
+    ask(&ana, "m", &"long ".repeat(200)).unwrap();
+    assert_eq!((small.stats().requests, large.stats().requests), (0, 1));
+
+    let port = large.url.rsplit(':').next().unwrap().to_owned();
+    drop(large);
+    ben.prints("agent list", "m is failing: cannot reach");
+    ben.prints("doctor", "the model m is failing");
+    ana.prints("model list", "m is failing on ben");
+    assert_eq!(listed_context(), 100);
+
+    let _replacement = StandIn::start(&ben.shell, &format!("--model /models/M.gguf --context 7000 --port {port}"));
+    wait_until("the new server is known", OUTCOME_TIMEOUT, || {
+        let rows: Vec<ModelRow> = ana.api().get("/v1/model-servers").map_err(|error| error.to_string())?;
+        if rows.iter().any(|row| row.model.context_tokens == Some(7_000)) { Ok(()) } else { Err(format!("{rows:?}")) }
+    });
+    assert_eq!(ask(&ana, "m@ben", "#name").unwrap()["choices"][0]["message"]["content"], "/models/M.gguf");
+}
