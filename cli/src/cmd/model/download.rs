@@ -6,7 +6,7 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
-use std::thread;
+use std::{env, thread};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_backoff::Backoff;
@@ -14,7 +14,6 @@ use mesh30k_terminal::{erase_line, prompt};
 use sha2::{Digest as _, Sha256};
 
 use super::hub::{Hub, HubFile};
-use super::local_files::cache_folder;
 use crate::output::note;
 use crate::units::size;
 
@@ -74,7 +73,7 @@ impl Download {
     }
 
     fn open(file: &HubFile) -> Result<Self> {
-        let path = cache_folder("downloads")?.join(&file.sha256);
+        let path = cache_folder()?.join(&file.sha256);
         let failure = || format!("cannot open {}", path.display());
         let mut content =
             File::options().read(true).write(true).create(true).truncate(false).open(&path).with_context(failure)?;
@@ -139,6 +138,15 @@ impl Download {
         }
         Ok(())
     }
+}
+
+/// Creates the directory for downloads in the user's cache, and returns its path.
+fn cache_folder() -> Result<PathBuf> {
+    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let cache = cache.or_else(|| Some(env::home_dir()?.join(".cache")));
+    let folder = cache.context("there is no directory for the model's files; set HOME")?.join("mesh30k/downloads");
+    fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
+    Ok(folder)
 }
 
 /// Requests the content of `file` from byte `start`.

@@ -1,6 +1,7 @@
 //! The supervisor of one model: loads it when a request waits, and unloads it when it is idle or has crashed.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -40,6 +41,8 @@ const LOAD_BYTES_PER_MS_MIN: u64 = 20_000;
 pub(super) struct Shared {
     pub(super) session: Session,
     pub(super) settings: Settings,
+    /// The node's data directory, as an absolute path.
+    data_dir: PathBuf,
     agents: Mutex<BTreeMap<String, Arc<ModelAgent>>>,
 }
 
@@ -56,8 +59,8 @@ pub(super) struct Keeper {
 struct NoRoom(String);
 
 impl Shared {
-    pub(super) fn new(session: Session, settings: Settings) -> Self {
-        Self { session, settings, agents: Mutex::default() }
+    pub(super) fn new(session: Session, settings: Settings, data_dir: PathBuf) -> Self {
+        Self { session, settings, data_dir, agents: Mutex::default() }
     }
 
     /// Locks the attached agents, by model.
@@ -97,17 +100,17 @@ impl Keeper {
     }
 
     fn load(&self, known: &ModelReport) -> Result<(LlamaServer, Found)> {
-        let Shared { session, settings, .. } = &*self.shared;
+        let Shared { session, settings, data_dir, .. } = &*self.shared;
         let orders = self.agent.report(&ModelReport { state: ModelState::Loading, ..known.clone() })?;
         let node = session.home_node()?;
         let models = settings.models(&node)?;
         let listings = models.get(&self.name).map_or(&[][..], Vec::as_slice);
         listings.iter().try_for_each(|model| check_size(model.size_bytes(), orders.memory_limit_bytes))?;
         let model = fetch_first(&node, listings)?;
-        let files = LocalFiles::of(session, &node, model)?;
+        let files = LocalFiles::of(data_dir, &node, model)?;
         let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), orders.memory_limit_bytes)?;
         let variables = self.reserve(ReserveRequest { memory_bytes: footprint.memory_bytes, gpus: settings.gpus })?;
-        let mut server = settings.llama.start(&files, &self.name, footprint.context_tokens, &variables)?;
+        let mut server = settings.llama.start(files, &self.name, footprint.context_tokens, &variables)?;
         let limit = SpanMs(LOAD_MS_MIN + model.size_bytes() / LOAD_BYTES_PER_MS_MIN);
         server.await_loaded(limit, || !self.agent.is_detached())?;
         let found = Found::look_up(&self.name, Some(server.url.as_str()), Some(server.key.as_str()))?;

@@ -47,7 +47,7 @@ pub(super) struct LlamaServer {
     pub(super) url: String,
     /// Without a key, other users of this machine could bypass the price and the allowlist.
     pub(super) key: String,
-    model: PathBuf,
+    files: LocalFiles,
     child: Child,
     /// Ends when the server does, and returns the last lines of its log.
     log: Option<JoinHandle<String>>,
@@ -88,7 +88,7 @@ impl Llama {
     /// Starts the server, which then loads the model. `variables` select its GPUs.
     pub(super) fn start(
         &self,
-        files: &LocalFiles,
+        files: LocalFiles,
         name: &str,
         context_tokens: Option<u32>,
         variables: &BTreeMap<String, String>,
@@ -110,7 +110,7 @@ impl Llama {
         let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
         drop(command);
         let log = thread::spawn(move || last_lines(output));
-        Ok(LlamaServer { url: format!("http://{address}"), key, model: files.model.clone(), child, log: Some(log) })
+        Ok(LlamaServer { url: format!("http://{address}"), key, files, child, log: Some(log) })
     }
 }
 
@@ -122,7 +122,7 @@ impl LlamaServer {
             if let Some(status) = self.child.try_wait()? {
                 let log = self.log.take().and_then(|log| log.join().ok()).unwrap_or_default();
                 // The caller of the model reads this, and has no use for a path on this machine.
-                let cause = cause_in(&log).replace(&self.model.display().to_string(), "FILE");
+                let cause = cause_in(&log).replace(&self.files.model.display().to_string(), "FILE");
                 bail!("{PROGRAM} ended while loading ({status}): {cause}");
             }
             if monotonic().since_ms(begun) >= limit.0 {
@@ -178,8 +178,8 @@ mod tests {
     fn failure_of(script: &str, limit_ms: u64) -> String {
         let arguments = vec!["-c".to_owned(), script.to_owned()];
         let llama = Llama { program: "/bin/sh".into(), arguments, directory: "/".into(), environment: BTreeMap::new() };
-        let files = LocalFiles { model: "/private/m.gguf".into(), projector: None };
-        let mut server = llama.start(&files, "m", None, &BTreeMap::new()).unwrap();
+        let files = LocalFiles { model: "/private/m.gguf".into(), projector: None, _links: None };
+        let mut server = llama.start(files, "m", None, &BTreeMap::new()).unwrap();
         server.await_loaded(SpanMs(limit_ms), || true).unwrap_err().to_string()
     }
 

@@ -10,7 +10,7 @@ use std::sync::mpsc::{RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use mesh30k_api::agents::SavedRow;
 use mesh30k_api::models::agent_name_of;
 use mesh30k_runtime::clock::monotonic;
@@ -32,7 +32,9 @@ const STOP_POLL: Duration = Duration::from_millis(50);
 
 /// Serves models until a signal arrives, or the node closes stdin.
 pub(super) fn run(session: &Session, file: &Path) -> Result<Output> {
-    let shared = Arc::new(Shared::new(session.clone(), Settings::read(file)?));
+    let file = std::path::absolute(file)?;
+    let data_dir = file.ancestors().nth(2).context("the settings are not in a node's data directory")?;
+    let shared = Arc::new(Shared::new(session.clone(), Settings::read(&file)?, data_dir.to_owned()));
     let (end, ends) = sync_channel(1);
     on_signal(end.clone(), ())?;
     thread::spawn(move || {
