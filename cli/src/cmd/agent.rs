@@ -36,6 +36,7 @@ use mesh30k_terminal::{grouped, millis};
 use mesh30k_types::agent_name::AgentName;
 use serde::Serialize;
 
+pub(super) use self::definition::{TIMEOUT_S, TIMEOUT_S_MAX};
 pub(super) use self::model::Found;
 pub(super) use self::on_demand::{ModelAgent, ModelTerms, save_model_service};
 use crate::member_names::with_names;

@@ -25,8 +25,8 @@ use crate::output::note;
 const LEASE_MS: u64 = 15_000;
 /// The default price on a public network. Agents in a private mesh are free by default.
 const PUBLIC_PRICE: Uftns = Uftns(10_000);
-pub(super) const TIMEOUT_S: u64 = 600;
-pub(super) const TIMEOUT_S_MAX: u64 = 604_800;
+pub(in crate::cmd) const TIMEOUT_S: u64 = 600;
+pub(in crate::cmd) const TIMEOUT_S_MAX: u64 = 604_800;
 /// The default number of slots of a model whose server does not tell its own.
 pub(super) const MODEL_SLOTS: u16 = 4;
 /// The most slots that a model gets by default. A node has 256 for all its agents.

@@ -44,6 +44,7 @@ pub(in crate::cmd) struct ModelTerms {
     allow: Option<Vec<Caller>>,
     price: Option<String>,
     slots: Option<u16>,
+    pub(in crate::cmd) timeout_s: u64,
 }
 
 /// An attached agent whose model may not be loaded.
@@ -58,10 +59,12 @@ impl ModelTerms {
         allow: &[String],
         price: Option<Uftns>,
         slots: Option<u16>,
+        timeout_s: u64,
     ) -> Result<Self> {
         let caller = |who: &String| who.parse::<Caller>().or_else(|_| session.account(who).map(Caller::Account));
         let allow: Vec<Caller> = allow.iter().map(caller).collect::<Result<_>>()?;
-        Ok(Self { allow: (!allow.is_empty()).then_some(allow), price: price.map(|price| price.to_string()), slots })
+        let allow = (!allow.is_empty()).then_some(allow);
+        Ok(Self { allow, price: price.map(|price| price.to_string()), slots, timeout_s })
     }
 
     fn definition(&self, model: &str) -> Definition {
@@ -70,6 +73,7 @@ impl ModelTerms {
             allow: self.allow.clone(),
             price: self.price.clone(),
             slots: self.slots.or(Some(MODEL_SLOTS)),
+            timeout_s: self.timeout_s,
             ..Definition::default()
         }
     }
@@ -176,12 +180,13 @@ impl ModelAgent {
 pub(in crate::cmd) fn save_model_service(
     session: &Session,
     text: &str,
+    terms: &ModelTerms,
     models: &[String],
     is_named: bool,
     has_trial: bool,
 ) -> Result<PathBuf> {
     let service: AgentName = MODEL_SERVICE.parse()?;
-    let owner = patient_owner(session, &Definition::default())?;
+    let owner = patient_owner(session, &terms.definition(MODEL_SERVICE))?;
     let (saved, _) = save::list(&owner)?;
     let mut names = Vec::new();
     for model in models {

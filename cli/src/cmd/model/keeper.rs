@@ -33,8 +33,9 @@ const CHECK_MS: u64 = 2_000;
 const FAILED_CHECKS_MAX: u32 = 3;
 /// A load waits this long for memory that jobs or busy models hold.
 const ROOM_WAIT_MS: u64 = 60_000;
-/// A server hangs if it takes longer to load than this time, plus the time to read its files at this rate.
-const LOAD_MS_MIN: u64 = 120_000;
+/// A server hangs if it takes longer to load than this time, plus the time to read its files at this rate. A shorter
+/// `--timeout` replaces this time.
+const LOAD_START_S: u64 = 120;
 const LOAD_BYTES_PER_MS_MIN: u64 = 20_000;
 
 /// What the keepers of one node share.
@@ -111,7 +112,8 @@ impl Keeper {
         let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), orders.memory_limit_bytes)?;
         let variables = self.reserve(ReserveRequest { memory_bytes: footprint.memory_bytes, gpus: settings.gpus })?;
         let mut server = settings.llama.start(files, &self.name, footprint.context_tokens, &variables)?;
-        let limit = SpanMs(LOAD_MS_MIN + model.size_bytes() / LOAD_BYTES_PER_MS_MIN);
+        let start_ms = LOAD_START_S.min(settings.terms.timeout_s) * 1_000;
+        let limit = SpanMs(start_ms + model.size_bytes() / LOAD_BYTES_PER_MS_MIN);
         server.await_loaded(limit, || !self.agent.is_detached())?;
         let found = Found::look_up(&self.name, Some(server.url.as_str()), Some(server.key.as_str()))?;
         self.agent.report(&found.report())?;

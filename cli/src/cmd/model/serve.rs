@@ -11,7 +11,7 @@ use serde_json::json;
 use super::llama_server::Llama;
 use super::settings::{MODELS_MAX, Settings, fetch_first};
 use super::stored::StoredModel;
-use crate::cmd::agent::{ModelTerms, save_model_service};
+use crate::cmd::agent::{ModelTerms, TIMEOUT_S, TIMEOUT_S_MAX, save_model_service};
 use crate::exit::UsageError;
 use crate::output::{note, or_dash};
 use crate::render::Output;
@@ -44,6 +44,10 @@ pub(crate) struct ServeArgs {
     #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(10 * MINUTE_MS))]
     #[arg(value_parser = Span::within(SECOND_MS, 365 * DAY_MS))]
     idle: Span,
+    /// The longest time that a request waits for a load, and that a loaded model may send nothing.
+    #[arg(long, value_name = "DURATION", default_value_t = Span::of_ms(TIMEOUT_S * SECOND_MS))]
+    #[arg(value_parser = Span::within(SECOND_MS, TIMEOUT_S_MAX * SECOND_MS))]
+    timeout: Span,
     /// Skip the trial request to each named model.
     #[arg(long)]
     no_trial: bool,
@@ -69,7 +73,7 @@ impl ServeArgs {
             account: session.sender(NODE_KEY).ok().map(|(account, _)| account),
             idle_ms: self.idle.ms,
             gpus: self.gpus,
-            terms: ModelTerms::new(session, &self.allow, self.price, self.slots)?,
+            terms: ModelTerms::new(session, &self.allow, self.price, self.slots, self.timeout.ms / SECOND_MS)?,
             llama,
         };
         for name in self.names {
@@ -93,7 +97,8 @@ impl ServeArgs {
         }
         let names: Vec<String> = models.into_keys().collect();
         let has_trial = is_named && !self.no_trial;
-        let file = save_model_service(session, &settings.to_file_text()?, &names, is_named, has_trial)?;
+        let file =
+            save_model_service(session, &settings.to_file_text()?, &settings.terms, &names, is_named, has_trial)?;
         let mut out = Output::new(&json!({ "models": names, "serves_all": !is_named, "file": file }));
         out.line(match (is_named, node.status()?.kind.is_private()) {
             (true, _) => format!("This node serves {}, also after a restart.", names.join(", ")),
