@@ -1,11 +1,12 @@
 //! Model servers that come and go: the node follows their state, and loads models on demand.
 
 use std::fs;
+use std::time::Duration;
 
 use mesh30k_api::jobs::JobList;
 use mesh30k_api::models::{ModelRow, ModelState};
 use mesh30k_client::{ClientError, in_parallel};
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -42,17 +43,21 @@ fn wait_for_exit(server: Pid) {
 #[test]
 fn model_is_loaded_on_demand_and_survives_crashes() {
     let mut ana = Member::init("ana");
+    let ben = ana.add("ben");
     let hub = Hub::start(&ana.shell);
     ends(hub.model(&ana.shell, "serve"), 0, "every model that a member adds");
     ends(hub.model(&ana.shell, "add tiny.gguf --name one"), 0, "Added one");
     ends(hub.model(&ana.shell, "add hf:lab/tiny:q8_0 --name two"), 0, "Added two");
-    assert_eq!(wait_for_servers(&ana.api(), "one", 1)[0].model.state, ModelState::Unloaded);
+    for model in ["one", "two"] {
+        assert_eq!(wait_for_servers(&ana.api(), model, 1)[0].model.state, ModelState::Unloaded);
+    }
     in_parallel(&[(); 50], |()| ask(&ana, "one", "Hello").unwrap());
     wait_for_reservations(&ana, &["one"]);
     ana.prints("model list", "one 1 ana 1,048,576");
 
     kill_process(llama_server(&ana).0, Signal::KILL).unwrap();
     ask(&ana, "one", "Hello").unwrap();
+    wait_for_servers(&ben.api(), "one", 1);
 
     // The server ends with its node. After the restart, the memory suffices for one model.
     ana.shell.run_ok("node config set resources.memory_mib 600");
@@ -61,11 +66,14 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     wait_for_exit(server);
     ana.resume();
     ana.wait_ready();
-    for model in ["one", "two"] {
-        wait_for_servers(&ana.api(), model, 1);
-        ask(&ana, model, "Hello").unwrap();
-        wait_for_reservations(&ana, &[model]);
-    }
+    // The next requests succeed, on the serving node and through another member. An unknown name does not wait.
+    in_parallel(&[&ana, &ben], |member| ask(member, "one", "Hello").unwrap());
+    wait_for_reservations(&ana, &["one"]);
+    let asked = Stopwatch::start();
+    ask(&ana, "three", "Hello").unwrap_err();
+    assert!(asked.elapsed() < Duration::from_secs(20), "the wait for a restart took {:?}", asked.elapsed());
+    ask(&ana, "two", "Hello").unwrap();
+    wait_for_reservations(&ana, &["two"]);
 
     // A refused trial restores the settings, and `--off` deletes them.
     let (server, _) = llama_server(&ana);

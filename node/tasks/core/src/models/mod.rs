@@ -6,6 +6,7 @@
 //! - [`check_request`] decides whether a request may reach a model server.
 //! - [`read_form`] and [`write_form`] carry a multipart form as JSON.
 //! - [`Router`] chooses a server for each call, on the requester's node.
+//! - [`Outages`] decides whether a call waits for a model that has no server.
 //! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
 //! - [`Meter`] counts the tokens in an answer.
 //! - [`Upload`] receives a large request in pieces.
@@ -19,6 +20,7 @@ mod form;
 mod info;
 mod meter;
 mod name;
+mod outages;
 mod outbox;
 pub(crate) mod payload;
 mod request;
@@ -39,6 +41,7 @@ pub use form::{FORM_CONTENT_TYPE, read_form, write_form};
 pub use info::{Abilities, Fit, ModelInfo, ModelState, RequestNeeds};
 pub use meter::{Meter, estimate_prompt_tokens};
 pub use name::{MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of};
+pub use outages::{Outages, RESTART_WAIT_MS};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};
 pub use payload::{ChoiceUpdate, Ending, Payload};
 pub use request::{Refusal, check_request, is_optional_field, is_optional_tool};

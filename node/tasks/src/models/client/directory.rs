@@ -7,16 +7,17 @@ use std::time::Duration;
 use futures::future::join_all;
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::types::{AccountId, AgentId, NodeId, Skill, TimeMs, Uftns};
+use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::health::Demand;
 use mesh30k_membership_core::registry::{Breadth, Query, RegistryView, Search};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::models::{Fit, ModelAddress, ModelInfo, Owners, RequestNeeds, agent_name_of};
+use mesh30k_tasks_core::models::{Fit, ModelAddress, ModelInfo, Outages, Owners, RequestNeeds, agent_name_of};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 
 use super::link::Link;
 use crate::models::wire::{Request, Response, Served, Subject, Terms};
@@ -55,11 +56,39 @@ pub(super) struct Directory {
     /// Only names that have servers are cached, so the registry bounds the size.
     remote: Mutex<BTreeMap<ModelAddress, Cached>>,
     listed: tokio::sync::Mutex<Option<(TimeMs, Vec<ModelRow>)>>,
+    outages: Mutex<Outages>,
 }
 
 impl Directory {
     pub(super) fn new(context: Arc<Context>, link: Arc<Link>) -> Self {
-        Self { context, link, remote: Mutex::default(), listed: tokio::sync::Mutex::default() }
+        let services = &context.services;
+        // The agents from before the node's start are about to attach again. Only their checkpoints outlive a detach.
+        let mut outages = Outages::default();
+        for name in services.attached.checkpoints().rows().into_iter().filter_map(|row| row.name) {
+            for owners in [Owners::Default, Owners::Any, Owners::Only(services.account())] {
+                outages.on_served(ModelAddress { name, owners }, monotonic());
+            }
+        }
+        let outages = Mutex::new(outages);
+        Self { context, link, remote: Mutex::default(), listed: tokio::sync::Mutex::default(), outages }
+    }
+
+    pub(super) fn on_served(&self, address: ModelAddress) {
+        self.outages().on_served(address, monotonic());
+    }
+
+    /// Returns whether a model that has failed with `code` may be restarting.
+    pub(super) fn is_expected(&self, address: ModelAddress, code: FailureCode) -> bool {
+        self.outages().is_expected(address, code, monotonic())
+    }
+
+    /// Checks that a host of the model responds, and has its agent attached. The registry learns of both with a delay.
+    pub(super) async fn probe(self: &Arc<Self>, address: ModelAddress) -> Result<(), Failure> {
+        let servers = self.servers(address, false).await?;
+        let hosts: BTreeSet<NodeId> = servers.iter().take(LISTED_MAX).map(|server| server.host).collect();
+        let described = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await;
+        let is_attached = described.iter().flatten().any(|row| row.name == address.name);
+        if is_attached { Ok(()) } else { Err(Failure::absent(format!("no host has {} attached", address.name))) }
     }
 
     /// Returns the servers of a model, this node's own first. The list is never empty.
@@ -214,6 +243,9 @@ impl Directory {
         let agents = context.shortlist(&request, Prefer::Fast, &mut Breadth::Narrow).await?;
         let agents = agents.map_err(|error| match error {
             PlacementError::NoAgent => Failure::not_found(format!("no agent serves {name}; see `mesh30k model list`")),
+            PlacementError::Inactive { state: AgentState::Offline, .. } => {
+                Failure::absent(format!("{name} is not available: {error}"))
+            }
             error => Failure::from(error).reworded(|reason| format!("{name} is not available: {reason}")),
         })?;
         let median = median_price(agents.iter().map(|(record, it)| (Uftns(record.price_uftns), it.bond)).collect());
@@ -223,6 +255,10 @@ impl Directory {
         Ok(affordable
             .map(|record| Server { host: record.host, name, terms: terms(record.agent, record.price_uftns) })
             .collect())
+    }
+
+    fn outages(&self) -> MutexGuard<'_, Outages> {
+        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn remote(&self) -> MutexGuard<'_, BTreeMap<ModelAddress, Cached>> {

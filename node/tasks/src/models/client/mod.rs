@@ -157,7 +157,8 @@ impl Models {
     }
 
     /// Sends a request to the server with the earliest predicted finish, and returns when its first token arrives. If
-    /// that server fails before then, another one is tried. Dropping the future cancels the call.
+    /// that server fails before then, another one is tried. If the model may be restarting, the call waits for it.
+    /// Dropping the future cancels the call.
     ///
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.

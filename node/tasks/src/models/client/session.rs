@@ -1,6 +1,7 @@
 //! One call from the requester's side: chooses a server, fails over, and reads the answer.
 
 mod exchange;
+mod restart;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -109,7 +110,7 @@ impl Session {
     }
 
     pub(super) async fn run(self, address: ModelAddress) {
-        let end = self.answer(address).await;
+        let end = self.answer_despite_restart(address).await;
         self.logged.update(|record| match &end {
             Ok(Ending::Answered(head, _)) if head.is_success() => record.end(TaskState::Done, now()),
             Ok(Ending::Answered(head, _)) => record.fail(&head.failure(), now()),
