@@ -184,7 +184,8 @@ pub struct ModelReport {
 /// Response of `POST /v1/work/model`. It matters only to an agent that loads its model itself.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ModelOrders {
-    /// True if the agent has no reservation, the owner has stopped it, or the node is draining.
+    /// True if the model must be unloaded once it is idle: a job waits for its memory or GPUs, the agent has no
+    /// reservation, the owner has stopped it, or the node is draining.
     pub must_unload: bool,
     /// The most memory that a reservation can have.
     pub memory_limit_bytes: u64,

@@ -151,8 +151,8 @@ impl Keeper {
                 failed_checks = if found.refresh().is_ok() { 0 } else { failed_checks + 1 };
                 // A server that sleeps keeps its reservation, because it wakes without asking.
                 let report = ModelReport { state: ModelState::Loaded, ..found.report() };
-                if self.agent.report(&report).is_ok_and(|orders| orders.must_unload) {
-                    idle_ms = 0;
+                if let Ok(orders) = self.agent.report(&report) {
+                    idle_ms = if orders.must_unload { 0 } else { self.shared.settings.idle_ms };
                 }
                 checked = monotonic();
             }

@@ -181,6 +181,12 @@ impl Place for Reserved {
 }
 
 impl Grant {
+    /// Returns whether a waiting run lacks memory or GPUs, of which this grant holds some.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.pool.state().queue.is_awaited(self.ticket)
+    }
+
     /// Gives up the cores until [`Self::resume`], but keeps the memory and the GPUs.
     pub(crate) fn park(&self) {
         self.pool.change(|state, now_ms| state.queue.park(self.ticket, now_ms));

@@ -22,7 +22,7 @@ use super::{DEFAULT_PRIORITY, Executor, ListedJob, NewJob};
 /// What one model holds. The GPUs are dropped first, because dropping the grant starts the job that takes them.
 pub(super) struct LoadedModel {
     _gpus: GpuLease,
-    _grant: Grant,
+    grant: Grant,
     listed: ListedJob,
 }
 
@@ -58,7 +58,7 @@ impl Executor {
             pool.hold(Claim { person, priority: DEFAULT_PRIORITY, needs, is_foreign: true }).ok_or_else(busy)?;
         let lease = services.native.lease_gpus(gpus)?;
         let variables = lease.variables();
-        loaded.insert(agent, LoadedModel { _gpus: lease, _grant: grant, listed });
+        loaded.insert(agent, LoadedModel { _gpus: lease, grant, listed });
         Ok(ReserveAnswer { variables })
     }
 
@@ -69,8 +69,9 @@ impl Executor {
             loaded.remove(&agent);
         }
         self.services.attached.report_model(agent, report);
+        let must_give_way = |model: &LoadedModel| model.listed.is_interrupted() || model.grant.is_awaited();
         ModelOrders {
-            must_unload: self.is_draining() || loaded.get(&agent).is_none_or(|model| model.listed.is_interrupted()),
+            must_unload: self.is_draining() || loaded.get(&agent).is_none_or(must_give_way),
             memory_limit_bytes: self.services.sandbox.pool().capacity(true).memory_bytes,
         }
     }

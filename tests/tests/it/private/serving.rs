@@ -14,6 +14,7 @@ use super::Member;
 use super::models::llama_server;
 use crate::models::hub::{Hub, ends};
 use crate::models::{StandIn, wait_for_servers};
+use crate::native;
 
 fn ask(member: &Member, model: &str, text: &str) -> Result<Value, ClientError> {
     let body = json!({ "model": model, "messages": [{ "role": "user", "content": text }] });
@@ -42,7 +43,7 @@ fn wait_for_exit(server: Pid) {
 
 #[test]
 fn model_is_loaded_on_demand_and_survives_crashes() {
-    let mut ana = Member::init("ana");
+    let mut ana = native::started("ana", "init", "lab --native-jobs all");
     let ben = ana.add("ben");
     let hub = Hub::start(&ana.shell);
     ends(hub.model(&ana.shell, "serve"), 0, "every model that a member adds");
@@ -74,6 +75,12 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     assert!(asked.elapsed() < Duration::from_secs(20), "the wait for a restart took {:?}", asked.elapsed());
     ask(&ana, "two", "Hello").unwrap();
     wait_for_reservations(&ana, &["two"]);
+
+    // The idle model gives way to a job, long before its ten minutes are over.
+    let (server, _) = llama_server(&ana);
+    assert_eq!(native::ok(&ben, "mesh30k run --host ana --memory 200MiB -- echo ran"), "ran");
+    wait_for_exit(server);
+    ask(&ana, "two", "Hello").unwrap();
 
     // A refused trial restores the settings, and `--off` deletes them.
     let (server, _) = llama_server(&ana);

@@ -271,6 +271,22 @@ impl Queue {
         Some(ticket)
     }
 
+    /// Returns whether a waiting job or reservation lacks memory or GPUs, of which `ticket` holds some.
+    #[must_use]
+    pub fn is_awaited(&self, ticket: Ticket) -> bool {
+        let Some(holder) = self.entries.get(&ticket) else { return false };
+        let held = holder.held();
+        let free = self.room_beside(|_| true);
+        let lacks_held = |job: &Entry, room: Capacity| {
+            let lacking = job.missing().saturating_sub(room);
+            (lacking.memory_bytes > 0 && held.memory_bytes > 0) || (lacking.gpus > 0 && held.gpus > 0)
+        };
+        self.entries.values().filter(|job| job.wants_to_run() && self.total.fits(job)).any(|job| {
+            let shares_offer = job.claim.is_foreign && holder.claim.is_foreign;
+            lacks_held(job, free.machine) || (shares_offer && lacks_held(job, free.offered))
+        })
+    }
+
     fn insert(&mut self, entry: Entry) -> Ticket {
         self.advance(entry.arrived_ms);
         let ticket = Ticket(self.next_ticket);

@@ -90,6 +90,26 @@ fn held_memory_delays_a_job_and_is_never_overcommitted() {
 }
 
 #[test]
+fn held_resources_are_awaited_only_by_a_job_that_lacks_them() {
+    let needs = |cpus: u32, memory_bytes: u64, gpus: u32| Capacity { cpus, memory_bytes, gpus };
+    for (model, job, is_foreign, is_awaited) in [
+        (needs(0, 6, 0), needs(1, 3, 0), true, true),
+        (needs(0, 6, 0), needs(1, 3, 0), false, false),
+        (needs(0, 6, 0), needs(1, 11, 0), false, true),
+        (needs(0, 6, 0), needs(1, 9, 0), true, false),
+        (needs(0, 6, 0), needs(8, 1, 1), true, false),
+        (needs(0, 1, 1), needs(1, 1, 1), false, true),
+    ] {
+        let mut queue = Queue::new(MACHINE, Capacity { memory_bytes: 8, ..MACHINE }, 8);
+        let held = queue.hold(Claim { needs: model, ..claim(1, 0) }, 0).unwrap();
+        queue.enter(claim(2, 1), 0);
+        assert_eq!(admitted(&mut queue, 0).len(), 1);
+        queue.reserve(Claim { needs: job, is_foreign, ..claim(3, 0) }, 0);
+        assert_eq!(queue.is_awaited(held), is_awaited, "{model:?} and {job:?}, foreign: {is_foreign}");
+    }
+}
+
+#[test]
 fn parked_job_keeps_its_memory_and_resumes_first() {
     let mut queue = queue(1);
     let parked = queue.enter(claim(1, 8), 0);
