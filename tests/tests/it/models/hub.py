@@ -4,6 +4,9 @@ Every repository has the same two files, and needs the token `secret`. The first
 The repository `lab/damaged` delivers wrong bytes. Each download is printed.
 `lab/large` instead has a split model and a projector, which are also written to `large/`. `lab/stalled` has the same
 files, but never answers a request for the rest of a file.
+
+`llama-server` loads for as long as the file `llama-server.hold` exists, and with `--damaged` it cannot read its model.
+`llama-fit-params` estimates 1 KiB for each token of `--ctx-size`, and fails without that option.
 """
 
 import hashlib
@@ -14,17 +17,26 @@ import struct
 import threading
 
 LLAMA_SERVER = """#!/usr/bin/env python3
-import argparse, os, sys
+import argparse, os, sys, time
 parser = argparse.ArgumentParser()
 for name in "model", "alias", "host", "port", "parallel", "ctx-size", "mmproj":
     parser.add_argument(f"--{name}")
+parser.add_argument("--damaged", action="store_true")
 given = parser.parse_args()
 assert given.host == "127.0.0.1" and open(given.model, "rb").read(4) == b"GGUF"
 print(given.mmproj, file=open("llama-server.projector", "w"), flush=True)
 print(os.getpid(), given.model, file=open("llama-server.started", "w"), flush=True)
+print(os.getpid(), file=open("llama-server.starts", "a"), flush=True)
+if given.damaged:
+    sys.exit(f"error loading model: {given.model} is corrupted")
+while os.path.exists("llama-server.hold"):
+    time.sleep(0.02)
 script = os.path.join(os.path.dirname(sys.argv[0]), "stand_in.py")
 options = ["--model", given.alias, "--port", given.port, "--api-key", os.environ["LLAMA_API_KEY"], "--always", "#name"]
 os.execvp("python3", ["python3", script, *options])
+"""
+LLAMA_FIT_PARAMS = """#!/bin/sh
+[ "$1" = --ctx-size ] && echo "Host 0 $(($2 / 1024)) 0"
 """
 
 
@@ -85,8 +97,9 @@ pathlib.Path("tiny.gguf").write_bytes(gguf(1_000))
 pathlib.Path("large/Q4_K_M").mkdir(parents=True, exist_ok=True)
 for path, data in LARGE.items():
     pathlib.Path("large", path).write_bytes(data)
-pathlib.Path("llama-server").write_text(LLAMA_SERVER)
-pathlib.Path("llama-server").chmod(0o755)
+for name, script in ("llama-server", LLAMA_SERVER), ("llama-fit-params", LLAMA_FIT_PARAMS):
+    pathlib.Path(name).write_text(script)
+    pathlib.Path(name).chmod(0o755)
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 print(f"http://127.0.0.1:{server.server_port} listens", flush=True)
 server.serve_forever()

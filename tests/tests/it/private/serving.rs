@@ -1,7 +1,7 @@
 //! Model servers that come and go: the node follows their state, and loads models on demand.
 
-use std::fs;
 use std::time::Duration;
+use std::{fs, thread};
 
 use mesh30k_api::jobs::JobList;
 use mesh30k_api::models::{ModelRow, ModelState};
@@ -12,9 +12,12 @@ use serde_json::{Value, json};
 
 use super::Member;
 use super::models::llama_server;
-use crate::models::hub::{Hub, ends};
+use crate::models::hub::{Hub, chat, ends};
 use crate::models::{StandIn, wait_for_servers};
 use crate::native;
+
+/// The scripted `llama-server` keeps loading while this file exists.
+const HOLD_FILE: &str = "llama-server.hold";
 
 fn ask(member: &Member, model: &str, text: &str) -> Result<Value, ClientError> {
     let body = json!({ "model": model, "messages": [{ "role": "user", "content": text }] });
@@ -52,7 +55,7 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     for model in ["one", "two"] {
         assert_eq!(wait_for_servers(&ana.api(), model, 1)[0].model.state, ModelState::Unloaded);
     }
-    in_parallel(&[(); 50], |()| ask(&ana, "one", "Hello").unwrap());
+    fifty_requests_share_one_load(&ana);
     wait_for_reservations(&ana, &["one"]);
     ana.prints("model list", "one 1 ana 1,048,576");
 
@@ -88,6 +91,44 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     ends(hub.model(&ana.shell, "serve --off"), 0, "stops serving");
     wait_for_exit(server);
     wait_for_reservations(&ana, &[]);
+
+    failed_loads_are_explained_and_free_their_slots(&ana, &hub);
+}
+
+fn fifty_requests_share_one_load(member: &Member) {
+    let home = member.shell.home();
+    fs::write(home.join(HOLD_FILE), "").unwrap();
+    thread::scope(|scope| {
+        scope.spawn(|| in_parallel(&[(); 50], |()| ask(member, "one", "Hello").unwrap()));
+        wait_until("50 requests wait for the load", OUTCOME_TIMEOUT, || {
+            let row = wait_for_servers(&member.api(), "one", 1).remove(0);
+            if row.model.state == ModelState::Loading && row.queued == 50 { Ok(()) } else { Err(format!("{row:?}")) }
+        });
+        fs::remove_file(home.join(HOLD_FILE)).unwrap();
+    });
+    assert_eq!(fs::read_to_string(home.join("llama-server.starts")).unwrap().lines().count(), 1);
+}
+
+/// The member offers 600 MiB, and is the only one that serves models.
+fn failed_loads_are_explained_and_free_their_slots(member: &Member, hub: &Hub) {
+    let request = json!({ "model": "one", "messages": [{ "role": "user", "content": "Hello" }] });
+    let fails = |options: &str, answer: &str, reason: &str| {
+        ends(hub.model(&member.shell, &format!("serve one --no-trial {options}")), 0, "serves one");
+        let said = chat(&member.shell, member.api().base(), &request);
+        let wanted = ["HTTP/1.1 503", r#""code":"model_unavailable""#, answer];
+        assert!(wanted.iter().all(|words| said.contains(words)), "{options}: {said}");
+        member.prints("agent list", reason);
+        wait_until("no call and no reservation is left", OUTCOME_TIMEOUT, || {
+            let list: JobList = member.api().get("/v1/jobs").map_err(|error| error.to_string())?;
+            if list.jobs.is_empty() { Ok(()) } else { Err(format!("{list:?}")) }
+        });
+    };
+    fails("-- --ctx-size 1048576", "the model needs 1024 MiB", "the host offers 600 MiB");
+    fails("-- --damaged", "FILE is corrupted", "llama-server ended while loading");
+    fs::write(member.shell.home().join(HOLD_FILE), "").unwrap();
+    // The request's timeout and the limit of the load end at about the same time, so either error can come.
+    fails("--timeout 2s", "load", "did not load the model within");
+    wait_for_exit(llama_server(member).0);
 }
 
 #[test]
