@@ -14,7 +14,6 @@
 //! | [`scale`] | connections, traffic, CPU and memory of each role, at up to 30,000 nodes | |
 //! | [`sim`] | one run of the event timing simulator, with the causes of misses | |
 //! | [`tasks`] | task speed and overhead, blob transfer, placement | native code, GNU parallel, Temporal, rsync |
-//! | [`triage`] | accuracy and cost of the model `auto` | fixed and random routing |
 //!
 //! A benchmark starts the baseline server itself, on the same host, and skips the comparison if that server is not
 //! installed. Each benchmark returns a report that can be printed as tables or serialised as JSON. [`tools`] provides
@@ -38,4 +37,3 @@ pub mod sim;
 pub mod svg;
 pub mod tasks;
 pub mod tools;
-pub mod triage;

@@ -20,7 +20,6 @@ use mesh30k_bench::replay::ReplayArgs;
 use mesh30k_bench::scale::ScaleArgs;
 use mesh30k_bench::sim::{self, SimArgs};
 use mesh30k_bench::tasks::TaskBench;
-use mesh30k_bench::triage::TriageArgs;
 use mesh30k_sim::Scenario;
 use mesh30k_sim::StrategyKind;
 use serde::Serialize;
@@ -72,9 +71,6 @@ enum Bench {
     /// Benchmark plans against Temporal, which must be on PATH, and Snakemake, which the first run installs with pip.
     #[command(after_help = "Example: mesh30k-bench plans")]
     Plans(PlansArgs),
-    /// Benchmark the accuracy and cost of the model `auto` with two real models; run .tools/clients.sh first.
-    #[command(after_help = "Example: mesh30k-bench triage")]
-    Triage(TriageArgs),
     /// Evaluate `plan draft` with a real small model; run .tools/clients.sh and .tools/wasi-programs.sh first.
     #[command(after_help = "Example: mesh30k-bench drafts")]
     Drafts(DraftsArgs),
@@ -212,7 +208,6 @@ impl Bench {
             Self::Ledger(args) => args.run(json),
             Self::Models(args) => args.run(json),
             Self::Plans(args) => args.run(json),
-            Self::Triage(args) => args.run(json),
             Self::Drafts(args) => args.run(json),
             Self::Tasks(bench) => {
                 let report = bench.run(json)?;

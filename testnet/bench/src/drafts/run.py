@@ -19,9 +19,10 @@ from collections import Counter
 from pathlib import Path
 
 from cases import AGENTS, CASES, FILES
-from harness import CACHE, DEFAULT_MODELS, HTTP, call, free_port, install, running, wait_for
+from harness import CACHE, HTTP, call, free_port, install, running, wait_for
 
 DEFAULT_MODEL = "SmolLM2-1.7B-Instruct"
+DEFAULT_REVISION = "31b70e2e869a7173562077fd711b654946d38674"
 SQLITE = CACHE / "wasi-programs/sqlite.wasm"
 RUN_MAX_S = 120
 
@@ -122,8 +123,7 @@ def main(program, converter, model=None):
     for file, script in ((CACHE / "clients/complete", "clients.sh"), (SQLITE, "wasi-programs.sh")):
         if not file.exists():
             sys.exit(f"{file} is missing; run .tools/{script}")
-    (CACHE / "triage").mkdir(exist_ok=True)
-    model = Path(model or install(converter, DEFAULT_MODEL, DEFAULT_MODELS[DEFAULT_MODEL]))
+    model = Path(model or install(converter, DEFAULT_MODEL, DEFAULT_REVISION))
     with contextlib.ExitStack() as stack:
         node, port = Node(Path(program).resolve(), stack), free_port()
         folders = [Path(stack.enter_context(tempfile.TemporaryDirectory())) / "work" for _ in CASES]

@@ -1,4 +1,4 @@
-"""Helpers of the benchmarks that run real models."""
+"""Starts the processes of the benchmark, and installs its model."""
 
 import contextlib
 import json
@@ -12,10 +12,6 @@ import urllib.request
 from pathlib import Path
 
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "mesh30k"
-DEFAULT_MODELS = {
-    "SmolLM2-360M-Instruct": "a10cc1512eabd3dde888204e902eca88bddb4951",
-    "SmolLM2-1.7B-Instruct": "31b70e2e869a7173562077fd711b654946d38674",
-}
 START_MAX_S = 300
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -51,8 +47,9 @@ def running(*command, **options):
 
 
 def install(converter, name, revision):
-    file = CACHE / "triage" / f"{name}.gguf"
+    file = CACHE / "drafts" / f"{name}.gguf"
     if not file.exists():
+        file.parent.mkdir(exist_ok=True)
         print(f"downloading and converting {name}", file=sys.stderr)
         constants = f"MODEL, REVISION = 'HuggingFaceTB/{name}', '{revision}'"
         source = re.sub(r"(?m)^MODEL = .*\nREVISION = .*", constants, converter)
