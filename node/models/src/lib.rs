@@ -1,4 +1,4 @@
-//! The OpenAI-compatible gateway, triage and conversations.
+//! The OpenAI-compatible gateway, model fallback and conversations.
 //!
 //! `mesh30k_tasks::models` carries the bytes of a call between two nodes and pays for them. This crate gives those bytes
 //! their meaning on the requester's node.
@@ -8,9 +8,9 @@
 //! - [`conversation`] keeps named conversations that can be longer than a model's context window.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+mod auto;
 pub mod conversation;
 mod openai;
-mod triage;
 
 pub use mesh30k_tasks_core::models::{Choice, Completion, ToolCall};
 pub use mesh30k_tasks_core::sse::Event;

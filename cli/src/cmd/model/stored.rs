@@ -6,6 +6,7 @@ use mesh30k_api::market::{ListingRow, ListingsQuery};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns, plain_line};
+use mesh30k_tasks_core::models::is_auto;
 use mesh30k_types::blob::BlobRef;
 use serde::Serialize;
 
@@ -160,7 +161,7 @@ pub(super) fn description(header: &Header, source: &str, sha256: Option<&str>, f
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidName {
-    #[error("the name `auto` is reserved for triage")]
+    #[error("the name `auto` is reserved for fallback")]
     Reserved,
     #[error("a model's name has 1 to {NAME_BYTES_MAX} letters, digits and -_.:/+")]
     Malformed,
@@ -173,7 +174,7 @@ pub(super) fn valid_name(name: &str) -> Result<String, InvalidName> {
         && name.len() <= NAME_BYTES_MAX
         && name.chars().all(is_allowed);
     match name {
-        "auto" => Err(InvalidName::Reserved),
+        _ if is_auto(name) => Err(InvalidName::Reserved),
         _ if is_valid => Ok(name.to_owned()),
         _ => Err(InvalidName::Malformed),
     }

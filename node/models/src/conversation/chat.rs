@@ -7,7 +7,7 @@ use mesh30k_api::calls::AgentAddress;
 use mesh30k_api::conversations::{Change, ConversationRow, Partner};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_tasks::attached::TokenId;
-use mesh30k_tasks_core::models::ModelAddress;
+use mesh30k_tasks_core::models::{ModelAddress, is_auto};
 use mesh30k_types::agent_name::AgentName;
 
 use super::budget::Budget;
@@ -15,12 +15,12 @@ use super::error::ConversationError;
 use super::member::Member;
 use super::state::Conversation;
 use super::store::{ConversationStore, Locked};
-use crate::openai::AUTO;
-use crate::triage::can_chat;
 use crate::{Gateway, OpenAiError};
 
 const MEMBERS_MAX: usize = 8;
 const FACTS_MAX: usize = 256;
+/// The names of models that cannot chat usually contain one of these words.
+const NOT_CHAT_WORDS: [&str; 5] = ["embed", "rerank", "bge-", "minilm", "whisper"];
 
 /// Sends one text to an attached agent, and waits for its answer.
 pub type AgentCaller = Arc<dyn Fn(AgentCall) -> BoxFuture<'static, Result<AgentReply, OpenAiError>> + Send + Sync>;
@@ -66,7 +66,7 @@ impl Chat {
         check_partners(&partners)?;
         for partner in &partners {
             if let Partner::Model { name } = partner
-                && name.split('@').next() != Some(AUTO)
+                && !is_auto(name)
                 && self.gateway.models().servers_of(name).await.map_err(ConversationError::Lookup)?.is_empty()
             {
                 return Err(ConversationError::NotFound(format!(
@@ -131,12 +131,11 @@ impl Chat {
 
     /// Returns the smallest context size among the servers that a call to `partner` can reach.
     async fn advertised(&self, partner: &Partner) -> Result<Option<u32>, ConversationError> {
-        let (Partner::Model { name }, models) = (partner, self.gateway.models()) else { return Ok(None) };
-        let mut rows = models.servers_of(name).await.map_err(ConversationError::Lookup)?;
-        if name == AUTO {
-            rows = models.list().await;
-            rows.retain(|row| models.own_account_if_public().is_none_or(|own| own == row.owner));
-            rows.retain(|row| can_chat(&row.model.id));
+        let Partner::Model { name } = partner else { return Ok(None) };
+        let mut rows = self.gateway.servers_of(name).await.map_err(ConversationError::Lookup)?;
+        if is_auto(name) {
+            // Such a model never answers, so its small context must not limit the conversation.
+            rows.retain(|row| !NOT_CHAT_WORDS.iter().any(|word| row.model.id.to_lowercase().contains(word)));
         }
         Ok(rows.iter().filter_map(|row| row.model.context_tokens).min())
     }

@@ -9,19 +9,19 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::models::{Endpoint, Format, ModelAddress, agent_name_of};
+use mesh30k_tasks_core::models::{AUTO, Endpoint, Format, ModelAddress, agent_name_of};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use super::idempotency::{Lookup, Recorder};
 use super::keep_alive::{self, KeepAlive};
 use super::request::MESH_FIELD;
-use super::{AUTO, Gateway, OpenAiError, Reply, Request, TRIAGE_NOTE};
+use super::{Gateway, OpenAiError, Reply, Request};
 
 /// Number of models that an error message names.
 const NAMED_MODELS_MAX: usize = 20;
-/// The response header that has the route, the models and the reason of a request to [`AUTO`].
-const TRIAGE_HEADER: &str = "mesh30k-triage";
+/// The response header that names the model that answered a request to [`AUTO`].
+const MODEL_HEADER: &str = "mesh30k-model";
 
 type Pending = BoxFuture<'static, Result<Reply, OpenAiError>>;
 
@@ -52,12 +52,12 @@ impl Gateway {
         let mut pending = answer(request);
         let early = if is_stream { timeout(status_wait, &mut pending).await.ok() } else { Some((&mut pending).await) };
         let early = early.transpose()?;
-        let triage = early.as_ref().and_then(triage_header).map(|value| [(TRIAGE_HEADER, value)]);
+        let chosen = early.as_ref().and_then(model_header).map(|value| [(MODEL_HEADER, value)]);
         let mut reply = match early {
             None => return Ok(stream_response(filler, filler, events(endpoint, pending, recorder))),
             Some(reply) if reply.is_stream() => {
                 let events = events(endpoint, future::ok(reply).boxed(), recorder);
-                return Ok((triage, stream_response("", filler, events)).into_response());
+                return Ok((chosen, stream_response("", filler, events)).into_response());
             }
             Some(reply) => reply,
         };
@@ -69,7 +69,7 @@ impl Gateway {
             recorder.record(&body);
             recorder.finish(format);
         }
-        Ok((triage, summary.map(|value| [(MESH_FIELD, value)]), response(format, body.into())).into_response())
+        Ok((chosen, summary.map(|value| [(MESH_FIELD, value)]), response(format, body.into())).into_response())
     }
 
     /// Returns the body of `GET models`.
@@ -124,15 +124,9 @@ impl Gateway {
     }
 }
 
-/// Returns the value of [`TRIAGE_HEADER`], if triage chose the reply's model.
-fn triage_header(reply: &Reply) -> Option<HeaderValue> {
-    let note = reply.summary.notes.get(TRIAGE_NOTE)?;
-    let models: Vec<_> = note["models"].as_array()?.iter().filter_map(Value::as_str).collect();
-    let route = note["route"].as_str()?;
-    let failed = note["failed"].as_array()?.len();
-    let text =
-        format!("{route}; models={}; failed={failed}; reason={}", Value::from(models.join(", ")), note["reason"]);
-    header_value(&text)
+/// Returns the value of [`MODEL_HEADER`], if `auto` chose the reply's model.
+fn model_header(reply: &Reply) -> Option<HeaderValue> {
+    header_value(reply.summary.notes.get(AUTO)?.get("model")?.as_str()?)
 }
 
 fn header_value(text: &str) -> Option<HeaderValue> {

@@ -15,7 +15,7 @@ mod plain;
 mod reply;
 mod request;
 
-use mesh30k_tasks::models::Models;
+use mesh30k_tasks::models::{Fallback, ModelCall, Models};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use body::RequestBody;
@@ -24,15 +24,10 @@ pub use error::OpenAiError;
 pub use reply::{Reply, Summary};
 pub use request::Request;
 
-/// The model that stands for triage.
-pub(crate) const AUTO: &str = "auto";
-/// The field of a reply's `mesh30k` object that describes the choice of triage.
-pub(crate) const TRIAGE_NOTE: &str = "triage";
-
 /// Sends requests in the OpenAI format to the models of the mesh. Clones share the same state.
 ///
 /// A request passes these layers, and its reply passes them in reverse: `Chat::answer` (conversations), [`Self::send`]
-/// (the requester's checks), `route` (triage) and [`Self::call`].
+/// (the requester's checks), `route` (`auto`) and `call`.
 #[derive(Clone)]
 pub struct Gateway {
     models: Models,
@@ -60,12 +55,10 @@ impl Gateway {
         self.check(checks, self.route(request).await?).await
     }
 
-    /// Sends a request to the model that it names, without triage or the requester's checks.
-    ///
-    /// # Errors
-    /// As for [`Self::send`].
-    pub async fn call(&self, request: &Request) -> Result<Reply, OpenAiError> {
-        match self.models.call(request.to_call()?).await {
+    /// Sends a request to the model that it names, without `auto` or the requester's checks.
+    pub(crate) async fn call(&self, request: &Request, fallback: Fallback) -> Result<Reply, OpenAiError> {
+        let call = ModelCall { fallback, ..request.to_call()? };
+        match self.models.call(call).await {
             Ok(answer) => Reply::of_answer(request, answer).await,
             Err(Failure { code: FailureCode::NotFound, .. }) => Err(self.unknown_model(&request.model()?).await),
             Err(error) => Err(error.into()),

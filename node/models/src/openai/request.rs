@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_tasks::attached::TokenId;
-use mesh30k_tasks::models::ModelCall;
+use mesh30k_tasks::models::{Fallback, ModelCall};
 use mesh30k_tasks_core::models::{Endpoint, check_request};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -103,6 +103,7 @@ impl Request {
             rate_max: self.rate_max,
             max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.choices())),
             conversation: self.conversation.or_else(|| self.affinity()),
+            fallback: Fallback::Off,
         })
     }
 

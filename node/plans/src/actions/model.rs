@@ -8,19 +8,16 @@ use mesh30k_models::{Request, RequestBody};
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
-use mesh30k_tasks_core::models::{Endpoint, token_price};
+use mesh30k_tasks_core::models::{AUTO, Endpoint, token_price};
 use mesh30k_types::failure::Failure;
 use serde_json::json;
 
 use super::{Arguments as _, Output};
 use crate::services::{Services, blocking};
 
-const AUTO: &str = "auto";
 const MAX_TOKENS_DEFAULT: u64 = 1_024;
 /// The tokens that a chat template and the rest of the request may add to the prompt.
 const TEMPLATE_TOKENS: u64 = 512;
-/// `auto` may ask three models for drafts, and then a model that reads the drafts.
-const AUTO_FACTOR: u64 = 7;
 
 /// The bounds on what one call costs.
 #[derive(Clone, Copy, Default)]
@@ -32,23 +29,16 @@ pub(crate) struct Quote {
 
 /// Returns the most that a call can cost at the current prices.
 pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Failure> {
-    let models = services.tasks.models();
     let arguments = &call.arguments;
-    let model = arguments.word("model").unwrap_or(AUTO);
-    let (servers, factor) = match model.split('@').next() {
-        Some(AUTO) => (models.list().await, AUTO_FACTOR),
-        _ => (models.servers_of(model).await?, 1),
-    };
-    let only_owner = models.own_account_if_public().filter(|_| model == AUTO);
-    let paid =
-        servers.iter().filter(|it| it.host != services.mesh.me() && only_owner.is_none_or(|own| own == it.owner));
+    let servers = services.gateway.servers_of(arguments.word("model").unwrap_or(AUTO)).await?;
+    let paid = servers.iter().filter(|server| server.host != services.mesh.me());
     let Some(rate) = paid.map(|server| server.price_uftns).max().filter(|rate| !rate.is_zero()) else {
         return Ok(Quote::default());
     };
     // A token has at least one byte.
     let texts = ["prompt", "system"].into_iter().filter_map(|name| arguments.get(name)?.content());
     let tokens = texts.map(|text| text.size).sum::<u64>() + TEMPLATE_TOKENS + max_tokens(arguments);
-    let price = token_price(tokens.saturating_mul(factor), rate);
+    let price = token_price(tokens, rate);
     let charges = services.ledger.read(|state| needed_reserve(state, &services.tasks.account(), price, None))?;
     Ok(Quote { rate, price_max: price.saturating_add(charges.total()) })
 }

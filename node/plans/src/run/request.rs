@@ -66,9 +66,9 @@ impl Worker {
         let is_model = Kind::of(&call.action) == Some(Kind::Model);
         match call.arguments.get("model") {
             _ if !is_model => services.attached.callable_rows().iter().all(|row| row.is_present),
-            Some(Value::Text(name)) if name.split('@').next() != Some("auto") => {
+            Some(Value::Text(name)) => {
                 // The quote that follows reports a lookup that keeps failing.
-                services.tasks.models().servers_of(name).await.is_ok_and(|servers| !servers.is_empty())
+                services.gateway.servers_of(name).await.is_ok_and(|servers| !servers.is_empty())
             }
             _ => !services.tasks.models().list().await.is_empty(),
         }

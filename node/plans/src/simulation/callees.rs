@@ -5,14 +5,14 @@ use mesh30k_ledger::types::{NodeId, Skill, Uftns};
 use mesh30k_plans_core::api::Estimate;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
-use mesh30k_tasks_core::models::token_price;
+use mesh30k_tasks_core::models::{AUTO, token_price};
 use mesh30k_tasks_core::schedule::Candidate;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
 
 use super::market::{Market, add};
 use super::samples::bytes_of;
-use crate::actions::{Kind, model, task};
+use crate::actions::{Kind, task};
 use crate::services::Services;
 
 /// Assumptions for what is not advertised.
@@ -67,18 +67,13 @@ async fn agent(services: &Services, market: &Market, address: &str, calls: &[Cal
 
 /// Assumes that every answer has `max_tokens`, and that the dearest server gives it.
 async fn ask_model(services: &Services, market: &Market, first: &Call, calls: &[Call]) -> Result<Estimate, Failure> {
-    let models = services.tasks.models();
-    let name = word(first, "model").unwrap_or("auto");
-    let is_auto = name.split('@').next() == Some("auto");
-    let servers = if is_auto { models.list().await } else { models.servers_of(name).await? };
-    // `auto` does not use every server.
-    let is_free = model::quote(services, first).await?.price_max.is_zero();
-    let usable = || servers.iter().filter(|server| !is_free || server.price_uftns.is_zero());
-    let server = usable().max_by_key(|server| server.price_uftns);
+    let name = word(first, "model").unwrap_or(AUTO);
+    let servers = services.gateway.servers_of(name).await?;
+    let server = servers.iter().max_by_key(|server| server.price_uftns);
     let server = server.ok_or_else(|| Failure::not_found(format!("no node serves the model {name} now")))?;
     let host = host_or_own(market, server.host);
     let bills = calls.iter().map(|call| bill_tokens(market, &host, server.price_uftns, call));
-    let slots: u64 = usable().map(|server| u64::from(server.slots)).sum();
+    let slots: u64 = servers.iter().map(|server| u64::from(server.slots)).sum();
     let call_ms = answer_tokens(first) * 1_000 / u64::from(server.tokens_per_s.unwrap_or(TOKENS_PER_S).max(1));
     let time_ms = (calls.len() as u64).div_ceil(slots.max(1)).saturating_mul(call_ms);
     Ok(Estimate { time_ms, ..bills.fold(Estimate::default(), add) })

@@ -40,7 +40,7 @@ use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{Endpoint, Head, Meter, estimate_prompt_tokens};
 
 pub use call_log::CallEntry;
-pub use client::{Answer, ModelCall, Models};
+pub use client::{Answer, Fallback, ModelCall, Models};
 pub(crate) use host::ModelHost;
 
 /// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time to reconnect.

@@ -54,10 +54,12 @@ fn every_endpoint_reaches_a_server_that_has_it() {
     ];
     let key = shell.run_ok("node token add client --spend 50").trim().to_owned();
     let client = Client { shell: &shell, url: mesh.node(1).api_url(), key };
-    wait_for_servers(&mesh.api(1), "tiny", 2);
+    let rows = wait_for_servers(&mesh.api(1), "tiny", 2);
+    let owners: Vec<String> = rows.iter().map(|row| row.owner.to_string()).collect();
 
     json_endpoints_answer(&client);
     audio_endpoints_answer(&client, &full);
+    auto_serves_other_endpoints(&client, &format!("auto:gone,tiny@{}", owners.join(",")));
     optional_parts_are_dropped(&client, &basic);
     // This is last, because a broken answer makes the router avoid its server.
     anthropic_client_gets_its_own_forms(&client);
@@ -83,6 +85,14 @@ fn audio_endpoints_answer(client: &Client, server: &StandIn) {
     assert_has(&client.post("/v1/audio/speech", &speech), &["content-type: audio/wav", r#""prompt_tokens":2"#, "RIFF"]);
     speech["mesh30k"] = json!({ "checks": [{ "block": "secrets" }] });
     assert_has(&client.post("/v1/audio/speech", &speech), &["output_blocked", "cannot be checked"]);
+}
+
+fn auto_serves_other_endpoints(client: &Client, model: &str) {
+    let chosen = "mesh30k-model: tiny@";
+    let form = format!("--form-string 'model={model}' -F 'file=sound;filename=a.wav'");
+    assert_has(&client.send("/v1/audio/transcriptions", &form), &[chosen, "heard"]);
+    assert_has(&client.post("/v1/audio/speech", &json!({ "model": model, "input": "a" })), &[chosen, "RIFF"]);
+    assert_has(&client.post("/v1/embeddings", &json!({ "model": model, "input": "a" })), &[chosen, "embedding"]);
 }
 
 fn optional_parts_are_dropped(client: &Client, server: &StandIn) {

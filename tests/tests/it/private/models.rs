@@ -1,8 +1,10 @@
-//! Members share a model file, serve it, and let `auto` choose among their models.
+//! Members share a model file, serve it, and let `auto` fall back among their models.
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
+use mesh30k_tests::wait::Stopwatch;
 use rustix::process::Pid;
 use serde_json::json;
 
@@ -11,7 +13,7 @@ use crate::models::hub::{Hub, chat, ends};
 use crate::models::{StandIn, wait_for_servers};
 
 #[test]
-fn one_download_serves_the_mesh_and_auto_chooses_a_model() {
+fn one_download_serves_the_mesh_and_auto_falls_back() {
     let ana = Member::init("ana");
     let ben = ana.add("ben");
     let hub = Hub::start(&ana.shell);
@@ -30,7 +32,7 @@ fn one_download_serves_the_mesh_and_auto_chooses_a_model() {
     ends(model(&ben, "add hf:lab/tiny/Tiny-Q8_0.gguf --name tiny"), 0, "Added tiny");
     assert_eq!(hub.downloads(), 2, "only the damaged and the first good file come from the hub");
     ana.prints("model list", "tiny 1");
-    auto_chooses(&ana);
+    auto_falls_back(&ana);
 }
 
 /// Returns the process and the model file of the member's latest server.
@@ -40,31 +42,30 @@ pub(super) fn llama_server(member: &Member) -> (Pid, String) {
     (Pid::from_raw(pid.parse().unwrap()).unwrap(), file.to_owned())
 }
 
-/// `tiny` has 10^9 parameters. The smallest model fails, and the two largest have a similar size.
-fn auto_chooses(ana: &Member) {
-    let models = [("broken", 1, "#status=500"), ("big", 80, "#echo"), ("peer", 70, "#name")];
+/// `tiny` has 10^9 parameters. The largest model fails.
+fn auto_falls_back(ana: &Member) {
+    let models = [("broken", 90, "#status=500"), ("picky", 80, "#status=400"), ("big", 70, "#name")];
     let _running = models.map(|(name, size, always)| {
         let server =
             StandIn::start(&ana.shell, &format!("--model {name} --parameters {size}00000000 --always '{always}'"));
         (server.attach(&ana.shell, &format!("--model {name} --no-trial")), server)
     });
     models.iter().for_each(|(name, ..)| drop(wait_for_servers(&ana.api(), name, 1)));
-    let says = |effort: &str, stream: bool, format: Option<&str>, wanted: &[&str]| {
-        let body = json!({
-            "model": "auto",
-            "messages": [{ "role": "user", "content": "Hello" }],
-            "reasoning_effort": effort,
-            "stream": stream,
-            "response_format": format.map(|kind| json!({ "type": kind })),
-        });
+    let says = |model: &str, stream: bool, wanted: &[&str]| {
+        let body = json!({ "model": model, "messages": [{ "role": "user", "content": "Hello" }], "stream": stream });
         let said = chat(&ana.shell, ana.api().base(), &body);
         wanted.iter().for_each(|words| assert!(said.contains(words), "`{words}` is not in: {said}"));
     };
-    let header = r#"mesh30k-triage: cheapest; models="tiny"; failed=1; reason="the request is simple""#;
-    says("low", false, None, &[header, r#""model":"broken""#, r#""content": "tiny""#]);
-    says("high", false, Some("json_object"), &[r#"mesh30k-triage: strongest; models="big""#]);
-    // `big` repeats its prompt, which shows the drafts that it was given.
-    for stream in [false, true] {
-        says("high", stream, None, &[r#""models":["big","peer"]"#, r"<draft>\npeer\n</draft>", r#""drafts":[{"#]);
-    }
+    says("auto", false, &["mesh30k-model: big", r#""model":"broken""#, r#""model":"picky""#, r#""content": "big""#]);
+    says("auto:gone,picky,tiny,big", true, &[r#""model":"picky"}],"model":"tiny""#, r#""content": "tiny""#]);
+    says("auto:picky", false, &["HTTP/1.1 400", "the stand-in answers 400"]);
+    says("auto:gone", false, &["HTTP/1.1 404", "found no model"]);
+    let answer = ana.shell.run_ok("chat trip --model auto:picky,tiny --text Hello");
+    assert!(answer.contains("tiny"), "{answer}");
+
+    // The node's cached list still has `big`, and a request that named it would wait for its return.
+    ana.shell.run_ok("agent detach big");
+    let asked = Stopwatch::start();
+    says("auto:big,tiny", false, &["mesh30k-model: tiny"]);
+    assert!(asked.elapsed() < Duration::from_secs(20), "`auto` waited {:?}", asked.elapsed());
 }

@@ -5,6 +5,8 @@ use std::str::FromStr;
 use mesh30k_ledger::types::{AccountId, Hash};
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX, NameError};
 
+/// The model name that stands for an ordered fallback list of models.
+pub const AUTO: &str = "auto";
 /// Maximum length of a model's name, in bytes.
 pub const MODEL_ID_BYTES_MAX: usize = 512;
 /// Number of hexadecimal digits of the hash in a derived agent name.
@@ -24,6 +26,12 @@ pub enum Owners {
     Default,
     Any,
     Only(AccountId),
+}
+
+/// Returns whether `model` is a fallback list: [`AUTO`], optionally followed by `:MODELS` or `@OWNERS`.
+#[must_use]
+pub fn is_auto(model: &str) -> bool {
+    model.split([':', '@']).next() == Some(AUTO)
 }
 
 /// Returns the name of the agents that serve the model `id`.
@@ -72,6 +80,12 @@ mod tests {
         assert!(name("Q8_0").as_str().starts_with("Qwen3-Coder-30B"));
         assert_eq!(agent_name_of("llama3:latest").unwrap().as_str(), "llama3:latest");
         assert_ne!(agent_name_of("someone/llama3:latest"), agent_name_of("llama3:latest"));
+    }
+
+    #[test]
+    fn only_the_word_auto_starts_a_fallback_list() {
+        assert!(["auto", "auto:a,b", "auto@*"].into_iter().all(is_auto));
+        assert!(!["automatic", "auto-7b", "a:auto"].into_iter().any(is_auto));
     }
 
     proptest! {

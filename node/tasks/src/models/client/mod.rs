@@ -59,6 +59,18 @@ pub struct ModelCall {
     pub rate_max: Option<Uftns>,
     /// Calls with the same value stay on one server while they can.
     pub conversation: Option<Hash>,
+    pub fallback: Fallback,
+}
+
+/// A call's place in a fallback list of models, which decides how long it waits for a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fallback {
+    /// The caller has named one model. The call waits out a restart and a network gap.
+    Off,
+    /// Other models remain. Before its first token, the call waits out neither.
+    Remaining,
+    /// This is the last model. The call waits out a network gap, but not a restart.
+    Exhausted,
 }
 
 /// Calls the language models on the mesh. Clones share the same state.
@@ -157,8 +169,8 @@ impl Models {
     }
 
     /// Sends a request to the server with the earliest predicted finish, and returns when its first token arrives. If
-    /// that server fails before then, another one is tried. If the model may be restarting, the call waits for it.
-    /// Dropping the future cancels the call.
+    /// that server fails before then, another one is tried. If the model may be restarting, the call waits for it,
+    /// unless it is part of a [`Fallback`] list. Dropping the future cancels the call.
     ///
     /// # Errors
     /// Fails if no server gave an answer. An error status from the last server is an answer.

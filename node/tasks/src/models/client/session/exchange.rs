@@ -8,8 +8,8 @@ use tokio::time::{Instant, sleep};
 
 use super::super::link::{LinkError, RETRY_PAUSE};
 use super::{Attempt, Session};
-use crate::models::GAP_MAX;
 use crate::models::wire::{Batch, Open, Read, Request, Response};
+use crate::models::{Fallback, GAP_MAX};
 
 /// Timeout of a read. The host responds within a second.
 pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(4);
@@ -89,8 +89,12 @@ impl Attempt<'_> {
         }
     }
 
-    /// Returns whether the model has a server that the call has not tried. The lookup fails if none is reachable.
+    /// Returns whether there is another model, or a server of this one that the call has not tried. The lookup fails if
+    /// none is reachable.
     async fn has_other_server(&self) -> bool {
+        if self.session.call.fallback == Fallback::Remaining {
+            return true;
+        }
         let servers = Box::pin(self.session.shared.directory.servers(self.address, true)).await;
         servers.is_ok_and(|servers| servers.iter().any(|server| !self.tried.contains(&server.terms.agent)))
     }

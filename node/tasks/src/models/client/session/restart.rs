@@ -8,6 +8,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
 
 use super::{Ending, Session};
+use crate::models::Fallback;
 
 /// Interval between two looks for a model that is expected back.
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,7 +17,9 @@ impl Session {
     /// Like [`Self::answer`]. If the model's servers are gone but may return, waits for one and tries once more.
     pub(super) async fn answer_despite_restart(&self, address: ModelAddress) -> Result<Ending, Failure> {
         let mut end = Box::pin(self.answer(address)).await;
-        if let Some(code) = end.as_ref().err().map(|failure| failure.code) {
+        if self.call.fallback == Fallback::Off
+            && let Some(code) = end.as_ref().err().map(|failure| failure.code)
+        {
             match self.unless_cancelled(Box::pin(self.await_server(address, code))).await {
                 Ok(true) => end = Box::pin(self.answer(address)).await,
                 Ok(false) => {}

@@ -1,0 +1,95 @@
+//! Model fallback: a request to `auto` goes to the first model of an ordered list that accepts it.
+//!
+//! `list` orders the models, and this file calls them. Neither reads the prompt, so `auto` works for every endpoint.
+
+mod list;
+
+use axum::http::StatusCode;
+use mesh30k_api::models::ModelRow;
+use mesh30k_tasks::models::Fallback;
+use mesh30k_tasks_core::models::{AUTO, is_auto};
+use mesh30k_types::failure::{Failure, FailureCode};
+use serde_json::json;
+
+use self::list::FallbackList;
+use crate::{Gateway, OpenAiError, Reply, Request};
+
+/// A reply has at most this much of the error of each model that was tried before.
+const ERROR_CHARS_MAX: usize = 200;
+
+impl Gateway {
+    /// Returns the servers that a request to `model` may use. The name can also be a form of `auto`.
+    ///
+    /// # Errors
+    /// Fails if a fault of this node prevents the lookup. A name that is unknown or malformed has no servers.
+    pub async fn servers_of(&self, model: &str) -> Result<Vec<ModelRow>, Failure> {
+        if !is_auto(model) {
+            return self.models().servers_of(model).await;
+        }
+        let Ok(list) = FallbackList::parse(model, self.models().own_account_if_public()) else { return Ok(Vec::new()) };
+        let mut rows = self.models().list().await;
+        rows.retain(|row| list.allows(row));
+        Ok(rows)
+    }
+
+    /// Sends a request to the model that it names, or to each model of its fallback list until one answers. If none
+    /// does, the error is that of the first.
+    pub(crate) async fn route(&self, mut request: Request) -> Result<Reply, OpenAiError> {
+        let name = request.model()?;
+        if !is_auto(&name) {
+            return self.call(&request, Fallback::Off).await;
+        }
+        let list = FallbackList::parse(&name, self.models().own_account_if_public())?;
+        let models = list.order(&self.models().list().await);
+        let mut failed = Vec::new();
+        let mut first_error = None;
+        for model in &models {
+            let fallback = if models.last() == Some(model) { Fallback::Exhausted } else { Fallback::Remaining };
+            request.body.set("model", model);
+            match self.call(&request, fallback).await {
+                Ok(mut reply) => {
+                    reply.note(AUTO, json!({ "model": model, "failed": failed }));
+                    return Ok(reply);
+                }
+                Err(error) if can_fall_back(&error) => {
+                    failed.push(json!({ "model": model, "error": format!("{:.ERROR_CHARS_MAX$}", error.message) }));
+                    first_error.get_or_insert(error);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Err(first_error.unwrap_or_else(|| {
+            let message = format!("`{name:.200}` found no model; {}", list.advice());
+            OpenAiError::new(StatusCode::NOT_FOUND, "model_not_found", message)
+        }))
+    }
+}
+
+/// Returns whether a model was unavailable or refused the request, so that the next one may answer.
+fn can_fall_back(error: &OpenAiError) -> bool {
+    // A server answers 400 for tools or images that its model lacks. Its errors in mid-stream have status 502.
+    let server_refused = error.code == "model_server_error" && error.status.is_client_error();
+    let mesh_refused = matches!(error.code, "model_not_found" | "permission_denied");
+    // The gateway names the field if the request is invalid for every model.
+    let is_unsuitable = error.failure_code == FailureCode::Invalid && error.param.is_none();
+    error.is_retryable || server_refused || mesh_refused || is_unsuitable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusals_fall_back_but_paid_failures_do_not() {
+        for status in [400, 404, 422, 429, 500, 501] {
+            assert!(can_fall_back(&OpenAiError::of_server(status, b"no")), "{status}");
+        }
+        for code in [FailureCode::NotFound, FailureCode::Busy, FailureCode::Forbidden, FailureCode::Invalid] {
+            assert!(can_fall_back(&Failure::new(code, "no").into()), "{code:?}");
+        }
+        for code in [FailureCode::Incomplete, FailureCode::TimedOut, FailureCode::Blocked, FailureCode::Budget] {
+            assert!(!can_fall_back(&Failure::new(code, "no").into()), "{code:?}");
+        }
+        assert!(!can_fall_back(&OpenAiError::invalid("messages", "no")));
+    }
+}
