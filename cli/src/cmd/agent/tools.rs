@@ -18,6 +18,7 @@ use anyhow::{Context as _, Result, bail};
 use mesh30k_api::work::{Accepted, DoneRequest, FailRequest, STDERR_BYTES_MAX};
 use mesh30k_client::ApiClient;
 use mesh30k_plans_core::action::Action;
+use mesh30k_plans_core::image;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::RestartDelay;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind, Tool, ToolCall};
@@ -184,7 +185,7 @@ fn marked(agent: AgentName, tools: Vec<Tool>, read_only: &[String]) -> Result<Ve
     Ok(tools.into_iter().map(mark).collect())
 }
 
-/// Returns a result's texts, one per line, or else its structured content as JSON. Images and audio are dropped.
+/// Returns a result's texts, one per line, or else its structured content as JSON. Its images follow. Audio is dropped.
 fn answer_of(result: &CallToolResult) -> Answer {
     let texts = Vec::from_iter(result.content.iter().filter_map(|block| match block {
         ContentBlock::Text(block) => Some(block.text.as_str()),
@@ -195,7 +196,7 @@ fn answer_of(result: &CallToolResult) -> Answer {
         _ => None,
     }));
     let structured = result.structured_content.as_ref().filter(|_| texts.is_empty());
-    let text = structured.map_or_else(|| texts.join("\n"), Value::to_string);
+    let mut text = structured.map_or_else(|| texts.join("\n"), Value::to_string);
     if result.is_error == Some(true) {
         return Err(exit(TOOL_FAILED, &text));
     }
@@ -205,7 +206,39 @@ fn answer_of(result: &CallToolResult) -> Answer {
         let reason = format!("the tool has run, but its result has {bytes} bytes; the limit is {OUTPUT_BYTES_MAX}");
         return Err(permanent_failure(reason));
     }
+    for (mime_type, base64) in result.content.iter().filter_map(image_of) {
+        append_image(&mut text, mime_type, base64);
+    }
     Ok(DoneRequest::new(text.into_bytes()))
+}
+
+/// Returns the MIME type and the Base64 data of a block that is an image.
+fn image_of(block: &ContentBlock) -> Option<(&str, &str)> {
+    match block {
+        ContentBlock::Image(block) => Some((block.mime_type.as_str(), block.data.as_str())),
+        ContentBlock::Resource(block) => match &block.resource {
+            ResourceContents::BlobResourceContents { mime_type: Some(mime_type), blob, .. } => {
+                mime_type.starts_with("image/").then_some((mime_type.as_str(), blob.as_str()))
+            }
+            _ => None,
+        },
+        _ => None,
+    }
+}
+
+/// Adds an image on a line of its own, or a notice if it cannot be added. The tool has run, so this is not a failure.
+fn append_image(text: &mut String, mime_type: &str, base64: &str) {
+    let separator = if text.is_empty() { "" } else { "\n" };
+    let room_bytes = OUTPUT_BYTES_MAX.saturating_sub(text.len() + separator.len());
+    let line = match image::to_text(mime_type, base64) {
+        Some(line) if line.len() <= room_bytes => line,
+        Some(line) => format!("[image of {} bytes left out; a result may have {OUTPUT_BYTES_MAX}]", line.len()),
+        None => "[malformed image left out]".to_owned(),
+    };
+    if line.len() <= room_bytes {
+        text.push_str(separator);
+        text.push_str(&line);
+    }
 }
 
 /// Returns a failure whose outcome is known. The reason is one line, because errors show only the last line of stderr.
@@ -228,15 +261,33 @@ mod tests {
     #[test]
     fn result_is_its_text_or_else_its_structured_content() {
         let text = |text: &str| json!({ "type": "text", "text": text });
-        let image = json!({ "type": "image", "data": "", "mimeType": "image/png" });
+        let audio = json!({ "type": "audio", "data": "", "mimeType": "audio/wav" });
         for (result, expected) in [
-            (json!({ "content": [text("a"), image, text("b")], "structuredContent": { "a": 1 } }), Ok("a\nb")),
-            (json!({ "content": [image], "structuredContent": { "a": 1 } }), Ok(r#"{"a":1}"#)),
+            (json!({ "content": [text("a"), audio, text("b")], "structuredContent": { "a": 1 } }), Ok("a\nb")),
+            (json!({ "content": [audio], "structuredContent": { "a": 1 } }), Ok(r#"{"a":1}"#)),
             (json!({ "content": [text("no")], "isError": true }), Err(NonZeroU8::new(TOOL_FAILED))),
             (json!({ "content": [text(&"a".repeat(OUTPUT_BYTES_MAX + 1))] }), Err(None)),
         ] {
             let answer = answer_of(&serde_json::from_value(result).unwrap());
             assert_eq!(answer.map(|done| done.output).map_err(|it| it.exit_code), expected.map(Vec::from));
         }
+    }
+
+    #[test]
+    fn images_follow_the_text_as_far_as_they_fit() {
+        let picture = |data: &str| json!({ "type": "image", "data": data, "mimeType": "image/png" });
+        let file = json!({ "type": "resource", "resource": { "uri": "a:b", "mimeType": "image/gif", "blob": "BBBB" } });
+        let large = picture(&"A".repeat(OUTPUT_BYTES_MAX));
+        let result =
+            json!({ "content": [picture("AAAA"), { "type": "text", "text": "a" }, large, picture("?"), file] });
+        let output = answer_of(&serde_json::from_value(result).unwrap()).map(|done| done.output).ok().unwrap();
+        let expected = [
+            "a",
+            "![image](data:image/png;base64,AAAA)",
+            "[image of 2097184 bytes left out; a result may have 2097152]",
+            "[malformed image left out]",
+            "![image](data:image/gif;base64,BBBB)",
+        ];
+        assert_eq!(String::from_utf8(output).unwrap(), expected.join("\n"));
     }
 }

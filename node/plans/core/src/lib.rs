@@ -29,6 +29,7 @@ pub mod catalog;
 mod check;
 pub mod draft;
 pub mod expression;
+pub mod image;
 pub mod interpreter;
 pub mod program;
 pub mod record;

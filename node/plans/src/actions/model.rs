@@ -5,12 +5,13 @@ use std::sync::Arc;
 use mesh30k_ledger::query::needed_reserve;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_models::{Request, RequestBody};
+use mesh30k_plans_core::image;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_tasks_core::checks::{self, Check, Checks, Rule};
 use mesh30k_tasks_core::models::{AUTO, Endpoint, token_price};
 use mesh30k_types::failure::Failure;
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::{Arguments as _, Output};
 use crate::services::{Services, blocking};
@@ -18,6 +19,8 @@ use crate::services::{Services, blocking};
 const MAX_TOKENS_DEFAULT: u64 = 1_024;
 /// The tokens that a chat template and the rest of the request may add to the prompt.
 const TEMPLATE_TOKENS: u64 = 512;
+/// Maximum number of images in one prompt.
+const IMAGES_MAX: usize = 32;
 
 /// The bounds on what one call costs.
 #[derive(Clone, Copy, Default)]
@@ -87,10 +90,12 @@ async fn answer(services: &Arc<Services>, call: &Call, quote: Quote, bill: &mut 
 
 fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, Failure> {
     let mut messages = Vec::new();
-    for (role, name) in [("system", "system"), ("user", "prompt")] {
-        if let Some(text) = arguments.get(name) {
-            messages.push(json!({ "role": role, "content": &*text.to_text(services)? }));
-        }
+    if let Some(system) = arguments.get("system") {
+        messages.push(json!({ "role": "system", "content": &*system.to_text(services)? }));
+    }
+    if let Some(prompt) = arguments.get("prompt") {
+        let content = content_of(&prompt.to_text(services)?)?;
+        messages.push(json!({ "role": "user", "content": content }));
     }
     let mut body = RequestBody::default()
         .with("model", arguments.word("model").unwrap_or(AUTO))
@@ -104,6 +109,30 @@ fn body(services: &Services, arguments: &Fields) -> Result<RequestBody, Failure>
         body.set("response_format", &json!({ "type": "json_schema", "json_schema": schema }));
     }
     Ok(body)
+}
+
+/// Returns the content of a user message: the text, or a list of text parts and image parts if it has images.
+fn content_of(prompt: &str) -> Result<Json, Failure> {
+    let text_part = |text: &str| (!text.trim().is_empty()).then(|| json!({ "type": "text", "text": text }));
+    let mut parts = Vec::new();
+    let mut images = 0;
+    let mut rest = prompt;
+    while let Some(found) = image::find(rest) {
+        if images == IMAGES_MAX {
+            return Err(Failure::invalid(format!(
+                "`prompt` has more than {IMAGES_MAX} images; send fewer in each call"
+            )));
+        }
+        images += 1;
+        parts.extend(text_part(found.before));
+        parts.push(json!({ "type": "image_url", "image_url": { "url": found.url } }));
+        rest = found.after;
+    }
+    if parts.is_empty() {
+        return Ok(prompt.into());
+    }
+    parts.extend(text_part(rest));
+    Ok(parts.into())
 }
 
 /// Checks an answer against its schema, because a server may ignore `response_format`.
@@ -120,4 +149,20 @@ fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, Failu
 
 fn max_tokens(arguments: &Fields) -> u64 {
     arguments.number("max_tokens").map_or(MAX_TOKENS_DEFAULT, |tokens| tokens as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn prompt_has_parts_only_if_it_has_images() {
+        let picture = image::to_text("image/png", "AAAA").unwrap();
+        let part = json!({ "type": "image_url", "image_url": { "url": "data:image/png;base64,AAAA" } });
+        assert_eq!(content_of("a ![image](b.png)").unwrap(), json!("a ![image](b.png)"));
+        let expected = json!([part, part, { "type": "text", "text": "?" }]);
+        assert_eq!(content_of(&format!("{picture}\n{picture}?")).unwrap(), expected);
+        assert!(content_of(&picture.repeat(IMAGES_MAX)).is_ok());
+        assert!(content_of(&picture.repeat(IMAGES_MAX + 1)).is_err());
+    }
 }

@@ -4,6 +4,7 @@ mod approval;
 mod drafts;
 mod events;
 mod guides;
+mod images;
 mod native;
 mod runs;
 mod simulation;
