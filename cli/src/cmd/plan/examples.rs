@@ -31,7 +31,7 @@ macro_rules! example {
 const EXAMPLES: [Example; 5] = [
     example!("aggregate", "a node", ["aggregate.plan", "earthquakes.csv"]),
     example!("solve", "a model", ["solve.plan", "question.txt", "notes.txt"]),
-    example!("teach", "a model", ["teach.plan"]),
+    example!("teach", "a model, uv", ["teach.plan"]),
     example!("review", "a model", ["review.plan", "tickets.csv", "labels.csv"]),
     example!("control", "a model, an agent", ["control.plan", "dial.sh"]),
 ];

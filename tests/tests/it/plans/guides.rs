@@ -124,11 +124,13 @@ fn check_teach(shell: &Shell) {
     assert_eq!(training.lines().count(), 15);
     for line in training.lines() {
         let example: Value = serde_json::from_str(line).unwrap();
-        let words: Vec<_> = example["prompt"].as_str().unwrap().split([' ', '?']).collect();
+        let words: Vec<_> = example["prompt"][0]["content"].as_str().unwrap().split([' ', '?']).collect();
         let [left, right] = [words[2], words[4]].map(|word| word.parse::<i64>().unwrap());
         let solutions = BTreeMap::from([("+", left + right), ("-", left - right), ("*", left * right)]);
-        assert_eq!(example["completion"], format!("The answer is {}.", solutions[words[3]]), "{line}");
+        let answer = format!("The answer is {}.", solutions[words[3]]);
+        assert_eq!(example["completion"], json!([{ "role": "assistant", "content": answer }]), "{line}");
     }
+    assert!(!shell.home().join("teach/adapter").exists(), "without weights, the training is skipped");
 }
 
 fn proposal_is_shown_in_full(shell: &Shell, address: &str) {

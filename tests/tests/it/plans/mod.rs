@@ -8,4 +8,5 @@ mod images;
 mod native;
 mod runs;
 mod simulation;
+mod teach;
 mod tools;
