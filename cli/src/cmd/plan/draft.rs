@@ -6,7 +6,7 @@ use std::io::{self, IsTerminal as _, Read as _};
 use std::path::{Component, Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, bail};
+use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::models::ModelRow;
@@ -24,7 +24,7 @@ use serde_json::{Value, json};
 
 use super::plan_file::SNAPSHOT_TIMEOUT;
 use super::select::latest_run;
-use crate::exit::UsageError;
+use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -107,10 +107,7 @@ impl Draft {
                 }
                 Next::Retry(error) => note(format_args!("Asking the model to correct its draft: {error}")),
                 Next::Ask(question) => drafter.on_answer(&ask(&question)?),
-                Next::Impossible(reason) => bail!(
-                    "the model says that this cannot be done: {reason}\n`mesh30k plan actions` lists what plans can do. \
-                     Name an agent in the request, or add python.wasm or sqlite.wasm with --with."
-                ),
+                Next::Impossible(reason) => bail!(refusal(&reason)),
                 Next::GiveUp(last) => bail!(
                     "{model} wrote no valid plan: {last}\nIt had {REPAIRS_MAX} chances to correct it. Make the request \
                      more precise, or choose a larger model with --model."
@@ -250,8 +247,19 @@ fn complete(client: &ApiClient, body: &Value) -> Result<String> {
     Ok(completion.text().to_owned())
 }
 
+fn refusal(reason: &str) -> RefusedError {
+    RefusedError(format!(
+        "the model says that this cannot be done: {reason}\n`mesh30k plan actions` lists what plans can do. Name an \
+         agent in the request, or add python.wasm or sqlite.wasm with --with."
+    ))
+}
+
+/// Returns the user's answer to the model's question. Without one, the request is incomplete, which is a usage error.
 fn ask(question: &str) -> Result<String> {
-    let unanswered = || anyhow!("the model asks: {question}\nAdd the answer to the request, or the file with --with.");
+    let unanswered = || {
+        let advice = "Add the answer to the request, or the file with --with.";
+        anyhow::Error::new(UsageError(format!("the model asks: {question}\n{advice}")))
+    };
     if !io::stdin().is_terminal() {
         return Err(unanswered());
     }

@@ -69,8 +69,8 @@ fn only_valid_drafts_are_printed_and_none_is_stored() {
     assert!(last.contains("json_schema") && last.contains("toolbox: /missing"), "{last}");
     assert!(last.contains("third") && !last.contains("fourth line"), "{last}");
     draft("shout", "notes.txt", 1, "no valid plan");
-    draft("email it", "notes.txt", 1, "cannot be done: No action sends email.");
-    draft("shout", "notes.txt", 1, "the model asks: Where to?");
+    draft("email it", "notes.txt", 4, "cannot be done: No action sends email.");
+    draft("shout", "notes.txt", 2, "the model asks: Where to?");
 
     let terminal = "echo out.txt | python3 -c 'import pty, sys; pty.spawn(sys.argv[1:])' sh -c";
     let asked =
