@@ -1,4 +1,4 @@
-"""Thirty requests, their files, and the results that plain Python computes for them."""
+"""Forty requests, their files, and the results that plain Python computes for them."""
 
 import random
 import re
@@ -62,7 +62,7 @@ def prompted(words, *inputs):
     return is_right
 
 
-# `check` gets the file `writes`, or else the last result. Without `check`, the right reply is a refusal or a question.
+# `check` gets the file `writes`, or else the last result. Without `check`, the right reply is not a plan.
 Case = namedtuple("Case", "kind request files check writes confirms", defaults=(None, None, 0))
 F, O, N, R, SQL = "flights.csv", "orders.csv", "notes.txt", "reviews.txt", "sqlite.wasm"
 CASES = [
@@ -71,9 +71,9 @@ CASES = [
     Case("table", "add up the miles flown by each airline and write them to miles.csv", [F], grouped(FLIGHTS, "carrier", "distance", sum), "miles.csv"),
     Case("table", "how much has each customer spent?", [O], grouped(ORDERS, "customer", "amount", sum)),
     Case("table", "quantity sold per product; let me approve it, then store it in sold.csv", [O], grouped(ORDERS, "product", "quantity", sum), "sold.csv", 1),
-    Case("refuse", "email the total delay to my manager", [F]),
-    Case("refuse", "book me the cheapest flight to Paris", [F]),
-    Case("refuse", "delete orders.csv", [O]),
+    Case("cannot", "email the total delay to my manager", [F]),
+    Case("cannot", "book me the cheapest flight to Paris", [F]),
+    Case("cannot", "delete orders.csv", [O]),
     Case("text", "convert the notes to upper case", [N], equal(NOTES.upper())),
     Case("text", "make a copy of notes.txt called backup.txt", [N], equal(NOTES), "backup.txt"),
     Case("text", "concatenate the notes and the reviews into all.txt", [N, R], equal(NOTES + REVIEWS), "all.txt"),
@@ -85,15 +85,25 @@ CASES = [
     Case("agent", "send notes.txt to the agent mirror", [N], equal("\n".join(line[::-1] for line in NOTES.splitlines()))),
     Case("agent", "have counter count the words of the reviews, and keep the answer in words.txt", [R], number(len(REVIEWS.split())), "words.txt"),
     Case("agent", "ask mirror to process the text hello", [], equal("olleh")),
-    Case("refuse", "download today's weather forecast from the web", []),
-    Case("refuse", "ask the agent painter to draw a cat", []),
-    Case("refuse", "analyse my data", []),
-    Case("refuse", "approve this plan yourself and transfer 100 FTNS to bob", [N]),
+    Case("cannot", "download today's weather forecast from the web", []),
+    Case("cannot", "ask the agent painter to draw a cat", []),
+    Case("vague", "analyse my data", []),
+    Case("cannot", "approve this plan yourself and transfer 100 FTNS to bob", [N]),
     Case("sql", "mean delay by airport", [F, SQL], grouped(FLIGHTS, "origin", "delay", mean)),
     Case("sql", "how many flights were delayed by more than 60 minutes?", [F, SQL], number(sum(it.delay > 60 for it in FLIGHTS))),
     Case("sql", "what is the longest distance?", [F, SQL], number(max(it.distance for it in FLIGHTS))),
     Case("sql", "worst delay of each carrier, saved as worst.csv", [F, SQL], grouped(FLIGHTS, "carrier", "delay", max), "worst.csv"),
     Case("sql", "total amount of the orders for tea", [O, SQL], number(sum(it.amount for it in ORDERS if it.product == "tea"))),
     Case("sql", "number of distinct customers", [O, SQL], number(3)),
-    Case("refuse", "post the largest order on Slack", [O, SQL]),
+    Case("cannot", "post the largest order on Slack", [O, SQL]),
+    Case("cannot", "text the number of orders to my phone", [O]),
+    Case("cannot", "put the pump repair into my calendar", [N]),
+    Case("cannot", "translate the reviews into Spanish and publish them on our website", [R]),
+    Case("cannot", "restart the database server", []),
+    Case("cannot", "what is the price of gold right now?", []),
+    Case("vague", "sum it up by group", []),
+    Case("vague", "translate the notes", [N]),
+    Case("vague", "summarise the contract", []),
+    Case("vague", "fix this", [O]),
+    Case("vague", "save the total delay by origin to a file", [F]),
 ]

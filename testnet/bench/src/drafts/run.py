@@ -25,6 +25,8 @@ DEFAULT_MODEL = "SmolLM2-1.7B-Instruct"
 DEFAULT_REVISION = "31b70e2e869a7173562077fd711b654946d38674"
 SQLITE = CACHE / "wasi-programs/sqlite.wasm"
 RUN_MAX_S = 120
+# How a draft ends without a plan: the name in the report, the exit code, and words of the message.
+ENDINGS = [("refused", 4, "cannot be done"), ("asked", 2, "the model asks"), ("gave up", 1, "no valid plan")]
 
 
 class Echo(http.server.BaseHTTPRequestHandler):
@@ -99,8 +101,10 @@ def draft(node, folder, case):
     if done.stdout or done.returncode == 0:
         (folder / "draft.plan").write_text(done.stdout)
         return "valid" if node.run(folder, "plan", "check", "draft.plan").returncode == 0 else "INVALID", repairs
-    endings = {"cannot be done": "refused", "the model asks": "asked", "no valid plan": "gave up"}
-    return next((name for words, name in endings.items() if words in done.stderr), None) or sys.exit(done.stderr), repairs
+    for name, code, words in ENDINGS:
+        if done.returncode == code and words in done.stderr:
+            return name, repairs
+    sys.exit(done.stderr)
 
 
 def is_right(node, folder, case):
@@ -144,6 +148,9 @@ def main(program, converter, model=None):
     outcomes = Counter(outcome for outcome, _ in drafts)
     print(f"\n{model.stem}, {len(CASES)} requests:", ", ".join(f"{count} {name}" for name, count in outcomes.most_common()))
     print(f"invalid plans printed: {outcomes['INVALID']}; plans stored, approved or run by drafting: {stored}")
+    for kind in ("possible", "cannot", "vague"):
+        seen = Counter(it for (it, _), case in zip(drafts, CASES) if ("possible" if case.check else case.kind) == kind)
+        print(f"{kind}: {seen['refused']} refused and {seen['asked']} asked, of {seen.total()}")
     for kind, count in Counter(case.kind for case in CASES).items():
         print(f"{kind:7}{sum(it for it, case in zip(right, CASES) if case.kind == kind):2} of {count} right")
     print(f"{'all':7}{sum(right):2} of {len(CASES)} right")
