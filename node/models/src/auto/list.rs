@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 
 use mesh30k_api::models::ModelRow;
 use mesh30k_ledger::types::AccountId;
-use mesh30k_tasks_core::models::{AUTO, agent_name_of};
+use mesh30k_tasks_core::models::{AUTO, Fit, RequestNeeds, agent_name_of};
 use mesh30k_types::agent_name::AgentName;
 
 use crate::OpenAiError;
@@ -56,11 +56,15 @@ impl FallbackList {
     }
 
     /// Returns the values for a request's `model`, in the order in which they are tried.
-    pub(super) fn order(&self, rows: &[ModelRow]) -> Vec<String> {
+    ///
+    /// A model that reports a lack of what the request needs comes last. Trying it first could load it for nothing, or
+    /// give an answer that ignores an image.
+    pub(super) fn order(&self, rows: &[ModelRow], needs: RequestNeeds) -> Vec<String> {
         let mut allowed: Vec<&ModelRow> = rows.iter().filter(|row| self.allows(row)).collect();
         allowed.sort_by_key(|row| {
             let position = self.names.iter().position(|name| *name == row.name);
-            (position, Reverse(row.model.parameters), row.name, row.owner)
+            let lacks_ability = row.model.fit(needs) == Fit::LacksAbility;
+            (lacks_ability, position, Reverse(row.model.parameters), row.name, row.owner)
         });
         let mut models = Vec::new();
         for row in allowed {
@@ -94,7 +98,7 @@ fn items<T>(text: &str, count_max: usize, parse: impl Fn(&str) -> Option<T>) -> 
 
 #[cfg(test)]
 mod tests {
-    use mesh30k_api::models::ModelInfo;
+    use mesh30k_api::models::{Endpoint, ModelInfo};
     use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
     use proptest::prelude::*;
 
@@ -118,7 +122,7 @@ mod tests {
     }
 
     fn order(model: &str, own_if_public: Option<AccountId>, rows: &[ModelRow]) -> Vec<String> {
-        FallbackList::parse(model, own_if_public).unwrap().order(rows)
+        FallbackList::parse(model, own_if_public).unwrap().order(rows, RequestNeeds::default())
     }
 
     #[test]
@@ -135,6 +139,18 @@ mod tests {
             [row("big", Some(8), OWN), row("big", Some(8), OTHER), row("x/y:1b", None, OWN), row("z", None, OWN)];
         assert_eq!(order("auto:gone,x/y:1b, big", None, &rows), ["x/y:1b", "big"]);
         assert_eq!(order(&format!("auto:z,big@{OTHER}"), Some(OWN), &rows), [format!("big@{OTHER}")]);
+    }
+
+    #[test]
+    fn model_that_cannot_see_comes_last_for_an_image() {
+        let mut blind = row("blind", Some(8), OWN);
+        blind.model.abilities.images = Some(false);
+        let rows = [blind, row("unknown", Some(1), OWN)];
+        let image = RequestNeeds::of(Endpoint::Chat, br#"{"messages":[{"content":[{"type":"image_url"}]}]}"#, 0);
+        for model in ["auto", "auto:blind,unknown"] {
+            assert_eq!(FallbackList::parse(model, None).unwrap().order(&rows, image), ["unknown", "blind"]);
+            assert_eq!(order(model, None, &rows), ["blind", "unknown"]);
+        }
     }
 
     #[test]

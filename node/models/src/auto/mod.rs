@@ -1,13 +1,13 @@
 //! Model fallback: a request to `auto` goes to the first model of an ordered list that accepts it.
 //!
-//! `list` orders the models, and this file calls them. Neither reads the prompt, so `auto` works for every endpoint.
+//! `list` orders the models, and this file calls them. Neither judges the prompt, so `auto` works for every endpoint.
 
 mod list;
 
 use axum::http::StatusCode;
 use mesh30k_api::models::ModelRow;
 use mesh30k_tasks::models::Fallback;
-use mesh30k_tasks_core::models::{AUTO, is_auto};
+use mesh30k_tasks_core::models::{AUTO, RequestNeeds, check_request_size, is_auto};
 use mesh30k_types::failure::{Failure, FailureCode};
 use serde_json::json;
 
@@ -40,7 +40,8 @@ impl Gateway {
             return self.call(&request, Fallback::Off).await;
         }
         let list = FallbackList::parse(&name, self.models().own_account_if_public())?;
-        let models = list.order(&self.models().list().await);
+        let needs = needs_of(&request)?;
+        let models = list.order(&self.models().list().await, needs);
         let mut failed = Vec::new();
         let mut first_error = None;
         for model in &models {
@@ -63,6 +64,14 @@ impl Gateway {
             OpenAiError::new(StatusCode::NOT_FOUND, "model_not_found", message)
         }))
     }
+}
+
+/// Returns the abilities that a request needs. Its size is checked first, because that limits the parser's memory.
+fn needs_of(request: &Request) -> Result<RequestNeeds, Failure> {
+    let body = request.body.to_bytes();
+    check_request_size(&body)?;
+    // The prompt's length is only an estimate, so each server decides whether it fits.
+    Ok(RequestNeeds::of(request.endpoint, &body, 0))
 }
 
 /// Returns whether a model was unavailable or refused the request, so that the next one may answer.
