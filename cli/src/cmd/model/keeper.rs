@@ -71,9 +71,10 @@ impl Shared {
 }
 
 impl Keeper {
-    /// Runs until the agent is detached. The model's files have `size_bytes`.
-    pub(super) fn run(&self, size_bytes: u64) {
-        let mut known = ModelReport { state: ModelState::Unloaded, ..ModelReport::default() };
+    /// Runs until the agent is detached. The model's files have `size_bytes`. It reports `parameters` until its
+    /// first load, because `auto` orders models by them.
+    pub(super) fn run(&self, size_bytes: u64, parameters: Option<u64>) {
+        let mut known = ModelReport { state: ModelState::Unloaded, parameters, ..ModelReport::default() };
         // Requests go to other members at once if the model cannot fit here.
         let limit_bytes = self.agent.report(&known).map(|orders| orders.memory_limit_bytes);
         let too_large = limit_bytes.ok().and_then(|limit_bytes| check_size(size_bytes, limit_bytes).err());

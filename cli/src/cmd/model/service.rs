@@ -81,8 +81,9 @@ fn reconcile(shared: &Arc<Shared>, keepers: &mut Vec<JoinHandle<()>>) -> Result<
                 let agent = Arc::new(agent);
                 shared.agents().insert(name.clone(), Arc::clone(&agent));
                 let size_bytes = listings.first().map_or(0, StoredModel::size_bytes);
+                let parameters = listings.first().and_then(|model| model.parameters);
                 let keeper = Keeper { shared: Arc::clone(shared), name, agent };
-                keepers.push(thread::spawn(move || keeper.run(size_bytes)));
+                keepers.push(thread::spawn(move || keeper.run(size_bytes, parameters)));
             }
             // Another program may have the name for now.
             Err(error) => note(format_args!("Cannot attach {name}: {error:#}")),

@@ -35,6 +35,8 @@ pub(super) struct StoredModel {
     pub(super) blob: BlobRef,
     is_directory: bool,
     size_bytes: u64,
+    /// The number of the model's parameters.
+    pub(super) parameters: Option<u64>,
     pub(super) source: Option<String>,
     pub(super) licence: Option<String>,
     pub(super) seller: AccountId,
@@ -66,6 +68,7 @@ impl StoredModel {
             blob: BlobRef { hash: content.hash, size: content.size },
             is_directory: directory_bytes.is_some(),
             size_bytes: directory_bytes.unwrap_or(content.size),
+            parameters: field("Parameters:").and_then(|text| text.parse().ok()),
             source: field("Source:"),
             licence: field("Licence:"),
             seller: record.seller,

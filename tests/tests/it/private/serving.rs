@@ -55,6 +55,10 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     for model in ["one", "two"] {
         assert_eq!(wait_for_servers(&ana.api(), model, 1)[0].model.state, ModelState::Unloaded);
     }
+    wait_until("the size is known before the first load", OUTCOME_TIMEOUT, || {
+        let rows = wait_for_servers(&ana.api(), "one", 1);
+        rows[0].model.parameters.ok_or_else(|| format!("{rows:?}"))
+    });
     fifty_requests_share_one_load(&ana);
     wait_for_reservations(&ana, &["one"]);
     ana.prints("model list", "one 1 ana 1,048,576");
