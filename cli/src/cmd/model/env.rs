@@ -7,6 +7,7 @@ use clap::Args;
 use mesh30k_api::tokens::{RevokeAnswer, TokenAnswer, TokenRequest, TokenRow};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
+use mesh30k_tasks_core::models::{AUTO, is_auto};
 use mesh30k_types::agent_name::AgentName;
 use serde::Deserialize;
 
@@ -77,7 +78,7 @@ impl EnvArgs {
 /// Returns the model that the user has named, or else the one with the largest context window.
 fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedModel> {
     let Some(wanted) = wanted else {
-        models.retain(|model| model.id != "auto" && is_plain_name(&model.id));
+        models.retain(|model| !is_auto(&model.id) && is_plain_name(&model.id));
         let largest = models.into_iter().min_by_key(|model| Reverse(model.max_model_len));
         let advice = "no model is served; start one with `mesh30k model serve` or `mesh30k agent attach --model`";
         return largest.ok_or_else(|| UsageError(advice.to_owned()).into());
@@ -85,8 +86,8 @@ fn choose(mut models: Vec<ListedModel>, wanted: Option<&str>) -> Result<ListedMo
     let advice =
         format!("clients could misread the name `{wanted}`; serve the model under a name of letters and digits");
     ensure!(is_plain_name(wanted), UsageError(advice));
-    let without_owner = wanted.rsplit_once('@').map(|(name, _)| name);
-    let Some(model) = models.iter().find(|model| model.id == wanted || Some(model.id.as_str()) == without_owner) else {
+    let listed_id = if is_auto(wanted) { Some(AUTO) } else { wanted.rsplit_once('@').map(|(name, _)| name) };
+    let Some(model) = models.iter().find(|model| model.id == wanted || Some(model.id.as_str()) == listed_id) else {
         bail!(UsageError(format!("no member serves a model named {wanted}; see `mesh30k model list`")));
     };
     Ok(ListedModel { id: wanted.to_owned(), max_model_len: model.max_model_len })
@@ -115,6 +116,7 @@ mod tests {
         };
         assert_eq!(chosen(None).unwrap(), ("b".to_owned(), Some(2)));
         assert_eq!(chosen(Some("c@ana")).unwrap(), ("c@ana".to_owned(), Some(1)));
+        assert_eq!(chosen(Some("auto:b,c")).unwrap().0, "auto:b,c");
         assert!(chosen(Some("d")).is_err() && chosen(Some("{file:key}")).is_err());
         assert!(choose(Vec::new(), None).unwrap_err().is::<UsageError>());
     }

@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::future::{self, BoxFuture};
 use futures::{FutureExt as _, Stream, StreamExt as _, stream};
 use mesh30k_ledger::types::Hash;
-use mesh30k_tasks_core::models::{AUTO, Endpoint, Format, ModelAddress, agent_name_of};
+use mesh30k_tasks_core::models::{AUTO, Endpoint, Format, ModelAddress, agent_name_of, is_auto};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -85,7 +85,8 @@ impl Gateway {
         let models = self.model_objects().await;
         let name = id.parse().ok().map(|address: ModelAddress| address.name);
         let by_agent_name = || models.iter().find(|(id, _)| agent_name_of(id).ok() == name).map(|(_, model)| model);
-        match models.get(id).or_else(by_agent_name) {
+        let listed_id = if is_auto(id) { AUTO } else { id };
+        match models.get(listed_id).or_else(by_agent_name) {
             Some(model) => Ok(model.clone()),
             None => Err(self.unknown_model(id).await),
         }

@@ -8,6 +8,7 @@ use mesh30k_plans_core::api::{Disclosure, Effect};
 use mesh30k_plans_core::expression::Expression;
 use mesh30k_plans_core::program::{Body, SOURCE_BYTES_MAX, Step};
 use mesh30k_plans_core::value::Value;
+use mesh30k_tasks_core::models::AUTO;
 
 use super::flow::word;
 use super::report::Report;
@@ -205,7 +206,7 @@ fn recipient(step: &Step, action: &Action) -> Option<String> {
         Kind::Wasm if word(step, "on") != Some("local") => "any host".to_owned(),
         Kind::Native => native_recipients(step)?.to_owned(),
         Kind::Agent => format!("agent {}", word(step, "agent").unwrap_or_default()),
-        Kind::Model => format!("the hosts of model {}", word(step, "model").unwrap_or("auto")),
+        Kind::Model => format!("the hosts of model {}", word(step, "model").unwrap_or(AUTO)),
         Kind::Tool => format!("tool {}", action.name),
         Kind::Council => "the members of a council".to_owned(),
         Kind::Event => "the agents of an event".to_owned(),
