@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_api::resources::ResourceOffer;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
 use mesh30k_ledger::query;
@@ -75,6 +76,11 @@ impl Verifier {
         fuel_max: u64,
     ) -> Result<Option<Finished>, Failure> {
         check_owner(ticket, sender)?;
+        // On a public network, checks are a duty: a proof needs a quorum of the validators.
+        if self.services.is_private() && sender != self.services.me() {
+            check_offer(&self.services.resources.latest().offer)?;
+            self.executor.check_not_draining()?;
+        }
         self.executor.check_limits(&job)?;
         let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
         if bytes > INPUT_BYTES_MAX {
@@ -101,8 +107,17 @@ fn check_owner(ticket: &Ticket, sender: NodeId) -> Result<(), Failure> {
     Err(Failure::declined(format!("the ticket is from node {}, but node {sender} must send its own", ticket.owner)))
 }
 
+/// Fails while the owner's settings, including `tasks.enabled`, allow no new jobs.
+fn check_offer(offer: &ResourceOffer) -> Result<(), Failure> {
+    if offer.slots == 0 {
+        return Err(Failure::unavailable(format!("the node checks no jobs for other members: {}", offer.reason)));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
+    use mesh30k_api::resources::OfferState;
     use mesh30k_ledger::codec::{decode, encode};
     use mesh30k_ledger::keys::Signature;
     use mesh30k_ledger::types::{Hash, TimeMs};
@@ -115,5 +130,14 @@ mod tests {
         let ticket: Ticket = decode(&encode(&fields), 1_024).unwrap();
         assert!(check_owner(&ticket, NodeId(1)).is_ok());
         assert!(check_owner(&ticket, NodeId(3)).is_err());
+    }
+
+    #[test]
+    fn disabled_or_paused_node_refuses_checks() {
+        let offer = |state, slots| ResourceOffer { state, slots, memory_mib: 0, reason: String::new() };
+        for state in [OfferState::Disabled, OfferState::Hot, OfferState::OnBattery] {
+            assert!(check_offer(&offer(state, 0)).is_err());
+        }
+        assert!(check_offer(&offer(OfferState::Saturated, 1)).is_ok());
     }
 }
