@@ -80,10 +80,10 @@ impl LeaseManager {
         // Assume that new nodes are alive. Existing nodes keep their last-seen time.
         let newcomers = known.iter().filter(|node| !self.clusters.values().any(|hosts| hosts.contains_key(node)));
         let newcomers: Vec<NodeId> = newcomers.filter(|node| !self.others.contains(node)).copied().collect();
-        newcomers.into_iter().for_each(|node| self.on_seen(node, now));
         self.proposed.retain(|cluster, _| clusters.contains_key(cluster));
         self.clusters = clusters;
         self.others = others;
+        newcomers.into_iter().for_each(|node| self.on_seen(node, now));
     }
 
     /// Resets the state after this node became the coordinator. All candidates are assumed to be alive.
@@ -94,8 +94,11 @@ impl LeaseManager {
         all.into_iter().for_each(|node| self.on_seen(node, now));
     }
 
-    /// Records that a message was received from `node`.
+    /// Records that a message was received from `node`. Only candidates are recorded, because a peer can name any id.
     pub fn on_seen(&mut self, node: NodeId, now: MeshTimeUs) {
+        if !self.others.contains(&node) && !self.clusters.values().any(|hosts| hosts.contains_key(&node)) {
+            return;
+        }
         let seen = self.seen.entry(node).or_insert(now);
         *seen = (*seen).max(now);
     }
@@ -224,5 +227,22 @@ impl LeaseManager {
             hosts.filter(|(node, _)| live(node)).min_by_key(|(node, agents)| (load(node), Reverse(**agents), **node));
         let other = || self.others.iter().filter(|node| live(node)).min_by_key(|node| (load(node), **node)).copied();
         own.map(|(node, _)| *node).or_else(other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::SectorId;
+
+    use super::*;
+
+    #[test]
+    fn only_candidates_are_recorded_as_seen() {
+        let cluster = ClusterId { sector: SectorId(0), index: 0 };
+        let mut manager = LeaseManager::new();
+        manager.set_members([(cluster, [(NodeId(1), 1)].into())].into(), [NodeId(2)].into(), MeshTimeUs(0));
+        assert_eq!(manager.seen.len(), 2, "new candidates count as alive");
+        (1..100).for_each(|node| manager.on_seen(NodeId(node), MeshTimeUs(5)));
+        assert_eq!(manager.seen, BTreeMap::from([(NodeId(1), MeshTimeUs(5)), (NodeId(2), MeshTimeUs(5))]));
     }
 }
