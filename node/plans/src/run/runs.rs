@@ -188,11 +188,8 @@ impl Runs {
         });
         match restored {
             Ok((journal, plan)) => {
-                let is_active = record.ended.is_none();
                 let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
-                if is_active {
-                    pause_if_outdated(&mut driver, &dir, may_be_truncated);
-                }
+                pause_if_outdated(&mut driver, &dir, may_be_truncated);
                 self.launch(driver, inbox, Some(Arc::clone(writing)));
             }
             Err(failure) => {
@@ -281,7 +278,7 @@ impl Runs {
 /// Pauses a run whose journal may lack its last records, because it would repeat their effects.
 fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
     let marker = dir.join(OUTDATED_MARKER);
-    if !may_be_truncated && matches!(marker.try_exists(), Ok(false)) {
+    if !must_pause(&driver.record, &marker, may_be_truncated) {
         return;
     }
     driver
@@ -292,6 +289,13 @@ fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
     {
         tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
     }
+}
+
+/// A failed run can be resumed, so its lost records count too. The marker alone does not pause it: a restore marks every
+/// run, and old failures would then hold up their schedules.
+fn must_pause(record: &RunRecord, marker: &Path, may_be_truncated: bool) -> bool {
+    let is_marked = !matches!(marker.try_exists(), Ok(false));
+    (may_be_truncated && !record.is_final()) || (is_marked && record.ended.is_none())
 }
 
 fn save_definition(dir: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -318,6 +322,21 @@ fn read_definition(dir: &Path, name: &'static str) -> Result<(Definition, Hash),
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn failed_run_with_a_truncated_journal_is_paused() {
+        let dir = tempfile::tempdir().unwrap();
+        let missing = dir.path().join(OUTDATED_MARKER);
+        let cases =
+            [(RunState::Running, true, true), (RunState::Failed, true, false), (RunState::Cancelled, false, false)];
+        for (state, if_truncated, if_restored) in cases {
+            let mut record = RunRecord::default();
+            record.apply(now(), Event::Changed(Status::of(state)));
+            assert!(!must_pause(&record, &missing, false));
+            assert_eq!(must_pause(&record, &missing, true), if_truncated);
+            assert_eq!(must_pause(&record, dir.path(), false), if_restored);
+        }
+    }
 
     #[test]
     fn run_survives_the_loss_of_its_plan_file() {
