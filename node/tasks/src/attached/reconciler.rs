@@ -1,25 +1,29 @@
 //! The reconciliation loop that keeps the ledger's subscriptions and classes equal to those of the attached agents.
 //!
 //! The registration file is the source of truth. Detaching therefore works while the ledger is down, and the ledger
-//! catches up later, also after a restart.
+//! catches up later, also after a restart. Only the ids come from the ledger, so an agent is detached if a lost fork has
+//! undone its id.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_chain::WalletError;
+use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::operation::{MAX_AGENTS_PER_BATCH, Operation, UpdateAgents};
-use mesh30k_ledger::types::{AgentId, Capabilities, NetworkKind};
+use mesh30k_ledger::types::{AgentId, Capabilities, NetworkKind, Skill};
 use mesh30k_membership::join::RegistrationError;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Query, Search};
-use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_runtime::clock::{monotonic, monotonic_us, wall_ms};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_tasks_core::attached::reconcile::{Compare, diff};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
+use super::attachment::AttachedRegistration;
 use super::service::{AttachError, AttachService};
 
 /// Interval of the comparison while no agent attaches or detaches.
@@ -34,6 +38,8 @@ const RECONCILE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The longest that attaching waits for the ledger and the registry.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
 const PUBLISH_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A node whose last block is older than this may still be catching up.
+const BLOCK_AGE_MS_MAX: u64 = 10_000;
 
 impl AttachService {
     /// Keeps the ledger's records of this node's attached agents up to date until `stop` is cancelled.
@@ -152,7 +158,13 @@ impl AttachService {
         let updates = {
             // Without the lock, the ids that an attach has just registered would look detached.
             let _one_at_a_time = self.registrar.lock().await;
-            let updates = diff(&self.records()?, &self.attached().observed(), compare);
+            // Checked first, so that the records are at least as new as the block that passes the check.
+            let is_current = self.is_ledger_current();
+            let records = self.records()?;
+            if is_current {
+                self.detach_unregistered(&records);
+            }
+            let updates = diff(&records, &self.attached().observed(), compare);
             self.is_reconciled.send_replace(updates.is_empty());
             updates
         };
@@ -160,6 +172,28 @@ impl AttachService {
             self.submit(UpdateAgents { agents: batch.to_vec() }).await?;
         }
         Ok(())
+    }
+
+    fn is_ledger_current(&self) -> bool {
+        let block_time = self.ledger.finals().borrow().time;
+        wall_ms().abs_diff(block_time.0) <= BLOCK_AGE_MS_MAX && self.ledger.store().fence() == Ok(None)
+    }
+
+    /// Detaches the agents that get no work, because the ledger lacks their ids. Their programs notice that and can
+    /// attach again, with their state. The caller holds the registrar's lock.
+    fn detach_unregistered(&self, records: &[AgentRecord]) {
+        let (kept, undone) = split_by_record(self.attached().registrations(), records);
+        if undone.is_empty() {
+            return;
+        }
+        if let Err(error) = self.commit(&kept) {
+            tracing::warn!(%error, "cannot detach the agents whose ids the ledger lacks; will retry");
+            return;
+        }
+        for registration in undone {
+            let name = registration.declared.name;
+            tracing::warn!(%name, "detached an agent whose id the ledger lacks, as after a lost fork; attach it again");
+        }
     }
 
     /// Pays the fee if the node can, because the validators sponsor only a few transactions per minute.
@@ -177,5 +211,59 @@ impl AttachService {
     fn may_get_sponsor(&self) -> bool {
         let pays_itself = self.ledger.genesis().kind().is_private() || self.ledger.chain_status().is_validator;
         !pays_itself && self.ledger.stalled().is_none()
+    }
+}
+
+/// Returns the registrations whose id has a record with their skill, and the others.
+fn split_by_record(
+    registrations: Vec<AttachedRegistration>,
+    records: &[AgentRecord],
+) -> (Vec<AttachedRegistration>, Vec<AttachedRegistration>) {
+    let skills: BTreeMap<AgentId, Option<Skill>> =
+        records.iter().map(|record| (record.id, Skill::of(record.capabilities))).collect();
+    registrations.into_iter().partition(|registration| {
+        let skill = registration.declared.takes_jobs().then_some(registration.declared.skill);
+        skills.get(&registration.agent) == Some(&skill)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::keys::PublicKey;
+    use mesh30k_ledger::types::{AgentClass, ClusterId, NodeId, SectorId, Uftns};
+    use serde_json::json;
+
+    use super::*;
+    use crate::attached::tokens::id_of;
+
+    fn registration(agent: AgentId, slots: u16) -> AttachedRegistration {
+        let declared = json!({
+            "name": "poet",
+            "skill": Skill::Run,
+            "price_uftns": Uftns::ZERO,
+            "slots": slots,
+            "lease_ms": 3_000,
+            "energy": "grid",
+        });
+        AttachedRegistration { agent, token: id_of("token"), declared: serde_json::from_value(declared).unwrap() }
+    }
+
+    fn record(id: AgentId, capabilities: Capabilities) -> AgentRecord {
+        let cluster = ClusterId { sector: SectorId(0), index: 0 };
+        AgentRecord { id, key: PublicKey([0; 32]), class: AgentClass::C, capabilities, node: NodeId(1), cluster }
+    }
+
+    #[test]
+    fn agent_is_detached_if_a_fork_has_undone_or_reassigned_its_id() {
+        let records = [
+            record(AgentId(1), Skill::Run.capabilities()),
+            record(AgentId(2), Capabilities::ATTACHED),
+            record(AgentId(3), Skill::Infer.capabilities()),
+        ];
+        let slots = [(1, 1), (2, 0), (3, 1), (4, 1)];
+        let registrations = slots.map(|(agent, slots)| registration(AgentId(agent), slots));
+        let (kept, undone) = split_by_record(Vec::from(registrations), &records);
+        assert_eq!(kept.iter().map(|it| it.agent).collect::<Vec<_>>(), [AgentId(1), AgentId(2)]);
+        assert_eq!(undone.iter().map(|it| it.agent).collect::<Vec<_>>(), [AgentId(3), AgentId(4)]);
     }
 }

@@ -413,7 +413,7 @@ impl AttachService {
         self.attached.registrations().into_iter().filter(|registration| registration.declared.name != name).collect()
     }
 
-    fn commit(&self, registrations: &[AttachedRegistration]) -> Result<(), FileError> {
+    pub(super) fn commit(&self, registrations: &[AttachedRegistration]) -> Result<(), FileError> {
         private_file::save(&self.path, &registrations)?;
         self.attached.set_registrations(registrations);
         self.is_reconciled.send_replace(false);
