@@ -324,13 +324,15 @@ impl AttachService {
         group: &[Declaration],
         taken: &[AttachedRegistration],
     ) -> Result<Vec<AgentId>, AttachError> {
-        let known = self.ids_with(None)?;
+        let mut known = self.ids_with(None)?;
         let taken: BTreeSet<AgentId> = taken.iter().map(|registration| registration.agent).collect();
-        let mut free = &known - &taken;
-        let missing = group.len().saturating_sub(free.len());
-        if missing > 0 {
+        let mut free = self.attached.checkpoints().unnamed(&known - &taken);
+        while free.len() < group.len() {
             let capabilities = Capabilities::ATTACHED.union(Capabilities::ACTUATE);
-            free.extend(self.register(registrar, missing, capabilities, &known).await?);
+            let added = self.register(registrar, group.len() - free.len(), capabilities, &known).await?;
+            known.extend(added);
+            // After a lost fork, the ledger hands out the ids of other agents again.
+            free = self.attached.checkpoints().unnamed(&known - &taken);
         }
         let replaced = self.attached.rows().into_iter().filter(|row| free.remove(&row.agent));
         let previous: BTreeMap<AgentName, AgentId> = replaced.map(|row| (row.name, row.agent)).collect();

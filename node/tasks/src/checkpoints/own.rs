@@ -3,7 +3,7 @@
 //! A checkpoint is created when an agent is first attached. A missing checkpoint therefore always means that it was
 //! lost.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -95,6 +95,12 @@ impl Checkpoints {
     /// Returns whether `name` can get this id without erasing the state of another agent.
     pub(crate) fn is_free_for(&self, agent: AgentId, name: AgentName) -> bool {
         self.content(agent).is_none_or(|content| content.state.is_empty() || content.name == Some(name))
+    }
+
+    /// Returns those of `agents` that no checkpoint ties to a name. Only they suit a subscriber without a checkpoint.
+    pub(crate) fn unnamed(&self, mut agents: BTreeSet<AgentId>) -> BTreeSet<AgentId> {
+        agents.retain(|agent| self.content(*agent).is_none_or(|content| content.name.is_none()));
+        agents
     }
 
     /// Saves `state` if the callback `may` returns `true`. The callback runs under the write lock. Returns whether the
@@ -247,6 +253,14 @@ mod tests {
             assert_eq!(open().content(agent).unwrap().state, "III");
         }
         assert_eq!(*open().content(AgentId(5)).unwrap(), Content::default());
+    }
+
+    #[test]
+    fn subscriber_does_not_get_the_id_of_a_named_checkpoint() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = Checkpoints::open(folder.path().to_owned(), Zeroizing::new([1; 32])).unwrap();
+        own.reset(AgentId(5), "tally".parse().unwrap()).unwrap();
+        assert_eq!(own.unnamed(BTreeSet::from([AgentId(5), AgentId(6)])), BTreeSet::from([AgentId(6)]));
     }
 
     #[test]
