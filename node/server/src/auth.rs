@@ -174,7 +174,7 @@ pub(super) async fn authorize(
     request.extensions_mut().insert(Arc::clone(&share));
     let headers = request.headers().clone();
     let is_read = request.method() == Method::GET;
-    let response = next.run(request).await;
+    let response = Arc::clone(&share).scope(next.run(request)).await;
     if is_read && scope.is_some() && auth.scope(&headers) != scope {
         return Err(ApiError::unauthorized(REVOKED));
     }

@@ -1,7 +1,5 @@
 //! Extractors that identify the caller by its bearer token. `auth` has already checked that the token may call the route.
 
-use std::sync::Arc;
-
 use aide::OperationInput;
 use aide::openapi::Operation;
 use axum::extract::FromRequestParts;
@@ -13,7 +11,6 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::{TokenId, Tokens};
 
 use super::problem::ApiError;
-use super::shares::Share;
 use super::state::ApiState;
 
 /// Extractor that requires an agent token. It holds the id of the authenticated agent.
@@ -28,8 +25,6 @@ pub(super) struct PayerAuth {
     pub(super) token: TokenId,
     /// Set if the caller is an agent.
     pub(super) agent: Option<AgentId>,
-    /// Work that keeps the body after the client has disconnected must keep this too.
-    pub(super) share: Option<Arc<Share>>,
 }
 
 /// Extractor that requires the owner token, a login token or a spending token.
@@ -122,13 +117,12 @@ impl FromRequestParts<ApiState> for PayerAuth {
 
     async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
         let secret = token(&parts.headers);
-        let share = parts.extensions.get::<Arc<Share>>().cloned();
         if let Some(token) = state.tokens().spender(secret) {
-            return Ok(Self { token, agent: None, share });
+            return Ok(Self { token, agent: None });
         }
         let attached = &state.member()?.attached;
         let row = attached.agent_of(secret).and_then(|agent| attached.row(agent)).ok_or_else(|| SPENDER.missing())?;
-        Ok(Self { token: Tokens::of_agent(row.name), agent: Some(row.agent), share })
+        Ok(Self { token: Tokens::of_agent(row.name), agent: Some(row.agent) })
     }
 }
 

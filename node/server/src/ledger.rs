@@ -23,6 +23,7 @@ use super::extract::{Body, Params, Segment, Wait, unhex};
 use super::problem::{ApiError, sentence};
 use super::routes::Submitted;
 use super::rows::{payment_row, transaction_row};
+use super::shares::Share;
 use super::state::ApiState;
 
 /// Default number of history rows.
@@ -307,7 +308,12 @@ fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
     ledger.store().pruned_below().ok().filter(|below| *below > Height(1))
 }
 
-/// Runs an expensive read on the blocking thread pool.
+/// Runs an expensive read on the blocking thread pool. The read holds the request's share until it ends.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    let share = Share::current();
+    let work = move || {
+        let _share = share;
+        work()
+    };
     supervise::spawn_blocking("api-read", work).await.map_err(|error| ApiError::internal(&error))
 }

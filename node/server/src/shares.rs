@@ -31,6 +31,11 @@ const SMALL_CHARGE_BYTES: usize = 64 << 10;
 /// The number of requests bounds bodies up to this size, so they never wait behind large ones.
 const SMALL_BODY_BYTES: u64 = 16 << 10;
 
+tokio::task_local! {
+    /// The share of the request that is being handled.
+    static CURRENT: Arc<Share>;
+}
+
 /// One of the server's concurrency limits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pool {
@@ -118,6 +123,17 @@ impl Shares {
 }
 
 impl Share {
+    /// Makes this the [`Self::current`] share while `handler` runs.
+    pub(super) fn scope<F: Future>(self: Arc<Self>, handler: F) -> impl Future<Output = F::Output> {
+        CURRENT.scope(self, handler)
+    }
+
+    /// Returns the share of the request that is being handled. Work that continues after its client has disconnected
+    /// must hold it, or the client could start any amount of such work.
+    pub(super) fn current() -> Option<Arc<Self>> {
+        CURRENT.try_with(Arc::clone).ok()
+    }
+
     /// Returns the size of the largest body that fits the caller's budget.
     pub(super) const fn bytes_max(&self) -> usize {
         self.bytes_max
@@ -224,6 +240,26 @@ mod tests {
         assert!(send(&shares, 1, 2 << 20).is_some());
         drop(large);
         assert!(send(&shares, 0, 2 << 20).is_some());
+    }
+
+    #[tokio::test]
+    async fn detached_work_holds_its_share_after_a_disconnect() {
+        let shares = Shares::default();
+        let share = send(&shares, 0, CALLER_BYTES_MAX).unwrap();
+        let work = crate::tasks::detached(std::future::pending::<()>());
+        assert!(share.scope(work).now_or_never().is_none());
+        assert!(send(&shares, 0, 1 << 20).is_none());
+    }
+
+    #[tokio::test]
+    async fn blocking_work_holds_its_share_after_a_disconnect() {
+        let shares = Shares::default();
+        let share = send(&shares, 0, CALLER_BYTES_MAX).unwrap();
+        let (finish, finished) = std::sync::mpsc::sync_channel::<()>(1);
+        let work = crate::ledger::blocking(move || finished.recv().is_ok());
+        assert!(share.scope(work).now_or_never().is_none());
+        assert!(send(&shares, 0, 1 << 20).is_none());
+        finish.send(()).unwrap();
     }
 
     #[test]

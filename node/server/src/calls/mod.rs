@@ -14,7 +14,6 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
-use futures::FutureExt as _;
 use mesh30k_api::calls::{BudgetAnswer, CALL_BYTES_MAX, CallRequest, CallRow};
 use mesh30k_api::models::ModelRow;
 use mesh30k_api::tasks::Program;
@@ -65,7 +64,7 @@ pub(super) fn routes() -> Routes {
 
 async fn call(
     State(state): State<ApiState>,
-    PayerAuth { token, agent, share }: PayerAuth,
+    PayerAuth { token, agent }: PayerAuth,
     Body(request): Body<CallRequest, CALL_BYTES_MAX>,
 ) -> Answer<CallRow> {
     let job = match (agent, request.lease) {
@@ -81,14 +80,14 @@ async fn call(
         Some(Some(key)) => nested::task_id(spec::task_id(token, request.request_id.as_deref())?, key, earlier),
     };
     let timeout_ms = request.timeout_ms;
-    let (work, share) = blocking(move || Work::new(request).map(|work| (work, share))).await??;
+    let work = blocking(move || Work::new(request)).await??;
     let part_name = work.part_name();
     let task = match earlier(id) {
         Some(task) => task,
         // Submitting can fail because a concurrent request with the same id was first.
         None => {
             let submission = submit(state.clone(), NewCall { id, token, work, timeout_ms, job });
-            let submitted = detached(submission.inspect(move |_| drop(share))).await?;
+            let submitted = detached(submission).await?;
             submitted.or_else(|error| earlier(id).ok_or(error))?
         }
     };

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::State;
+use futures::FutureExt as _;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{
     CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry,
@@ -26,6 +27,7 @@ use super::bearer::Caller;
 use super::extract::{Body, Params, Segment, Wait};
 use super::problem::ApiError;
 use super::routes::Routes;
+use super::shares::Share;
 use super::state::ApiState;
 
 /// Maximum size of a task specification. It leaves 1.6 KiB for each of 100,000 parts; a part with a name, two arguments
@@ -96,7 +98,9 @@ async fn submit(
         spec.options.is_delegated = true;
     }
     let new = NewTask { token: caller.token(), ..NewTask::of_owner(spec) };
-    let task = state.member()?.tasks.submit(new).await?;
+    let tasks = state.member()?.tasks.clone();
+    // A submission always outlives its client, so it must hold the request's share.
+    let task = detached(async move { tasks.submit(new).await }).await??;
     Ok(Json(task.status()))
 }
 
@@ -196,9 +200,11 @@ fn history(state: &ApiState, caller: Caller) -> Result<History, ApiError> {
     Ok(state.member()?.tasks.history(caller.token()))
 }
 
-/// Runs `work` to completion even if the client disconnects, which drops the request's future.
+/// Runs `work` to completion even if the client disconnects, which drops the request's future. The work holds the
+/// request's share until it ends.
 pub(super) async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, ApiError> {
-    supervise::spawn("api-task", work).await.map_err(|_| ApiError::broken())
+    let share = Share::current();
+    supervise::spawn("api-task", work.inspect(move |_| drop(share))).await.map_err(|_| ApiError::broken())
 }
 
 impl From<TaskError> for ApiError {
