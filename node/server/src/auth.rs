@@ -31,6 +31,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 const REVOKED: &str = "the token has expired or was revoked during this request";
 /// The MCP server holds about this many copies of a message while it translates it into a request.
 const MCP_COPIES: u64 = 4;
+/// The jobs of agents may use the owner's reserve, so their shares limit only bytes.
+const WORK_POOL: Pool = Pool { paths: &["/v1/work"], places: usize::MAX / 4 };
 
 /// Returns the permission that `request` needs.
 pub(super) fn permission_of(request: &Request) -> Permission {
@@ -53,6 +55,8 @@ pub(super) struct Auth {
     pub(super) hosts: AllowedHosts,
     pub(super) member: Arc<OnceLock<Member>>,
     pub(super) shares: Shares,
+    /// Bounds the request bodies of agents' jobs. It is separate, so that other tokens cannot delay a result.
+    pub(super) work_shares: Shares,
 }
 
 impl Auth {
@@ -114,6 +118,22 @@ impl Auth {
         self.shares.admit(holder, scope, pool).map(Some)
     }
 
+    /// Runs a request that has no share of the common limits. The body of an agent's request is still bounded. Its
+    /// response is never refused, because it may carry a job that is already leased.
+    async fn run_unshared(&self, mut request: Request, next: Next) -> Result<Response, ApiError> {
+        let Some(share) = self.work_share(&request)? else { return Ok(next.run(request).await) };
+        request.extensions_mut().insert(Arc::clone(&share));
+        Ok(share.scope(next.run(request)).await)
+    }
+
+    fn work_share(&self, request: &Request) -> Result<Option<Arc<Share>>, ApiError> {
+        if permission_of(request) != Permission::Work {
+            return Ok(None);
+        }
+        let holder = Hash::of(token(request.headers()).as_bytes());
+        self.work_shares.admit(Some(holder), Some(Scope::Agent), WORK_POOL).map(Some)
+    }
+
     /// Waits until the token in `headers` no longer has `scope`.
     async fn revoked(self: Arc<Self>, headers: HeaderMap, scope: Option<Scope>) {
         while self.scope(&headers) == scope {
@@ -161,7 +181,7 @@ pub(super) async fn authorize(
     next: Next,
 ) -> Result<Response, ApiError> {
     let scope = auth.check(&request)?;
-    let Some(share) = auth.share(&request, scope)? else { return Ok(next.run(request).await) };
+    let Some(share) = auth.share(&request, scope)? else { return auth.run_unshared(request, next).await };
     let is_mcp = request.uri().path() == "/mcp";
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
     if is_mcp {
@@ -254,7 +274,13 @@ mod tests {
 
     fn auth(folder: &tempfile::TempDir) -> Auth {
         let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        Auth { tokens, hosts: AllowedHosts::default(), member: Arc::default(), shares: Shares::default() }
+        Auth {
+            tokens,
+            hosts: AllowedHosts::default(),
+            member: Arc::default(),
+            shares: Shares::default(),
+            work_shares: Shares::default(),
+        }
     }
 
     /// Returns the method and path of every route, except for the dashboard's files.
@@ -421,6 +447,16 @@ mod tests {
         assert!(streams[0].try_next().now_or_never().is_none());
         auth.tokens.log_out(None).unwrap();
         assert!(streams[0].try_next().await.is_err());
+    }
+
+    #[test]
+    fn agent_is_limited_in_bytes_but_not_in_places() {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = auth(&folder);
+        let request = Request::post("/v1/work/1/done").body(Body::empty()).unwrap();
+        let shares: Vec<_> = (0..1_024).map(|_| auth.work_share(&request).unwrap().unwrap()).collect();
+        let bodies: Vec<_> = shares.iter().filter_map(|share| share.reserve(4 << 20).now_or_never()).collect();
+        assert_eq!(bodies.len(), 20);
     }
 
     #[tokio::test]

@@ -10,7 +10,7 @@ use aide::generate::GenContext;
 use aide::openapi::Operation;
 use aide::operation::{ParamLocation, add_parameters, parameters_from_schema};
 use axum::Json;
-use axum::body::{Bytes, HttpBody as _};
+use axum::body::{Bytes, HttpBody as _, to_bytes};
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::request::Parts;
@@ -31,6 +31,8 @@ const WAIT_MS_MAX: u64 = 60_000;
 /// The estimated memory of a JSON value in a struct, apart from its text. The limit leaves 41 values for each of a
 /// task's 100,000 parts.
 const VALUE_BYTES: usize = 64;
+/// Clients send `{}` or `null` as an unused body.
+const UNUSED_BYTES_MAX: usize = 1 << 10;
 
 /// A JSON request body of at most `BYTES_MAX` bytes. Requiring the JSON content type prevents CSRF, because browsers send
 /// that type cross-origin only after a CORS preflight.
@@ -43,6 +45,9 @@ pub(super) struct RawBody<const BYTES_MAX: usize> {
     /// The caller's limits. The owner has none.
     share: Option<Arc<Share>>,
 }
+
+/// A small request body that is read and dropped.
+pub(super) struct UnusedBody;
 
 /// The URL's query parameters.
 pub(super) struct Params<T>(pub(super) T);
@@ -124,6 +129,18 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
 fn invalid_json(error: serde_json::Error) -> ApiError {
     ApiError::bad_request(format!("invalid JSON body: {error}"))
 }
+
+impl<S: Send + Sync> FromRequest<S> for UnusedBody {
+    type Rejection = ApiError;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
+        to_bytes(request.into_body(), UNUSED_BYTES_MAX).await.map(|_| Self).map_err(|_| {
+            ApiError::too_large(format!("the body is incomplete or exceeds {UNUSED_BYTES_MAX} bytes; send `{{}}`"))
+        })
+    }
+}
+
+impl OperationInput for UnusedBody {}
 
 /// Charges the memory that parsing this many JSON values will take.
 fn charge_values(share: &Share, values: usize, parsed_bytes: usize) -> Result<(), ApiError> {
@@ -233,6 +250,13 @@ pub(super) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
 mod tests {
     use super::*;
     use crate::shares::{Pool, Shares};
+
+    #[tokio::test]
+    async fn large_unused_body_is_refused() {
+        let request = |bytes: usize| Request::new(axum::body::Body::from(vec![b' '; bytes]));
+        assert!(UnusedBody::from_request(request(2), &()).await.is_ok());
+        assert_eq!(UnusedBody::from_request(request(1 << 20), &()).await.err().unwrap().0.status, 413);
+    }
 
     #[tokio::test]
     async fn body_of_tiny_values_is_refused_before_it_is_parsed() {

@@ -46,6 +46,7 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
         hosts: access.hosts.clone(),
         member: state.member_cell(),
         shares: Shares::default(),
+        work_shares: Shares::default(),
     });
     let api: Router = routes().router.merge(dashboard::files()).with_state(state);
     let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));

@@ -20,7 +20,7 @@ use mesh30k_tasks::attached::{Chunk, one_line};
 use mesh30k_tasks_core::attached::{LeaseId, OUTPUT_BYTES_MAX, WorkError, payload};
 
 use super::bearer::{AgentAuth, token};
-use super::extract::{Body, Params, Segment, Wait};
+use super::extract::{Body, Params, Segment, UnusedBody, Wait};
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
@@ -50,7 +50,7 @@ async fn next(
     _: AgentAuth,
     headers: HeaderMap,
     Params(wait): Params<Wait>,
-    _body: aide::NoApi<axum::body::Bytes>,
+    _: UnusedBody,
 ) -> Result<Json<Option<Job>>, ApiError> {
     let mut job = state.member()?.attached.next(token(&headers), wait.duration()).await?;
     // Programs read the system clock.
@@ -76,7 +76,7 @@ async fn hold(
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,
     Params(wait): Params<Wait>,
-    _body: aide::NoApi<axum::body::Bytes>,
+    _: UnusedBody,
 ) -> Result<Json<Option<StartWindow>>, ApiError> {
     Ok(Json(state.member()?.attached.hold(agent, lease, wait.duration()).await?))
 }
