@@ -36,42 +36,9 @@ mod wire;
 
 use std::time::Duration;
 
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::models::{Endpoint, Head, Meter, estimate_prompt_tokens};
-
 pub use call_log::CallEntry;
 pub use client::{Answer, Fallback, ModelCall, Models};
 pub(crate) use host::ModelHost;
 
 /// A requester tries to reach its host for this long. It covers a network gap of 30 s, and the time to reconnect.
 const GAP_MAX: Duration = Duration::from_secs(50);
-/// Allowance for the tokens of a request's images and audio.
-const MEDIA_TOKENS_MAX: usize = 16_384;
-
-/// The size of a request. Both sides compute it from the same bytes.
-#[derive(Clone, Copy, Debug)]
-struct Prompt {
-    estimated_tokens: u32,
-    /// The length that limits the billed tokens. It leaves out most of the bytes of inline media.
-    bytes: usize,
-}
-
-impl Prompt {
-    fn of(endpoint: Endpoint, body: &[u8]) -> Self {
-        if !endpoint.info().bills_prompt {
-            return Self { estimated_tokens: 0, bytes: 0 };
-        }
-        let estimated_tokens = estimate_prompt_tokens(body);
-        Self { estimated_tokens, bytes: body.len().min(8 * estimated_tokens as usize + MEDIA_TOKENS_MAX) }
-    }
-
-    fn meter(self, head: Head) -> Meter {
-        Meter::new(head, self.bytes, self.estimated_tokens)
-    }
-
-    /// Returns the most tokens that a host can bill for the request.
-    fn tokens_max(self) -> u32 {
-        let Usage { prompt_tokens, .. } = self.meter(Head::TEXT).ceiling();
-        prompt_tokens
-    }
-}

@@ -1,10 +1,10 @@
-//! Token counting for model answers.
+//! Token counting for model requests and answers.
 
 use serde_json::Value;
 
 use super::payload::text;
 use super::request::PROMPT_FIELDS;
-use super::{ANSWER_BYTES_MAX, Format, Head, Payload};
+use super::{ANSWER_BYTES_MAX, Endpoint, Format, Head, Payload};
 use crate::attached::Usage;
 use crate::json::parse_untrusted;
 use crate::sse::{Event, EventParser};
@@ -14,6 +14,50 @@ const BYTES_PER_TOKEN: usize = 4;
 /// The fields that hold inline media, whose length says little about their tokens.
 const MEDIA_FIELDS: [&str; 7] =
     ["image_url", "images", "input_audio", "audio_url", "video_url", "input_video", "file_data"];
+/// A shorter string is never taken for encoded media.
+const ENCODED_BYTES_MIN: usize = 1 << 10;
+/// Allowance for the punctuation of one JSON value, and for its digits if it is a number.
+const VALUE_BYTES: usize = 8;
+/// Allowance for the tokens of a request's images and audio.
+const MEDIA_TOKENS_MAX: usize = 16_384;
+
+/// The size of a request. The requester and the host compute it from the same bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Prompt {
+    pub estimated_tokens: u32,
+    /// The length that limits the billed tokens. It leaves out most of the bytes of inline media.
+    bytes: usize,
+}
+
+impl Prompt {
+    /// Measures the JSON of a request. A body that is not JSON counts in full.
+    #[must_use]
+    pub fn of(endpoint: Endpoint, body: &[u8]) -> Self {
+        if !endpoint.info().bills_prompt {
+            return Self { estimated_tokens: 0, bytes: 0 };
+        }
+        let Ok(request) = parse_untrusted::<Value>(body) else {
+            return Self { estimated_tokens: tokens_of(body.len()), bytes: body.len() };
+        };
+        let estimated_tokens = estimate_tokens_of(&request);
+        // The estimate misses text in unknown places, and the other measure misses text that looks like Base64.
+        let estimated_bytes = (estimated_tokens as usize).saturating_mul(BYTES_PER_TOKEN);
+        let bytes = bytes_without_media(&request).max(estimated_bytes).saturating_add(MEDIA_TOKENS_MAX);
+        Self { estimated_tokens, bytes: bytes.min(body.len()) }
+    }
+
+    /// Returns a meter for an answer to the request.
+    #[must_use]
+    pub fn meter(self, head: Head) -> Meter {
+        Meter::new(head, self.bytes, self.estimated_tokens)
+    }
+
+    /// Returns the most tokens that a host can bill for the request.
+    #[must_use]
+    pub fn tokens_max(self) -> u32 {
+        self.meter(Head::TEXT).ceiling().prompt_tokens
+    }
+}
 
 /// Counts the billable tokens of one answer as its bytes arrive.
 ///
@@ -146,8 +190,36 @@ impl Meter {
 #[must_use]
 pub fn estimate_prompt_tokens(request: &[u8]) -> u32 {
     let Ok(request) = parse_untrusted::<Value>(request) else { return tokens_of(request.len()) };
+    estimate_tokens_of(&request)
+}
+
+fn estimate_tokens_of(request: &Value) -> u32 {
     let fields = PROMPT_FIELDS.into_iter().chain(["tools"]).filter_map(|name| request.get(name));
-    tokens_of(fields.map(text_bytes).fold(0, usize::saturating_add))
+    tokens_of(fields.map(prompt_bytes).fold(0, usize::saturating_add))
+}
+
+/// Like [`text_bytes`], for a prompt, which can also be a list of token ids.
+fn prompt_bytes(value: &Value) -> usize {
+    match value {
+        Value::Number(_) => BYTES_PER_TOKEN,
+        Value::Array(items) => items.iter().map(prompt_bytes).fold(0, usize::saturating_add),
+        _ => text_bytes(value),
+    }
+}
+
+/// Returns the length of all that a chat template could put into a prompt, including keys and numbers. Long ASCII
+/// strings without a space are taken for Base64. The parser limits the depth of the recursion.
+fn bytes_without_media(value: &Value) -> usize {
+    match value {
+        Value::String(text) if text.len() >= ENCODED_BYTES_MIN && text.is_ascii() && !text.contains(' ') => 0,
+        Value::String(text) => text.len().saturating_add(VALUE_BYTES),
+        Value::Array(items) => items.iter().map(bytes_without_media).fold(VALUE_BYTES, usize::saturating_add),
+        Value::Object(fields) => {
+            let bytes = fields.iter().map(|(name, field)| name.len().saturating_add(bytes_without_media(field)));
+            bytes.fold(VALUE_BYTES, usize::saturating_add)
+        }
+        _ => VALUE_BYTES,
+    }
 }
 
 fn tokens_of(bytes: usize) -> u32 {
@@ -227,6 +299,24 @@ mod tests {
         let content = json!([{ "file": { "file_data": data } }, { "video_url": { "url": data } }, { "text": "1234" }]);
         let request = json!({ "messages": [{ "content": content, "images": [data] }] });
         assert_eq!(estimate_prompt_tokens(request.to_string().as_bytes()), 1);
+    }
+
+    #[test]
+    fn only_media_is_left_out_of_the_most_that_a_prompt_costs() {
+        let prompt = |request: &Value| Prompt::of(Endpoint::Completions, request.to_string().as_bytes());
+        let token_ids = json!({ "prompt": [vec![7; 50_000]] });
+        assert_eq!(prompt(&token_ids).estimated_tokens, 50_000);
+        let words = "a ".repeat(50_000);
+        for request in [
+            token_ids,
+            json!({ "Messages": [{ "content": words }] }),
+            json!({ "tools": [{ "id": words }] }),
+            json!({ "prompt": "a+".repeat(50_000) }),
+        ] {
+            assert!(prompt(&request).tokens_max() >= 100_000, "{:.40}", request.to_string());
+        }
+        let upload = json!({ "file": { "data": "A".repeat(100_000) } });
+        assert!(prompt(&upload).tokens_max() < 17_000);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! - [`Router`] chooses a server for each call, on the requester's node.
 //! - [`Outages`] decides whether a call waits for a model that has no server.
 //! - [`Payload`] reads the JSON of an answer, and [`Completion`] assembles its text.
-//! - [`Meter`] counts the tokens in an answer.
+//! - [`Prompt`] measures a request, and [`Meter`] counts the tokens in its answer.
 //! - [`Upload`] receives a large request in pieces.
 //! - [`Outbox`] holds an answer on its host until the requester may read it.
 //! - [`Tab`] is what a requester owes a host. The requester pays it in the background, so no token waits for a block.
@@ -39,7 +39,7 @@ pub use call_record::CallRecord;
 pub use completion::{Choice, Completion, ToolCall};
 pub use form::{FORM_CONTENT_TYPE, read_form, write_form};
 pub use info::{Abilities, Fit, ModelInfo, ModelState, RequestNeeds};
-pub use meter::{Meter, estimate_prompt_tokens};
+pub use meter::{Meter, Prompt, estimate_prompt_tokens};
 pub use name::{AUTO, MODEL_ID_BYTES_MAX, ModelAddress, Owners, agent_name_of, is_auto};
 pub use outages::{Outages, RESTART_WAIT_MS};
 pub use outbox::{CREDIT_TOKENS, Outbox, PIECE_TOKENS_MAX};

@@ -15,7 +15,8 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::models::{
-    ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, RequestNeeds, token_price,
+    ANSWER_BYTES_MAX, CREDIT_TOKENS, Format, Head, Meter, ModelAddress, PIECE_TOKENS_MAX, Prompt, RequestNeeds,
+    token_price,
 };
 use mesh30k_tasks_core::status::{ModelCallStatus, TaskState};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
@@ -29,7 +30,6 @@ use super::link::{LinkError, RETRY_PAUSE};
 use super::reservation::Reservation;
 use super::{ModelCall, Shared};
 use crate::attached::one_line;
-use crate::models::Prompt;
 use crate::models::call_log::LoggedCall;
 use crate::models::host::MEASURED_TOKENS_MIN;
 use crate::models::wire::{Batch, CallId, Request, Response};

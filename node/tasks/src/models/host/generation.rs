@@ -9,7 +9,9 @@ use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::{Offer, OfferKind, Usage};
 use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Head, Meter, ModelState, check_request_size, transfer_time_max};
+use mesh30k_tasks_core::models::{
+    ANSWER_BYTES_MAX, Head, Meter, ModelState, Prompt, check_request_size, transfer_time_max,
+};
 use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
@@ -18,8 +20,8 @@ use super::call::Call;
 use super::{ModelHost, gone};
 use crate::attached::{Chunk, Origin, Pending};
 use crate::executor::ListedJob;
+use crate::models::GAP_MAX;
 use crate::models::wire::{CallId, Completed, Open, Terms};
-use crate::models::{GAP_MAX, Prompt};
 
 /// A call is closed if its requester neither reads nor pays for this long. After a gap, a payment may be due first.
 const SILENCE_MAX_MS: u64 = (GAP_MAX.as_secs() + 10) * 1_000;
