@@ -166,6 +166,7 @@ fn answer_that_cannot_be_read_fails_every_check() {
         answer(Format::Audio(AudioType::Wav), "RIFF", 7),
         named_stream(&[json!({ "type": "speech.audio.delta", "audio": "AAAA" })]),
         answer(Format::Events, &format!("event: ping\ndata: {}\n\n", text_delta(0, " ")), 7),
+        answer(Format::Events, "event: content_block_delta\ndata: {\"index\":0,\"delta\":{\"text\":\"a\"}}\n\n", 7),
     ] {
         assert!(blocked(json!({ "agent": "guard" }), output).unwrap().ends_with("cannot be checked"));
     }

@@ -141,12 +141,13 @@ impl Payload {
     /// Returns whether Anthropic's clients disagree on the content in this payload's `event`. Some go by the name of an
     /// event and others by its type, and only some accept an index that is not a natural number.
     pub(crate) fn is_ambiguous(&self, event: &Event) -> bool {
-        let is_misnamed = event.name.as_deref() != Some(self.kind());
-        match self.kind() {
+        let name = event.name.as_deref().unwrap_or_default();
+        let is_misnamed = name != self.kind();
+        [name, self.kind()].into_iter().any(|kind| match kind {
             "content_block_start" | "content_block_delta" => is_misnamed || !field(&self.json, "index").is_u64(),
             "message_start" => is_misnamed,
             _ => false,
-        }
+        })
     }
 
     /// Returns the text of an answer of llama.cpp's infill endpoint, or its next piece.
