@@ -59,7 +59,10 @@ enum Source {
     MessageDeltas,
     /// Each block of that message by its index, which is what a client keeps.
     MessageBlocks,
-    Infill,
+    /// A choice of an infill, by its index.
+    Infill(u64),
+    /// The pieces of all those choices, because many clients ignore the index.
+    InfillPieces,
     /// The delta events of a transcription.
     TranscriptDeltas,
     /// A whole transcription. In a stream, it repeats the deltas.
@@ -144,7 +147,11 @@ impl Output {
             is_error
                 || matches!(
                     source,
-                    Source::Aside | Source::ChatDeltas(_) | Source::MessageDeltas | Source::MessageBlocks
+                    Source::Aside
+                        | Source::ChatDeltas(_)
+                        | Source::MessageDeltas
+                        | Source::MessageBlocks
+                        | Source::InfillPieces
                 )
         };
         let choices = [self.standard].into_iter().chain(self.lenient).flat_map(|view| view.0);
@@ -183,10 +190,12 @@ impl View {
         let value = payload.json();
         payload.choices().for_each(|update| self.read_choice(update));
         payload.blocks().for_each(|block| self.read_block(block));
-        for (source, whole) in [(Source::Infill, payload.infill()), (Source::Transcript, payload.transcript())] {
-            if let Some(whole) = whole {
-                self.choice(source).add(None, whole);
-            }
+        if let Some(piece) = payload.infill() {
+            self.choice(Source::Infill(index_of(value, 0))).add(None, piece);
+            self.choice(Source::InfillPieces).add(None, piece);
+        }
+        if let Some(whole) = payload.transcript() {
+            self.choice(Source::Transcript).add(None, whole);
         }
         for (position, item) in (0_u64..).zip(items(payload.response(), "output")) {
             let response = self.choice(Source::Response);

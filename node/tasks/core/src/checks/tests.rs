@@ -161,6 +161,15 @@ fn other_blocks_do_not_split_a_secret_in_an_anthropic_stream() {
 }
 
 #[test]
+fn other_choices_do_not_split_a_secret_in_an_infill() {
+    let (start, end) = KEY.split_at(8);
+    for pieces in [[(0, start), (1, " "), (0, end)], [(0, start), (1, end), (0, " ")]] {
+        let events = pieces.map(|(index, piece)| json!({ "index": index, "content": piece }));
+        assert!(blocked(json!("secrets"), stream(events, "\n", 7)).is_some(), "{pieces:?}");
+    }
+}
+
+#[test]
 fn answer_that_cannot_be_read_fails_every_check() {
     for output in [
         answer(Format::Audio(AudioType::Wav), "RIFF", 7),
