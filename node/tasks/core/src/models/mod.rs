@@ -48,8 +48,8 @@ pub use request::{Refusal, check_request, is_optional_field, is_optional_tool};
 pub use router::{Load, Router};
 pub use tab::{Tab, token_price};
 pub use upload::{
-    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, REQUEST_BYTES_MAX, Upload, check_request_size, next_piece_bytes,
-    transfer_time_max,
+    FIRST_PIECE_BYTES, INLINE_BYTES_MAX, REQUEST_BYTES_MAX, Upload, check_request_size, large_request_bytes,
+    next_piece_bytes, transfer_time_max,
 };
 
 /// Maximum size of an answer, in bytes. A streamed token takes a few hundred bytes of JSON.

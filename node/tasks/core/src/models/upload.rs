@@ -82,6 +82,13 @@ impl Upload {
     }
 }
 
+/// Returns what a request of `bytes` takes from a memory budget. A small one takes nothing, so that large ones cannot
+/// lock it out. The limits on the number of calls bound its memory.
+#[must_use]
+pub const fn large_request_bytes(bytes: usize) -> usize {
+    if bytes > INLINE_BYTES_MAX { bytes } else { 0 }
+}
+
 /// Returns the size of the piece after one of `sent_bytes`, whose round trip `took` this long.
 #[must_use]
 pub fn next_piece_bytes(sent_bytes: usize, took: Duration) -> usize {

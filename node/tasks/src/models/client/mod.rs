@@ -23,7 +23,7 @@ use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::models::{
-    Endpoint, INLINE_BYTES_MAX, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size,
+    Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, large_request_bytes,
 };
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -186,9 +186,9 @@ impl Models {
         Answer::first(receiver, entry).await
     }
 
-    /// Reserves the memory of a request. A small one needs none, so large ones cannot lock it out.
+    /// Reserves the memory of a request.
     fn reserve_memory(&self, bytes: usize) -> Result<OwnedSemaphorePermit, Failure> {
-        let permits = if bytes <= INLINE_BYTES_MAX { 0 } else { bytes as u32 };
+        let permits = large_request_bytes(bytes) as u32;
         Arc::clone(&self.0.memory).try_acquire_many_owned(permits).map_err(|_| {
             Failure::busy(format!(
                 "a request of {bytes} bytes would exceed this node's limit of {LARGE_REQUESTS_BYTES_MAX} bytes for \

@@ -20,7 +20,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::credit::Credit;
-use mesh30k_tasks_core::models::{Load, Upload};
+use mesh30k_tasks_core::models::{Load, Upload, large_request_bytes};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
@@ -42,8 +42,8 @@ use crate::services::Services;
 
 /// Long-poll timeout of a read.
 const HOLD: Duration = Duration::from_secs(1);
-/// Maximum number of open calls and of their requests' bytes. One other node may use a quarter of each. This node
-/// does not count the calls of others, so they cannot lock it out.
+/// Maximum number of open calls and of their large requests' bytes. One other node may use a quarter of each. This
+/// node does not count the calls of others, so they cannot lock it out.
 const CALLS_MAX: usize = 1_024;
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
 
@@ -303,7 +303,8 @@ impl State {
         let fits = |share: usize, is_counted: &dyn Fn(NodeId) -> bool| {
             let sizes =
                 || self.calls.iter().filter(|(key, _)| is_counted(key.0)).map(|(_, call)| call.upload.total_bytes());
-            sizes().count() < CALLS_MAX / share && sizes().sum::<usize>() + bytes <= REQUESTS_BYTES_MAX / share
+            let large_bytes: usize = sizes().chain([bytes]).map(large_request_bytes).sum();
+            sizes().count() < CALLS_MAX / share && large_bytes <= REQUESTS_BYTES_MAX / share
         };
         let is_same = |node| node == from;
         let has_room = if is_own { fits(1, &is_same) } else { fits(1, &|_| true) && fits(4, &is_same) };
@@ -329,5 +330,27 @@ impl State {
         let others = self.calls.range(..(requester, 0)).chain(self.calls.range((NodeId(requester.0 + 1), 0)..));
         let foreign = others.filter(|(_, call)| call.terms.agent == agent && call.is_unfinished()).count();
         Load { slots: self.agents.get(&agent).map_or(1, |agent| agent.slots), foreign: foreign as u32 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{AccountId, Uftns};
+    use mesh30k_tasks_core::models::{INLINE_BYTES_MAX, REQUEST_BYTES_MAX};
+
+    use super::*;
+
+    #[test]
+    fn large_requests_do_not_lock_out_small_ones() {
+        let mut state = State::default();
+        let node = NodeId(1);
+        let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+        for id in 0..2 {
+            state.check_room(node, id, REQUEST_BYTES_MAX, false).unwrap();
+            let upload = Upload::new(REQUEST_BYTES_MAX, &[]).unwrap();
+            state.calls.insert((node, id), Call::new(AccountId([1; 20]), terms, upload));
+        }
+        state.check_room(node, 2, INLINE_BYTES_MAX + 1, false).unwrap_err();
+        state.check_room(node, 2, INLINE_BYTES_MAX, false).unwrap();
     }
 }
