@@ -16,7 +16,7 @@ use axum::extract::{DefaultBodyLimit, FromRequest, FromRequestParts, Path, Query
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
-use mesh30k_api::json::{count_values, parsed_bytes};
+use mesh30k_api::json::{count_values, error_text, parsed_bytes};
 use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
@@ -127,7 +127,7 @@ impl<const BYTES_MAX: usize> RawBody<BYTES_MAX> {
 }
 
 fn invalid_json(error: serde_json::Error) -> ApiError {
-    ApiError::bad_request(format!("invalid JSON body: {error}"))
+    ApiError::bad_request(format!("invalid JSON body: {}", error_text(&error)))
 }
 
 impl<S: Send + Sync> FromRequest<S> for UnusedBody {

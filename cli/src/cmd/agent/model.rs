@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_api::work::{DoneRequest, FailRequest};
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_tasks_core::json::{error_text, parse_untrusted};
 use mesh30k_tasks_core::models::{Endpoint, Format, Head, Refusal, check_request, write_form};
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Value, json};
@@ -45,7 +45,10 @@ impl Model {
     ///
     /// The gateway has checked the request already, but a hostile requester does not use the gateway.
     fn body(&self, endpoint: Endpoint, request: &[u8], overrides: &[(&str, Value)]) -> Result<Vec<u8>, Refusal> {
-        let invalid = |error| Refusal { message: format!("the request is not a JSON object: {error}"), param: None };
+        let invalid = |error: serde_json::Error| Refusal {
+            message: format!("the request is not a JSON object: {}", error_text(&error)),
+            param: None,
+        };
         // Nested values keep their bytes, because the order of a schema's properties changes the answer.
         let mut fields: BTreeMap<String, Box<RawValue>> = serde_json::from_slice(request).map_err(invalid)?;
         for (name, value) in overrides.iter().chain([&("model", json!(self.id))]) {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use axum::http::StatusCode;
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_tasks_core::json::{error_text, parse_untrusted};
 use mesh30k_tasks_core::models::read_form;
 use serde::de::{DeserializeOwned, Deserializer, MapAccess, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
@@ -26,7 +26,7 @@ impl RequestBody {
     /// Fails with status 400 unless `bytes` is a JSON object.
     pub fn parse(bytes: &[u8]) -> Result<Self, OpenAiError> {
         parse_untrusted(bytes).map_err(|error| {
-            let message = format!("the request body must be a JSON object: {error}");
+            let message = format!("the request body must be a JSON object: {}", error_text(&error));
             OpenAiError::new(StatusCode::BAD_REQUEST, "invalid_json", message)
         })
     }
@@ -63,7 +63,7 @@ impl RequestBody {
     /// Fails with status 400 if the field is not a `T`.
     pub fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, OpenAiError> {
         let parsed = self.raw(name).map(|raw| serde_json::from_str(raw.get())).transpose();
-        parsed.map_err(|error| OpenAiError::invalid(name, format!("`{name}` is invalid: {error}")))
+        parsed.map_err(|error| OpenAiError::invalid(name, format!("`{name}` is invalid: {}", error_text(&error))))
     }
 
     /// Returns a field, or null if it is missing.

@@ -10,7 +10,7 @@ use mesh30k_api::models::ModelBill;
 use mesh30k_tasks::models::{Answer, CallEntry};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::checks::Output;
-use mesh30k_tasks_core::json::parse_untrusted;
+use mesh30k_tasks_core::json::{error_text, parse_untrusted};
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, Completion, Ending, Endpoint, Format, Head, Payload, Product};
 use mesh30k_tasks_core::sse::{Event, EventParser};
 use serde::Serialize;
@@ -309,7 +309,9 @@ impl Reply {
     }
 
     fn accept_whole(&mut self, endpoint: Endpoint, bytes: &[u8]) -> Result<(), OpenAiError> {
-        let malformed = |error| OpenAiError::failed(format!("the model server's answer is not a JSON object: {error}"));
+        let malformed = |error: serde_json::Error| {
+            OpenAiError::failed(format!("the model server's answer is not a JSON object: {}", error_text(&error)))
+        };
         let mut whole: RequestBody = parse_untrusted(bytes).map_err(malformed)?;
         if endpoint.info().product.has_tokens() {
             let json: Value = serde_json::from_slice(bytes).map_err(malformed)?;

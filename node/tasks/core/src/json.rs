@@ -4,6 +4,8 @@
 //! memory. And after one reserved key, it parses a string as further JSON with a new recursion limit, so nested
 //! strings overflow the stack, which aborts the process.
 
+use std::io::{Cursor, Write as _};
+
 use memchr::memchr2;
 use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Error, Result};
@@ -17,6 +19,7 @@ const ARRAY_BYTES: usize = 160;
 const OBJECT_BYTES: usize = 700;
 /// It admits a batch of 2,048 embeddings with 3,072 dimensions.
 const PARSED_BYTES_MAX: usize = 512 << 20;
+const ERROR_BYTES_MAX: usize = 2_000;
 
 #[derive(Default)]
 struct Size {
@@ -52,6 +55,15 @@ pub fn parse_untrusted<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
         )));
     }
     serde_json::from_slice(json)
+}
+
+/// Returns the start of an error's text. The whole text can quote a string of the input, at six times its size.
+#[must_use]
+pub fn error_text(error: &Error) -> String {
+    let mut buffer = Cursor::new([0_u8; ERROR_BYTES_MAX]);
+    let is_cut = write!(buffer, "{error}").is_err();
+    let written = buffer.get_ref().get(..buffer.position() as usize).unwrap_or_default();
+    format!("{}{}", String::from_utf8_lossy(written), if is_cut { "..." } else { "" })
 }
 
 fn measure(json: &[u8]) -> Result<Size> {
@@ -122,6 +134,13 @@ mod tests {
             let quoted = serde_json::to_vec(&[RESERVED_KEY, json.as_str()]).unwrap();
             parse_untrusted::<Value>(&quoted).unwrap();
         }
+    }
+
+    #[test]
+    fn error_quotes_only_the_start_of_a_long_string() {
+        let error = |text: &str| serde_json::from_str::<u8>(&format!("\"{text}\"")).unwrap_err();
+        assert_eq!(error_text(&error("a")), error("a").to_string());
+        assert_eq!(error_text(&error(&"\x7f".repeat(9_999))).len(), ERROR_BYTES_MAX + 3);
     }
 
     #[test]
