@@ -160,7 +160,7 @@ fn is_json(headers: &HeaderMap) -> bool {
 }
 
 fn body_too_large(bytes_max: usize) -> ApiError {
-    ApiError::too_large(format!("the request body exceeds the limit of {bytes_max} bytes; split the request"))
+    ApiError::too_large(format!("the request body exceeds the limit of {bytes_max} bytes; shorten or split it"))
 }
 
 fn unreadable(rejection: BytesRejection, bytes_max: usize) -> ApiError {

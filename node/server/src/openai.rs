@@ -129,10 +129,7 @@ fn error(status: StatusCode, detail: String, method: &Method, path: &str) -> Ope
             );
             return OpenAiError::new(status, "unknown_url", message);
         }
-        StatusCode::PAYLOAD_TOO_LARGE => {
-            let message = format!("the request exceeds {REQUEST_BYTES_MAX} bytes; shorten it, or use smaller images");
-            return OpenAiError::new(status, "request_too_large", message);
-        }
+        StatusCode::PAYLOAD_TOO_LARGE => "request_too_large",
         StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE => "invalid_json",
         StatusCode::UNAUTHORIZED => "invalid_api_key",
         StatusCode::FORBIDDEN => "permission_denied",
