@@ -2,7 +2,7 @@
 //!
 //! The gateway turns a form into a JSON object, so routing, checks and billing read one format. The agent writes a new
 //! form from the checked object. A model server therefore never parses a requester's own framing, which could hide a
-//! refused field. A part becomes a string, a repeated part a list, and the part `file` an `Upload`.
+//! refused field. A part becomes a string, a repeated part a list, and the part `file` a `FormFile`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -25,7 +25,7 @@ const WORD_BYTES_MAX: usize = 64;
 
 /// The file of a form. Servers recognise its encoding by the extension of its name, or by its media type.
 #[derive(Deserialize)]
-struct Upload {
+struct FormFile {
     extension: String,
     media_type: String,
     /// The content, in Base64.
@@ -70,7 +70,8 @@ pub fn write_form(json: &[u8]) -> Result<Vec<u8>, Refusal> {
         values.iter().map(move |value| (name, value))
     });
     let mut form = Vec::new();
-    for (count, (name, value)) in parts.enumerate() {
+    // The request's check takes a null for a missing field.
+    for (count, (name, value)) in parts.filter(|(_, value)| !value.is_null()).enumerate() {
         if count >= PARTS_MAX {
             return Err(too_many_parts());
         }
@@ -108,8 +109,8 @@ fn write_part(name: &str, value: &Value) -> Result<(String, Vec<u8>), Refusal> {
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         return Ok((disposition, text.into_bytes()));
     }
-    let Upload { extension, media_type, data } =
-        Upload::deserialize(value).map_err(|_| invalid("`file` must be an uploaded file"))?;
+    let FormFile { extension, media_type, data } =
+        FormFile::deserialize(value).map_err(|_| invalid("`file` must be an uploaded file"))?;
     let content = STANDARD.decode(data).map_err(|_| invalid("`file.data` must be Base64"))?;
     let extension = if is_word(&extension, "") { extension.as_str() } else { "bin" };
     let media_type = if is_word(&media_type, "/+-.") { media_type.as_str() } else { "application/octet-stream" };
@@ -215,7 +216,8 @@ mod tests {
         ] {
             write_form(hostile.to_string().as_bytes()).unwrap_err();
         }
-        let upload = json!({ "file": { "extension": "\"; name=\"lora", "media_type": "a\r\nlora: 1", "data": "" } });
+        let file = json!({ "extension": "\"; name=\"lora", "media_type": "a\r\nlora: 1", "data": "" });
+        let upload = json!({ "file": file, "lora": null });
         let written = write_form(upload.to_string().as_bytes()).unwrap();
         assert!(!String::from_utf8(written).unwrap().contains("lora"));
     }
