@@ -52,6 +52,21 @@ fn expired_lease_lowers_reliability_for_one_hour() {
 }
 
 #[test]
+fn suspension_of_the_node_does_not_count_against_a_lease() {
+    const RESUMED_US: u64 = super::worker::PAUSE_US_MIN;
+    let mut renewed = at_work();
+    assert_eq!(say(&mut renewed, RESUMED_US, FIRST, "in time"), Ok(task()));
+
+    let mut silent = at_work();
+    assert_eq!(silent.outcome(RESUMED_US, FIRST), None);
+    assert_eq!(silent.outcome(RESUMED_US + LEASE_US, FIRST), Some(Err(WorkError::Lost)));
+
+    let mut crashed = at_work();
+    crashed.on_crash(RESUMED_US);
+    assert_eq!(crashed.outcome(RESUMED_US, FIRST), Some(Err(WorkError::Lost)));
+}
+
+#[test]
 fn successful_actions_do_not_hide_a_lost_job() {
     let mut worker = at_work();
     worker.record_mut().on_action(1, true);

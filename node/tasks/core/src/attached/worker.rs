@@ -7,6 +7,8 @@ use super::{Done, LeaseId, Offer, OfferKind, TrackRecord, Usage, WorkError};
 /// Maximum number of queued offers while the agent is at its concurrency limit. Paid tasks are rejected instead of
 /// queued, because another agent can run them sooner.
 const WAITING_MAX: usize = 8;
+/// An offer's caller checks its lease twice per second. A gap this long means that the node was suspended.
+pub(super) const PAUSE_US_MIN: u64 = 2_000_000;
 
 #[derive(Clone, Copy, Debug)]
 enum Stage {
@@ -28,6 +30,8 @@ pub struct Worker {
     /// Liveness deadline of the program. Until this time, the program counts as connected even if it has no pending
     /// request.
     present_until_us: u64,
+    /// When the leases were last checked.
+    checked_us: u64,
     record: TrackRecord,
 }
 
@@ -37,7 +41,7 @@ impl Worker {
     #[must_use]
     pub fn new(slots: usize, lease_us: u64) -> Self {
         let (open, outcomes, record) = Default::default();
-        Self { slots, lease_us, open, outcomes, polls: 0, present_until_us: 0, record }
+        Self { slots, lease_us, open, outcomes, polls: 0, present_until_us: 0, checked_us: 0, record }
     }
 
     /// Returns `true` if the program is polling, holds a lease, or was recently active.
@@ -186,6 +190,7 @@ impl Worker {
 
     /// Records that the program has crashed, and expires its leases immediately.
     pub fn on_crash(&mut self, now_us: u64) {
+        self.skip_pause(now_us);
         self.present_until_us = now_us;
         for (_, stage) in self.open.values_mut() {
             if let Stage::Leased { until_us, .. } = stage {
@@ -195,7 +200,22 @@ impl Worker {
         self.expire(now_us);
     }
 
+    /// Extends the leases by the time for which the node was suspended, because it could not take their renewals.
+    fn skip_pause(&mut self, now_us: u64) {
+        let pause_us = now_us.saturating_sub(self.checked_us);
+        self.checked_us = self.checked_us.max(now_us);
+        if pause_us < PAUSE_US_MIN {
+            return;
+        }
+        for (_, stage) in self.open.values_mut() {
+            if let Stage::Leased { until_us, .. } = stage {
+                *until_us = until_us.saturating_add(pause_us);
+            }
+        }
+    }
+
     fn expire(&mut self, now_us: u64) {
+        self.skip_pause(now_us);
         let is_present = self.is_present(now_us);
         let overdue = self.open.iter().filter_map(|(id, (offer, stage))| match *stage {
             Stage::Leased { until_us, .. } => (now_us >= until_us).then_some((*id, WorkError::Lost)),
