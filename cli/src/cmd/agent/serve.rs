@@ -26,6 +26,7 @@ const NEXT: &str = "/v1/work/next?wait_ms=25000";
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a part of an answer. The node holds it for up to two minutes while the requester is behind or cut off.
+/// The heartbeats of a model call wait as long, because its requester waits for a suspended node.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(150);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const DELIVERY_TRIES: usize = 3;
@@ -78,9 +79,10 @@ impl Server {
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
         attempt.state().clone_from(&job.state);
+        let heartbeat_client = if job.offer.endpoint.is_some() { chunk_client } else { client };
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
-            scope.spawn(move || self.renew(client, job, attempt, &ended));
+            scope.spawn(move || self.renew(heartbeat_client, job, attempt, &ended));
             let done = if job.is_held {
                 self.answer_held(client, job, attempt)?
             } else {

@@ -46,8 +46,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     connections_max: u32,
-    /// Time within which an idle connection must send the complete headers of a request. It is twice the time for
-    /// which `ApiClient` reuses a connection, so the client never sends on one that is about to be closed.
+    /// Time within which an idle connection must send the complete headers of a request. `ApiClient` reuses a
+    /// connection for 15 s, so this does not close one that holds its request, even after a suspension of 45 s.
     idle: Duration,
     /// Time for which a client may stop sending a request body or reading a response.
     stall: Duration,
@@ -60,7 +60,7 @@ impl Limits {
     pub(super) fn of_process() -> Self {
         Self {
             connections_max: u32::try_from(open_files::limit() / 2).unwrap_or(u32::MAX).clamp(1, CONNECTIONS_MAX),
-            idle: Duration::from_secs(30),
+            idle: Duration::from_secs(60),
             stall: Duration::from_secs(60),
             transfer_stall: Duration::from_secs(3_600),
         }

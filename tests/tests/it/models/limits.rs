@@ -48,9 +48,9 @@ fn largest_image_arrives_unchanged(buyer: &Buyer, server: &StandIn) {
     assert!(stats["last"].as_str().unwrap().contains(&url));
 }
 
-/// A suspended node is silent for its peer. The host is suspended for less than its agent's lease of 15 s.
+/// A suspended node is silent for its peer. The gaps exceed the agent's lease, and its usual request timeout.
 #[test]
-#[ignore = "suspends nodes for 45 s: make soak"]
+#[ignore = "suspends nodes for 66 s: make soak"]
 fn paid_stream_survives_network_gaps() {
     let mut setup = Setup::start(3);
     let shell = setup.shell(SELLER);
@@ -58,11 +58,11 @@ fn paid_stream_survives_network_gaps() {
     let _agent = server.attach(&shell, "--model tiny --no-trial");
     wait_for_servers(&setup.mesh.api(BUYER), "tiny", 1);
     let mut call = setup.buyer.begin("tiny", "#tokens=3000", json!({ "stream": true }));
-    for (node, tokens, gap_s) in [(SELLER, 10, 12), (BUYER, 1_000, 33)] {
+    for (node, tokens) in [(SELLER, 10), (BUYER, 1_000)] {
         call.read_until(|seen| seen.tokens() >= tokens);
         let pid = Pid::from_raw(setup.mesh.pid(node).cast_signed()).unwrap();
         kill_process(pid, Signal::STOP).unwrap();
-        pause(Duration::from_secs(gap_s));
+        pause(Duration::from_secs(33));
         kill_process(pid, Signal::CONT).unwrap();
     }
     let seen = call.finish();
