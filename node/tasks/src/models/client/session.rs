@@ -308,8 +308,9 @@ impl Attempt<'_> {
             let asked = Instant::now();
             let batch = session.unless_cancelled(Box::pin(self.read(index))).await??;
             if asked.elapsed() >= READ_TIMEOUT {
-                // No payment could reach the host during the gap.
+                // No payment could reach the host during the gap, and its backoff may outlast the host's patience.
                 self.unpaid_since = None;
+                session.shared.debts.pay_now(self.server);
             }
             session.shared.router().on_load(self.server.terms.agent, batch.load, monotonic());
             self.is_ended = batch.end.is_some();
