@@ -16,6 +16,7 @@ use mesh30k_types::failure::Failure;
 use tokio::sync::{MutexGuard, watch};
 use tokio::time::{sleep, timeout};
 
+use super::backpressure::WaitBudget;
 use super::call::Call;
 use super::{ModelHost, gone};
 use crate::attached::{Chunk, Origin, Pending};
@@ -30,8 +31,6 @@ const SILENCE_CHECK: Duration = Duration::from_secs(1);
 const QUEUE_WAIT: Duration = Duration::from_secs(300);
 /// The agent must wait while this many bytes of its answer are unread (backpressure).
 const UNREAD_BYTES_MAX: usize = 64 << 10;
-/// Maximum time that an agent waits for the requester to make room for one chunk.
-const BACKPRESSURE_MAX: Duration = Duration::from_secs(120);
 /// A shorter answer says too little about the model's speed.
 pub(in crate::models) const MEASURED_TOKENS_MIN: u32 = 8;
 
@@ -95,6 +94,7 @@ impl Generation {
         let can_block = checks.as_ref().is_some_and(|it| it.checks.can_block());
         let new_draft = |head| Draft::new(head, prompt, checks.is_some());
         let mut draft = None;
+        let mut budget = WaitBudget::FULL;
         let outcome = loop {
             match pending.next().await {
                 Ok(Chunk { head, bytes }) => {
@@ -103,7 +103,8 @@ impl Generation {
                     // Until the first token, the requester can still move the call to another server.
                     if usage.completion_tokens > 0 && !can_block {
                         self.publish(draft, usage);
-                        self.wait_for_room().await?;
+                        budget.on_produced(bytes.len());
+                        self.wait_for_room(&mut budget).await?;
                     }
                 }
                 Err(outcome) => break outcome,
@@ -189,11 +190,13 @@ impl Generation {
     }
 
     /// Waits until the requester has read enough.
-    async fn wait_for_room(&self) -> Result<(), Failure> {
+    async fn wait_for_room(&self, budget: &mut WaitBudget) -> Result<(), Failure> {
         let mut changes = self.changes.clone();
         let is_full =
             || self.host.state().calls.get(&self.key).is_some_and(|call| call.outbox.bytes() > UNREAD_BYTES_MAX);
-        let waited = timeout(BACKPRESSURE_MAX, async { while is_full() && changes.changed().await.is_ok() {} }).await;
+        let begun_us = monotonic_us();
+        let waited = timeout(budget.left(), async { while is_full() && changes.changed().await.is_ok() {} }).await;
+        budget.on_waited(Duration::from_micros(monotonic_us().saturating_sub(begun_us)));
         waited.map_err(|_| Failure::failed("the requester reads the answer too slowly"))
     }
 

@@ -1,5 +1,6 @@
 //! The host's side of model calls: admits calls, serves reads of their answers, and bills them.
 
+mod backpressure;
 mod billing;
 mod call;
 mod generation;
