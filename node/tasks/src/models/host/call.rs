@@ -58,6 +58,21 @@ impl Call {
         self.end.is_none()
     }
 
+    /// Takes the next piece of the request. Fails with the call's own failure, so that the requester stops sending.
+    pub(super) fn add_piece(&mut self, offset: usize, piece: &[u8], now: TimeMs) -> Result<(), Failure> {
+        if self.upload.is_complete() {
+            // The piece is a repeat. From now on, only reads keep the call open.
+            return Ok(());
+        }
+        if let Some(Err(failure)) = &self.end {
+            return Err(failure.clone());
+        }
+        self.upload.add(offset, piece)?;
+        self.heard = now;
+        self.notify();
+        Ok(())
+    }
+
     /// Returns the batch for `read` and charges it, or `None` if the read should wait.
     pub(super) fn read(&mut self, read: Read, tab: &mut Tab, is_timed_out: bool, now: TimeMs) -> Option<Batch> {
         if let Some((_, batch)) = self.last.as_ref().filter(|(index, _)| read.index <= *index) {
@@ -101,5 +116,23 @@ impl Call {
             self.outbox.close(self.prompt_estimate, tab, now);
         }
         (self.outbox.delivered(), if is_billed && !is_abandoned { 0 } else { worked_ms })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::types::{AgentId, Uftns};
+
+    use super::*;
+
+    #[test]
+    fn pieces_do_not_keep_a_failed_call_open() {
+        let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+        let mut call = Call::new(AccountId([1; 20]), terms, Upload::new(3, b"").unwrap());
+        call.add_piece(0, b"a", TimeMs(1)).unwrap();
+        let failure = Failure::unavailable("the request is late");
+        call.end = Some(Err(failure.clone()));
+        assert_eq!(call.add_piece(1, b"b", TimeMs(2)), Err(failure));
+        assert_eq!(call.heard, TimeMs(1));
     }
 }

@@ -131,7 +131,8 @@ impl ModelHost {
                 if is_complete { Response::Batch(self.read(id, read).await?) } else { Response::Accepted }
             }
             Request::Upload { id: call, offset, piece } => {
-                self.add_piece((id, call), offset as usize, &piece)?;
+                let mut state = self.state();
+                state.calls.get_mut(&(id, call)).ok_or_else(gone)?.add_piece(offset as usize, &piece, monotonic())?;
                 Response::Accepted
             }
             Request::Read(read) => Response::Batch(self.read(id, read).await?),
@@ -212,18 +213,6 @@ impl ModelHost {
         let generation = Generation { host: Arc::clone(self), key: (from.id, id), changes: call.watch(), turn, gate };
         state.calls.insert((from.id, id), call);
         spawn("model-call", Box::pin(generation.run(listed, open, from.account)));
-        Ok(())
-    }
-
-    fn add_piece(&self, key: (NodeId, CallId), offset: usize, piece: &[u8]) -> Result<(), Failure> {
-        let mut state = self.state();
-        let call = state.calls.get_mut(&key).ok_or_else(gone)?;
-        // Only a call that is still uploading stays open this way. Any other must read and pay.
-        if !call.upload.is_complete() {
-            call.heard = monotonic();
-        }
-        call.upload.add(offset, piece)?;
-        call.notify();
         Ok(())
     }
 

@@ -47,9 +47,16 @@ impl Attempt<'_> {
     }
 
     async fn upload(&self, body: &[u8]) -> Result<(), Failure> {
+        // An honest host gives up after the same time.
+        let limit = GAP_MAX + transfer_time_max(body.len());
+        let begun = Instant::now();
         let mut rest = body;
         let mut piece_bytes = FIRST_PIECE_BYTES;
         while !rest.is_empty() {
+            if begun.elapsed() >= limit {
+                let reason = format!("the request's {} bytes were not sent in {} s", body.len(), limit.as_secs());
+                return Err(Failure::failed(reason));
+            }
             let offset = (body.len() - rest.len()) as u32;
             let (piece, after) = rest.split_at(piece_bytes.min(rest.len()));
             let started = Instant::now();
