@@ -87,7 +87,12 @@ impl Directory {
         let servers = self.servers(address, false).await?;
         let hosts: BTreeSet<NodeId> = servers.iter().take(LISTED_MAX).map(|server| server.host).collect();
         let described = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await;
-        let is_attached = described.iter().flatten().any(|row| row.name == address.name);
+        // A call uses the registry's id and price, which a restart may have changed.
+        let is_listed = |row: &ModelRow| {
+            let terms = Terms { agent: row.agent, rate: row.price_uftns };
+            row.name == address.name && servers.iter().any(|server| server.terms == terms)
+        };
+        let is_attached = described.iter().flatten().any(is_listed);
         if is_attached { Ok(()) } else { Err(Failure::absent(format!("no host has {} attached", address.name))) }
     }
 
