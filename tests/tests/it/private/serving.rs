@@ -154,6 +154,8 @@ fn requests_follow_the_context_and_the_health_of_servers() {
     ben.prints("doctor", "the model m is failing");
     ana.prints("model list", "m is failing on ben");
     assert_eq!(listed_context(), 100);
+    // Only a request makes a failed load start again, so a failing model must still take them.
+    ana.shell.run_ok("chat move talk --model m@ben");
 
     let _replacement = StandIn::start(&ben.shell, &format!("--model /models/M.gguf --context 7000 --port {port}"));
     wait_until("the new server is known", OUTCOME_TIMEOUT, || {

@@ -149,7 +149,7 @@ impl Models {
         self.0.descriptions.fill(rows).await
     }
 
-    /// Returns the rows of [`Self::list`] that a call to `model` can reach.
+    /// Returns the rows of [`Self::list_with_failing`] that a call to `model` can reach.
     ///
     /// # Errors
     /// Fails if a fault of this node prevents the lookup. A model that is unknown, offline or denied has no rows.
@@ -163,7 +163,7 @@ impl Models {
                 return Ok(Vec::new());
             }
         };
-        let mut rows = self.list().await;
+        let mut rows = self.list_with_failing().await;
         rows.retain(|row| servers.iter().any(|server| server.terms.agent == row.agent));
         Ok(rows)
     }
