@@ -16,6 +16,7 @@ mod keeper;
 mod list;
 mod llama_server;
 mod local_files;
+mod room;
 mod serve;
 mod service;
 mod settings;

@@ -189,6 +189,8 @@ pub struct ModelOrders {
     pub must_unload: bool,
     /// The most memory that a reservation can have.
     pub memory_limit_bytes: u64,
+    /// The most GPUs that a reservation can have.
+    pub gpu_limit: u32,
 }
 
 /// Request body of `POST /v1/work/model/reserve`. The reservation lasts until the agent reports that its model is
@@ -196,10 +198,9 @@ pub struct ModelOrders {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReserveRequest {
+    /// Host memory. The memory of the GPUs comes with them.
     pub memory_bytes: u64,
-    /// The default is 1 on a machine with a GPU, and otherwise 0.
-    #[serde(default)]
-    pub gpus: Option<u32>,
+    pub gpus: u32,
 }
 
 /// Response of `POST /v1/work/model/reserve`.

@@ -1,21 +1,12 @@
 //! Estimates the memory that llama.cpp needs for a model, and chooses a context size that fits.
 
-use std::io::Read as _;
-use std::process::Stdio;
-use std::thread;
-use std::time::Duration;
-
 use anyhow::Result;
-use mesh30k_runtime::clock::monotonic;
 
-use super::llama_server::Llama;
+use super::llama_server::{Llama, output_of};
 use super::local_files::LocalFiles;
 
 /// llama.cpp's own estimator, which is installed beside its server.
 const ESTIMATOR: &str = "llama-fit-params";
-const ESTIMATOR_TIMEOUT_MS: u64 = 30_000;
-const ESTIMATOR_POLL: Duration = Duration::from_millis(20);
-const ESTIMATE_BYTES_MAX: u64 = 4_096;
 /// The server's options that change its memory. The estimator refuses many of the others.
 const SIZING_OPTIONS: [&str; 10] = [
     "-c",
@@ -78,16 +69,8 @@ fn estimate(llama: &Llama, files: &LocalFiles, context_tokens: Option<u32>) -> O
     command.args(sizing.flatten()).arg("--model").arg(&files.model).args(["--fit-print", "on"]);
     // No GPU is reserved yet.
     command.env("CUDA_VISIBLE_DEVICES", "").env("ROCR_VISIBLE_DEVICES", "");
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
-    let begun = monotonic();
-    while matches!(child.try_wait(), Ok(None)) && monotonic().since_ms(begun) < ESTIMATOR_TIMEOUT_MS {
-        thread::sleep(ESTIMATOR_POLL);
-    }
-    drop(child.kill());
-    child.wait().ok().filter(|status| status.success())?;
     // Each line has a device, and its MiB for the weights, the context and the computation.
-    let mut text = String::new();
-    child.stdout.take()?.take(ESTIMATE_BYTES_MAX).read_to_string(&mut text).ok()?;
+    let text = output_of(command)?;
     let mib = text.split_whitespace().filter_map(|word| word.parse::<u64>().ok()).fold(0, u64::saturating_add);
     (mib > 0).then(|| mib.saturating_mul(1 << 20))
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use mesh30k_api::models::ModelState;
-use mesh30k_api::work::{ModelReport, ReserveRequest};
+use mesh30k_api::work::{ModelOrders, ModelReport, ReserveRequest};
 use mesh30k_client::ClientError;
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::monotonic;
@@ -17,11 +17,11 @@ use mesh30k_types::failure::FailureCode;
 use super::footprint::Footprint;
 use super::llama_server::LlamaServer;
 use super::local_files::LocalFiles;
+use super::room::{Room, gpu_sizes};
 use super::settings::{Settings, fetch_first};
 use crate::cmd::agent::{Found, ModelAgent};
 use crate::output::sentence;
 use crate::session::Session;
-use crate::units::size;
 
 /// Interval between two reports on a model that is not loaded.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
@@ -45,6 +45,7 @@ pub(super) struct Shared {
     /// The node's data directory, as an absolute path.
     data_dir: PathBuf,
     agents: Mutex<BTreeMap<String, Arc<ModelAgent>>>,
+    gpu_sizes: OnceLock<Vec<u64>>,
 }
 
 /// The thread that owns one model's server.
@@ -61,12 +62,24 @@ struct NoRoom(String);
 
 impl Shared {
     pub(super) fn new(session: Session, settings: Settings, data_dir: PathBuf) -> Self {
-        Self { session, settings, data_dir, agents: Mutex::default() }
+        Self { session, settings, data_dir, agents: Mutex::default(), gpu_sizes: OnceLock::new() }
     }
 
     /// Locks the attached agents, by model.
     pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<String, Arc<ModelAgent>>> {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns what one model may use. The node chooses its GPUs later, so the smallest ones count.
+    fn room(&self, orders: ModelOrders) -> Room {
+        let gpus = self.settings.gpus.unwrap_or(orders.gpu_limit.min(1));
+        let gpu_bytes = if gpus.min(orders.gpu_limit) == 0 {
+            0
+        } else {
+            let sizes = self.gpu_sizes.get_or_init(|| gpu_sizes(&self.settings.llama));
+            sizes.iter().take(gpus as usize).copied().fold(0, u64::saturating_add)
+        };
+        Room { host_bytes: orders.memory_limit_bytes, gpus, gpu_bytes }
     }
 }
 
@@ -76,8 +89,8 @@ impl Keeper {
     pub(super) fn run(&self, size_bytes: u64, parameters: Option<u64>) {
         let mut known = ModelReport { state: ModelState::Unloaded, parameters, ..ModelReport::default() };
         // Requests go to other members at once if the model cannot fit here.
-        let limit_bytes = self.agent.report(&known).map(|orders| orders.memory_limit_bytes);
-        let too_large = limit_bytes.ok().and_then(|limit_bytes| check_size(size_bytes, limit_bytes).err());
+        let room = self.agent.report(&known).map(|orders| self.shared.room(orders));
+        let too_large = room.ok().and_then(|room| room.check_size(size_bytes).err());
         let mut failure = too_large.as_ref().map(sentence);
         while !self.agent.is_detached() {
             let state = if failure.is_some() { ModelState::Failing } else { ModelState::Unloaded };
@@ -104,14 +117,16 @@ impl Keeper {
     fn load(&self, known: &ModelReport) -> Result<(LlamaServer, Found)> {
         let Shared { session, settings, data_dir, .. } = &*self.shared;
         let orders = self.agent.report(&ModelReport { state: ModelState::Loading, ..known.clone() })?;
+        let room = self.shared.room(orders);
         let node = session.home_node()?;
         let models = settings.models(&node)?;
         let listings = models.get(&self.name).map_or(&[][..], Vec::as_slice);
-        listings.iter().try_for_each(|model| check_size(model.size_bytes(), orders.memory_limit_bytes))?;
+        listings.iter().try_for_each(|model| room.check_size(model.size_bytes()))?;
         let model = fetch_first(&node, listings)?;
         let files = LocalFiles::of(data_dir, &node, model)?;
-        let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), orders.memory_limit_bytes)?;
-        let variables = self.reserve(ReserveRequest { memory_bytes: footprint.memory_bytes, gpus: settings.gpus })?;
+        let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), room.total_bytes())?;
+        let memory_bytes = room.host_share_bytes(footprint.memory_bytes);
+        let variables = self.reserve(ReserveRequest { memory_bytes, gpus: room.gpus })?;
         let mut server = settings.llama.start(files, &self.name, footprint.context_tokens, &variables)?;
         let start_ms = LOAD_START_S.min(settings.terms.timeout_s) * 1_000;
         let limit = SpanMs(start_ms + model.size_bytes() / LOAD_BYTES_PER_MS_MIN);
@@ -160,27 +175,5 @@ impl Keeper {
             thread::sleep(TICK);
         }
         self.agent.on_crashed();
-    }
-}
-
-/// Fails before a download if the files alone exceed the node's memory limit.
-fn check_size(size_bytes: u64, limit_bytes: u64) -> Result<()> {
-    ensure!(
-        size_bytes <= limit_bytes,
-        "the model has {}, but the host offers {} of memory; its owner can raise `resources.memory_mib`",
-        size(size_bytes),
-        size(limit_bytes)
-    );
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn model_that_is_too_large_names_its_size_and_the_limit() {
-        let reason = check_size(5 << 30, 4 << 30).unwrap_err().to_string();
-        assert!(reason.contains("has 5.0 GiB, but the host offers 4.0 GiB"), "{reason}");
     }
 }

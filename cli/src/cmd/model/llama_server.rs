@@ -29,6 +29,10 @@ const LOG_LINE_BYTES_MAX: u64 = 1_024;
 const HEALTH_INTERVAL: Duration = Duration::from_millis(100);
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 const HEALTH_BYTES_MAX: u64 = 4_096;
+/// The limits of a program that only answers a question.
+const QUERY_TIMEOUT_MS: u64 = 30_000;
+const QUERY_BYTES_MAX: u64 = 4_096;
+const QUERY_POLL: Duration = Duration::from_millis(20);
 
 /// An installation of llama.cpp. It is saved, because the node may run in another environment than the user's shell.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -146,6 +150,20 @@ impl Drop for LlamaServer {
         drop(self.child.kill());
         drop(self.child.wait());
     }
+}
+
+/// Runs a program that prints a short answer. Returns `None` if it is missing, fails or hangs.
+pub(super) fn output_of(mut command: Command) -> Option<String> {
+    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().ok()?;
+    let begun = monotonic();
+    while matches!(child.try_wait(), Ok(None)) && monotonic().since_ms(begun) < QUERY_TIMEOUT_MS {
+        thread::sleep(QUERY_POLL);
+    }
+    drop(child.kill());
+    child.wait().ok().filter(|status| status.success())?;
+    let mut text = String::new();
+    child.stdout.take()?.take(QUERY_BYTES_MAX).read_to_string(&mut text).ok()?;
+    Some(text)
 }
 
 /// Returns the line of a log that best explains why the server ended.

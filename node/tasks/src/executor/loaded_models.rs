@@ -33,7 +33,7 @@ impl Executor {
         let row = services.attached.row(agent).ok_or_else(|| Failure::absent("the agent is not attached"))?;
         let pool = services.sandbox.pool();
         let limit = pool.capacity(true);
-        let gpus = wanted.gpus.unwrap_or(limit.gpus.min(1));
+        let gpus = wanted.gpus;
         let needs = Capacity { cpus: 0, memory_bytes: wanted.memory_bytes, gpus };
         let amount = format!("{} MiB and {gpus} GPUs", needs.memory_bytes.div_ceil(1 << 20));
         if !limit.contains(needs) {
@@ -70,9 +70,11 @@ impl Executor {
         }
         self.services.attached.report_model(agent, report);
         let must_give_way = |model: &LoadedModel| model.listed.is_interrupted() || model.grant.is_awaited();
+        let limit = self.services.sandbox.pool().capacity(true);
         ModelOrders {
             must_unload: self.is_draining() || loaded.get(&agent).is_none_or(must_give_way),
-            memory_limit_bytes: self.services.sandbox.pool().capacity(true).memory_bytes,
+            memory_limit_bytes: limit.memory_bytes,
+            gpu_limit: limit.gpus,
         }
     }
 
