@@ -72,7 +72,17 @@ impl AddArgs {
         let bytes = size(model.size_bytes());
         let licence = licence.as_deref().unwrap_or("unknown (set it with --licence)");
         out.hint(format_args!("Added {name} as listing {}: {bytes}, licence {licence}.", listing.short()));
-        out.hint(format_args!("Serve it with `mesh30k model serve {name}`."));
+        let is_private = node.status()?.kind.is_private();
+        let is_namesake = |other: &StoredModel| {
+            other.name == *name && other.blob != model.blob && other.is_trusted(session, is_private)
+        };
+        match StoredModel::search(&node, name)?.into_iter().find(is_namesake) {
+            Some(other) => out.hint(format_args!(
+                "Listing {} has another file named {name}. Remove one of the two with `mesh30k market withdraw ID`.",
+                other.listing.short()
+            )),
+            None => out.hint(format_args!("Serve it with `mesh30k model serve {name}`.")),
+        }
         out.line(name);
         Ok(out)
     }

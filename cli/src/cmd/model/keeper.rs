@@ -84,8 +84,8 @@ impl Shared {
 }
 
 impl Keeper {
-    /// Runs until the agent is detached. The model's files have `size_bytes`. It reports `parameters` until its
-    /// first load, because `auto` orders models by them.
+    /// Runs until the agent is detached. The model's smallest listing has `size_bytes`. It reports `parameters` until
+    /// its first load, because `auto` orders models by them.
     pub(super) fn run(&self, size_bytes: u64, parameters: Option<u64>) {
         let mut known = ModelReport { state: ModelState::Unloaded, parameters, ..ModelReport::default() };
         // Requests go to other members at once if the model cannot fit here.
@@ -121,8 +121,7 @@ impl Keeper {
         let node = session.home_node()?;
         let models = settings.models(&node)?;
         let listings = models.get(&self.name).map_or(&[][..], Vec::as_slice);
-        listings.iter().try_for_each(|model| room.check_size(model.size_bytes()))?;
-        let model = fetch_first(&node, listings)?;
+        let model = fetch_first(&node, listings, |model| room.check_size(model.size_bytes()))?;
         let files = LocalFiles::of(data_dir, &node, model)?;
         let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), room.total_bytes())?;
         let memory_bytes = room.host_share_bytes(footprint.memory_bytes);

@@ -89,7 +89,7 @@ impl ServeArgs {
         let models = settings.models(&node)?;
         if is_named {
             for listings in models.values() {
-                let model = fetch_first(&node, listings)?;
+                let model = fetch_first(&node, listings, |_| Ok(()))?;
                 note(format_args!("{} is on this node (licence: {}).", model.name, or_dash(model.licence.as_ref())));
             }
         } else if models.len() == MODELS_MAX {

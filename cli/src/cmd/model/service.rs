@@ -80,7 +80,7 @@ fn reconcile(shared: &Arc<Shared>, keepers: &mut Vec<JoinHandle<()>>) -> Result<
             Ok(agent) => {
                 let agent = Arc::new(agent);
                 shared.agents().insert(name.clone(), Arc::clone(&agent));
-                let size_bytes = listings.first().map_or(0, StoredModel::size_bytes);
+                let size_bytes = listings.iter().map(StoredModel::size_bytes).min().unwrap_or(0);
                 let parameters = listings.first().and_then(|model| model.parameters);
                 let keeper = Keeper { shared: Arc::clone(shared), name, agent };
                 keepers.push(thread::spawn(move || keeper.run(size_bytes, parameters)));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::agents::DEFINITION_BYTES_MAX;
 use mesh30k_api::market::ListingsQuery;
 use mesh30k_client::{ApiClient, ClientError};
@@ -93,14 +93,22 @@ impl Settings {
     }
 }
 
-/// Fetches a model from the first of its listings that delivers it.
-pub(super) fn fetch_first<'a>(node: &ApiClient, listings: &'a [StoredModel]) -> Result<&'a StoredModel> {
-    let (first, others) = listings.split_first().context("the model's listing was withdrawn")?;
-    ensure!(
-        others.iter().all(|model| model.blob == first.blob),
-        "different files have the name {}; withdraw one, or give `mesh30k model serve` the id of a listing",
-        first.name
-    );
-    let fetched = first.fetch(node).map(|()| first);
-    fetched.or_else(|error| others.iter().find(|model| model.fetch(node).is_ok()).ok_or(error))
+/// Fetches a model from the first of its listings that passes `check` and delivers it.
+pub(super) fn fetch_first<'a>(
+    node: &ApiClient,
+    listings: &'a [StoredModel],
+    check: impl Fn(&StoredModel) -> Result<()>,
+) -> Result<&'a StoredModel> {
+    let name = &listings.first().context("the model's listing was withdrawn")?.name;
+    let have_one_file = |models: &[&StoredModel]| models.windows(2).all(|pair| pair[0].blob == pair[1].blob);
+    let mut candidates: Vec<&StoredModel> = listings.iter().collect();
+    // Any member can list another file under the name. That must not end a model which this node already has.
+    if !have_one_file(&candidates) {
+        candidates.retain(|model| model.is_pinned_under_its_name(node));
+    }
+    let Some((&first, others)) = candidates.split_first().filter(|_| have_one_file(&candidates)) else {
+        bail!("different files have the name {name}; withdraw one, or give `mesh30k model serve` the id of a listing");
+    };
+    let fetch = |model: &'a StoredModel| check(model).and_then(|()| model.fetch(node)).map(|()| model);
+    fetch(first).or_else(|error| others.iter().copied().find_map(|model| fetch(model).ok()).ok_or(error))
 }

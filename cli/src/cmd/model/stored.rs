@@ -96,6 +96,10 @@ impl StoredModel {
         is_private || session.sender(NODE_KEY).is_ok_and(|(account, _)| account == self.seller)
     }
 
+    pub(super) fn is_pinned_under_its_name(&self, node: &ApiClient) -> bool {
+        node.blob(&self.blob.hash.to_string()).is_ok_and(|row| row.pin.is_some_and(|pin| pin.name == self.name))
+    }
+
     /// Fetches the files unless this node has them, and pins them.
     pub(super) fn fetch(&self, node: &ApiClient) -> Result<()> {
         let Self { name, price_uftns: price, is_directory, .. } = self;
@@ -119,9 +123,13 @@ impl StoredModel {
                 }
             };
         }
+        // The node finds a blob by its hash alone. Its size and its kind are the seller's claims.
+        let stored = node.blob(&hash)?;
+        let is_as_listed = stored.blob == self.blob && stored.is_directory == *is_directory;
+        ensure!(is_as_listed, "listing {} misstates the size or the kind of its blob", self.listing.short());
         self.files(node)?;
         let new = || BlobPin { name: name.clone(), is_directory: *is_directory, is_public, ..BlobPin::default() };
-        node.pin_blob(&hash, &node.blob(&hash)?.pin.unwrap_or_else(new))?;
+        node.pin_blob(&hash, &stored.pin.unwrap_or_else(new))?;
         Ok(())
     }
 }

@@ -66,6 +66,8 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     kill_process(llama_server(&ana).0, Signal::KILL).unwrap();
     ask(&ana, "one", "Hello").unwrap();
     wait_for_servers(&ben.api(), "one", 1);
+    // A member's namesake does not end the model that the node has.
+    ends(hub.model(&ben.shell, "add hf:lab/tiny --name two"), 0, "another file named two");
 
     // The server ends with its node. After the restart, the memory suffices for one model.
     ana.shell.run_ok("node config set resources.memory_mib 600");
