@@ -128,7 +128,7 @@ impl AddArgs {
                 (blobs, header)
             }
             None => {
-                check_room(node, &format!("{name} ({})", size(bytes)), bytes)?;
+                check_room(node, &format!("{name} ({})", size(bytes)), |kept_bytes| kept_bytes.saturating_add(bytes))?;
                 fetch_from_hub(&hub, node, &files)?
             }
         };

@@ -108,9 +108,7 @@ impl StoredModel {
         if node.find_blob(&self.blob.hash)?.is_none() {
             let advice = format!("{name} costs {price}; buy it with `mesh30k market buy {}`", self.listing.short());
             ensure!(price.is_zero(), RefusedError(advice));
-            // The node counts a fetched blob twice: as the sender's, and then as its own.
-            let what = format!("fetching {name} ({})", size(self.size_bytes));
-            check_room(node, &what, self.size_bytes.saturating_mul(2))?;
+            self.check_room_to_fetch(node)?;
             note(format_args!("Fetching {name} ({}) from other nodes.", size(self.size_bytes)));
             // Anyone can list the hash of a private blob, so this node passes on only what the seller has delivered.
             // A directory that came without its files may also name private blobs.
@@ -128,17 +126,36 @@ impl StoredModel {
         let is_as_listed = stored.blob == self.blob && stored.is_directory == *is_directory;
         ensure!(is_as_listed, "listing {} misstates the size or the kind of its blob", self.listing.short());
         self.files(node)?;
+        if stored.pin.is_none() {
+            // Other models may have been pinned during the transfer.
+            self.check_room_to_fetch(node)?;
+        }
         let new = || BlobPin { name: name.clone(), is_directory: *is_directory, is_public, ..BlobPin::default() };
         node.pin_blob(&hash, &stored.pin.unwrap_or_else(new))?;
         Ok(())
     }
+
+    fn check_room_to_fetch(&self, node: &ApiClient) -> Result<()> {
+        let what = format!("fetching {} ({})", self.name, size(self.size_bytes));
+        check_room(node, &what, |kept_bytes| quota_to_fetch(kept_bytes, self.size_bytes))
+    }
 }
 
-/// Fails before a long transfer if the node's pins and replicas leave less than `bytes` of its quota.
-pub(super) fn check_room(node: &ApiClient, what: &str, bytes: u64) -> Result<()> {
+/// Returns the quota that a node needs to fetch a model beside the blobs that it keeps, in bytes.
+fn quota_to_fetch(kept_bytes: u64, size_bytes: u64) -> u64 {
+    let pinned_bytes = kept_bytes.saturating_add(size_bytes);
+    // The node counts a fetched blob twice: as the sender's, and then as its own.
+    let during_transfer = pinned_bytes.saturating_add(size_bytes);
+    // Any member can cause a fetch, and a pin is never evicted. So a quarter of the quota stays free for jobs.
+    let afterwards = pinned_bytes.saturating_add(pinned_bytes / 3);
+    during_transfer.max(afterwards)
+}
+
+/// Fails before a long transfer if the quota is too small. `needed` gets the size of the node's pins and replicas.
+pub(super) fn check_room(node: &ApiClient, what: &str, needed: impl FnOnce(u64) -> u64) -> Result<()> {
     let list = node.blobs(false)?;
     let kept_bytes = list.blobs.iter().fold(0_u64, |sum, row| sum.saturating_add(row.total_bytes));
-    let needed_bytes = kept_bytes.saturating_add(bytes);
+    let needed_bytes = needed(kept_bytes);
     // The node also counts its index of each blob, which has 1/256 of the blob's size.
     let needed_mib = needed_bytes.saturating_add(needed_bytes / 256).div_ceil(1 << 20);
     let quota_mib = list.quota_bytes >> 20;
@@ -193,8 +210,15 @@ pub(super) fn valid_name(name: &str) -> Result<String, InvalidName> {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
+
+    #[test]
+    fn default_quota_takes_an_8b_model_but_small_models_cannot_fill_it() {
+        let quota_bytes: u64 = 10 << 30;
+        assert!(quota_to_fetch(0, 5_030_000_000) < quota_bytes - quota_bytes / 256);
+        assert!(quota_to_fetch(7 << 30, 1 << 20) < quota_bytes);
+        assert!(quota_to_fetch(quota_bytes / 4 * 3, 1 << 20) > quota_bytes);
+    }
 
     #[test]
     fn header_cannot_overflow_the_description_or_add_fields() {
