@@ -92,10 +92,10 @@ impl ServeArgs {
                 let model = fetch_first(&node, listings, |_| Ok(()))?;
                 note(format_args!("{} is on this node (licence: {}).", model.name, or_dash(model.licence.as_ref())));
             }
-        } else if models.len() == MODELS_MAX {
+        } else if models.len() > MODELS_MAX {
             note(format_args!("A node serves at most {MODELS_MAX} models. To choose them, give their names."));
         }
-        let names: Vec<String> = models.into_keys().collect();
+        let names: Vec<String> = models.into_keys().take(MODELS_MAX).collect();
         let has_trial = is_named && !self.no_trial;
         let file =
             save_model_service(session, &settings.to_file_text()?, &settings.terms, &names, is_named, has_trial)?;

@@ -16,7 +16,7 @@ use mesh30k_api::models::agent_name_of;
 use mesh30k_runtime::clock::monotonic;
 
 use super::keeper::{Keeper, Shared};
-use super::settings::Settings;
+use super::settings::{MODELS_MAX, Settings};
 use super::stored::StoredModel;
 use crate::cmd::agent::ModelAgent;
 use crate::output::note;
@@ -75,7 +75,9 @@ fn reconcile(shared: &Arc<Shared>, keepers: &mut Vec<JoinHandle<()>>) -> Result<
         }
     }
     keepers.retain(|keeper| !keeper.is_finished());
-    for (name, listings) in models {
+    // New listings never take the place of an attached model.
+    let free_places = MODELS_MAX.saturating_sub(shared.agents().len());
+    for (name, listings) in models.into_iter().take(free_places) {
         match ModelAgent::attach(session, &name, &settings.terms) {
             Ok(agent) => {
                 let agent = Arc::new(agent);

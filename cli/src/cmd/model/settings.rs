@@ -56,7 +56,7 @@ impl Settings {
         self.names.is_empty() && self.listings.is_empty()
     }
 
-    /// Returns the listings of each model to serve, by name. There are at most [`MODELS_MAX`] names.
+    /// Returns the listings of each model to serve, by name.
     pub(super) fn models(&self, node: &ApiClient) -> Result<BTreeMap<String, Vec<StoredModel>>> {
         let mut found = Vec::new();
         if self.serves_all() {
@@ -75,9 +75,7 @@ impl Settings {
         }
         let mut models = BTreeMap::<String, Vec<StoredModel>>::new();
         for model in found {
-            if models.len() < MODELS_MAX || models.contains_key(&model.name) {
-                models.entry(model.name.clone()).or_default().push(model);
-            }
+            models.entry(model.name.clone()).or_default().push(model);
         }
         Ok(models)
     }
