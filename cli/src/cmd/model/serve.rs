@@ -1,6 +1,8 @@
 //! `mesh30k model serve`: saves which models this node serves. The node then runs the [`super::service`].
 
-use anyhow::{Result, bail};
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use mesh30k_api::agents::{MODEL_SERVICE, SavedRow};
 use mesh30k_api::work::Accepted;
@@ -69,7 +71,7 @@ impl ServeArgs {
         let node = session.home_node()?;
         let mut settings = Settings {
             names: Vec::new(),
-            listings: Vec::new(),
+            listings: BTreeMap::new(),
             account: session.sender(NODE_KEY).ok().map(|(account, _)| account),
             idle_ms: self.idle.ms,
             gpus: self.gpus,
@@ -79,7 +81,9 @@ impl ServeArgs {
         for name in self.names {
             // An id comes first, so that a listing cannot take the id of another one as its name.
             if let Some(model) = node.listing(&name, None).ok().and_then(StoredModel::of) {
-                settings.listings.push(model.listing);
+                let advice = format!("two of these listings have the name {}; give only one", model.name);
+                let earlier = settings.listings.insert(model.name, model.listing);
+                ensure!(earlier.is_none(), UsageError(advice));
             } else {
                 check_name(session, &node, &name)?;
                 settings.names.push(name);

@@ -26,8 +26,9 @@ const HEAD: &str = "# Written by `mesh30k model serve`. The node restarts its mo
 pub(super) struct Settings {
     /// Each stands for the trusted listings with that name.
     pub(super) names: Vec<String>,
-    /// The listings that the owner has chosen by id, and so trusts.
-    pub(super) listings: Vec<Hash>,
+    /// The listings that the owner has chosen by id, and so trusts. Each keeps the name that it had then, so that its
+    /// seller cannot rename it to take the requests for another model.
+    pub(super) listings: BTreeMap<String, Hash>,
     /// The node's account, which is the only one that it trusts on a public network.
     pub(super) account: Option<AccountId>,
     /// A model is unloaded after this time without a request.
@@ -65,9 +66,9 @@ impl Settings {
         for name in &self.names {
             found.extend(self.trusted(node, name)?.into_iter().filter(|model| model.name == *name));
         }
-        for id in &self.listings {
+        for (name, id) in &self.listings {
             match node.listing(&id.to_string(), None) {
-                Ok(row) => found.extend(StoredModel::of(row)),
+                Ok(row) => found.extend(StoredModel::of(row).map(|model| model.renamed(name))),
                 // The seller has withdrawn it.
                 Err(ClientError::Refused(problem)) if problem.status == 404 => {}
                 Err(error) => return Err(error.into()),

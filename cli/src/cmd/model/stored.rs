@@ -77,6 +77,10 @@ impl StoredModel {
         })
     }
 
+    pub(super) fn renamed(self, name: &str) -> Self {
+        Self { name: name.to_owned(), ..self }
+    }
+
     /// Returns the size of all the model's files. [`Self::files`] checks it.
     pub(super) const fn size_bytes(&self) -> u64 {
         self.size_bytes
