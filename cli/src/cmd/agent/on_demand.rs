@@ -148,6 +148,10 @@ impl ModelAgent {
         self.demand.change(|state| state.on_failed(reason, monotonic()));
     }
 
+    pub(in crate::cmd) fn on_no_room(&self, reason: String) {
+        self.demand.change(|state| state.on_no_room(reason, monotonic()));
+    }
+
     pub(in crate::cmd) fn on_crashed(&self) {
         self.demand.change(Residency::on_crashed);
     }

@@ -10,7 +10,7 @@ use anyhow::Result;
 use mesh30k_api::models::ModelState;
 use mesh30k_api::work::{ModelOrders, ModelReport, ReserveRequest};
 use mesh30k_client::ClientError;
-use mesh30k_ledger::types::SpanMs;
+use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::FailureCode;
 
@@ -33,6 +33,8 @@ const CHECK_MS: u64 = 2_000;
 const FAILED_CHECKS_MAX: u32 = 3;
 /// A load waits this long for memory that jobs or busy models hold.
 const ROOM_WAIT_MS: u64 = 60_000;
+/// After a failed load, requests prefer other members for this long. Only a request starts the next load.
+const FAILING_MS: u64 = 300_000;
 /// A server hangs if it takes longer to load than this time, plus the time to read its files at this rate. A shorter
 /// `--timeout` replaces this time.
 const LOAD_START_S: u64 = 120;
@@ -92,8 +94,10 @@ impl Keeper {
         let room = self.agent.report(&known).map(|orders| self.shared.room(orders));
         let too_large = room.ok().and_then(|room| room.check_size(size_bytes).err());
         let mut failure = too_large.as_ref().map(sentence);
+        let mut failing_until = TimeMs(u64::MAX);
         while !self.agent.is_detached() {
-            let state = if failure.is_some() { ModelState::Failing } else { ModelState::Unloaded };
+            let is_failing = failure.is_some() && monotonic() < failing_until;
+            let state = if is_failing { ModelState::Failing } else { ModelState::Unloaded };
             // A lost report is repeated in the next round.
             drop(self.agent.report(&ModelReport { state, failure: failure.clone(), ..known.clone() }));
             if !self.agent.await_request(REPORT_INTERVAL) {
@@ -105,10 +109,15 @@ impl Keeper {
                     self.supervise(server, found);
                     None
                 }
+                Err(error) if error.is::<NoRoom>() => {
+                    self.agent.on_no_room(format!("cannot load the model: {error}"));
+                    None
+                }
                 Err(error) => {
                     let reason = sentence(&error);
                     self.agent.on_failed(format!("cannot load the model: {reason}"));
-                    (!error.is::<NoRoom>()).then_some(reason)
+                    failing_until = monotonic().plus_ms(FAILING_MS);
+                    Some(reason)
                 }
             };
         }

@@ -71,6 +71,11 @@ impl<T: Clone> Residency<T> {
         self.failures = self.failures.saturating_add(1);
     }
 
+    /// Like [`Self::on_failed`], but the backoff does not grow, because room can become free at any time.
+    pub(super) fn on_no_room(&mut self, reason: String, now: TimeMs) {
+        self.phase = Phase::Failed { reason, until: now.plus_ms(LOAD_BACKOFF.delay_ms(0)) };
+    }
+
     pub(super) fn on_crashed(&mut self) {
         self.phase = Phase::Unloaded;
     }
@@ -132,5 +137,7 @@ mod tests {
             assert!(matches!(model.outcome(TimeMs(retry_ms - 1)), Some(Err(it)) if it.retry && it.reason == "damaged"));
             assert!(!model.wants_load(TimeMs(retry_ms - 1)) && model.wants_load(TimeMs(retry_ms)));
         }
+        model.on_no_room("busy".to_owned(), TimeMs(15_000));
+        assert!(!model.wants_load(TimeMs(19_999)) && model.wants_load(TimeMs(20_000)));
     }
 }
