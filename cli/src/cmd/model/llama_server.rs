@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::die_with_parent;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
 use super::local_files::LocalFiles;
@@ -147,6 +148,10 @@ impl LlamaServer {
 
 impl Drop for LlamaServer {
     fn drop(&mut self) {
+        // The program may be a script that has started the real server. A reaped process no longer owns its id.
+        if self.is_running() {
+            let _ = kill_process_group(Pid::from_child(&self.child), Signal::KILL);
+        }
         drop(self.child.kill());
         drop(self.child.wait());
     }
@@ -192,13 +197,25 @@ fn last_lines(output: impl Read) -> String {
 mod tests {
     use super::*;
 
-    /// Returns why a shell script does not load a model within `limit_ms`. The model's path is its `$1`.
-    fn failure_of(script: &str, limit_ms: u64) -> String {
+    /// Starts a shell script as the server. The model's path is its `$1`.
+    fn started(script: &str) -> LlamaServer {
         let arguments = vec!["-c".to_owned(), script.to_owned()];
         let llama = Llama { program: "/bin/sh".into(), arguments, directory: "/".into(), environment: BTreeMap::new() };
         let files = LocalFiles { model: "/private/m.gguf".into(), projector: None, _links: None };
-        let mut server = llama.start(files, "m", None, &BTreeMap::new()).unwrap();
-        server.await_loaded(SpanMs(limit_ms), || true).unwrap_err().to_string()
+        llama.start(files, "m", None, &BTreeMap::new()).unwrap()
+    }
+
+    fn failure_of(script: &str, limit_ms: u64) -> String {
+        started(script).await_loaded(SpanMs(limit_ms), || true).unwrap_err().to_string()
+    }
+
+    #[test]
+    fn server_behind_a_wrapper_script_is_stopped() {
+        let mut server = started("(sleep 20; echo survived) & wait");
+        server.await_loaded(SpanMs(100), || true).unwrap_err();
+        let log = server.log.take().unwrap();
+        drop(server);
+        assert_eq!(log.join().unwrap(), "");
     }
 
     #[test]
