@@ -110,6 +110,8 @@ impl Llama {
         }
         // Other users can read the arguments of a process, but not its environment.
         command.args(["--port", &address.port().to_string()]).env("LLAMA_API_KEY", &key);
+        // With several slots, the server would otherwise give each request only its share of the context.
+        command.env("LLAMA_ARG_KV_UNIFIED", "1");
         // By default, the server keeps up to 8 GiB of earlier prompts beside those in its slots. Nothing reserves that.
         command.env("LLAMA_ARG_CACHE_RAM", "0").envs(variables).stdout(input.try_clone()?).stderr(input);
         let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
