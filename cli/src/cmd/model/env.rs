@@ -22,7 +22,7 @@ pub(crate) struct EnvArgs {
     /// The program to set up.
     #[arg(value_enum)]
     client: Client,
-    /// The model that it uses [default: the one with the largest context window]
+    /// The model that it uses [default in a private mesh: the one with the largest context window]
     model: Option<String>,
     /// Total spending limit of the token [default: what the client's previous token has left, or 0]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
@@ -45,6 +45,9 @@ struct ListedModel {
 impl EnvArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.home_node()?;
+        // A stranger could claim the largest context, and then read the user's code and send tool calls to the agent.
+        let advice = "on a public network, give the model's name after the client's; see `mesh30k model list`";
+        ensure!(self.model.is_some() || node.status()?.kind.is_private(), UsageError(advice.to_owned()));
         let listed: ModelList = node.get("/openai/v1/models")?;
         let ListedModel { id: model, max_model_len: context_tokens } = choose(listed.data, self.model.as_deref())?;
         let name: AgentName = format!("env-{}", self.client.name()).parse()?;
@@ -60,7 +63,11 @@ impl EnvArgs {
             Some(tokens) => {
                 out.hint(format_args!("The model is {}, with {tokens} tokens of context.", connection.model))
             }
-            None => out.hint(format_args!("The model is {}. Its context size is unknown.", connection.model)),
+            None => out.hint(format_args!(
+                "The model is {}. Its context size is unknown. If it has not been loaded yet, send one request and \
+                 repeat this command.",
+                connection.model
+            )),
         }
         if !limit_uftns.is_zero() {
             out.hint(format_args!("The token {name} can spend up to {limit_uftns} from this node's account."));

@@ -35,6 +35,7 @@ fn another_accounts_model_is_used_only_when_it_is_named() {
     }
 
     let owner = wait_for_servers(&mesh.api(1), "tiny", 1)[0].owner;
+    ends(hub.model(&seller, "env codex"), 2, "give the model's name");
     let ask = |model: &str| {
         let body = json!({ "model": model, "messages": [{ "role": "user", "content": "Hello" }] });
         chat(&seller, &mesh.node(1).api_url(), &body)
