@@ -38,7 +38,7 @@ mod wire;
 pub use error::BlobError;
 pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
 pub use replication::PinSettings;
-pub use server::DeliveryNode;
+pub use server::{DeliveryNode, MustRefuse};
 pub use store::{DistinctLeases, ForeignUsage, Lease, Protection, Retention, TempFile, quota_bytes};
 pub use ticket::Ticket;
 

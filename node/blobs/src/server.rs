@@ -38,6 +38,9 @@ type TreeCache = LruCache<(NodeId, Hash), Arc<[BlobRef]>>;
 /// Looks up on the ledger the node to which a buyer's purchase from a listing is delivered. May block.
 pub type DeliveryNode = Arc<dyn Fn(&AccountId, &Hash) -> Option<NodeId> + Send + Sync>;
 
+/// Looks up on the ledger whether a node in the roster must be refused, such as a removed validator. May block.
+pub type MustRefuse = Arc<dyn Fn(NodeId) -> bool + Send + Sync>;
+
 pub(crate) struct Server {
     store: Arc<Store>,
     tickets: Arc<Tickets>,
@@ -46,6 +49,7 @@ pub(crate) struct Server {
     pub(crate) providers: Arc<Providers>,
     roster: SharedRoster,
     delivery_node: DeliveryNode,
+    must_refuse: MustRefuse,
     readers: Semaphore,
     /// Each peer's places in the queue of `readers`. One request may have to decode a large listing.
     places: PeerBudget,
@@ -62,6 +66,7 @@ impl Server {
         hosted: &Arc<HostedReplicas>,
         roster: SharedRoster,
         delivery_node: DeliveryNode,
+        must_refuse: MustRefuse,
     ) -> Self {
         let store = Arc::clone(store);
         let tickets = Arc::clone(tickets);
@@ -72,7 +77,20 @@ impl Server {
         let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
         let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
         let providers = Arc::new(Providers::new());
-        Self { store, tickets, pins, hosted, providers, roster, delivery_node, readers, places, downloaders, trees }
+        Self {
+            store,
+            tickets,
+            pins,
+            hosted,
+            providers,
+            roster,
+            delivery_node,
+            must_refuse,
+            readers,
+            places,
+            downloaders,
+            trees,
+        }
     }
 
     /// Answers requests until the network stops.
@@ -112,6 +130,7 @@ impl Server {
 
     pub(crate) fn answer(&self, sender: NodeId, request: Request) -> Response {
         let response = match request {
+            _ if sender != self.store.me && (self.must_refuse)(sender) => None,
             Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
             Request::Locate(claim) => self.locate(sender, &claim),
             Request::Find(hash) => self.find(sender, &hash),

@@ -4,6 +4,7 @@ mod checkpoint;
 pub(crate) mod evidence;
 mod evidence_gossip;
 mod intake;
+mod member_gate;
 mod offenders;
 mod proofs;
 mod recovery;

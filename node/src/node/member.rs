@@ -255,6 +255,7 @@ fn start_blobs(
     stop: &CancellationToken,
 ) -> Result<Blobs, BlobError> {
     let purchases = ledger.clone();
+    let members = ledger.clone();
     Blobs::start(BlobParts {
         me,
         context: ledger.context(),
@@ -270,6 +271,7 @@ fn start_blobs(
                 }
             }
         }),
+        must_refuse: Arc::new(move |node| members.must_refuse(node)),
         dir: data.blobs(),
         quota_bytes: config.blobs.quota_mib << 20,
         replica_bytes: config.blobs.replica_mib << 20,

@@ -95,11 +95,7 @@ impl Services {
 
     /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
     pub(crate) fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
-        if !self.is_private() {
-            return Ok(false);
-        }
-        let member = self.ledger.read(|state| query::member(state, id))?;
-        Ok(member.is_some_and(|member| member.is_leaving))
+        Ok(self.ledger.is_leaving(id)?)
     }
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.

@@ -25,7 +25,7 @@ pub use self::purchase::Sale;
 use crate::blocking::{in_place, on_pool};
 use crate::error::BlobError;
 use crate::replication::{HostedReplicas, Pins, Repair};
-use crate::server::{DeliveryNode, Server};
+use crate::server::{DeliveryNode, MustRefuse, Server};
 use crate::store::{Capacity, Lease, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
 use crate::transfer::Transfer;
@@ -42,6 +42,7 @@ pub struct BlobParts {
     pub control: Control,
     pub roster: SharedRoster,
     pub delivery_node: DeliveryNode,
+    pub must_refuse: MustRefuse,
     pub dir: PathBuf,
     /// The limit for all stored blobs, including replicas.
     pub quota_bytes: u64,
@@ -85,7 +86,8 @@ impl Blobs {
         let pins = Arc::new(Pins::open(&dir, &store)?);
         let hosted = HostedReplicas::open(&dir, parts.replica_bytes, interval, Arc::clone(&transfer), stop.clone())?;
         let hosted = Arc::new(hosted);
-        let server = Arc::new(Server::new(&store, &tickets, &pins, &hosted, roster, parts.delivery_node));
+        let server =
+            Arc::new(Server::new(&store, &tickets, &pins, &hosted, roster, parts.delivery_node, parts.must_refuse));
         spawn_restarted("blob-server", (Arc::clone(&server), inbox, stop.clone()), |(server, inbox, stop)| {
             Box::pin(async { stop.run_until_cancelled(server.run(inbox)).await.unwrap_or_default() })
         });

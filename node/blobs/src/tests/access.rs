@@ -57,6 +57,19 @@ async fn reads_without_a_matching_ticket_look_like_reads_of_absent_blobs() {
 }
 
 #[tokio::test]
+async fn removed_validator_reads_nothing_while_it_is_in_the_roster() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start_with(1, |parts| parts.must_refuse = Arc::new(|node| node == id(3))).await;
+    let member = mesh.start(2).await;
+    let removed = mesh.start(3).await;
+    let blob = owner.put(b"shared");
+    owner.pin(blob, PinSettings { is_public: true, ..Default::default() });
+    assert!(removed.fetch(&owner, blob).await.is_err());
+    assert!(removed.blobs.obtain(&blob.hash.to_string(), Some(owner.id)).await.is_err());
+    member.fetch(&owner, blob).await.unwrap();
+}
+
+#[tokio::test]
 async fn one_owner_cannot_use_what_a_host_holds_for_another() {
     let mut mesh = Mesh::new();
     let owner = mesh.start(1).await;

@@ -117,6 +117,7 @@ impl Mesh {
             control,
             roster: self.roster.clone(),
             delivery_node: Arc::new(|_, _| None),
+            must_refuse: Arc::new(|_| false),
             dir: dir.clone(),
             quota_bytes: 1 << 32,
             replica_bytes: 0,

@@ -76,7 +76,7 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 }
 
 async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
-    while let Some(inbound) = inbox.recv().await {
+    while let Some(inbound) = hub.ledger.recv_from_members(inbox).await {
         let request = hub.mesh.post().decode_as::<Request>(&inbound.body);
         let rule = match &request {
             Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,

@@ -65,7 +65,7 @@ impl Healer {
 
     /// Serves heal requests until the network shuts down.
     pub(super) async fn serve(&self, inbox: &mut Inbox) {
-        while let Some(mut inbound) = inbox.recv().await {
+        while let Some(mut inbound) = self.replicator.ledger.recv_from_members(inbox).await {
             let Some(reply) = inbound.reply.take() else { continue };
             let admit = || {
                 let pass = inbound.admit(&access::HEAL.quota).map_err(|over| over.to_string())?;

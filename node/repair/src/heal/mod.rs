@@ -61,7 +61,7 @@ pub fn start(
                 () = stop.cancelled() => {}
                 () = healer.replicator.run() => {}
                 () = healer.watch_programs() => {}
-                () = held.serve(copies) => {}
+                () = held.serve(&healer.replicator.ledger, copies) => {}
                 () = healer.serve(orders) => {}
             }
         })

@@ -4,6 +4,7 @@
 
 use std::path::PathBuf;
 
+use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{Inbound, Inbox};
@@ -59,8 +60,8 @@ pub struct ReplicaStore {
 
 impl ReplicaStore {
     /// Serves requests one at a time until the network shuts down.
-    pub async fn serve(&self, inbox: &mut Inbox) {
-        while let Some(mut inbound) = inbox.recv().await {
+    pub async fn serve(&self, ledger: &LedgerHandle, inbox: &mut Inbox) {
+        while let Some(mut inbound) = ledger.recv_from_members(inbox).await {
             let Some(reply) = inbound.reply.take() else { continue };
             if let Err(over) = inbound.admit(&access::CHECKPOINT.quota) {
                 reply.refuse(&over.to_string());
