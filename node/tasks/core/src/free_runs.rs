@@ -18,6 +18,8 @@ const NODE_IN_PROGRESS_MAX: usize = 256;
 /// A person may have this many runs in progress for each place that the node has left. So the people of one node
 /// converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
 const RUNS_PER_FREE_PLACE: usize = 7;
+/// A run in progress takes one place for each started amount of this size that its arguments take in memory.
+const PLACE_BYTES: usize = 256 << 10;
 /// Maximum number of one person's runs in progress.
 pub const IN_PROGRESS_MAX: usize = NODE_IN_PROGRESS_MAX * RUNS_PER_FREE_PLACE / (RUNS_PER_FREE_PLACE + 1);
 /// Maximum number of one requester's runs, including those that have ended.
@@ -63,6 +65,8 @@ struct Entry<T> {
     run: T,
     person: Person,
     stage: Stage,
+    /// The places that the run takes while it is in progress.
+    places: usize,
     /// When the requester last asked about this run.
     heard: TimeMs,
     pinned_bytes: u64,
@@ -122,11 +126,19 @@ impl<T> FreeRuns<T> {
         })
     }
 
-    /// Adds a run. If necessary, it replaces the oldest result that was delivered or is an orphan.
+    /// Adds a run. If necessary, it replaces the oldest result that was delivered or is an orphan. The run's
+    /// arguments and environment take `argument_bytes` of memory.
     ///
     /// # Errors
     /// Fails if the run was cancelled, or if the requester has too many runs.
-    pub fn insert(&mut self, person: Person, id: RunId, run: T, now: TimeMs) -> Result<(), Failure> {
+    pub fn insert(
+        &mut self,
+        person: Person,
+        id: RunId,
+        run: T,
+        argument_bytes: usize,
+        now: TimeMs,
+    ) -> Result<(), Failure> {
         let node = person.node;
         if self.tombstones.contains_key(&(node, id)) {
             return Err(Failure::unavailable("the run was cancelled"));
@@ -134,11 +146,11 @@ impl<T> FreeRuns<T> {
         let newcomer = || Requester { runs: BTreeMap::new(), presence: Presence { since: now, until: now } };
         let Requester { runs, presence } = self.requesters.entry(node).or_insert_with(newcomer);
         let in_progress = || runs.values().filter(|entry| entry.stage == Stage::InProgress);
-        let free_places = NODE_IN_PROGRESS_MAX.saturating_sub(in_progress().count());
-        let own = in_progress().filter(|entry| entry.person == person).count();
+        let free_places = NODE_IN_PROGRESS_MAX.saturating_sub(in_progress().map(|entry| entry.places).sum());
+        let own: usize = in_progress().filter(|entry| entry.person == person).map(|entry| entry.places).sum();
         if own >= free_places.saturating_mul(RUNS_PER_FREE_PLACE) {
             return Err(Failure::busy(format!(
-                "the host has {own} of your parts in progress, your share of this node's {NODE_IN_PROGRESS_MAX}"
+                "your parts in progress take {own} places on the host, your share of this node's {NODE_IN_PROGRESS_MAX}"
             )));
         }
         if runs.len() >= RUNS_MAX {
@@ -148,7 +160,8 @@ impl<T> FreeRuns<T> {
             };
             runs.remove(&oldest);
         }
-        runs.insert(id, Entry { run, person, stage: Stage::InProgress, heard: now, pinned_bytes: 0 });
+        let places = argument_bytes.div_ceil(PLACE_BYTES).max(1);
+        runs.insert(id, Entry { run, person, stage: Stage::InProgress, places, heard: now, pinned_bytes: 0 });
         Ok(())
     }
 
@@ -246,7 +259,7 @@ mod tests {
 
     fn table(parts: usize) -> FreeRuns<usize> {
         let mut runs = FreeRuns::default();
-        (0..parts).for_each(|part| runs.insert(NODE.into(), id(part), part, START).unwrap());
+        (0..parts).for_each(|part| runs.insert(NODE.into(), id(part), part, 0, START).unwrap());
         runs
     }
 
@@ -254,15 +267,25 @@ mod tests {
     fn cancellation_that_overtakes_its_order_stops_only_that_attempt() {
         let mut runs = table(0);
         runs.cancel(NODE, id(0), START);
-        assert!(runs.insert(NODE.into(), id(0), 0, START).is_err());
-        runs.insert(NODE.into(), RunId { attempt: 1, ..id(0) }, 0, START).unwrap();
+        assert!(runs.insert(NODE.into(), id(0), 0, 0, START).is_err());
+        runs.insert(NODE.into(), RunId { attempt: 1, ..id(0) }, 0, 0, START).unwrap();
     }
 
     #[test]
     fn limits_apply_per_requester() {
         let mut runs = table(IN_PROGRESS_MAX);
-        assert!(runs.insert(NODE.into(), id(IN_PROGRESS_MAX), 0, START).is_err());
-        runs.insert(NodeId(2).into(), id(0), 0, START).unwrap();
+        assert!(runs.insert(NODE.into(), id(IN_PROGRESS_MAX), 0, 0, START).is_err());
+        runs.insert(NodeId(2).into(), id(0), 0, 0, START).unwrap();
+    }
+
+    #[test]
+    fn runs_with_many_arguments_take_several_places() {
+        let mut runs = table(0);
+        let argument_bytes = 4 * PLACE_BYTES;
+        let is_accepted = |part: &usize| runs.insert(NODE.into(), id(*part), *part, argument_bytes, START).is_ok();
+        assert_eq!((0..IN_PROGRESS_MAX).filter(is_accepted).count(), IN_PROGRESS_MAX / 4);
+        runs.on_ended(NODE, &id(0), 0);
+        runs.insert(NODE.into(), id(IN_PROGRESS_MAX), 0, argument_bytes, START).unwrap();
     }
 
     #[test]
@@ -273,7 +296,7 @@ mod tests {
         for oldest in 0..4 * IN_PROGRESS_MAX {
             runs.remove(NODE, &id(oldest));
             for person in people {
-                next += usize::from(runs.insert(person, id(next), 0, START).is_ok());
+                next += usize::from(runs.insert(person, id(next), 0, 0, START).is_ok());
             }
         }
         let count = |person| runs.requesters[&NODE].runs.values().filter(|entry| entry.person == person).count();
@@ -285,7 +308,7 @@ mod tests {
         let mut runs = table(1);
         runs.on_ended(NODE, &id(0), 1);
         for part in 1..RUNS_MAX + 10 {
-            runs.insert(NODE.into(), id(part), part, START).unwrap();
+            runs.insert(NODE.into(), id(part), part, 0, START).unwrap();
             runs.on_ended(NODE, &id(part), 1);
             assert!(runs.on_delivered(NODE, &id(part), 1));
         }

@@ -19,6 +19,8 @@ use crate::models::token_price;
 const FUEL_PER_RATE: u64 = 1_000_000_000;
 /// Fuel that is added to every job's bill, for starting its process and signing its receipt.
 const START_FUEL: u64 = 100_000_000;
+/// The memory of a decoded string beyond its text: its header and the allocator's smallest block.
+const STRING_OVERHEAD_BYTES: usize = 56;
 
 /// What a host is asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -167,6 +169,14 @@ impl Work {
             Self::Job(_) | Self::Native(_) => Capabilities::COMPUTE,
             Self::Call(call) => call.skill.capability(),
         }
+    }
+
+    /// Estimates the memory of the decoded arguments and environment. Short strings take 11 times their encoded size.
+    #[must_use]
+    pub fn argument_bytes(&self) -> usize {
+        let (Self::Job(Job { args, env, .. }) | Self::Native(NativeJob { args, env, .. })) = self else { return 0 };
+        let strings = args.iter().chain(env.keys()).chain(env.values());
+        strings.map(|string| string.len().saturating_add(STRING_OVERHEAD_BYTES)).fold(0, usize::saturating_add)
     }
 
     /// Returns the blob that the program reads on stdin.

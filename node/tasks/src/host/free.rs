@@ -107,6 +107,8 @@ impl Host {
             Some(free) => {
                 free.run.set_terms(Terms { heard: monotonic(), ..free.run.terms() });
                 free.ticket.send_replace(request.ticket);
+                // A long poll must not keep another copy of the arguments.
+                drop(request.work);
                 free
             }
             None => {
@@ -250,6 +252,7 @@ impl Host {
 
     fn start_free(self: &Arc<Self>, from: &NodeRecord, request: RunRequest) -> Result<Arc<FreeRun>, Failure> {
         let order = request.order.message;
+        let argument_bytes = request.work.argument_bytes();
         let mut runs = self.free_runs();
         // A repeated order may have passed admission at the same time.
         if let Some(entry) = runs.get(from.id, &order.run) {
@@ -274,7 +277,7 @@ impl Host {
             polls_since_start: AtomicU32::new(0),
         });
         let entry = FreeEntry { free: Arc::clone(&free), _stop: free.run.forgotten.clone().drop_guard() };
-        runs.insert(Person { node: from.id, token: request.token }, order.run, entry, terms.heard)?;
+        runs.insert(Person { node: from.id, token: request.token }, order.run, entry, argument_bytes, terms.heard)?;
         spawn("task-run", Arc::clone(self).supervise_free(Arc::clone(&free), request));
         Ok(free)
     }
