@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec;
 use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
-use mesh30k_ledger::operation::MAX_AGENTS_PER_HOST;
+use mesh30k_ledger::operation::{MAX_AGENTS_PER_BATCH, MAX_AGENTS_PER_HOST};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::wire::Hlc;
 use serde::{Deserialize, Serialize};
 
+use super::MAX_LIVE_BATCHES;
 use crate::agent_state::{AgentState, EnergySource};
 use crate::impedance::Impedance;
 
@@ -23,6 +24,8 @@ pub const MAX_BATCH_BYTES: usize = 160 * MAX_REPORTS;
 pub const MAX_DELAY_US: u64 = 7 * 24 * 3_600 * 1_000_000;
 
 const PPM: u32 = 1_000_000;
+/// The reports that a delta may have beyond its host's registered agents. All stored deltas share one allowance.
+const EXTRA_DELTA_REPORTS_MAX: usize = MAX_AGENTS_PER_BATCH / MAX_LIVE_BATCHES;
 
 /// A host's status report for one of its agents. The agent's identity is stored on the ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, BorshSerialize, BorshDeserialize)]
@@ -167,6 +170,16 @@ impl AgentReport {
 }
 
 impl HostBatch {
+    /// Returns whether a host with this many registered agents may send the batch.
+    ///
+    /// The receiver's ledger may lag, so a full batch may include one more registration. A delta gets a smaller
+    /// allowance, because the sector's snapshot keeps many of them. The host's next batch repeats a dropped delta.
+    #[must_use]
+    pub fn has_plausible_size(&self, registered_agents: usize) -> bool {
+        let extra = if self.kind == BatchKind::Full { MAX_AGENTS_PER_BATCH } else { EXTRA_DELTA_REPORTS_MAX };
+        self.reports.len() <= registered_agents.saturating_add(extra)
+    }
+
     /// Validates the content of the batch.
     ///
     /// # Errors

@@ -197,6 +197,15 @@ fn delta_without_base_requires_full_batch() {
 }
 
 #[test]
+fn deltas_share_one_allowance_for_unregistered_agents() {
+    let sized = |kind, agents: u64| batch(1, 2, kind, T0, (1..=agents).map(|agent| report(agent, 1)).collect());
+    let delta = BatchKind::Delta { base: 1 };
+    assert!(sized(BatchKind::Full, 513).has_plausible_size(1) && !sized(BatchKind::Full, 514).has_plausible_size(1));
+    assert!(sized(delta, 17).has_plausible_size(1) && !sized(delta, 18).has_plausible_size(1));
+    assert!(sized(delta, 600).has_plausible_size(600));
+}
+
+#[test]
 fn full_store_evicts_longest_silent_host() {
     let mut store = BatchStore::new();
     let most = MAX_HOSTS as u64;

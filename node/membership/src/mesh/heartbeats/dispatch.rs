@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_ledger::operation::MAX_AGENTS_PER_BATCH;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plausible_forward};
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
@@ -314,9 +313,7 @@ impl Dispatcher {
     fn verified(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
         let host = signed.batch.host;
         let key = self.post.host_key(host)?;
-        // Limit the number of reports to the host's registered agents. Allow for one more registration batch, because
-        // this node's ledger may lag.
-        if signed.batch.reports.len() > self.post.roster().load().hosted_by(host).count() + MAX_AGENTS_PER_BATCH {
+        if !signed.batch.has_plausible_size(self.post.roster().load().hosted_by(host).count()) {
             self.post.metrics().count_drops("control-oversized", 1);
             return None;
         }
