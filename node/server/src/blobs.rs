@@ -78,7 +78,10 @@ async fn evict(State(state): State<ApiState>, Body(request): Body<BlobEviction>)
 async fn upload(State(state): State<ApiState>, caller: Caller, Upload(mut body): Upload) -> Answer<BlobRef> {
     let uploads = state.member()?.tasks.uploads();
     let mut discarded = 0;
-    let result = uploads.upload(caller.token(), &mut body).await;
+    let result = match caller {
+        Caller::Login => uploads.upload_as_login(&mut body).await,
+        Caller::Owner | Caller::Spender(_) => uploads.upload(caller.token(), &mut body).await,
+    };
     while result.is_err()
         && discarded < DISCARDED_BYTES_MAX
         && let Some(Ok(bytes)) = body.next().await
@@ -206,7 +209,7 @@ impl From<UploadError> for ApiError {
         match error {
             UploadError::Blob(error) => error.into(),
             UploadError::Revoked => Self::unauthorized(error.to_string()),
-            UploadError::Quota(_) => Self::conflict(error.to_string()),
+            UploadError::Quota(_) | UploadError::LoginQuota(_) => Self::conflict(error.to_string()),
             UploadError::Journal(_) => Self::internal(&error),
         }
     }

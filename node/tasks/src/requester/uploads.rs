@@ -39,6 +39,13 @@ pub enum UploadError {
     Revoked,
     #[error(transparent)]
     Quota(#[from] QuotaExceeded),
+    #[error(
+        "the uploads of dashboard logins need {} bytes, but their limit is {}; wait for tasks to end (an unused upload \
+         counts for an hour), raise blobs.quota_mib, or use `mesh30k run` on the node's machine",
+        .0.needed_bytes,
+        .0.limit_bytes
+    )]
+    LoginQuota(QuotaExceeded),
     #[error(transparent)]
     Blob(#[from] BlobError),
     #[error(transparent)]
@@ -113,7 +120,33 @@ impl Uploads {
         body: impl Stream<Item = Result<Bytes, E>> + Unpin,
     ) -> Result<BlobRef, UploadError> {
         let Some(token) = token else { return Ok(self.blobs.upload(body).await?) };
-        let limit_bytes = self.limit_bytes(token)?;
+        let blob = self.upload_within(token, self.limit_bytes(token)?, body).await?;
+        let uploads = self.clone();
+        blocking(move || uploads.record((token, blob))).await?;
+        Ok(blob)
+    }
+
+    /// Like [`Self::upload`], for a dashboard login. All logins share the default quota of one token.
+    ///
+    /// # Errors
+    /// Fails if the stream does, or as soon as that quota, the store or the disk is full.
+    pub async fn upload_as_login<E: Display>(
+        &self,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<BlobRef, UploadError> {
+        let logins = Hash::derive("mesh30k login uploads v1", &[]);
+        match self.upload_within(logins, self.default_limit_bytes(), body).await {
+            Err(UploadError::Quota(exceeded)) => Err(UploadError::LoginQuota(exceeded)),
+            stored => stored,
+        }
+    }
+
+    async fn upload_within<E: Display>(
+        &self,
+        token: TokenId,
+        limit_bytes: u64,
+        body: impl Stream<Item = Result<Bytes, E>> + Unpin,
+    ) -> Result<BlobRef, UploadError> {
         let mut in_flight = InFlight { uploads: self, token, bytes: 0 };
         in_flight.grow_to(0, limit_bytes)?;
         let mut size = 0_u64;
@@ -129,8 +162,6 @@ impl Uploads {
         let blob = stored?;
         self.count(token, &BTreeSet::from([blob]));
         drop(in_flight);
-        let uploads = self.clone();
-        blocking(move || uploads.record((token, blob))).await?;
         Ok(blob)
     }
 
@@ -270,7 +301,9 @@ impl From<UploadError> for Failure {
     fn from(error: UploadError) -> Self {
         match error {
             UploadError::Blob(error) => error.into(),
-            UploadError::Revoked | UploadError::Quota(_) => Self::declined(error.to_string()),
+            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) => {
+                Self::declined(error.to_string())
+            }
             UploadError::Journal(_) => Self::internal(error.to_string()),
         }
     }
@@ -279,7 +312,9 @@ impl From<UploadError> for Failure {
 impl From<UploadError> for TaskError {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::Revoked | UploadError::Quota(_) => Self::Conflict(error.to_string()),
+            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) => {
+                Self::Conflict(error.to_string())
+            }
             UploadError::Blob(_) | UploadError::Journal(_) => Self::Unavailable(error.to_string()),
         }
     }

@@ -101,6 +101,21 @@ fn other_users_run_jobs_with_their_own_files_and_see_only_their_own() {
     revocation_loses_no_task(&mut ana, &bob, &client);
 }
 
+#[test]
+fn dashboard_logins_share_an_upload_quota() {
+    let ana = started("ana", "init", "lab --native-jobs none --set blobs.quota_mib=64");
+    let owner = ana.api().as_owner().unwrap();
+    let upload = |client: &ApiClient, byte: u8| client.put_blob_stream(&mut vec![byte; 10 << 20].as_slice());
+    let log_in = || {
+        let made: Value = owner.post("/v1/logins", &json!({})).unwrap();
+        owner.clone().with_token(made["token"].as_str().unwrap())
+    };
+    upload(&log_in(), 1).unwrap();
+    let refusal = upload(&log_in(), 2).unwrap_err();
+    assert!(refusal.to_string().contains("uploads of dashboard logins"), "{refusal}");
+    upload(&owner, 2).unwrap();
+}
+
 fn jobs_are_confined_and_bounded(ana: &Member, bob: &User) {
     bob.ok("mesh30k status; mkdir data; echo rain >data/a");
     assert_eq!(bob.ok("mesh30k run --mount data -- cat data/a"), "rain");
