@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
+use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Uftns, visible};
 use mesh30k_plans_core::api::{AnswerRequest, RunState};
@@ -50,6 +51,8 @@ pub(super) struct Driver {
     disk_problem: Option<String>,
     /// The freeze that pauses the run, and all freezes at that time. The run tries again when they change.
     pub(super) freeze: Option<(Failure, Vec<FreezeRecord>)>,
+    /// True if the journal may lack its last records, and the run has not been paused for that yet.
+    pub(super) is_outdated: bool,
 }
 
 /// The unfinished work of a run. A replay rebuilds it, so it is not stored.
@@ -94,6 +97,7 @@ impl Driver {
             after_commit: Vec::new(),
             disk_problem: None,
             freeze: None,
+            is_outdated: false,
         }
     }
 
@@ -137,6 +141,21 @@ impl Driver {
         let at = now();
         self.journal.push(at, visible(&self.redact(text)).into_owned(), &event);
         self.record.apply(at, event);
+    }
+
+    /// Pauses a run whose journal may lack its last records, because it would repeat their effects.
+    pub(super) fn pause_as_outdated(&mut self) {
+        self.is_outdated = false;
+        self.log(
+            "paused, because the journal was restored or truncated; later steps may already have run",
+            Event::Paused,
+        );
+        let marker = self.worker.context.dir_of(self.id).join(OUTDATED_MARKER);
+        self.after_commit.push(Box::new(move || {
+            if let Err(error) = mesh30k_files::if_present(std::fs::remove_file(&marker)) {
+                tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
+            }
+        }));
     }
 
     /// Hides secrets, and the answers that a person has typed in this run.
@@ -217,6 +236,13 @@ impl Driver {
             }
             Command::Pause if self.record.is_paused => {}
             Command::Pause => self.log("the owner paused the run", Event::Paused),
+            Command::Resume(_) if self.is_outdated => {
+                self.pause_as_outdated();
+                return Err(PlanError::Conflict(
+                    "the run is now paused, because its journal was restored or truncated, and later steps may already \
+                     have run; check their effects, and resume it again".to_owned(),
+                ));
+            }
             Command::Resume(budget) => self.resume(budget.unwrap_or(self.record.budget.total))?,
             Command::Answer(AnswerRequest { question, answer }) => {
                 let (question, inquiry) = self.record.check_answer(&question, &answer)?;

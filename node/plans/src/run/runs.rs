@@ -278,21 +278,16 @@ impl Runs {
 /// Pauses a run whose journal may lack its last records, because it would repeat their effects.
 fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
     let marker = dir.join(OUTDATED_MARKER);
-    if !must_pause(&driver.record, &marker, may_be_truncated) {
-        return;
-    }
-    driver
-        .log("paused, because the journal was restored or truncated; later steps may already have run", Event::Paused);
-    driver.commit();
-    if driver.disk_problem().is_ok()
-        && let Err(error) = mesh30k_files::if_present(fs::remove_file(&marker))
-    {
-        tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
+    if must_pause(&driver.record, &marker, may_be_truncated) {
+        driver.pause_as_outdated();
+        driver.commit();
+    } else {
+        driver.is_outdated = !matches!(marker.try_exists(), Ok(false));
     }
 }
 
 /// A failed run can be resumed, so its lost records count too. The marker alone does not pause it: a restore marks every
-/// run, and old failures would then hold up their schedules.
+/// run, and old failures would then hold up their schedules. Its first `resume` pauses it instead.
 fn must_pause(record: &RunRecord, marker: &Path, may_be_truncated: bool) -> bool {
     let is_marked = !matches!(marker.try_exists(), Ok(false));
     (may_be_truncated && !record.is_final()) || (is_marked && record.ended.is_none())

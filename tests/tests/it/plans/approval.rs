@@ -42,6 +42,7 @@ fn only_approved_plans_run() {
     login_cannot_undo_a_revocation(&scene);
     schedule_survives_restarts(&mut scene);
     resumed_run_does_not_overlap_its_schedule(&mut scene);
+    first_resume_pauses_a_restored_failure(&mut scene);
 }
 
 fn approval_binds_inputs_and_expires(scene: &Scene) {
@@ -266,6 +267,23 @@ fn resumed_run_does_not_overlap_its_schedule(scene: &mut Scene) {
     refused(&scene.owner, &format!("{failed}/resume"), &json!({}), "of the same schedule is waiting");
     post(&scene.owner, &format!("{waiting}/cancel"), &json!({}));
     post(&scene.owner, &format!("{failed}/resume"), &json!({}));
+}
+
+fn first_resume_pauses_a_restored_failure(scene: &mut Scene) {
+    let plan = scene.submit(r#"file.join(from=["restored"], check=false);"#);
+    scene.approve(&plan);
+    let run = scene.run(&plan);
+    let id = run["id"].as_str().unwrap();
+    let marker = scene.plans.join(format!("runs/{id}/outdated"));
+    scene.mesh.kill(1);
+    fs::write(&marker, "").unwrap();
+    scene.mesh.restart(1);
+    assert_eq!(scene.ended(&run)["state"], "failed");
+    let resume = format!("/v1/runs/{id}/resume");
+    refused(&scene.owner, &resume, &json!({}), "later steps may already have run");
+    assert_eq!(scene.ended(&run)["state"], "paused");
+    assert!(!marker.exists());
+    post(&scene.owner, &resume, &json!({}));
 }
 
 impl Scene {
