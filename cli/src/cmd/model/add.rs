@@ -207,6 +207,8 @@ fn fetch_from_mesh(
     let mut copies = StoredModel::search(node, &joint_checksum(checksums)?)?;
     copies.retain(|copy| copy.size_bytes() == bytes && copy.is_trusted(session, is_private));
     for copy in copies {
+        // Only a file with the hub's checksums is used, so it is not a secret.
+        let copy = copy.allow_private_blob(true);
         let was_stored = node.find_blob(&copy.blob.hash)?.is_some();
         if copy.fetch(node).is_err() {
             continue;

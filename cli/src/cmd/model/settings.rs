@@ -68,7 +68,7 @@ impl Settings {
         }
         for (name, id) in &self.listings {
             match node.listing(&id.to_string(), None) {
-                Ok(row) => found.extend(StoredModel::of(row).map(|model| model.renamed(name))),
+                Ok(row) => found.extend(StoredModel::of(row).map(|model| model.renamed(name).allow_private_blob(true))),
                 // The seller has withdrawn it.
                 Err(ClientError::Refused(problem)) if problem.status == 404 => {}
                 Err(error) => return Err(error.into()),
@@ -88,7 +88,11 @@ impl Settings {
         if !node.status()?.kind.is_private() {
             query.seller = Some(self.account.context("the node's account is unknown; give the id of a listing")?);
         }
-        Ok(node.listings(&query)?.rows.into_iter().filter_map(StoredModel::of).collect())
+        let allow_own = |model: StoredModel| {
+            let is_own = self.account == Some(model.seller);
+            model.allow_private_blob(is_own)
+        };
+        Ok(node.listings(&query)?.rows.into_iter().filter_map(StoredModel::of).map(allow_own).collect())
     }
 }
 

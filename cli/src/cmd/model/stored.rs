@@ -1,9 +1,9 @@
 //! Model files on the market.
 
 use anyhow::{Context as _, Result, ensure};
-use mesh30k_api::blobs::BlobPin;
+use mesh30k_api::blobs::{BlobPin, BlobRow};
 use mesh30k_api::market::{ListingRow, ListingsQuery};
-use mesh30k_client::ApiClient;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns, plain_line};
 use mesh30k_tasks_core::models::is_auto;
@@ -25,6 +25,8 @@ const DIRECTORY_FIELD: &str = "Directory size";
 const VALUE_BYTES_MAX: usize = 256;
 /// The limit of a listing's title.
 const NAME_BYTES_MAX: usize = 80;
+/// Ends the name of a pin that is not public, but was fetched for a listing. A model's own name has no spaces.
+const FETCHED_SUFFIX: &str = " (fetched model)";
 
 /// A listing that `model add` has made. All text is the seller's claim.
 #[derive(Clone, Debug, Serialize)]
@@ -44,6 +46,9 @@ pub(super) struct StoredModel {
     pub(super) node: NodeId,
     /// The price of one copy.
     pub(super) price_uftns: Uftns,
+    /// Whether the listing may name a blob that this node holds privately.
+    #[serde(skip)]
+    may_use_private_blob: bool,
 }
 
 impl StoredModel {
@@ -74,11 +79,17 @@ impl StoredModel {
             seller: record.seller,
             node: record.terms.node?,
             price_uftns: record.terms.price,
+            may_use_private_blob: false,
         })
     }
 
     pub(super) fn renamed(self, name: &str) -> Self {
         Self { name: name.to_owned(), ..self }
+    }
+
+    /// Lets the listing name a private blob. That is safe only if the owner has made or chosen it.
+    pub(super) fn allow_private_blob(self, is_allowed: bool) -> Self {
+        Self { may_use_private_blob: is_allowed, ..self }
     }
 
     /// Returns the size of all the model's files. [`Self::files`] checks it.
@@ -101,13 +112,36 @@ impl StoredModel {
     }
 
     pub(super) fn is_pinned_under_its_name(&self, node: &ApiClient) -> bool {
-        node.blob(&self.blob.hash.to_string()).is_ok_and(|row| row.pin.is_some_and(|pin| pin.name == self.name))
+        let has_name = |pin: BlobPin| pin.name.trim_end_matches(FETCHED_SUFFIX) == self.name;
+        node.blob(&self.blob.hash.to_string()).is_ok_and(|row| row.pin.is_some_and(has_name))
+    }
+
+    /// Fails if the listing names a blob that this node holds privately, because a hash is no secret. Returns whether
+    /// the files would come from another node, or from a replica that the seller has stored here.
+    pub(super) fn check_access(&self, node: &ApiClient) -> Result<bool> {
+        let BlobRow { pin, replica_for, .. } = match node.blob(&self.blob.hash.to_string()) {
+            Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(true),
+            row => row?,
+        };
+        if let Some(owner) = replica_for
+            && node.nodes()?.iter().any(|row| row.node == owner && row.account == self.seller)
+        {
+            return Ok(true);
+        }
+        let advice = format!(
+            "listing {} names a blob that is not public on the serving node; to serve it anyway, that node's owner can \
+             give this id to `mesh30k model serve`",
+            self.listing.short()
+        );
+        ensure!(self.may_use_private_blob || pin.as_ref().is_some_and(is_shared), RefusedError(advice));
+        Ok(false)
     }
 
     /// Fetches the files unless this node has them, and pins them.
     pub(super) fn fetch(&self, node: &ApiClient) -> Result<()> {
         let Self { name, price_uftns: price, is_directory, .. } = self;
         let hash = self.blob.hash.to_string();
+        let is_foreign = self.check_access(node)?;
         let mut is_public = false;
         if node.find_blob(&self.blob.hash)?.is_none() {
             let advice = format!("{name} costs {price}; buy it with `mesh30k market buy {}`", self.listing.short());
@@ -115,15 +149,12 @@ impl StoredModel {
             self.check_room_to_fetch(node)?;
             note(format_args!("Fetching {name} ({}) from other nodes.", size(self.size_bytes)));
             // Anyone can list the hash of a private blob, so this node passes on only what the seller has delivered.
+            let from_seller = node.fetch_blob(&hash, Some(self.node));
+            is_public = from_seller.is_ok();
+            let failure = || format!("cannot fetch {name} from node {}", self.node);
+            let row = from_seller.or_else(|_| node.fetch_blob(&hash, None)).with_context(failure)?;
             // A directory that came without its files may also name private blobs.
-            is_public = match node.fetch_blob(&hash, Some(self.node)) {
-                Ok(row) => row.is_directory || !is_directory,
-                Err(_) => {
-                    let failure = || format!("cannot fetch {name} from node {}", self.node);
-                    node.fetch_blob(&hash, None).with_context(failure)?;
-                    false
-                }
-            };
+            ensure!(row.is_directory || !is_directory, "listing {} came without its files", self.listing.short());
         }
         // The node finds a blob by its hash alone. Its size and its kind are the seller's claims.
         let stored = node.blob(&hash)?;
@@ -134,7 +165,13 @@ impl StoredModel {
             // Other models may have been pinned during the transfer.
             self.check_room_to_fetch(node)?;
         }
-        let new = || BlobPin { name: name.clone(), is_directory: *is_directory, is_public, ..BlobPin::default() };
+        let suffix = if is_foreign && !is_public { FETCHED_SUFFIX } else { "" };
+        let new = || BlobPin {
+            name: format!("{name}{suffix}"),
+            is_directory: *is_directory,
+            is_public,
+            ..BlobPin::default()
+        };
         node.pin_blob(&hash, &stored.pin.unwrap_or_else(new))?;
         Ok(())
     }
@@ -143,6 +180,11 @@ impl StoredModel {
         let what = format!("fetching {} ({})", self.name, size(self.size_bytes));
         check_room(node, &what, |kept_bytes| quota_to_fetch(kept_bytes, self.size_bytes))
     }
+}
+
+/// Returns whether any trusted listing may name a blob with this pin.
+fn is_shared(pin: &BlobPin) -> bool {
+    pin.is_public || pin.name.ends_with(FETCHED_SUFFIX)
 }
 
 /// Returns the quota that a node needs to fetch a model beside the blobs that it keeps, in bytes.

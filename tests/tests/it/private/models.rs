@@ -32,7 +32,15 @@ fn one_download_serves_the_mesh_and_auto_falls_back() {
     ends(model(&ben, "add hf:lab/tiny/Tiny-Q8_0.gguf --name tiny"), 0, "Added tiny");
     assert_eq!(hub.downloads(), 2, "only the damaged and the first good file come from the hub");
     ana.prints("model list", "tiny 1");
+    listing_does_not_open_a_private_blob(&ana, &ben, &hub);
     auto_falls_back(&ana);
+}
+
+fn listing_does_not_open_a_private_blob(ana: &Member, ben: &Member, hub: &Hub) {
+    ben.api().as_owner().unwrap().put_blob_file(&ana.shell.home().join("tiny.gguf")).unwrap();
+    ends(hub.model(&ana.shell, "add tiny.gguf --name guessed"), 0, "Added guessed");
+    ben.prints("model list", "guessed");
+    ends(hub.model(&ben.shell, "serve guessed"), 4, "not public on the serving node");
 }
 
 /// Returns the process and the model file of the member's latest server.
