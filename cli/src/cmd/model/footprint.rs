@@ -47,6 +47,17 @@ impl Footprint {
         Ok(Self::choose(limit_bytes, total).unwrap_or(guess))
     }
 
+    /// Predicts the context size of a server with the owner's `arguments`. llama.cpp limits it to `trained_tokens`.
+    pub(super) fn served_context_tokens(self, arguments: &[String], trained_tokens: Option<u32>) -> Option<u32> {
+        let option = arguments.windows(2).rfind(|pair| ["-c", "--ctx-size", "--ctx_size"].contains(&pair[0].as_str()));
+        let wanted = match option {
+            // 0 stands for the model's own size.
+            Some(pair) => pair[1].parse::<u32>().ok().filter(|tokens| *tokens > 0),
+            None => self.context_tokens,
+        };
+        wanted.into_iter().chain(trained_tokens).min()
+    }
+
     fn choose(limit_bytes: u64, estimate: impl Fn(Option<u32>) -> Option<u64>) -> Option<Self> {
         let mut chosen = Self { context_tokens: None, memory_bytes: estimate(None)? };
         for tokens in CONTEXT_TOKENS {
@@ -89,5 +100,18 @@ mod tests {
         assert_eq!(context(262_144, 10_000), Some(8_192));
         assert_eq!(context(262_144, 0), Some(4_096));
         assert_eq!(context(2_048, u64::MAX), None);
+    }
+
+    #[test]
+    fn context_is_predicted_from_the_footprint_the_header_and_the_arguments() {
+        let predict = |context_tokens: Option<u32>, arguments: &str, trained_tokens: Option<u32>| {
+            let arguments: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
+            Footprint { context_tokens, memory_bytes: 0 }.served_context_tokens(&arguments, trained_tokens)
+        };
+        assert_eq!(predict(Some(8_192), "", Some(40_960)), Some(8_192));
+        assert_eq!(predict(None, "", Some(2_048)), Some(2_048));
+        assert_eq!(predict(Some(8_192), "--ctx-size 20000", Some(40_960)), Some(20_000));
+        assert_eq!(predict(Some(8_192), "-c 0", Some(40_960)), Some(40_960));
+        assert_eq!(predict(None, "", None), None);
     }
 }

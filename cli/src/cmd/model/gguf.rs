@@ -14,6 +14,7 @@ const TEXT_BYTES_MAX: u64 = 128;
 const DIMENSIONS_MAX: u64 = 4;
 /// Tensor data begins at a multiple of this many bytes, unless the header says otherwise.
 const DEFAULT_ALIGNMENT: u64 = 32;
+const UINT32: u64 = 4;
 const STRING: u64 = 8;
 const ARRAY: u64 = 9;
 
@@ -25,6 +26,8 @@ pub(super) struct Header {
     /// The number of values in all tensors.
     pub(super) parameters: u64,
     pub(super) tensors: u64,
+    /// The context size with which the model was trained.
+    pub(super) context_tokens: Option<u32>,
     /// Whether the file is the vision projector of a model.
     pub(super) is_projector: bool,
     /// The number of files of a split model. It is 0 or 1 for other files.
@@ -80,6 +83,9 @@ impl<R: Read> Parser<R> {
                 ("split.count", kind) => header.parts = self.integer(width(kind)?)?,
                 ("split.no", kind) => header.part_index = self.integer(width(kind)?)?,
                 ("split.tensors.count", kind) => header.tensors_in_all_parts = self.integer(width(kind)?)?,
+                (key, UINT32) if key.ends_with(".context_length") => {
+                    header.context_tokens = u32::try_from(self.integer(4)?).ok().filter(|tokens| *tokens > 0);
+                }
                 (_, kind) => self.skip_value(kind)?,
             }
         }
@@ -191,9 +197,10 @@ mod tests {
         let long = |n: u64| n.to_le_bytes().to_vec();
         let text = |text: &str| [long(text.len() as u64), text.into()].concat();
         let mut bytes = [
-            vec![b"GGUF".to_vec(), word(3), long(2), long(4)],
+            vec![b"GGUF".to_vec(), word(3), long(2), long(5)],
             vec![text("tokens"), word(9), word(8), long(2), text("a"), text(&"b".repeat(300))],
             vec![text("general.name"), word(8), text("Tiny"), text("general.license"), word(8), text("mit")],
+            vec![text("llama.context_length"), word(4), word(2_048)],
             vec![text("split.count"), word(2), parts.to_le_bytes().to_vec()],
             vec![text("t"), word(2), long(2), long(3), word(0), long(0)],
             vec![text("u"), word(1), long(1), word(0), long(32)],
@@ -215,7 +222,15 @@ mod tests {
         let whole = file(3);
         assert_eq!(
             read(&whole).unwrap(),
-            Header { name, licence, parameters: 7, tensors: 2, parts: 3, ..Header::default() }
+            Header {
+                name,
+                licence,
+                parameters: 7,
+                tensors: 2,
+                context_tokens: Some(2_048),
+                parts: 3,
+                ..Header::default()
+            }
         );
         assert!((0..whole.len()).all(|length| read(&whole[..length]).is_err()));
     }

@@ -1,6 +1,7 @@
 //! The supervisor of one model: loads it when a request waits, and unloads it when it is idle or has crashed.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
@@ -15,10 +16,12 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::FailureCode;
 
 use super::footprint::Footprint;
+use super::gguf::Header;
 use super::llama_server::LlamaServer;
 use super::local_files::LocalFiles;
 use super::room::{Room, gpu_sizes};
 use super::settings::{Settings, fetch_first};
+use super::stored::StoredModel;
 use crate::cmd::agent::{Found, ModelAgent};
 use crate::output::sentence;
 use crate::session::Session;
@@ -48,6 +51,8 @@ pub(super) struct Shared {
     data_dir: PathBuf,
     agents: Mutex<BTreeMap<String, Arc<ModelAgent>>>,
     gpu_sizes: OnceLock<Vec<u64>>,
+    /// The keepers predict their context sizes in turn, because nothing reserves memory for the estimator.
+    predicting: Mutex<()>,
 }
 
 /// The thread that owns one model's server.
@@ -64,7 +69,14 @@ struct NoRoom(String);
 
 impl Shared {
     pub(super) fn new(session: Session, settings: Settings, data_dir: PathBuf) -> Self {
-        Self { session, settings, data_dir, agents: Mutex::default(), gpu_sizes: OnceLock::new() }
+        Self {
+            session,
+            settings,
+            data_dir,
+            agents: Mutex::default(),
+            gpu_sizes: OnceLock::new(),
+            predicting: Mutex::default(),
+        }
     }
 
     /// Locks the attached agents, by model.
@@ -91,8 +103,9 @@ impl Keeper {
     pub(super) fn run(&self, size_bytes: u64, parameters: Option<u64>) {
         let mut known = ModelReport { state: ModelState::Unloaded, parameters, ..ModelReport::default() };
         // Requests go to other members at once if the model cannot fit here.
-        let room = self.agent.report(&known).map(|orders| self.shared.room(orders));
-        let too_large = room.ok().and_then(|room| room.check_size(size_bytes).err());
+        let room = self.agent.report(&known).map(|orders| self.shared.room(orders)).ok();
+        let too_large = room.and_then(|room| room.check_size(size_bytes).err());
+        known.context_tokens = room.filter(|_| too_large.is_none()).and_then(|room| self.predict_context_tokens(room));
         let mut failure = too_large.as_ref().map(sentence);
         let mut failing_until = TimeMs(u64::MAX);
         while !self.agent.is_detached() {
@@ -121,6 +134,30 @@ impl Keeper {
                 }
             };
         }
+    }
+
+    /// Predicts the context size before the first load. It depends on the memory that the files need, so it is unknown
+    /// unless they are on this node. A load reports any problem with them.
+    fn predict_context_tokens(&self, room: Room) -> Option<u32> {
+        let Shared { session, settings, data_dir, predicting, .. } = &*self.shared;
+        let _turn = loop {
+            if let Ok(turn) = predicting.try_lock() {
+                break turn;
+            }
+            if self.agent.is_detached() || self.agent.await_request(TICK) {
+                return None;
+            }
+        };
+        let node = session.home_node().ok()?;
+        let listings = settings.models(&node).ok()?.remove(&self.name)?;
+        let is_stored =
+            |model: &StoredModel| model.is_pinned_under_its_name(&node) && model.check_access(&node).is_ok();
+        let model = listings.into_iter().find(is_stored)?;
+        let files = LocalFiles::of(data_dir, &node, &model).ok()?;
+        let file = File::open(&files.model).ok()?;
+        let header = Header::read(&file, file.metadata().ok()?.len()).ok()?;
+        let footprint = Footprint::of(&settings.llama, &files, model.size_bytes(), room.total_bytes()).ok()?;
+        footprint.served_context_tokens(&settings.llama.arguments, header.context_tokens)
     }
 
     fn load(&self, known: &ModelReport) -> Result<(LlamaServer, Found)> {

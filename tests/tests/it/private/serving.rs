@@ -57,7 +57,7 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     }
     wait_until("the size is known before the first load", OUTCOME_TIMEOUT, || {
         let rows = wait_for_servers(&ana.api(), "one", 1);
-        rows[0].model.parameters.ok_or_else(|| format!("{rows:?}"))
+        rows[0].model.parameters.zip(rows[0].model.context_tokens).ok_or_else(|| format!("{rows:?}"))
     });
     fifty_requests_share_one_load(&ana);
     wait_for_reservations(&ana, &["one"]);
