@@ -2,7 +2,7 @@
 
 use super::CHECKS_MAX;
 use super::patterns::PATTERN_BYTES_MAX;
-use super::schema::{DEPTH_MAX, PATTERNS_MAX, SCHEMA_BYTES_MAX, SUBSCHEMAS_MAX};
+use super::schema::{DEPTH_MAX, PATTERNS_MAX, POINTER_BYTES_MAX, SCHEMA_BYTES_MAX, SUBSCHEMAS_MAX};
 
 /// The reason why a list of checks is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -25,6 +25,8 @@ pub enum RuleError {
     PatternSyntax(String),
     #[error("the schema has {0} bytes; the limit is {SCHEMA_BYTES_MAX}")]
     SchemaTooLong(usize),
+    #[error("the paths to the schema's values total {0} bytes; the limit is {POINTER_BYTES_MAX}, so use shorter keys")]
+    PointersTooLong(usize),
     #[error("`{0}` is not supported; remove it from the schema")]
     Unsupported(&'static str),
     #[error("the schema is recursive or has more than {DEPTH_MAX} levels; flatten it")]

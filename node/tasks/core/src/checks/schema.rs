@@ -15,6 +15,11 @@ pub(super) const SCHEMA_BYTES_MAX: usize = 32 << 10;
 /// Limits for a schema whose references are expanded.
 pub(super) const SUBSCHEMAS_MAX: usize = 10_000;
 pub(super) const DEPTH_MAX: usize = 48;
+/// Maximum total length of the JSON pointers to a schema's values. The validator stores that of each subschema and of
+/// each error, so one long key above many values takes thousands of times its length.
+pub(super) const POINTER_BYTES_MAX: usize = 1 << 20;
+/// The memory for one byte of a pointer, which the validator holds several times, and also percent-encoded.
+const POINTER_MEMORY_FACTOR: usize = 6;
 /// Maximum number of patterns in all schemas of a list of checks.
 pub(super) const PATTERNS_MAX: usize = 64;
 /// The validator compiles a pattern with Unicode classes, so it takes more memory than [`patterns::compile`] allows.
@@ -58,11 +63,16 @@ impl Schema {
         if let Some(word) = UNSUPPORTED.into_iter().find(|word| text.contains(word)) {
             return Err(RuleError::Unsupported(word.trim_matches(['"', ':'])));
         }
+        let pointer_bytes = pointer_bytes_of(&schema, 0);
+        if pointer_bytes > POINTER_BYTES_MAX {
+            return Err(RuleError::PointersTooLong(pointer_bytes));
+        }
         let mut walk = Walk { root: &schema, subschemas: 0, patterns: BTreeSet::new(), patterns_max: *patterns_left };
         let width = walk.width(&schema, 0)?;
         *patterns_left = patterns_left.saturating_sub(walk.patterns.len());
         let pattern_bytes = walk.patterns.len().saturating_mul(PATTERN_MEMORY_BYTES);
         let memory_bytes = walk.subschemas.saturating_mul(SUBSCHEMA_MEMORY_BYTES).saturating_add(pattern_bytes);
+        let memory_bytes = memory_bytes.saturating_add(pointer_bytes.saturating_mul(POINTER_MEMORY_FACTOR));
         let mut compiler = Compiler::new();
         let mut schemas = Schemas::new();
         // The default loader reads files.
@@ -146,6 +156,16 @@ impl<'a> Walk<'a> {
         }
         Ok(())
     }
+}
+
+/// Returns the total length of the JSON pointers to `value`, whose own has `own_bytes`, and to all values in it. It
+/// leaves out the digits of indices. The parser limits the depth of the recursion.
+fn pointer_bytes_of(value: &Value, own_bytes: usize) -> usize {
+    let prefix_bytes = own_bytes.saturating_add(1);
+    let items = value.as_array().into_iter().flatten().map(|item| pointer_bytes_of(item, prefix_bytes));
+    let fields = value.as_object().into_iter().flatten();
+    let fields = fields.map(|(key, field)| pointer_bytes_of(field, prefix_bytes.saturating_add(key.len())));
+    items.chain(fields).fold(own_bytes, usize::saturating_add)
 }
 
 /// Counts the values in `value`. A long string counts as several. The parser limits the depth of the recursion.

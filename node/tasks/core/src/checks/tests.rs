@@ -272,6 +272,16 @@ fn patterns_are_limited_across_all_schemas_of_a_list() {
 }
 
 #[test]
+fn long_key_counts_once_for_each_value_below_it() {
+    let below_key = |key_bytes: usize| {
+        let key = "k".repeat(key_bytes);
+        checks(json!([{ "flag": { "schema": { "properties": { key: { "allOf": vec![true; 100] } } } } }]))
+    };
+    assert!(below_key(5_000).unwrap().memory_bytes() > 2 << 20);
+    assert!(below_key(20_000).unwrap_err().contains("use shorter keys"));
+}
+
+#[test]
 fn deepest_schema_fits_the_stack() {
     let schema = (0..48).fold(json!({ "pattern": "^[а-я]+$" }), |inner, _| json!({ "items": inner }));
     let nested = |word| text(&(0..48).fold(json!(word), |inner, _| json!([inner])).to_string());
