@@ -171,16 +171,43 @@ fn events(endpoint: Endpoint, pending: Pending, recorder: Option<Recorder>) -> i
 }
 
 /// Returns the next text of a stream, and the reply unless that text is the last.
+///
+/// The text has all events that are ready, such as a whole answer that a check has held back. The server can count it
+/// against the caller's memory, but not the events that stay in the reply.
 async fn next_text(reply: Result<Reply, OpenAiError>) -> Result<(String, Option<Reply>), OpenAiError> {
     let mut reply = reply?;
     if !reply.is_stream() {
         return Err(OpenAiError::failed("the model server does not stream its answers; send `\"stream\": false`"));
     }
-    let event = reply.next_event().await?.map(|event| event.to_string()).unwrap_or_default();
-    if !reply.is_drained() {
-        return Ok((event, Some(reply)));
+    let mut text = String::new();
+    loop {
+        let event = reply.next_event().await?.map(|event| event.to_string()).unwrap_or_default();
+        if reply.is_drained() {
+            // Clients stop reading at the last event, so the bill precedes it. It is a comment, because an extra chunk
+            // breaks clients that expect a choice in each.
+            let bill = reply.finish().await?.to_json();
+            return Ok((format!("{text}: {MESH_FIELD} {bill}\n\n{event}"), None));
+        }
+        text.push_str(&event);
+        if !reply.has_ready_event() {
+            return Ok((text, Some(reply)));
+        }
     }
-    // Clients stop reading at the last event, so the bill precedes it. It is a comment, because an extra chunk breaks
-    // clients that expect a choice in each.
-    Ok((format!(": {MESH_FIELD} {}\n\n{event}", reply.finish().await?.to_json()), None))
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_tasks_core::sse::Event;
+
+    use super::*;
+
+    #[test]
+    fn held_answer_leaves_the_reply_as_one_text() {
+        let events = ["{}", "{}", "[DONE]"].map(|data| Ok(Event { name: None, data: data.to_owned() }));
+        let mut reply = Reply::of_events(stream::iter(events).boxed());
+        reply.finish().now_or_never().unwrap().unwrap();
+        let (text, rest) = next_text(Ok(reply)).now_or_never().unwrap().unwrap();
+        assert_eq!(text, "data: {}\n\ndata: {}\n\n: mesh30k {}\n\ndata: [DONE]\n\n");
+        assert!(rest.is_none());
+    }
 }

@@ -201,6 +201,12 @@ impl Reply {
         Ok(self.ready.pop_front().or_else(|| self.last.take()))
     }
 
+    /// Returns whether [`Self::next_event`] has an event that it can return without waiting.
+    pub(super) fn has_ready_event(&self) -> bool {
+        let has_ended = self.source.is_none() && self.composed.is_none() && self.hooks.is_empty();
+        !self.ready.is_empty() || (has_ended && self.failure.is_none() && self.last.is_some())
+    }
+
     /// Returns the texts that the client will get, for its checks. Call this before the first [`Self::next_event`].
     pub(super) fn tap(&mut self) -> Tap {
         let tap = Tap::new(Output::new(Head { status: 200, format: self.format() }));

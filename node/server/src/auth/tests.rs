@@ -1,0 +1,239 @@
+//! Tests of the permission table and of the limits that authorisation applies.
+
+use std::collections::BTreeSet;
+
+use hyper_util::service::TowerToHyperService;
+use mesh30k_api::permissions::{AS_LOGIN_HEADER, ROUTES};
+use mesh30k_api::tokens::{JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
+use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_runtime::clock;
+
+use super::*;
+use crate::server::routes;
+
+const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
+
+fn auth(folder: &tempfile::TempDir) -> Auth {
+    let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+    Auth {
+        tokens,
+        hosts: AllowedHosts::default(),
+        member: Arc::default(),
+        shares: Shares::default(),
+        work_shares: Shares::default(),
+    }
+}
+
+/// Returns the method and path of every route, except for the dashboard's files.
+fn served() -> impl Iterator<Item = (&'static str, String)> {
+    let all = routes();
+    let described = all.list.into_iter().map(|route| (route.method, route.path.to_owned()));
+    described.chain(all.undescribed).chain([("post", "/mcp".to_owned())])
+}
+
+/// Returns every route that admits a request with `headers`, as `METHOD path`.
+fn admitted(auth: &Auth, headers: &[(&str, &str)]) -> Vec<String> {
+    let admitted = served().filter_map(|(method, path)| {
+        let method = method.to_uppercase();
+        let request = Request::builder().method(method.as_str()).uri(path.replace(['{', '}'], ""));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let request = request.header("host", "localhost").body(Body::empty()).unwrap();
+        auth.check(&request).is_ok().then(|| format!("{method} {path}"))
+    });
+    admitted.collect()
+}
+
+fn admitted_with(auth: &Auth, token: &str) -> Vec<String> {
+    admitted(auth, &[PROXIED[0], ("authorization", &format!("Bearer {token}"))])
+}
+
+#[test]
+fn writes_and_task_data_need_a_token_on_loopback() {
+    let folder = tempfile::tempdir().unwrap();
+    let open = admitted(&auth(&folder), &[]);
+    assert!(open.contains(&"GET /v1/status".to_owned()));
+    let private = ["tasks", "calls", "blobs", "agents", "reviews", "councils", "events", "tokens", "conversations"];
+    let private = [private.as_slice(), &["plans", "runs", "jobs"]].concat();
+    for route in open {
+        assert!(route.starts_with("GET ") && !route.contains("/openai") && !route.contains("/signer"), "{route}");
+        assert!(!private.iter().any(|name| route.contains(&format!(" /v1/{name}"))), "{route}");
+    }
+}
+
+#[test]
+fn everything_but_liveness_needs_a_token_behind_a_proxy() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut auth = auth(&folder);
+    assert_eq!(admitted(&auth, PROXIED), ["GET /healthz"]);
+    assert_eq!(admitted_with(&auth, "guessed"), ["GET /healthz"]);
+    auth.hosts.hosts.push("mesh.example.org".to_owned());
+    assert_eq!(admitted(&auth, &[]), ["GET /v1/owner", "GET /healthz"]);
+}
+
+#[test]
+fn job_rights_add_only_uploads_and_submissions() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = auth(&folder);
+    let [app, mut added] = [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
+        let request = TokenRequest { name: name.parse().unwrap(), limit_uftns: Uftns::ZERO, jobs };
+        admitted_with(&auth, &auth.tokens.create(request).unwrap())
+    });
+    added.retain(|route| !app.contains(route));
+    added.sort();
+    let wanted = [
+        "GET /v1/blobs/{hash}",
+        "POST /v1/blob-uploads",
+        "POST /v1/blobs",
+        "POST /v1/environments",
+        "POST /v1/tasks",
+        "POST /v1/tasks/{id}/acknowledge",
+        "POST /v1/tasks/{id}/retry",
+    ];
+    assert_eq!(added, wanted);
+}
+
+#[test]
+fn spending_and_login_tokens_can_do_less_than_the_owner_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = auth(&folder);
+    let request = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns(1), jobs: None };
+    let all = admitted_with(&auth, &auth.tokens.create(request).unwrap());
+    let (mut plans, mut writes): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|route| route.contains(" /v1/plans") || route.contains(" /v1/runs"));
+    plans.sort();
+    assert_eq!(plans, ["GET /v1/plans/catalog", "POST /v1/plans", "POST /v1/plans/check"]);
+    writes.retain(|route| route.starts_with("POST ") && !route.contains("/v1/conversations/"));
+    writes.sort();
+    let wanted = [
+        "/mcp",
+        "/openai/infill",
+        "/openai/v1/audio/speech",
+        "/openai/v1/audio/transcriptions",
+        "/openai/v1/audio/translations",
+        "/openai/v1/chat/completions",
+        "/openai/v1/completions",
+        "/openai/v1/embeddings",
+        "/openai/v1/messages",
+        "/openai/v1/messages/count_tokens",
+        "/openai/v1/rerank",
+        "/openai/v1/responses",
+        "/v1/calls",
+        "/v1/councils/own",
+        "/v1/tasks/cancel",
+        "/v1/tasks/{id}/cancel",
+    ];
+    assert_eq!(writes, wanted.map(|path| format!("POST {path}")));
+
+    let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
+    let owner = admitted_with(&auth, &serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
+    let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
+    assert!(["POST /v1/tasks", "POST /v1/plans/{id}/approve"].iter().all(|it| login.contains(&(*it).to_owned())));
+    for route in ["POST /v1/agent-groups", "POST /v1/agents", "POST /v1/logins", "POST /v1/tokens"].map(str::to_owned) {
+        assert!(owner.contains(&route) && !login.contains(&route), "{route}");
+    }
+}
+
+#[test]
+fn every_route_has_a_permission() {
+    let served = served().chain(["/", "/page/{*file}"].map(|path| ("get", path.to_owned())));
+    let served: BTreeSet<String> = served.map(|(method, path)| format!("{} {path}", method.to_uppercase())).collect();
+    let listed: BTreeSet<String> = ROUTES.iter().flat_map(|row| row.1).map(|route| (*route).to_owned()).collect();
+    let unmatched: Vec<_> = served.symmetric_difference(&listed).collect();
+    assert!(unmatched.is_empty(), "update node/api/src/permissions/table.rs: {unmatched:?}");
+}
+
+#[test]
+fn login_and_relay_cannot_reach_files_or_change_the_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = auth(&folder);
+    let login = admitted_with(&auth, &auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token);
+    let closed = [
+        "POST /v1/plans",
+        "POST /v1/plans/check",
+        "GET /v1/blobs/{hash}/content",
+        "POST /v1/blobs/{hash}/pin",
+        "POST /v1/agents/{name}/trial",
+        "POST /v1/agents/{name}/forget",
+        "POST /v1/environments",
+        "POST /v1/jobs/drain",
+        "POST /mcp",
+    ];
+    for route in closed {
+        assert!(!login.contains(&route.to_owned()), "{route}");
+    }
+    let file = std::fs::read(folder.path().join(OWNER_TOKEN_FILE)).unwrap();
+    let owner = format!("Bearer {}", serde_json::from_slice::<OwnerToken>(&file).unwrap().token);
+    assert_eq!(admitted(&auth, &[PROXIED[0], ("authorization", owner.as_str()), (AS_LOGIN_HEADER, "1")]), login);
+}
+
+#[tokio::test]
+async fn stream_holds_its_share_and_ends_with_its_login() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = Arc::new(auth(&folder));
+    let login = auth.tokens.log_in(TimeMs(clock::wall_ms())).unwrap().token;
+    let request = Request::get("/v1/live").header("authorization", format!("Bearer {login}"));
+    let request = request.body(Body::empty()).unwrap();
+    let scope = auth.check(&request).unwrap();
+    let open = || {
+        let share = auth.share(&request, scope).ok().flatten()?;
+        let revoked = Arc::clone(&auth).revoked(request.headers().clone(), scope).boxed();
+        let silent = Body::from_stream(stream::pending::<std::io::Result<Vec<u8>>>());
+        Some(guard_stream(silent, revoked, share).into_data_stream())
+    };
+    let mut streams: Vec<_> = std::iter::from_fn(open).take(VIEWERS_MAX).collect();
+    assert_eq!(streams.len(), VIEWERS_MAX / 2);
+    assert!(streams[0].try_next().now_or_never().is_none());
+    auth.tokens.log_out(None).unwrap();
+    assert!(streams[0].try_next().await.is_err());
+}
+
+#[test]
+fn agent_is_limited_in_bytes_but_not_in_places() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = auth(&folder);
+    let request = Request::post("/v1/work/1/done").body(Body::empty()).unwrap();
+    let shares: Vec<_> = (0..1_024).map(|_| auth.work_share(&request).unwrap().unwrap()).collect();
+    let bodies: Vec<_> = shares.iter().filter_map(|share| share.reserve(4 << 20).now_or_never()).collect();
+    assert_eq!(bodies.len(), 20);
+}
+
+#[tokio::test]
+async fn unread_responses_count_against_their_token() {
+    let shares = Shares::default();
+    let content = Bytes::from(vec![0_u8; 100 << 20]);
+    let respond = |token: u8| {
+        let share = shares.admit(Some(Hash([token; 32])), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+        guard_buffer(Response::new(Body::from(content.clone())), share)
+    };
+    let _unsent = respond(0).await.unwrap();
+    // Hyper drops the body as soon as it has queued the chunk.
+    let queued = respond(0).await.unwrap().into_body().into_data_stream().try_next().await.unwrap();
+    assert_eq!(respond(0).await.unwrap_err().0.status, 503);
+    respond(1).await.unwrap();
+    drop(queued);
+    respond(0).await.unwrap();
+}
+
+#[tokio::test]
+async fn streamed_mcp_results_count_against_their_token() {
+    let share = Shares::default().admit(Some(Hash::ZERO), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
+    let content = Bytes::from(vec![0_u8; 200 << 20]);
+    let respond = || charge_stream(Body::from(content.clone()), Arc::clone(&share)).into_data_stream();
+    assert!(respond().try_next().await.is_ok());
+    assert!(respond().try_next().await.is_err());
+}
+
+#[tokio::test]
+async fn streamed_answers_count_against_their_token() {
+    let folder = tempfile::tempdir().unwrap();
+    let auth = Arc::new(auth(&folder));
+    let spender = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns::ZERO, jobs: None };
+    let bearer = format!("Bearer {}", auth.tokens.create(spender).unwrap());
+    let answer = || async { Body::from_stream(stream::iter([std::io::Result::Ok(vec![0_u8; 257 << 20])])) };
+    let path = "/openai/v1/chat/completions";
+    let app: axum::Router = axum::Router::new().route(path, axum::routing::post(answer));
+    let app = TowerToHyperService::new(app.layer(axum::middleware::from_fn_with_state(auth, authorize)));
+    let request = Request::post(path).header("authorization", bearer).body(Body::empty()).unwrap();
+    let response = hyper::service::Service::call(&app, request).await.unwrap();
+    assert!(response.into_body().into_data_stream().try_next().await.is_err());
+}
