@@ -4,6 +4,7 @@
 //! limit, a new connection replaces the one that has been idle longest, so idle sockets cannot lock out `/healthz`.
 //! A busy connection times out only when the client stalls it, so long polls and streams can last.
 
+mod coalesce;
 mod connection;
 mod stall;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use self::coalesce::Coalesced;
 use self::connection::{Connection, IdleQueue, ResponseBody};
 use self::stall::StallTimeout;
 
@@ -132,7 +134,7 @@ async fn serve_one(
     let service = service_fn(move |request: Request<Incoming>| {
         let busy = connection.begin_request(limits.stall_of(request.uri().path()));
         connection.has_unread_body.store(!request.body().is_end_stream(), Ordering::Relaxed);
-        let response = app.call(request.map(|body| StallTimeout::new(body, &connection)));
+        let response = app.call(request.map(|body| Coalesced::new(StallTimeout::new(body, &connection))));
         let connection = Arc::clone(&connection);
         async move {
             let mut response = response.await?;

@@ -32,6 +32,7 @@ impl Server {
             .route("/poll", get(|| async { sleep(3 * SHORT).await }))
             .route("/quiet", get(move || async move { Body::from_stream(quiet()) }))
             .route("/flood", get(move || async move { Body::from_stream(flood()) }))
+            .route("/frames", post(frame_sizes))
             .route("/echo", post(|body: Bytes| async move { body }));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
@@ -59,6 +60,11 @@ impl Server {
     async fn is_healthy(&self) -> bool {
         until_closed(self.send(HEALTH).await).await.ends_with("ok")
     }
+}
+
+async fn frame_sizes(body: Body) -> String {
+    let sizes: Vec<usize> = body.into_data_stream().map(|frame| frame.unwrap().len()).collect().await;
+    format!("{sizes:?}")
 }
 
 async fn until_closed(mut stream: TcpStream) -> String {
@@ -147,4 +153,13 @@ async fn response_announces_the_close_if_the_request_body_was_not_read() {
     let answers = until_closed(server.send(&(post("/echo", "{}") + &post("/healthz", ""))).await).await;
     let (echo, refusal) = answers.split_once("{}").unwrap();
     assert!(!echo.contains("connection: close") && refusal.contains("connection: close"), "{answers}");
+}
+
+#[tokio::test]
+async fn tiny_chunks_of_a_request_reach_the_handler_as_few_frames() {
+    let server = Server::start(4, NEVER, NEVER).await;
+    let head = "POST /frames HTTP/1.1\r\nConnection: close\r\nTransfer-Encoding: chunked\r\n\r\n";
+    let chunks = "1\r\nx\r\n".repeat(5_000);
+    let answer = until_closed(server.send(&format!("{head}{chunks}0\r\n\r\n")).await).await;
+    assert!(answer.ends_with("[4096, 904]"), "{answer:.300}");
 }
