@@ -9,6 +9,9 @@ use tokio::sync::watch;
 
 use crate::models::wire::{Batch, Completed, Read, Terms};
 
+/// The number of calls bounds answers up to this size, so large ones cannot lock them out.
+const SMALL_ANSWER_BYTES: usize = 128 << 10;
+
 /// A call from its `Open` until its `Close`. Dropping it stops the generation.
 pub(super) struct Call {
     pub(super) account: AccountId,
@@ -21,6 +24,8 @@ pub(super) struct Call {
     /// When the requester last sent a piece or read, unless it was behind with its payments or had read everything.
     pub(super) heard: TimeMs,
     pub(super) outbox: Outbox,
+    /// The memory of the answer outside the outbox, while it is generated or checked.
+    pub(super) draft_bytes: usize,
     pub(super) head: Option<Head>,
     pub(super) end: Option<Result<Completed, Failure>>,
     /// The latest batch and its index, in case the response is lost.
@@ -38,6 +43,7 @@ impl Call {
             started: None,
             heard: monotonic(),
             outbox: Outbox::default(),
+            draft_bytes: 0,
             head: None,
             end: None,
             last: None,
@@ -56,6 +62,12 @@ impl Call {
 
     pub(super) const fn is_unfinished(&self) -> bool {
         self.end.is_none()
+    }
+
+    /// Returns what the answer takes from the host's memory budget. A small one takes nothing.
+    pub(super) const fn large_answer_bytes(&self) -> usize {
+        let bytes = self.draft_bytes + self.outbox.bytes();
+        if bytes > SMALL_ANSWER_BYTES { bytes } else { 0 }
     }
 
     /// Takes the next piece of the request. Fails with the call's own failure, so that the requester stops sending.

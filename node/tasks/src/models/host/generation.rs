@@ -66,7 +66,10 @@ impl Generation {
                 refusal = host.executor.kill_switch.denied(Skill::Infer.module()) => Err(refusal),
                 end = listed.unless_interrupted(self.generate(open, account)) => end,
             };
-            self.change(|call| call.end = Some(end));
+            self.change(|call| {
+                call.end = Some(end);
+                call.draft_bytes = 0;
+            });
             std::future::pending().await
         };
         tokio::select! {
@@ -99,7 +102,7 @@ impl Generation {
             match pending.next().await {
                 Ok(Chunk { head, bytes }) => {
                     let draft = draft.get_or_insert_with(|| new_draft(head.unwrap_or(Head::TEXT)));
-                    let usage = draft.add(&bytes)?;
+                    let usage = self.add(draft, &bytes)?;
                     // Until the first token, the requester can still move the call to another server.
                     if usage.completion_tokens > 0 && !can_block {
                         self.publish(draft, usage);
@@ -120,7 +123,7 @@ impl Generation {
         };
         let done = outcome.map_err(|error| error.into_failure(terms.agent))?;
         let mut draft = draft.unwrap_or_else(|| new_draft(Head::TEXT));
-        draft.add(&done.output)?;
+        self.add(&mut draft, &done.output)?;
         let usage = draft.meter.finish(done.usage);
         let flags = match checks.zip(draft.output.take()) {
             Some((checks, output)) => {
@@ -182,10 +185,22 @@ impl Generation {
         offered.await.map_err(|_| busy())?.map_err(|error| error.into_failure(open.terms.agent))
     }
 
+    /// Appends bytes to the draft, and returns the usage so far. Fails if the host has no room for them.
+    ///
+    /// Backpressure does not bound an answer that is published as a whole, because that frees its slot first.
+    fn add(&self, draft: &mut Draft, bytes: &[u8]) -> Result<Usage, Failure> {
+        let usage = draft.add(bytes)?;
+        self.with_call(|call| call.draft_bytes = draft.memory_bytes());
+        let is_own = self.key.0 == self.host.services.me();
+        self.host.state().check_answer_room(self.key, is_own)?;
+        Ok(usage)
+    }
+
     fn publish(&self, draft: &mut Draft, usage: Usage) {
         self.change(|call| {
             call.head = Some(draft.head);
             call.outbox.push(&std::mem::take(&mut draft.held), usage);
+            call.draft_bytes = draft.memory_bytes();
         });
     }
 
@@ -246,6 +261,11 @@ impl Draft {
     fn new(head: Head, prompt: Prompt, is_checked: bool) -> Self {
         let output = is_checked.then(|| Output::new(head));
         Self { head, meter: prompt.meter(head), held: Vec::new(), total_bytes: 0, output }
+    }
+
+    /// Estimates the draft's memory. The checks have their own copy of the answer.
+    const fn memory_bytes(&self) -> usize {
+        self.held.len() + if self.output.is_some() { self.total_bytes } else { 0 }
     }
 
     /// Appends bytes, and returns the usage so far.

@@ -47,6 +47,8 @@ const HOLD: Duration = Duration::from_secs(1);
 /// node does not count the calls of others, so they cannot lock it out.
 const CALLS_MAX: usize = 1_024;
 const REQUESTS_BYTES_MAX: usize = 256 << 20;
+/// Maximum memory of the large answers that are not read yet. It is shared in the same way.
+const ANSWERS_BYTES_MAX: usize = 1 << 30;
 
 /// Serves calls to this node's models.
 pub(crate) struct ModelHost {
@@ -306,6 +308,30 @@ impl State {
         Ok(())
     }
 
+    /// Fails if the answer of a call is large, and its requester or all requesters exceed their limit.
+    fn check_answer_room(&self, key: (NodeId, CallId), is_own: bool) -> Result<(), Failure> {
+        if self.calls.get(&key).is_none_or(|call| call.large_answer_bytes() == 0) {
+            return Ok(());
+        }
+        let check = |whose: &str, limit: usize, is_counted: &dyn Fn(NodeId) -> bool| {
+            let calls = self.calls.iter().filter(|(other, _)| is_counted(other.0));
+            let bytes: usize = calls.map(|(_, call)| call.large_answer_bytes()).sum();
+            if bytes > limit {
+                return Err(Failure::busy(format!(
+                    "the host holds {bytes} bytes of unread answers for {whose}, but the limit is {limit}; try again \
+                     later, with fewer calls at a time"
+                )));
+            }
+            Ok(())
+        };
+        let is_same = |node: NodeId| node == key.0;
+        if is_own {
+            return check("this node", ANSWERS_BYTES_MAX, &is_same);
+        }
+        check("this node", ANSWERS_BYTES_MAX / 4, &is_same)?;
+        check("all nodes", ANSWERS_BYTES_MAX, &|_| true)
+    }
+
     /// Returns `None` if the call is unknown, and `Some(None)` if the read should wait.
     fn read(&mut self, from: NodeId, read: Read, is_timed_out: bool) -> Option<Option<Batch>> {
         let call = self.calls.get_mut(&(from, read.id))?;
@@ -342,5 +368,25 @@ mod tests {
         }
         state.check_room(node, 2, INLINE_BYTES_MAX + 1, false).unwrap_err();
         state.check_room(node, 2, INLINE_BYTES_MAX, false).unwrap();
+    }
+
+    #[test]
+    fn unread_answers_are_limited_per_node_and_in_total() {
+        let mut state = State::default();
+        let mut hold = |node: u64, id: CallId, draft_bytes: usize, unread: &[u8]| {
+            let terms = Terms { agent: AgentId(1), rate: Uftns::ZERO };
+            let mut call = Call::new(AccountId([1; 20]), terms, Upload::new(0, &[]).unwrap());
+            call.draft_bytes = draft_bytes;
+            call.outbox.push(unread, Usage::default());
+            state.calls.insert((NodeId(node), id), call);
+            state.check_answer_room((NodeId(node), id), node == 9).is_ok()
+        };
+        let large = vec![0; 1 << 20];
+        assert!(hold(1, 0, ANSWERS_BYTES_MAX / 4, b""));
+        assert!(!hold(1, 1, 0, &large));
+        assert!(hold(1, 1, 0, b"small"));
+        assert!((2..=4).all(|node| hold(node, 0, ANSWERS_BYTES_MAX / 4, b"")));
+        assert!(!hold(5, 0, 0, &large));
+        assert!(hold(9, 0, 0, &large), "other nodes lock out the host's own calls");
     }
 }
