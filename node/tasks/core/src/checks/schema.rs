@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use boon::{Compiler, SchemaIndex, Schemas, SchemeUrlLoader};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{RuleError, patterns};
 use crate::json::parse_untrusted;
@@ -26,9 +26,12 @@ pub(super) const PATTERNS_MAX: usize = 64;
 const PATTERN_MEMORY_BYTES: usize = 1 << 20;
 /// The memory that a compiled subschema takes.
 const SUBSCHEMA_MEMORY_BYTES: usize = 1 << 10;
-/// Maximum number of pairs of a subschema and a value that one validation may compare. Each pair can allocate an error.
+/// Maximum number of pairs of a subschema and a value that one validation may compare.
 const STEPS_MAX: usize = 500_000;
+/// The same for a validation that finds the cause of a failure. Each pair can then allocate an error of over 1 KiB.
+const EXPLAINED_STEPS_MAX: usize = 20_000;
 const LOCATION: &str = "urn:mesh30k:check";
+const VERDICT_LOCATION: &str = "urn:mesh30k:verdict";
 /// These change what a reference points to, so [`Walk`] would measure the wrong subschema.
 const UNSUPPORTED: [&str; 4] = [r#""$id":""#, r#""$dynamicRef":""#, r#""$recursiveRef":""#, "draft-04"];
 
@@ -36,6 +39,8 @@ const UNSUPPORTED: [&str; 4] = [r#""$id":""#, r#""$dynamicRef":""#, r#""$recursi
 pub(super) struct Schema {
     schemas: Schemas,
     root: SchemaIndex,
+    /// Accepts the same values as `root`, but as the condition of an `if`, for which the validator describes no errors.
+    verdict: SchemaIndex,
     /// The most subschemas that can apply to one value.
     width: usize,
     /// An estimate of the memory that the compiled schema takes.
@@ -82,7 +87,10 @@ impl Schema {
         };
         compiler.add_resource(LOCATION, schema).map_err(describe)?;
         let root = compiler.compile(LOCATION, &mut schemas).map_err(describe)?;
-        Ok(Self { schemas, root, width, memory_bytes })
+        let verdict = json!({ "if": { "$ref": LOCATION }, "else": false });
+        compiler.add_resource(VERDICT_LOCATION, verdict).map_err(describe)?;
+        let verdict = compiler.compile(VERDICT_LOCATION, &mut schemas).map_err(describe)?;
+        Ok(Self { schemas, root, verdict, width, memory_bytes })
     }
 
     /// Returns why `text` does not match. The reason points into the schema, because even a key can be a secret.
@@ -92,6 +100,11 @@ impl Schema {
         let limit = STEPS_MAX.checked_div(self.width).unwrap_or(STEPS_MAX);
         if size > limit {
             return Some(format!("the answer has about {size} JSON values; the limit for this schema is {limit}"));
+        }
+        if size.saturating_mul(self.width) > EXPLAINED_STEPS_MAX {
+            let is_invalid = self.schemas.validate(&value, self.verdict).is_err();
+            return is_invalid
+                .then(|| "the answer does not match the schema, and is too large to say where".to_owned());
         }
         let error = self.schemas.validate(&value, self.root).err()?;
         let cause = std::iter::successors(Some(&error), |error| error.causes.first()).last().unwrap_or(&error);

@@ -282,6 +282,16 @@ fn long_key_counts_once_for_each_value_below_it() {
 }
 
 #[test]
+fn large_answer_is_judged_without_describing_its_errors() {
+    let wide = json!({ "items": { "anyOf": (0..100).map(|it| json!({ "const": it })).collect::<Vec<_>>() } });
+    let rule = json!({ "schema": { "items": { "$ref": "#/$defs/wide" }, "$defs": { "wide": wide } } });
+    let judge = |item: u32, count: usize| blocked(rule.clone(), text(&json!([vec![item; count]]).to_string()));
+    assert_eq!(judge(99, 1_000), None);
+    assert!(judge(100, 1_000).unwrap().ends_with("too large to say where"));
+    assert!(judge(100, 1).unwrap().ends_with("/anyOf/0/const"));
+}
+
+#[test]
 fn deepest_schema_fits_the_stack() {
     let schema = (0..48).fold(json!({ "pattern": "^[а-я]+$" }), |inner, _| json!({ "items": inner }));
     let nested = |word| text(&(0..48).fold(json!(word), |inner, _| json!([inner])).to_string());
