@@ -15,6 +15,7 @@ use super::conversations::chat;
 use super::extract::{Body, RawBody, Segment};
 use super::problem::{ApiError, PROBLEM_JSON};
 use super::routes::Routes;
+use super::shares::Share;
 use super::state::ApiState;
 
 /// The paths below this one are those of a model server.
@@ -64,11 +65,17 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let chat = chat(&state, caller)?;
     let dropped = Dropped::take_from(&mut body);
+    charge_copy(&body)?;
     let request = Request::new(endpoint, body, chat.token);
     let answer = |request| chat.answer(request).boxed();
     let answered = state.member()?.gateway.respond(request, &headers, answer).await;
     let response = answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor));
     Ok((dropped, response).into_response())
+}
+
+/// Charges the caller for the encoded copy of `body`, which a call keeps beside it. The extractor counts only one.
+fn charge_copy(body: &RequestBody) -> Result<(), ApiError> {
+    Share::current().map_or(Ok(()), |share| share.charge(body.size_bytes()))
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {
@@ -138,4 +145,19 @@ fn error(status: StatusCode, detail: String, method: &Method, path: &str) -> Ope
         _ => "internal_error",
     };
     OpenAiError::new(status, code, detail).retryable(status == StatusCode::SERVICE_UNAVAILABLE)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shares::{CALLER_CHARGED_BYTES_MAX, Pool, Shares};
+
+    #[tokio::test]
+    async fn forwarded_copy_counts_against_its_caller() {
+        let share = Shares::default().admit(None, None, Pool { paths: &[], places: 4 }).unwrap();
+        share.charge(CALLER_CHARGED_BYTES_MAX - (3 << 19)).unwrap();
+        let body = RequestBody::default().with("prompt", &"a".repeat(1 << 20));
+        let charged = share.scope(async { [charge_copy(&body).is_ok(), charge_copy(&body).is_ok()] }).await;
+        assert_eq!(charged, [true, false]);
+    }
 }

@@ -104,7 +104,27 @@ impl RequestBody {
 
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        serde_json::to_vec(self).unwrap_or_default()
+        self.encode(|_| true)
+    }
+
+    /// Encodes the body without one top-level field.
+    pub(super) fn to_bytes_without(&self, name: &str) -> Vec<u8> {
+        self.encode(|key| key != name)
+    }
+
+    /// Returns the size of the encoded body, without any escapes in the names of its fields.
+    #[must_use]
+    pub fn size_bytes(&self) -> usize {
+        // A field also has two quotes, a colon, and a comma or the closing brace.
+        1 + self.0.iter().map(|(name, value)| name.len() + value.get().len() + 4).sum::<usize>()
+    }
+
+    fn encode(&self, is_kept: impl Fn(&str) -> bool) -> Vec<u8> {
+        // A buffer that grows would end at twice the size.
+        let mut bytes = Vec::with_capacity(self.size_bytes());
+        let fields = self.0.iter().filter(|field| is_kept(&field.0)).map(|field| (&field.0, &field.1));
+        let written = serde_json::Serializer::new(&mut bytes).collect_map(fields);
+        written.map(|()| bytes).unwrap_or_default()
     }
 }
 
@@ -146,6 +166,12 @@ mod tests {
         body.remove("mesh30k");
         body.set("model", "small");
         assert_eq!(String::from_utf8(body.to_bytes()).unwrap(), format!(r#"{{"model":"small",{kept}}}"#));
+    }
+
+    #[test]
+    fn encoded_body_has_no_spare_capacity() {
+        let bytes = RequestBody::default().with("model", "m").with("prompt", &"a".repeat(1_000)).to_bytes();
+        assert_eq!(bytes.capacity(), bytes.len());
     }
 
     #[test]

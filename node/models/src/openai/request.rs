@@ -91,9 +91,7 @@ impl Request {
             let message = format!("unknown option `{name:.64}` in `{MESH_FIELD}`; expected {}", OPTIONS.join(" or "));
             return Err(OpenAiError::invalid(MESH_FIELD, message));
         }
-        let mut body = self.body.clone();
-        body.remove(MESH_FIELD);
-        let body = body.to_bytes();
+        let body = self.body.to_bytes_without(MESH_FIELD);
         check_request(self.endpoint, &body)?;
         Ok(ModelCall {
             model: self.model()?,
