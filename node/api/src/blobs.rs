@@ -109,4 +109,7 @@ pub struct BlobRefs {
 pub struct BlobFetch {
     /// The node to ask if this node lacks the blob. By default, the mesh is searched.
     pub from: Option<NodeId>,
+    /// Whether to fetch the blob only if it is public, and not if it is shared only with certain nodes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_public_only: bool,
 }

@@ -17,7 +17,7 @@ use tokio::sync::Semaphore;
 use crate::blocking::{locked, on_pool};
 use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, Lease, Store};
-use crate::ticket::{Ticket, Tickets, file_only};
+use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only};
 use crate::transfer::HOLDERS_MAX;
 use crate::wire::{Claim, READ_BYTES_MAX, ReplicaOrder, Request, Response};
 
@@ -220,7 +220,9 @@ impl Server {
                 || settings.allowed_nodes.contains(&sender)
                 || settings.allowed_accounts.contains(&account))
         {
-            let ticket = self.tickets.sign(sender, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
+            // The grantee tells the reader whether the blob is public.
+            let grantee = if settings.is_public { ANY_NODE } else { sender };
+            let ticket = self.tickets.sign(grantee, &[pin.ticket_entry()], SHARED_TICKET_LIFETIME);
             return Some(Response::Found { ticket, blob: pin.blob, holders: pin.replicas.confirmed() });
         }
         let (ticket, blob) = self.hosted.with_hash(hash).into_iter().find_map(|it| Some((it.public?, it.blob)))?;

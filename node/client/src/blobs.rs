@@ -148,7 +148,15 @@ impl ApiClient {
     /// # Errors
     /// Fails if no node shares the blob, or if the download fails.
     pub fn fetch_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
-        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from })
+        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from, is_public_only: false })
+    }
+
+    /// Like [`Self::fetch_blob`], but fetches only what is public.
+    ///
+    /// # Errors
+    /// Also fails if the blob is shared only with certain nodes.
+    pub fn fetch_public_blob(&self, hash: &str, from: Option<NodeId>) -> Result<BlobRow, ClientError> {
+        self.post_without_timeout(&format!("/v1/blobs/{hash}/fetch"), &BlobFetch { from, is_public_only: true })
     }
 
     /// Pins a blob, or replaces the settings of its pin. The node makes the replicas in the background.

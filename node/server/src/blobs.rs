@@ -123,7 +123,9 @@ async fn fetch(
     Body(request): Body<BlobFetch>,
 ) -> Answer<BlobRow> {
     let blobs = blobs(&state)?;
-    Ok(Json(row(blobs.obtain(&hash, request.from).await?)))
+    let BlobFetch { from, is_public_only } = request;
+    let info = if is_public_only { blobs.obtain_public(&hash, from).await } else { blobs.obtain(&hash, from).await };
+    Ok(Json(row(info?)))
 }
 
 async fn pin(

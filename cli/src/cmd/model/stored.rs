@@ -46,7 +46,7 @@ pub(super) struct StoredModel {
     pub(super) node: NodeId,
     /// The price of one copy.
     pub(super) price_uftns: Uftns,
-    /// Whether the listing may name a blob that this node holds privately.
+    /// Whether the listing may name a blob that this node holds privately, or that is shared privately with it.
     #[serde(skip)]
     may_use_private_blob: bool,
 }
@@ -148,11 +148,11 @@ impl StoredModel {
             ensure!(price.is_zero(), RefusedError(advice));
             self.check_room_to_fetch(node)?;
             note(format_args!("Fetching {name} ({}) from other nodes.", size(self.size_bytes)));
-            // Anyone can list the hash of a private blob, so this node passes on only what the seller has delivered.
-            let from_seller = node.fetch_blob(&hash, Some(self.node));
+            // Anyone can list the hash of a private blob, so this node passes on only what the seller has published.
+            let from_seller = node.fetch_public_blob(&hash, Some(self.node));
             is_public = from_seller.is_ok();
             let failure = || format!("cannot fetch {name} from node {}", self.node);
-            let row = from_seller.or_else(|_| node.fetch_blob(&hash, None)).with_context(failure)?;
+            let row = from_seller.or_else(|_| self.fetch_from_any_node(node, &hash)).with_context(failure)?;
             // A directory that came without its files may also name private blobs.
             ensure!(row.is_directory || !is_directory, "listing {} came without its files", self.listing.short());
         }
@@ -174,6 +174,14 @@ impl StoredModel {
         };
         node.pin_blob(&hash, &stored.pin.unwrap_or_else(new))?;
         Ok(())
+    }
+
+    /// Fetches the files from any node that has them. They must be public, unless the listing may name a private blob.
+    fn fetch_from_any_node(&self, node: &ApiClient, hash: &str) -> Result<BlobRow, ClientError> {
+        if self.may_use_private_blob {
+            return node.fetch_blob(hash, Some(self.node)).or_else(|_| node.fetch_blob(hash, None));
+        }
+        node.fetch_public_blob(hash, None)
     }
 
     fn check_room_to_fetch(&self, node: &ApiClient) -> Result<()> {

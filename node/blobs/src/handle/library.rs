@@ -13,6 +13,7 @@ use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::replication::{ASKED_MAX, Pin, PinSettings};
 use crate::store::{ForeignUsage, Lease, quota_bytes};
+use crate::ticket::ANY_NODE;
 use crate::wire::{Request, Response};
 
 /// Minimum length of an abbreviated hash, in hexadecimal digits.
@@ -35,6 +36,14 @@ pub struct BlobInfo {
     pub pin: Option<PinSettings>,
     /// The nodes whose replicas passed their last check.
     pub replicas: Vec<NodeId>,
+}
+
+/// Where a missing blob may come from.
+#[derive(Clone, Copy)]
+struct Search {
+    /// The only node to ask.
+    from: Option<NodeId>,
+    is_public_only: bool,
 }
 
 impl Blobs {
@@ -94,14 +103,26 @@ impl Blobs {
     /// # Errors
     /// Fails if no node shares the blob, or if the download fails.
     pub async fn obtain(&self, prefix: &str, from: Option<NodeId>) -> Result<BlobInfo, BlobError> {
+        self.obtain_with(prefix, Search { from, is_public_only: false }).await
+    }
+
+    /// Like [`Self::obtain`], but fetches only what is public. Use it for a hash that someone else has chosen.
+    ///
+    /// # Errors
+    /// Also fails if the blob is shared only with certain nodes, even if this node is one of them.
+    pub async fn obtain_public(&self, prefix: &str, from: Option<NodeId>) -> Result<BlobInfo, BlobError> {
+        self.obtain_with(prefix, Search { from, is_public_only: true }).await
+    }
+
+    async fn obtain_with(&self, prefix: &str, search: Search) -> Result<BlobInfo, BlobError> {
         let (hash, local) = match (self.resolve(prefix), prefix.parse::<Hash>()) {
             (Ok((owner, blob)), _) => (blob.hash, self.obtain_known(owner, blob).await),
-            (Err(_), Ok(hash)) => (hash, Err(not_shared(&hash, from))),
+            (Err(_), Ok(hash)) => (hash, Err(not_shared(&hash, search))),
             (Err(error), Err(_)) => return Err(error),
         };
         let leases = match local {
             Ok(leases) => leases,
-            Err(error) => self.obtain_shared(hash, from, error).await?,
+            Err(error) => self.obtain_shared(hash, search, error).await?,
         };
         self.adopt_all(hash, leases).await
     }
@@ -234,14 +255,14 @@ impl Blobs {
     }
 
     /// Asks other nodes for a ticket, and downloads with the first one that works. Fails with `error` if none gives one.
-    async fn obtain_shared(&self, hash: Hash, from: Option<NodeId>, error: BlobError) -> Result<Vec<Lease>, BlobError> {
-        if let Some(node) = from {
-            return self.obtain_from(vec![node], hash, from, error).await;
+    async fn obtain_shared(&self, hash: Hash, search: Search, error: BlobError) -> Result<Vec<Lease>, BlobError> {
+        if let Some(node) = search.from {
+            return self.obtain_from(vec![node], hash, search, error).await;
         }
         let providers = self.repair.providers.find(&self.transfer, &hash).await;
-        match self.obtain_from(providers, hash, None, error).await {
+        match self.obtain_from(providers, hash, search, error).await {
             Ok(leases) => Ok(leases),
-            Err(error) => self.obtain_from(self.nearest_nodes(), hash, None, error).await,
+            Err(error) => self.obtain_from(self.nearest_nodes(), hash, search, error).await,
         }
     }
 
@@ -249,15 +270,17 @@ impl Blobs {
         &self,
         nodes: Vec<NodeId>,
         hash: Hash,
-        from: Option<NodeId>,
+        search: Search,
         mut error: BlobError,
     ) -> Result<Vec<Lease>, BlobError> {
         let request = Request::Find(hash);
         let mut answers = stream::iter(nodes).map(|node| self.transfer.ask(node, &request)).buffer_unordered(ASKED_MAX);
         while let Some(answer) = answers.next().await {
-            match (answer, from) {
+            match (answer, search.from) {
                 (Ok(Response::Found { ticket, blob, holders }), _)
-                    if blob.hash == hash && self.check_ticket(&ticket, &blob).is_ok() =>
+                    if blob.hash == hash
+                        && (ticket.grantee == ANY_NODE || !search.is_public_only)
+                        && self.check_ticket(&ticket, &blob).is_ok() =>
                 {
                     match self.transfer.fetch_all(&ticket, blob, &holders, self.store.capacity.quota_bytes).await {
                         Ok(leases) => return Ok(leases),
@@ -291,10 +314,13 @@ impl Blobs {
     }
 }
 
-fn not_shared(hash: &Hash, from: Option<NodeId>) -> BlobError {
+fn not_shared(hash: &Hash, search: Search) -> BlobError {
     let hash = hash.short();
     let advice = "its owner can share it with `mesh30k node blob pin HASH --public` or --allow";
-    BlobError::NotFound(match from {
+    BlobError::NotFound(match search.from {
+        _ if search.is_public_only => {
+            format!("no node that was asked shares blob {hash} publicly; its owner can pin it with --public")
+        }
         Some(node) => format!("node {node} does not have blob {hash}, or does not share it with this node; {advice}"),
         None => format!("no node that was asked shares blob {hash} with this node; name one with --from, or {advice}"),
     })

@@ -121,6 +121,21 @@ async fn pin_decides_which_nodes_obtain_a_blob() {
 }
 
 #[tokio::test]
+async fn public_fetch_refuses_a_blob_that_is_shared_only_with_this_node() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let reader = mesh.start(2).await;
+    let blob = owner.put(b"weights");
+    let hash = blob.hash.to_string();
+    owner.pin(blob, PinSettings { allowed_nodes: vec![reader.id], ..Default::default() });
+    for from in [Some(owner.id), None] {
+        assert!(matches!(reader.blobs.obtain_public(&hash, from).await, Err(BlobError::NotFound(_))));
+    }
+    owner.pin(blob, PinSettings { is_public: true, ..Default::default() });
+    assert_eq!(reader.blobs.obtain_public(&hash, Some(owner.id)).await.unwrap().blob, blob);
+}
+
+#[tokio::test]
 async fn public_blob_is_found_in_another_sector_of_a_large_mesh() {
     let mut mesh = Mesh::new();
     let sector = |number, nodes| SectorRecord {
