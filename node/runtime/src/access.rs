@@ -45,9 +45,9 @@ macro_rules! rules {
 use PeerClass::{Member, Unregistered};
 
 rules! {
-    /// Requests of all Raft groups, except appends.
+    /// Requests of all Raft groups, except appends and snapshots.
     RAFT = on_lane(lanes::RAFT, "raft", lanes::RAFT.from(), (ANY, 64), "accepted only from a voter of that group, under its own id");
-    /// Log appends of all Raft groups.
+    /// Log appends and snapshots of all Raft groups.
     RAFT_APPEND = on_lane(lanes::RAFT_APPEND, "raft-append", lanes::RAFT_APPEND.from(), (ANY, 64), "same as raft");
     /// Block votes and complaints about the leader.
     VOTE = on_lane(lanes::VOTE, "vote", lanes::VOTE.from(), (ANY, ANY), "one signature check");

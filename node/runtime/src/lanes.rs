@@ -4,9 +4,9 @@ use mesh30k_ledger::types::SectorId;
 pub use mesh30k_p2p::Lane;
 use mesh30k_p2p::PeerClass;
 
-/// Raft votes, heartbeats and snapshots of all groups.
+/// Raft votes and heartbeats of all groups.
 pub const RAFT: Lane = Lane::RAFT.only_from(PeerClass::Member);
-/// Raft appends of all groups.
+/// Raft appends and snapshots of all groups.
 pub const RAFT_APPEND: Lane = Lane::RAFT_APPEND.only_from(PeerClass::Member);
 /// Chain synchronisation: blocks, votes and snapshots.
 pub const SYNC: Lane = Lane::SYNC;

@@ -1,6 +1,7 @@
 //! Runs this process's Raft groups. They share the node's network transport and one periodic timer.
 
 mod groups;
+mod reassembly;
 mod runtime;
 mod transport;
 

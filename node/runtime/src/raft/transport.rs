@@ -1,11 +1,11 @@
 //! Raft network transport. All groups of a process share two lanes on one connection per peer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use mesh30k_consensus::group::{GroupId, MemberId};
+use mesh30k_consensus::group::{GroupId, GroupKind, MemberId};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use mesh30k_ledger::types::NodeId;
@@ -13,13 +13,17 @@ use mesh30k_p2p::{Control, Inbound, Inbox, Lane, RequestError};
 use tokio::sync::Semaphore;
 
 use super::RaftRuntime;
+use super::reassembly::{CHUNK_BYTES, ChunkError, Reassembly, chunks};
 use crate::access::Rule;
+use crate::clock::monotonic;
 use crate::lanes;
 use crate::roster::SharedRoster;
 use crate::supervise;
 
 /// Maximum number of inbound Raft requests handled concurrently.
 const SERVING_MAX: usize = 256;
+/// The tag of a frame that holds one chunk of a snapshot.
+const CHUNK_TAG: u8 = 3;
 
 /// Sends Raft requests to other group members.
 pub struct RaftTransport {
@@ -37,8 +41,8 @@ impl RaftTransport {
 
 const fn lane_of(lane: RaftLane) -> Lane {
     match lane {
-        RaftLane::Vote | RaftLane::Snapshot => lanes::RAFT,
-        RaftLane::Append => lanes::RAFT_APPEND,
+        RaftLane::Vote => lanes::RAFT,
+        RaftLane::Append | RaftLane::Snapshot => lanes::RAFT_APPEND,
     }
 }
 
@@ -54,9 +58,24 @@ const fn lane_of_tag(tag: u8) -> Option<RaftLane> {
     match tag {
         0 => Some(RaftLane::Vote),
         1 => Some(RaftLane::Append),
-        2 => Some(RaftLane::Snapshot),
+        2 | CHUNK_TAG => Some(RaftLane::Snapshot),
         _ => None,
     }
+}
+
+/// Returns the frames of a request: `tag | group | bytes`. Only a large snapshot has several.
+fn frames(group: GroupId, lane: RaftLane, request: &[u8]) -> Box<dyn Iterator<Item = Bytes> + Send + '_> {
+    let frame = move |tag: u8, bytes: &[u8]| {
+        let mut body = BytesMut::with_capacity(bytes.len() + GroupId::KEY_BYTES + 1);
+        body.put_u8(tag);
+        body.put_slice(&group.key());
+        body.put_slice(bytes);
+        body.freeze()
+    };
+    if lane == RaftLane::Snapshot && request.len() > CHUNK_BYTES {
+        return Box::new(chunks(request).map(move |chunk| frame(CHUNK_TAG, &chunk)));
+    }
+    Box::new(std::iter::once(frame(tag_of(lane), request)))
 }
 
 impl Transport for RaftTransport {
@@ -73,15 +92,15 @@ impl Transport for RaftTransport {
         Box::pin(async move {
             let peer =
                 peer.ok_or_else(|| TransportError::Unreachable(format!("node {target} is not on the ledger")))?;
-            let mut body = BytesMut::with_capacity(request.len() + GroupId::KEY_BYTES + 1);
-            body.put_u8(tag_of(lane));
-            body.put_slice(&group.key());
-            body.put_slice(&request);
-            control.request(peer, lane_of(lane), body.freeze(), ttl).await.map_err(|error| match error {
-                RequestError::Timeout { .. } => TransportError::Timeout { ttl },
-                RequestError::Refused { reason } => TransportError::Refused(reason),
-                other => TransportError::Unreachable(other.to_string()),
-            })
+            let mut response = Bytes::new();
+            for frame in frames(group, lane, &request) {
+                response = control.request(peer, lane_of(lane), frame, ttl).await.map_err(|error| match error {
+                    RequestError::Timeout { .. } => TransportError::Timeout { ttl },
+                    RequestError::Refused { reason } => TransportError::Refused(reason),
+                    other => TransportError::Unreachable(other.to_string()),
+                })?;
+            }
+            Ok(response)
         })
     }
 }
@@ -89,21 +108,30 @@ impl Transport for RaftTransport {
 /// Serves inbound Raft requests, rate-limited by `rule`, until the network shuts down.
 pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, roster: SharedRoster) {
     let serving = Arc::new(Semaphore::new(SERVING_MAX));
+    let snapshots = Arc::new(Mutex::new(Reassembly::default()));
     while let Some(inbound) = inbox.recv().await {
+        locked(&snapshots).expire(monotonic());
         // Apply the per-peer limit first. Otherwise one sector voter could exhaust the shared concurrency limit and
         // starve the validators' Raft group.
         let Ok(pass) = inbound.admit(&rule.quota) else { continue };
         let Ok(permit) = Arc::clone(&serving).acquire_owned().await else { return };
         let groups = groups.clone();
-        let from = roster.load().node_of(&inbound.peer);
+        let roster = roster.clone();
+        let snapshots = Arc::clone(&snapshots);
         supervise::spawn("raft-answer", async move {
-            answer(inbound, &groups, from).await;
+            answer(inbound, &groups, &roster, &snapshots).await;
             drop((permit, pass));
         });
     }
 }
 
-async fn answer(inbound: Inbound, groups: &GroupSet<RaftRuntime>, from: Option<NodeId>) {
+async fn answer(
+    inbound: Inbound,
+    groups: &GroupSet<RaftRuntime>,
+    roster: &SharedRoster,
+    snapshots: &Mutex<Reassembly>,
+) {
+    let from = roster.load().node_of(&inbound.peer);
     let Some(reply) = inbound.reply else { return };
     let Some(from) = from else {
         reply.refuse("the sending node is not on the ledger: register it first");
@@ -111,11 +139,52 @@ async fn answer(inbound: Inbound, groups: &GroupSet<RaftRuntime>, from: Option<N
     };
     let parsed = inbound.body.split_first().and_then(|(tag, rest)| {
         let (key, request) = rest.split_at_checked(GroupId::KEY_BYTES)?;
-        Some((lane_of_tag(*tag)?, GroupId::from_key(key)?, request))
+        Some((lane_of_tag(*tag)?, *tag == CHUNK_TAG, GroupId::from_key(key)?, request))
     });
-    let Some((lane, group, request)) = parsed else {
+    let Some((lane, is_chunk, group, request)) = parsed else {
         reply.refuse("malformed Raft request");
         return;
     };
-    reply.send(groups.handle(from.0, group, lane, request).await);
+    if !is_chunk {
+        reply.send(groups.handle(from.0, group, lane, request).await);
+        return;
+    }
+    // The group checks its sender too, but only after this node has buffered the whole snapshot.
+    let added = if groups.get(group).is_some() && is_voter(roster, from, group) {
+        locked(snapshots).add((from, group), request, monotonic())
+    } else {
+        Err(ChunkError::NotVoter)
+    };
+    match added {
+        Ok(Some(whole)) => reply.send(groups.handle(from.0, group, lane, &whole).await),
+        Ok(None) => reply.send(Bytes::new()),
+        Err(error) => reply.refuse(&error.to_string()),
+    }
+}
+
+fn is_voter(roster: &SharedRoster, node: NodeId, group: GroupId) -> bool {
+    match group.kind {
+        GroupKind::Global => roster.validators().contains(&node),
+        GroupKind::Sector => roster.load().sectors_voted_in_by(node).any(|sector| sector.0 == group.sector),
+    }
+}
+
+fn locked(snapshots: &Mutex<Reassembly>) -> MutexGuard<'_, Reassembly> {
+    snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn largest_request_of_each_kind_fits_its_lane() {
+        for lane in [RaftLane::Vote, RaftLane::Append, RaftLane::Snapshot] {
+            let request = vec![0; lane.max_request_bytes()];
+            for frame in frames(GroupId::sector(0, 0, 0), lane, &request) {
+                assert!(frame.len() <= lane_of(lane).max_request_bytes(), "{lane:?}");
+                assert_eq!(lane_of_tag(frame[0]), Some(lane));
+            }
+        }
+    }
 }
