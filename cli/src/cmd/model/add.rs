@@ -81,7 +81,7 @@ impl AddArgs {
                 "Listing {} has another file named {name}. Remove one of the two with `mesh30k market withdraw ID`.",
                 other.listing.short()
             )),
-            None => out.hint(format_args!("Serve it with `mesh30k model serve {name}`.")),
+            None => out.hint("A node that has run `mesh30k model serve` offers it within a few seconds."),
         }
         out.line(name);
         Ok(out)

@@ -95,7 +95,9 @@ impl Gateway {
     pub(super) async fn unknown_model(&self, id: &str) -> OpenAiError {
         let names: Vec<String> = self.model_objects().await.into_keys().take(NAMED_MODELS_MAX).collect();
         let message = if names.is_empty() {
-            format!("no agent serves `{id:.200}` or any other model; attach one with `mesh30k agent attach --model`")
+            format!(
+                "no agent serves `{id:.200}` or any other model; run `mesh30k model serve` or `mesh30k agent attach --model`"
+            )
         } else {
             format!("no agent serves `{id:.200}`; the available models are {}", names.join(", "))
         };
