@@ -179,7 +179,7 @@ fn retained_block_needs_valid_votes_of_the_old_validators() {
     assert_eq!(show(&mut follower, &shown(&[101, 102]), &seven), Ok(true));
     let votes = certificate(&retained, &[4]);
     assert!(follower.keeps(&seven, &retained, &votes));
-    let unsigned = Certificate { signatures: Vec::new(), ..votes.clone() };
+    let unsigned = Certificate { signatures: Vec::new(), ..votes };
     let forged = Certificate { signatures: certificate(&block(7, (0, 0)), &[4]).signatures, ..votes };
     for invalid in [unsigned, forged, certificate(&retained, &[5])] {
         assert!(!follower.keeps(&seven, &retained, &invalid), "{invalid:?}");

@@ -41,7 +41,7 @@ fn validator_skips_altered_blocks_and_adopts_the_certified_one() {
     let rival_certificate = Certificate { block: rival.id(), ..certificate.clone() };
     for altered in [
         (Block { proposer_signature: Signature([1; 64]), ..real.clone() }, certificate.clone()),
-        (Block { transactions: vec![added], ..real.clone() }, certificate.clone()),
+        (Block { transactions: vec![added], ..real }, certificate.clone()),
         // The validator has kept the real certificate for this height by now.
         (rival, rival_certificate),
     ] {
