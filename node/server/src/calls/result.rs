@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
 use mesh30k_types::failure::FailureCode;
-use mesh30k_types::output::{Exit, OutputIndex};
+use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
 use tokio::sync::Semaphore;
 
 use crate::ledger::blocking;
@@ -26,6 +26,8 @@ const STDERR_CHARS_MAX: usize = 1_000;
 /// Maximum number of results that are read at once. A result counts against its caller only once it is a response.
 const READS_MAX: usize = 4;
 static READS: Semaphore = Semaphore::const_new(READS_MAX);
+/// The largest archive that a call can produce: the contents, the index and its length.
+const ARCHIVE_BYTES_MAX: u64 = PROGRAM_OUTPUT_BYTES_MAX + INDEX_BYTES_MAX as u64 + 4;
 
 /// How a program ended, its stdout and stderr, and its output files.
 type Archive = (Exit, [Vec<u8>; 2], BTreeMap<String, Content>);
@@ -51,7 +53,9 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
 }
 
 async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError> {
-    let lease = task.output(0).await?;
+    let lease = task.peek_output(0).await?;
+    check_readable(task.is_native(), lease.blob().size)?;
+    task.acknowledge(0);
     let permit = READS.acquire().await.map_err(|_| ApiError::broken())?;
     let (archive, _permit) = blocking(move || (File::open(lease.path()).and_then(read_archive), permit)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
@@ -80,11 +84,23 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     Ok(CallState::Done(CallResult { output, program: None, usage: run.and_then(|run| run.usage), bill }))
 }
 
+/// Refuses an output that no call produces. A token can also name its other tasks, whose outputs may have gigabytes.
+fn check_readable(is_native: bool, archive_bytes: u64) -> Result<(), ApiError> {
+    let problem = if is_native {
+        "this task is a native job, and not a call".to_owned()
+    } else if archive_bytes > ARCHIVE_BYTES_MAX {
+        format!("this task's output has {archive_bytes} bytes, but the limit for a call is {ARCHIVE_BYTES_MAX}")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::conflict(format!("{problem}; download its output with `mesh30k task result`")))
+}
+
 fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallState {
     CallState::Failed { failure_code, reason: format!("task {} failed: {reason}", status.id.short()) }
 }
 
-/// Reads an archive. The task has already limited its size.
+/// Reads an archive that has passed [`check_readable`].
 fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
     let index = OutputIndex::read(&mut archive)?;
     let mut next = |length: u64| {
@@ -116,6 +132,13 @@ const fn describe(method: EnergyMethod) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_outputs_that_a_call_can_produce_are_read_into_memory() {
+        assert!(check_readable(false, PROGRAM_OUTPUT_BYTES_MAX + 1_000).is_ok());
+        assert_eq!(check_readable(false, 256 << 20).unwrap_err().0.status, 409);
+        assert!(check_readable(true, 1_000).is_err());
+    }
 
     #[test]
     fn archive_is_split_into_stdout_stderr_and_files() {
