@@ -1,6 +1,6 @@
 //! One history of the work that this node has requested: tasks, damaged tasks and model calls.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -153,7 +153,7 @@ impl History {
 
     fn select(&self, request: &CancelRequest) -> Result<Vec<Task>, TaskError> {
         let filter = match request {
-            CancelRequest::Ids(prefixes) => return prefixes.iter().map(|prefix| self.task(prefix)).collect(),
+            CancelRequest::Ids(prefixes) => return distinct(prefixes).map(|prefix| self.task(prefix)).collect(),
             CancelRequest::Filter(filter) => filter,
         };
         let matching = |entry| match entry {
@@ -216,6 +216,12 @@ impl Entry {
     }
 }
 
+/// Skips repeated prefixes. A short prefix scans the whole history, and no task starts during a cancellation.
+fn distinct(prefixes: &[String]) -> impl Iterator<Item = &str> {
+    let mut seen = BTreeSet::new();
+    prefixes.iter().map(String::as_str).filter(move |prefix| seen.insert(prefix.to_ascii_lowercase()))
+}
+
 /// Runs blocking `work`. It keeps its permit if the caller disconnects, and until the caller has taken the result.
 async fn with_permit<T: Send + 'static>(permits: &'static Semaphore, work: impl FnOnce() -> T + Send + 'static) -> T {
     // The semaphores are never closed.
@@ -231,6 +237,12 @@ mod tests {
     use futures::FutureExt as _;
 
     use super::*;
+
+    #[test]
+    fn repeated_prefix_is_looked_up_once() {
+        let prefixes = ["b", "", "B", "", "a"].map(str::to_owned);
+        assert_eq!(distinct(&prefixes).collect::<Vec<_>>(), ["b", "", "a"]);
+    }
 
     #[tokio::test]
     async fn abandoned_scan_keeps_its_permit() {
