@@ -157,7 +157,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("node/membership/core/src/health/overrides.rs", "rejects an invalid reason"),
             ("node/plans/src/folder.rs", "rejects an invalid path"),
             ("node/tasks/core/src/models/name.rs", "rejects an invalid name"),
-            ("node/tasks/core/src/spec.rs", "rejects an invalid name"),
+            ("node/tasks/core/src/spec/options.rs", "rejects an invalid name"),
             ("node/types/src/output.rs", "rejects an invalid archive"),
         ],
     },

@@ -1,5 +1,7 @@
 //! The description of a task, as a client submits it.
 
+mod options;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -13,6 +15,7 @@ use mesh30k_types::native::{Environment, NativeJob, Requirements, ResourceReques
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::options::{check_mandate, check_name};
 use crate::attached::INPUT_BYTES_MAX;
 use crate::group::GROUP_PARTS_MAX;
 use crate::minimum::Minimum;
@@ -211,6 +214,8 @@ pub enum SpecError {
     NameLength(usize),
     #[error("the task's name contains {0:?}; use a name without control characters, `*` and `?`")]
     NameCharacter(char),
+    #[error("the task has {count} {what}, but the limit is {limit}; use fewer")]
+    TooMany { what: &'static str, count: usize, limit: usize },
     #[error(transparent)]
     Job(#[from] JobError),
     #[error(transparent)]
@@ -328,7 +333,7 @@ impl TaskSpec {
         if names.chain([&self.label]).chain(&self.options.output_dir).any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(SpecError::Text);
         }
-        self.options.name.as_deref().map_or(Ok(()), check_name)?;
+        self.options.check_lengths()?;
         let timeout_ms = self.options.timeout_ms.unwrap_or(0);
         let is_possible = |within_ms: &u64| (1..=WITHIN_MS_MAX).contains(&within_ms.saturating_sub(timeout_ms));
         if let Some(within_ms) = self.options.within_ms.filter(|within_ms| !is_possible(within_ms)) {
@@ -388,18 +393,6 @@ impl TaskSpec {
             Program::Agent(_) => Ok(()),
         }
     }
-}
-
-/// Checks the name of a task. It has no wildcards, so as a pattern it matches only itself.
-///
-/// # Errors
-/// Fails if the name is empty or too long, or has a wildcard or a control character.
-pub fn check_name(name: &str) -> Result<(), SpecError> {
-    if !(1..=NAME_BYTES_MAX).contains(&name.len()) {
-        return Err(SpecError::NameLength(name.len()));
-    }
-    let forbidden = name.chars().find(|letter| letter.is_control() || matches!(letter, '*' | '?'));
-    forbidden.map_or(Ok(()), |letter| Err(SpecError::NameCharacter(letter)))
 }
 
 impl Program {

@@ -10,7 +10,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::record::{Event, PartState, Submission, TaskRecord};
 use mesh30k_tasks_core::secrets::Secrets;
-use mesh30k_tasks_core::spec::Program;
+use mesh30k_tasks_core::spec::{Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use tracing::Instrument as _;
 
@@ -223,6 +223,7 @@ impl Task {
             return conflict("a task with --together has only one start time; run the command again instead");
         }
         check_retry(&self.0.context.services, &task.submission, max_cost_uftns.is_some() || mandate.is_some())?;
+        mandate.iter().try_for_each(check_mandate).map_err(|error| TaskError::Invalid(error.to_string()))?;
         if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission.payer)) {
             return Err(TaskError::Invalid(format!(
                 "the mandate must be for this task and from account {}",

@@ -1,5 +1,5 @@
 use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location};
-use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::features::escrow::{EnergyMethod, MandateTerms, TaskReport};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::types::{AccountId, AgentId};
@@ -302,4 +302,21 @@ fn secrets_are_limited_and_count_as_memory() {
     assert!(matches!(with_secrets(257, 3).check(), Err(SpecError::Secrets(_))));
     assert!(matches!(with_secrets(1, 8_193).check(), Err(SpecError::Secrets(_))));
     assert!(crate::backlog::Weight::memory_bytes(&with_secrets(256, 32)) > 24 << 10);
+}
+
+#[test]
+fn hosts_and_signatures_are_limited() {
+    let mut spec = submission().spec;
+    spec.program = Program::Native(NativeProgram { args: vec!["a".to_owned()], ..NativeProgram::default() });
+    spec.options.hosts = vec![HOST; 1_025];
+    assert!(matches!(spec.check(), Err(SpecError::TooMany { count: 1_025, .. })));
+    spec.options.hosts.pop();
+    assert_eq!(spec.check(), Ok(()));
+
+    let payer = AccountId([1; 20]);
+    let terms = MandateTerms { payer, spender: payer, task: spec.id, limit: Uftns(1), expires: AT };
+    let mut mandate = terms.sign(&context(), &[&key(1)]);
+    mandate.signatures = mandate.signatures.repeat(33);
+    spec.options.mandate = Some(mandate);
+    assert!(matches!(spec.check(), Err(SpecError::TooMany { count: 33, .. })));
 }
