@@ -22,7 +22,7 @@ use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
 use super::hosts::{AllowedHosts, is_remote};
 use super::live::VIEWERS_MAX;
 use super::problem::ApiError;
-use super::shares::{Pool, Share, Shares};
+use super::shares::{FromDisk, Pool, Share, Shares};
 use super::state::Member;
 use super::tasks::DOWNLOADS_MAX;
 
@@ -182,10 +182,8 @@ pub(super) async fn authorize(
 ) -> Result<Response, ApiError> {
     let scope = auth.check(&request)?;
     let Some(share) = auth.share(&request, scope)? else { return auth.run_unshared(request, next).await };
-    let is_mcp = request.uri().path() == "/mcp";
-    let streams_from_memory = is_mcp || request.uri().path().starts_with("/openai/");
     // All other routes reserve their bytes in the `Body` extractor, or stream them to disk.
-    if is_mcp {
+    if request.uri().path() == "/mcp" {
         let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
         let message_bytes = request.body().size_hint().upper().map_or(bytes_max, |bytes| bytes.min(bytes_max));
         let held_bytes = message_bytes * MCP_COPIES;
@@ -202,8 +200,8 @@ pub(super) async fn authorize(
     if response.body().size_hint().exact().is_some() {
         return guard_buffer(response, share).await;
     }
-    let response =
-        if streams_from_memory { response.map(|body| charge_stream(body, Arc::clone(&share))) } else { response };
+    let is_from_disk = response.extensions().get::<FromDisk>().is_some();
+    let response = if is_from_disk { response } else { response.map(|body| charge_stream(body, Arc::clone(&share))) };
     let revoked = auth.revoked(headers, scope).boxed();
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
@@ -218,10 +216,24 @@ pub(super) async fn authorize_tool(
     Ok(next.run(request).await)
 }
 
-/// A complete response body. The connection drops it once the last byte is written.
+/// A response body or a chunk of one. The connection drops it once the last byte is written.
 struct GuardedBuffer {
     bytes: Bytes,
-    _share: Arc<Share>,
+    share: Arc<Share>,
+}
+
+impl GuardedBuffer {
+    /// Charges `bytes` to `share` until the result is dropped.
+    fn charge(bytes: Bytes, share: Arc<Share>) -> Result<Bytes, ApiError> {
+        share.charge(bytes.len())?;
+        Ok(Bytes::from_owner(Self { bytes, share }))
+    }
+}
+
+impl Drop for GuardedBuffer {
+    fn drop(&mut self) {
+        self.share.refund(self.bytes.len());
+    }
 }
 
 impl AsRef<[u8]> for GuardedBuffer {
@@ -234,16 +246,15 @@ impl AsRef<[u8]> for GuardedBuffer {
 async fn guard_buffer(response: Response, share: Arc<Share>) -> Result<Response, ApiError> {
     let (parts, body) = response.into_parts();
     let bytes = to_bytes(body, usize::MAX).await.map_err(|_| ApiError::broken())?;
-    share.charge(bytes.len())?;
-    let guarded = Bytes::from_owner(GuardedBuffer { bytes, _share: share });
+    let guarded = GuardedBuffer::charge(bytes, share)?;
     Ok(Response::from_parts(parts, Body::from(guarded)))
 }
 
-/// Charges each chunk to `share`. A whole MCP result or answer is one chunk, and stays in memory until it is read.
+/// Charges each chunk to `share` until it is sent. A whole MCP result or answer can be one chunk.
 fn charge_stream(body: Body, share: Arc<Share>) -> Body {
     Body::from_stream(body.into_data_stream().and_then(move |chunk: Bytes| {
-        let charged = share.charge(chunk.len()).map_err(|error| axum::Error::new(error.0.detail));
-        std::future::ready(charged.map(|()| chunk))
+        let charged = GuardedBuffer::charge(chunk, Arc::clone(&share));
+        std::future::ready(charged.map_err(|error| axum::Error::new(error.0.detail)))
     }))
 }
 

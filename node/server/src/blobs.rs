@@ -5,11 +5,11 @@
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation, RequestBody};
 use aide::{OperationInput, OperationOutput};
-use axum::Json;
 use axum::body::BodyDataStream;
 use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use futures::StreamExt as _;
 use mesh30k_api::blobs::{
     BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow, EvictedBlobs, NodeBlobs,
@@ -23,6 +23,7 @@ use super::extract::{Body, Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;
 use super::routes::{Answers, Routes};
+use super::shares::FromDisk;
 use super::state::ApiState;
 
 const OCTET_STREAM: &str = "application/octet-stream";
@@ -183,7 +184,7 @@ impl Content {
     pub(super) fn new(blobs: &Blobs, lease: Lease) -> Self {
         let length = lease.blob().size.to_string();
         let headers = [(header::CONTENT_TYPE, OCTET_STREAM.to_owned()), (header::CONTENT_LENGTH, length)];
-        Self((headers, axum::body::Body::from_stream(blobs.read(lease))).into_response())
+        Self((headers, Extension(FromDisk), axum::body::Body::from_stream(blobs.read(lease))).into_response())
     }
 }
 

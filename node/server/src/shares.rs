@@ -44,6 +44,10 @@ pub(super) struct Pool {
     pub(super) places: usize,
 }
 
+/// Marks a response that reads a file in small chunks. It is not charged, so a full budget cannot abort a download.
+#[derive(Clone, Copy)]
+pub(super) struct FromDisk;
+
 /// A valid token, or `None` for all callers without one.
 type Holder = Option<TokenId>;
 
@@ -171,6 +175,17 @@ impl Share {
         holding.charged_bytes += bytes;
         self.charged_bytes.fetch_add(bytes, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns the `bytes` of an earlier [`Self::charge`] before the request ends.
+    pub(super) fn refund(&self, bytes: usize) {
+        if bytes <= SMALL_CHARGE_BYTES {
+            return;
+        }
+        if let Some(holding) = self.shares.holdings().get_mut(&self.holder) {
+            holding.charged_bytes -= bytes;
+            self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
     }
 
     /// Keeps the `bytes` that the body really has, and returns the rest.

@@ -219,21 +219,36 @@ async fn streamed_mcp_results_count_against_their_token() {
     let share = Shares::default().admit(Some(Hash::ZERO), Some(Scope::Calls), pool_of("/mcp").unwrap()).unwrap();
     let content = Bytes::from(vec![0_u8; 200 << 20]);
     let respond = || charge_stream(Body::from(content.clone()), Arc::clone(&share)).into_data_stream();
-    assert!(respond().try_next().await.is_ok());
+    let unsent = respond().try_next().await.unwrap();
     assert!(respond().try_next().await.is_err());
+    drop(unsent);
+    assert!(respond().try_next().await.is_ok());
 }
 
 #[tokio::test]
 async fn streamed_answers_count_against_their_token() {
+    for path in ["/openai/v1/chat/completions", "/v1/conversations/a/turns"] {
+        assert!(!sends_oversized_chunk(path, None).await, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn downloads_are_not_charged() {
+    assert!(sends_oversized_chunk("/v1/conversations/a/turns", Some(axum::Extension(FromDisk))).await);
+}
+
+/// Returns whether a token receives a chunk that exceeds its budget from a handler at `path`.
+async fn sends_oversized_chunk(path: &str, marker: Option<axum::Extension<FromDisk>>) -> bool {
     let folder = tempfile::tempdir().unwrap();
     let auth = Arc::new(auth(&folder));
     let spender = TokenRequest { name: "editor".parse().unwrap(), limit_uftns: Uftns::ZERO, jobs: None };
     let bearer = format!("Bearer {}", auth.tokens.create(spender).unwrap());
-    let answer = || async { Body::from_stream(stream::iter([std::io::Result::Ok(vec![0_u8; 257 << 20])])) };
-    let path = "/openai/v1/chat/completions";
+    let answer =
+        move || async move { (marker, Body::from_stream(stream::iter([std::io::Result::Ok(vec![0_u8; 257 << 20])]))) };
     let app: axum::Router = axum::Router::new().route(path, axum::routing::post(answer));
     let app = TowerToHyperService::new(app.layer(axum::middleware::from_fn_with_state(auth, authorize)));
     let request = Request::post(path).header("authorization", bearer).body(Body::empty()).unwrap();
     let response = hyper::service::Service::call(&app, request).await.unwrap();
-    assert!(response.into_body().into_data_stream().try_next().await.is_err());
+    assert!(response.status().is_success());
+    response.into_body().into_data_stream().try_next().await.is_ok()
 }

@@ -5,6 +5,7 @@ use std::io;
 use aide::OperationOutput;
 use aide::generate::GenContext;
 use aide::openapi::{self, MediaType, Operation};
+use axum::Extension;
 use axum::body::Body;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -15,6 +16,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::problem::ApiError;
 use crate::routes::Answers;
+use crate::shares::FromDisk;
 
 const OCTET_STREAM: &str = "application/octet-stream";
 /// Maximum size of one read from the archive.
@@ -70,7 +72,8 @@ impl IntoResponse for OutputResponse {
         let Self::Ready(download) = self else { return StatusCode::NO_CONTENT.into_response() };
         let length = download.left_bytes.to_string();
         let headers = [(header::CONTENT_TYPE, OCTET_STREAM), (header::CONTENT_LENGTH, length.as_str())];
-        (headers, Body::from_stream(futures::stream::try_unfold(*download, Download::next_chunk))).into_response()
+        let body = Body::from_stream(futures::stream::try_unfold(*download, Download::next_chunk));
+        (headers, Extension(FromDisk), body).into_response()
     }
 }
 
