@@ -19,7 +19,7 @@ pub enum ConversationError {
     /// A limit on the number or size of conversations is reached.
     #[error("{0}")]
     Limit(String),
-    /// Too many requests wait for the current turn.
+    /// Too many requests wait for the current turn, or too many turns are running.
     #[error("{0}")]
     Busy(String),
     #[error("cannot look up the model's servers: {0}")]

@@ -23,6 +23,7 @@ mod completions;
 mod error;
 mod member;
 mod message;
+mod open_answers;
 mod prompt;
 mod quota;
 mod stagger;

@@ -1,6 +1,7 @@
 //! A turn: every member answers the new messages.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use futures::future::join_all;
@@ -16,6 +17,7 @@ use super::chat::{Chat, check_partners};
 use super::error::ConversationError;
 use super::member::Member;
 use super::message::estimate_json;
+use super::open_answers::AnswerPermit;
 use super::stagger::plan_handovers;
 use super::store::Locked;
 use crate::{OpenAiError, RequestBody};
@@ -45,13 +47,16 @@ pub struct Turn {
     events: mpsc::Receiver<Result<TurnEvent, (MemberFailure, OpenAiError)>>,
     /// The first error, as the gateway reported it.
     pub(super) error: Option<OpenAiError>,
+    /// Shared with the task that runs the members, because either can outlive the other.
+    _permit: Option<Arc<AnswerPermit>>,
 }
 
 impl Chat {
     /// Starts a turn, after the current one has ended.
     ///
     /// # Errors
-    /// Fails if the conversation does not exist or is full, or the messages are invalid or cannot fit.
+    /// Fails if the conversation does not exist or is full, the messages are invalid or cannot fit, or the token has
+    /// too many turns running.
     pub async fn turn(&self, name: AgentName, request: TurnRequest) -> Result<Turn, ConversationError> {
         self.turn_with(name, request, TurnOptions::default()).await
     }
@@ -90,12 +95,14 @@ impl Chat {
             models.map(|(index, (member, budget))| (index, next.prompt(member, *budget, tools_tokens))).unzip();
         prompts.iter().try_for_each(|prompt| prompt.check())?;
         let cuts: BTreeMap<_, _> = indices.into_iter().zip(plan_handovers(&prompts)).collect();
+        let permit = self.store.open_answers.admit(self.token, next.members.len())?;
         locked.accept(changes).await?;
 
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let _ = sender.try_send(Ok(TurnEvent::Started { turn: next.turns, partners: next.partners() }));
         let chat = self.clone();
         let lock = locked.clone();
+        let members_permit = permit.clone();
         supervise::spawn("conversation-turn", async move {
             let body = &options.body;
             let outlives_client = options.outlives_client;
@@ -106,8 +113,9 @@ impl Chat {
                 run_member(turn, budget, cuts.get(&index).copied().unwrap_or(0))
             };
             join_all(budgets.into_iter().enumerate().map(run)).await;
+            drop(members_permit);
         });
-        Ok(Turn { locked: Some(locked), events, error: None })
+        Ok(Turn { locked: Some(locked), events, error: None, _permit: permit })
     }
 }
 

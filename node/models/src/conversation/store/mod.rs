@@ -16,6 +16,7 @@ use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
 use super::error::ConversationError;
+use super::open_answers::OpenAnswers;
 use super::quota::Quota;
 use super::state::{Conversation, id_of};
 
@@ -57,6 +58,7 @@ struct Unreadable {
 pub struct ConversationStore {
     folder: Arc<Path>,
     slots: Arc<Mutex<Option<Slots>>>,
+    pub(super) open_answers: OpenAnswers,
 }
 
 struct Slot {
@@ -81,7 +83,7 @@ impl ConversationStore {
     /// Returns the store in `folder`, which is created on first use.
     #[must_use]
     pub fn new(folder: PathBuf) -> Self {
-        Self { folder: folder.into(), slots: Arc::default() }
+        Self { folder: folder.into(), slots: Arc::default(), open_answers: OpenAnswers::default() }
     }
 
     /// Lists the conversations that the caller may see, most recently used first.
