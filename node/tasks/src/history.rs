@@ -93,13 +93,22 @@ impl History {
         Ok(())
     }
 
-    /// Returns up to `limit` parts of a task, from the index `from`. Other entries have none.
+    /// Returns up to `limit` parts of a task, from the index `from`. Other entries have none. Each row is copied only
+    /// when the iterator reaches it.
     ///
     /// # Errors
     /// As for [`Self::status`].
-    pub fn parts(&self, prefix: &str, from: u32, limit: usize) -> Result<Vec<PartRow>, TaskError> {
-        let Entry::Task(task) = self.find(prefix)? else { return Ok(Vec::new()) };
-        Ok(task.parts(from, limit))
+    pub fn parts(
+        &self,
+        prefix: &str,
+        from: u32,
+        limit: usize,
+    ) -> Result<impl Iterator<Item = PartRow> + Send + use<>, TaskError> {
+        let task = match self.find(prefix)? {
+            Entry::Task(task) => Some(task),
+            Entry::Damaged(_) | Entry::ModelCall(_) => None,
+        };
+        Ok((from..=u32::MAX).take(limit).map_while(move |part| task.as_ref()?.parts(part, 1).pop()))
     }
 
     /// Returns the timeline of a task. That of other entries is empty.

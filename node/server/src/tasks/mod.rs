@@ -4,6 +4,7 @@
 //! can read and cancel only its own tasks, because every lookup goes through [`History`].
 
 mod bulk;
+mod json_array;
 mod output;
 mod parts;
 

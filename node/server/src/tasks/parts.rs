@@ -1,7 +1,9 @@
 //! Routes for the parts of a task. Every response is bounded, however many parts the task has.
 
+use aide::UseApi;
 use axum::Json;
 use axum::extract::State;
+use axum::response::Response;
 use mesh30k_api::tasks::{
     AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
@@ -11,6 +13,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::json_array::json_array;
 use super::{Answer, OutputResponse, find, history};
 use crate::bearer::Caller;
 use crate::extract::{Body, Params, Segment, Segments, Wait};
@@ -84,9 +87,10 @@ pub(super) async fn list(
     caller: Caller,
     Segment(id): Segment<String>,
     Params(PartsParams { from, limit }): Params<PartsParams>,
-) -> Answer<Vec<PartRow>> {
+) -> Result<UseApi<Response, Json<Vec<PartRow>>>, ApiError> {
     let limit = limit.unwrap_or(PARTS_PAGE_MAX).min(PARTS_PAGE_MAX);
-    Ok(Json(history(&state, caller)?.parts(&id, from, limit)?))
+    let rows = history(&state, caller)?.parts(&id, from, limit)?;
+    Ok(json_array(rows).into())
 }
 
 pub(super) async fn ended(
