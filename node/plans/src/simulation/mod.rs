@@ -68,6 +68,8 @@ struct Simulator<'a> {
     report: Report<'a>,
     market: Market,
     sampler: Sampler,
+    /// Whether a token has proposed the plan. Its samples are then delegated tasks.
+    is_proposal: bool,
     /// The memory for samples that run at once. `None` for the owner, who has no limit.
     sample_memory_mib: Option<u64>,
     storage: StorageBudget,
@@ -109,6 +111,7 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
                     report,
                     market,
                     sampler,
+                    is_proposal,
                     sample_memory_mib: is_proposal.then(|| services.tasks.resources().limits.memory_mib),
                     storage: StorageBudget::new(is_proposal),
                     writes,

@@ -57,7 +57,7 @@ pub(super) fn choose(sizes: &[u64], count: usize) -> Vec<usize> {
 
 /// Returns how many samples like `call` fit into `limit_mib` at once, which is at least 1.
 ///
-/// Samples run as the owner's tasks, so the sandbox does not apply the owner's memory limit to those of a token's plan.
+/// Samples wait in the owner's queue, so the sandbox does not limit the total memory of those of a token's plan.
 pub(super) fn parallel_max(call: &Call, limit_mib: Option<u64>) -> Result<usize, Failure> {
     let Some(limit_mib) = limit_mib else { return Ok(SAMPLES_MAX) };
     let defaults = Limits::default();

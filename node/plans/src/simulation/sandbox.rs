@@ -16,7 +16,7 @@ use super::samples::{SAMPLES_MAX, Sample, Samples, bytes_of, choose, parallel_ma
 use super::{SAMPLING_MS, Simulator};
 use crate::actions::task;
 
-/// Maximum number of tasks for samples. More would push the owner's tasks out of the node's history.
+/// Maximum number of tasks for samples. More would push other tasks out of the node's history.
 const TASKS_MAX: u32 = 200;
 /// With less time, a timeout would say more about the machine's load than about the program.
 const TIMEOUT_MS_MIN: u64 = 2_000;
@@ -180,8 +180,13 @@ impl Simulator<'_> {
         let (spec, _inputs) = task::spec(self.services, id, calls, &self.storage)?;
         let hosts = vec![self.services.mesh.me()];
         let label = format!("sample of {}", spec.label);
-        let options =
-            TaskOptions { hosts, timeout_ms: Some(timeout_ms), fail_if_frozen: true, ..TaskOptions::default() };
+        let options = TaskOptions {
+            hosts,
+            timeout_ms: Some(timeout_ms),
+            fail_if_frozen: true,
+            is_delegated: self.is_proposal,
+            ..TaskOptions::default()
+        };
         let task = self.services.tasks.submit(NewTask::of_owner(TaskSpec { label, options, ..spec })).await?;
         let mut archives = Vec::new();
         let status = task.settled().await;

@@ -187,7 +187,7 @@ fn next_submission(reader: &mut Reader<Record>) -> Result<Submission, JournalErr
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns};
     use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskOptions, TaskSpec};
 
@@ -195,7 +195,7 @@ mod tests {
     use crate::requester::DamagedTask;
     use crate::requester::stored_task::StoredTask;
 
-    fn submission() -> Submission {
+    pub(in crate::requester) fn submission() -> Submission {
         let program = Program::Agent(AgentQuery::default());
         let limit = Uftns(1);
         let spec =

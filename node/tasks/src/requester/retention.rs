@@ -32,15 +32,22 @@ impl RetainedTasks {
     }
 
     /// Counts a new task, and starts to forget old ones if a sweep is due. Fails if too many tasks must be kept.
-    pub(super) async fn make_room(self: &Arc<Self>, token: Option<TokenId>, size: Size) -> Result<(), TaskError> {
+    pub(super) async fn make_room(
+        self: &Arc<Self>,
+        token: Option<TokenId>,
+        is_owner: bool,
+        size: Size,
+    ) -> Result<(), TaskError> {
         let mut retention = self.retention.lock().await;
         if retention.is_sweep_due(token, size, monotonic()) {
             let tasks: Vec<_> = self.lock().values().cloned().collect();
             let retained = blocking(move || {
                 let clock = ExpiryClock::new(tasks.iter().map(Task::submission), expiry_time());
-                tasks.iter().map(|task| expire(&task.0.task, clock.time_for(task.submission()))).collect()
+                let describe =
+                    |task: &Task| (expire(&task.0.task, clock.time_for(task.submission())), task.is_delegated());
+                tasks.iter().map(describe).collect()
             });
-            let forgotten = retention.sweep(retained.await, size, monotonic());
+            let forgotten = sweep(&mut retention, retained.await, is_owner, size, monotonic());
             // Each deletion waits for the disk, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
@@ -57,6 +64,25 @@ impl RetainedTasks {
             }
         }
     }
+}
+
+/// Returns the tasks to forget. Each of `tasks` comes with whether it is delegated. Delegated tasks have a history of
+/// their own, so that they cannot evict the owner's. `is_owner` tells which history must leave room for the `new` task.
+fn sweep(retention: &mut Retention, tasks: Vec<(Retained, bool)>, is_owner: bool, new: Size, now: TimeMs) -> Vec<Hash> {
+    let mut delegated = Vec::new();
+    let mut others = Vec::new();
+    for (task, is_delegated) in tasks {
+        // `retention` must count all needed tasks, because it admits the new ones.
+        if is_delegated && !task.is_needed {
+            delegated.push(task);
+        } else {
+            others.push(task);
+        }
+    }
+    let room = |is_submitter: bool| if is_submitter { new } else { Size::default() };
+    let mut forgotten = retention.sweep(others, room(is_owner), now);
+    forgotten.extend(Retention::default().sweep(delegated, room(!is_owner), now));
+    forgotten
 }
 
 /// Keeps the inputs of those tasks that have failed recently, because a retry needs them. This function blocks.
@@ -85,4 +111,28 @@ fn expire(task: &StoredTask, at: TimeMs) -> Retained {
         task.outputs().clear();
     }
     retained
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_tasks_core::record::TaskRecord;
+
+    use super::*;
+    use crate::requester::journal::tests::submission;
+
+    #[test]
+    fn delegated_tasks_do_not_evict_the_owners_history() {
+        let submission = submission();
+        let size = Size::of(&submission.spec);
+        let finished = |ended_ms: u64| {
+            let mut task = Retained::of(&submission, size, &TaskRecord::new(&submission), TimeMs(0));
+            task.id = Hash::of(&ended_ms.to_le_bytes());
+            task.ended = Some(TimeMs(ended_ms));
+            task.is_needed = false;
+            task
+        };
+        // Only the oldest task is the owner's.
+        let tasks = (0..=1_000).map(|ended_ms| (finished(ended_ms), ended_ms > 0)).collect();
+        assert_eq!(sweep(&mut Retention::default(), tasks, false, size, TimeMs(0)), [finished(1).id]);
+    }
 }

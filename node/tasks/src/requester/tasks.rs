@@ -170,7 +170,7 @@ impl Tasks {
             submission.token_name = token_name;
         }
         // A task with `all` has its final size only now.
-        self.tasks.make_room(token, Size::of(&submission.spec)).await?;
+        self.tasks.make_room(token, is_owner, Size::of(&submission.spec)).await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
         // Other submissions may have been admitted since the first check.
         let _admission = match token {
