@@ -13,7 +13,7 @@ use tokio::sync::Semaphore;
 use crate::attached::TokenId;
 use crate::models::call_log::CallLog;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};
-use crate::services::blocking;
+use crate::services::with_permit;
 
 pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]);
 /// Maximum number of pages that are built at once. A page counts against its caller only once it is a response.
@@ -229,14 +229,6 @@ impl Entry {
 fn distinct(prefixes: &[String]) -> impl Iterator<Item = &str> {
     let mut seen = BTreeSet::new();
     prefixes.iter().map(String::as_str).filter(move |prefix| seen.insert(prefix.to_ascii_lowercase()))
-}
-
-/// Runs blocking `work`. It keeps its permit if the caller disconnects, and until the caller has taken the result.
-async fn with_permit<T: Send + 'static>(permits: &'static Semaphore, work: impl FnOnce() -> T + Send + 'static) -> T {
-    // The semaphores are never closed.
-    let permit = permits.acquire().await.ok();
-    let (result, _permit) = blocking(move || (work(), permit)).await;
-    result
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::Sandbox;
 use mesh30k_tasks_core::order::reference_rate;
 use mesh30k_types::failure::Failure;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::attached::{Attached, Tokens};
@@ -151,6 +152,17 @@ impl Services {
 #[must_use]
 pub fn now() -> TimeMs {
     TimeMs(clock::wall_ms())
+}
+
+/// Runs blocking `work`. It keeps its permit if the caller disconnects, and until the caller has taken the result.
+pub(crate) async fn with_permit<T: Send + 'static>(
+    permits: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    // The semaphores are never closed.
+    let permit = permits.acquire().await.ok();
+    let (result, _permit) = blocking(move || (work(), permit)).await;
+    result
 }
 
 /// Runs file I/O on the blocking thread pool.
