@@ -34,6 +34,8 @@ const TAIL_REQUESTS_MAX: usize = 8;
 const TAILS_TIMEOUT: Duration = Duration::from_secs(10);
 /// Each read of a finished part's log holds the archive's whole index, whose size the program chooses.
 static ARCHIVE_READS: Queues = Queues::new(4);
+/// Each answer holds up to 8 MiB of tails while it waits for the slowest host.
+static STOPPED_READS: Queues = Queues::new(16);
 
 /// Limits the number of concurrent reads. Memory counts against a caller only once it is a response.
 struct Queues {
@@ -107,6 +109,10 @@ impl Task {
         for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
             by_host.entry(host).or_default().insert(run);
         }
+        if by_host.is_empty() {
+            return answer;
+        }
+        let _permit = STOPPED_READS.of(self.is_delegated()).acquire().await.ok();
         let requests = by_host.into_iter().map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
         for (logs, failure) in join_all(requests).await {
             answer.logs.extend(logs);
