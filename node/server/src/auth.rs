@@ -113,9 +113,8 @@ impl Auth {
         {
             return Ok(None);
         }
-        let holder = scope.map(|_| Hash::of(token(request.headers()).as_bytes()));
         let pool = pool_of(request.uri().path()).ok_or_else(ApiError::broken)?;
-        self.shares.admit(holder, scope, pool).map(Some)
+        self.shares.admit(holder_of(request, scope), scope, pool).map(Some)
     }
 
     /// Runs a request that has no share of the common limits. The body of an agent's request is still bounded. Its
@@ -140,6 +139,11 @@ impl Auth {
             tokio::time::sleep(RECHECK_INTERVAL).await;
         }
     }
+}
+
+/// Identifies the caller. All callers without a valid token count as one.
+fn holder_of(request: &Request, scope: Option<Scope>) -> Option<Hash> {
+    scope.map(|_| Hash::of(token(request.headers()).as_bytes()))
 }
 
 fn needs_job_rights(permission: Permission) -> bool {
@@ -206,14 +210,19 @@ pub(super) async fn authorize(
     Ok(response.map(|body| guard_stream(body, revoked, share)))
 }
 
-/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers it.
+/// Authorises a request that the MCP server makes for a tool. The share of the MCP request covers it. It runs in
+/// another task, so it enters the gate itself; the MCP request holds no permit while it waits.
 pub(super) async fn authorize_tool(
     State(auth): State<Arc<Auth>>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    auth.check(&request)?;
-    Ok(next.run(request).await)
+    let scope = auth.check(&request)?;
+    if scope == Some(Scope::Owner) {
+        return Ok(next.run(request).await);
+    }
+    let holder = holder_of(&request, scope);
+    Ok(auth.shares.gate.scope(holder, next.run(request)).await)
 }
 
 /// A response body or a chunk of one. The connection drops it once the last byte is written.

@@ -17,7 +17,6 @@ use mesh30k_api::blobs::{
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_tasks::UploadError;
 use mesh30k_types::blob::BlobRef;
-use tokio::sync::Semaphore;
 
 use super::bearer::Caller;
 use super::extract::{Body, Params, Segment};
@@ -33,9 +32,6 @@ const UNPINNED_MAX: usize = 1_000;
 /// After a failed upload, the node discards up to this much of the rest. Most clients read the error only after they
 /// have sent the whole body.
 const DISCARDED_BYTES_MAX: usize = 1 << 30;
-/// Maximum number of concurrent lookups of all tokens. Each may read a directory listing of 16 MiB.
-const TOKEN_LOOKUPS_MAX: usize = 2;
-static TOKEN_LOOKUPS: Semaphore = Semaphore::const_new(TOKEN_LOOKUPS_MAX);
 
 type Answer<T> = Result<Json<T>, ApiError>;
 
@@ -109,19 +105,12 @@ async fn show(State(state): State<ApiState>, caller: Caller, Segment(hash): Segm
     if !hash.parse().is_ok_and(|hash| uploads.has_uploaded(token, hash)) {
         return Err(unknown);
     }
-    let info = look_up_for_token(move || blobs.find(&hash)).await??;
+    let info = blocking(move || blobs.find(&hash)).await??;
     // Whether a directory is complete would reveal whether other people have the files that it names.
     if info.is_directory || !info.is_complete || info.replica_for.is_some() {
         return Err(unknown);
     }
     Ok(Json(row(BlobInfo { pin: None, replicas: Vec::new(), ..info })))
-}
-
-/// Runs blocking `work` once it has a permit. It keeps the permit if the client disconnects.
-async fn look_up_for_token<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
-    let permit = TOKEN_LOOKUPS.acquire().await.map_err(|_| ApiError::broken())?;
-    let (found, _permit) = blocking(move || (work(), permit)).await?;
-    Ok(found)
 }
 
 async fn content(State(state): State<ApiState>, Segment(hash): Segment<String>) -> Result<Content, ApiError> {
@@ -239,29 +228,5 @@ impl From<BlobError> for ApiError {
             BlobError::Unavailable { .. } | BlobError::BadTicket(_) => Self::unavailable(detail),
             BlobError::Io(_) => Self::internal(&error),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc::sync_channel;
-    use std::time::Duration;
-
-    use futures::FutureExt as _;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn lookup_waits_for_abandoned_lookups() {
-        let mut finishers = Vec::new();
-        for _ in 0..TOKEN_LOOKUPS_MAX {
-            let (finish, finished) = sync_channel::<()>(1);
-            assert!(look_up_for_token(move || finished.recv().is_ok()).now_or_never().is_none());
-            finishers.push(finish);
-        }
-        let mut waiting = Box::pin(look_up_for_token(|| 7));
-        assert!(tokio::time::timeout(Duration::from_millis(50), &mut waiting).await.is_err());
-        drop(finishers);
-        assert_eq!(waiting.await.ok(), Some(7));
     }
 }

@@ -9,16 +9,11 @@ use mesh30k_ledger::transaction::{MAX_SIGNATURES, MAX_TRANSACTION_BYTES, Transac
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_ledger::{execute, query};
 use mesh30k_runtime::clock;
-use tokio::sync::Semaphore;
 
 use super::extract::{Body, unhex};
 use super::ledger::blocking;
 use super::problem::{ApiError, sentence};
 use super::state::ApiState;
-
-/// Maximum number of concurrent dry runs. Each costs as much as a real transaction, but pays no fee.
-const DRY_RUNS_MAX: usize = 4;
-static DRY_RUNS: Semaphore = Semaphore::const_new(DRY_RUNS_MAX);
 
 pub(super) async fn simulate(
     State(state): State<ApiState>,
@@ -31,12 +26,8 @@ pub(super) async fn simulate(
     if found > MAX_SIGNATURES {
         return Err(ApiError::too_large(format!("`signers` has {found} keys; the limit is {MAX_SIGNATURES}")));
     }
-    let busy = |_| ApiError::unavailable(format!("the node is running its limit of {DRY_RUNS_MAX} dry runs; retry"));
-    let permit = DRY_RUNS.try_acquire().map_err(busy)?;
     let ledger = state.ledger().clone();
     let simulated = blocking(move || {
-        // The work continues if the client disconnects, so it holds the permit.
-        let _permit = permit;
         ledger.read(|state| {
             let tip = query::tip(state)?;
             let now = TimeMs(clock::wall_ms()).max(tip.time);

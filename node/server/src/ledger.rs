@@ -15,7 +15,7 @@ use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Hash, Height, TxId};
 use mesh30k_membership::mesh::{FreezeError, FreezeHandle};
-use mesh30k_runtime::supervise;
+use mesh30k_tasks::gate;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -308,12 +308,13 @@ fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
     ledger.store().pruned_below().ok().filter(|below| *below > Height(1))
 }
 
-/// Runs an expensive read on the blocking thread pool. The read holds the request's share until it ends.
+/// Runs an expensive read on the blocking thread pool, once the [`gate`] admits it. The read holds the request's share
+/// until it ends.
 pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
     let share = Share::current();
     let work = move || {
         let _share = share;
         work()
     };
-    supervise::spawn_blocking("api-read", work).await.map_err(|error| ApiError::internal(&error))
+    gate::spawn_blocking("api-read", work).await.map_err(|error| ApiError::internal(&error))
 }

@@ -9,7 +9,7 @@
 //! 2. `guard` blocks DNS rebinding and cross-origin requests, and applies concurrency limits. `cors` opens the model
 //!    gateway to the pages that the owner has named.
 //! 3. `auth` checks that the caller has the route's permission; see [`mesh30k_api::permissions`]. `shares` bounds
-//!    each caller's requests and bytes.
+//!    each caller's requests and bytes, and [`mesh30k_tasks::gate`] how many of them work at once.
 //! 4. The extractors in `extract` and `bearer` parse the request and identify the caller.
 //! 5. A handler reads from, or calls into, the node's components through [`ApiState`].
 //! 6. `problem` turns any error into RFC 9457 problem details.

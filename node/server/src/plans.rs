@@ -5,6 +5,7 @@ use axum::extract::State;
 use mesh30k_plans::{PlanError, Proposer};
 use mesh30k_plans_core::api::{ApproveRequest, CheckAnswer, PlanDetail, PlanRequest, PlanRow, StartAnswer};
 use mesh30k_plans_core::catalog::Catalog;
+use mesh30k_tasks::gate;
 
 use super::bearer::Caller;
 use super::extract::{Body, Segment};
@@ -55,12 +56,14 @@ async fn approve(
     Ok(Json(state.member()?.plans.approve(id, request, matches!(caller, Caller::Owner)).await?))
 }
 
+/// Holds the lock on approvals, so it must not wait at the gate.
 async fn revoke(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<PlanRow> {
-    Ok(Json(state.member()?.plans.revoke(id).await?))
+    Ok(Json(gate::exempt(state.member()?.plans.revoke(id)).await?))
 }
 
+/// Holds one of the owner's slots and the lock on approvals, so it must not wait at the gate.
 async fn run(State(state): State<ApiState>, caller: Caller, Segment(id): Segment<String>) -> Answer<StartAnswer> {
-    Ok(Json(state.member()?.plans.start(id, matches!(caller, Caller::Owner)).await?))
+    Ok(Json(gate::exempt(state.member()?.plans.start(id, matches!(caller, Caller::Owner))).await?))
 }
 
 fn proposer(state: &ApiState, caller: Caller) -> Result<Option<Proposer>, ApiError> {

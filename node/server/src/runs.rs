@@ -8,6 +8,7 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use mesh30k_plans::Run;
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow};
+use mesh30k_tasks::gate;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -106,7 +107,9 @@ async fn resume(
     Segment(id): Segment<String>,
     Body(request): Body<ResumeRequest>,
 ) -> Answer<RunRow> {
-    Ok(Json(state.member()?.plans.resume(&find(&state, &id)?, request, matches!(caller, Caller::Owner)).await?))
+    let run = find(&state, &id)?;
+    // This holds the lock on approvals, so it must not wait at the gate.
+    Ok(Json(gate::exempt(state.member()?.plans.resume(&run, request, matches!(caller, Caller::Owner))).await?))
 }
 
 async fn cancel(State(state): State<ApiState>, Segment(id): Segment<String>) -> Answer<RunRow> {

@@ -7,6 +7,8 @@
 //!
 //! Memory whose size is known only later, such as that of a response, has a second budget. A request that exceeds it
 //! is refused, because it would keep its memory while it waited.
+//!
+//! Until then, the [`Gate`] bounds that memory by limiting how many requests work at once.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,6 +16,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use mesh30k_api::permissions::Scope;
 use mesh30k_tasks::attached::TokenId;
+use mesh30k_tasks::gate::Gate;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::problem::ApiError;
@@ -56,6 +59,7 @@ type Holder = Option<TokenId>;
 pub(super) struct Shares {
     holdings: Arc<Mutex<BTreeMap<Holder, Holding>>>,
     total_bytes: Arc<Semaphore>,
+    pub(super) gate: Gate,
 }
 
 struct Holding {
@@ -80,7 +84,7 @@ pub(super) struct ReservedBytes(Vec<OwnedSemaphorePermit>);
 
 impl Default for Shares {
     fn default() -> Self {
-        Self { holdings: Arc::default(), total_bytes: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)) }
+        Self { holdings: Arc::default(), total_bytes: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)), gate: Gate::default() }
     }
 }
 
@@ -127,9 +131,10 @@ impl Shares {
 }
 
 impl Share {
-    /// Makes this the [`Self::current`] share while `handler` runs.
+    /// Makes this the [`Self::current`] share while `handler` runs, and makes its work wait at the gate.
     pub(super) fn scope<F: Future>(self: Arc<Self>, handler: F) -> impl Future<Output = F::Output> {
-        CURRENT.scope(self, handler)
+        let gated = self.shares.gate.scope(self.holder, handler);
+        CURRENT.scope(self, gated)
     }
 
     /// Returns the share of the request that is being handled. Work that continues after its client has disconnected

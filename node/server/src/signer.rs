@@ -10,6 +10,7 @@ use mesh30k_client::wallet::Wallet;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
+use mesh30k_tasks::gate;
 use tokio::sync::Semaphore;
 
 use super::bearer::token;
@@ -60,5 +61,6 @@ async fn handle(
         let _permit = permit;
         Signer { name: request.key, wallet: Wallet::open(client, key)?, open_files: None }.handle(request.order, step)
     });
-    handled.await?.map(Json).map_err(|error| ApiError::refused(sentence(&error)))
+    // The command's own requests need permits, so it must not hold one.
+    gate::exempt(handled).await?.map(Json).map_err(|error| ApiError::refused(sentence(&error)))
 }

@@ -8,19 +8,13 @@ use mesh30k_api::tasks::{CancelRequest, PartRow, TaskFilter, TaskPage};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::models::CallRecord;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
-use tokio::sync::Semaphore;
 
 use crate::attached::TokenId;
 use crate::models::call_log::CallLog;
 use crate::requester::{DamagedTask, Task, TaskError, Tasks};
-use crate::services::with_permit;
+use crate::services::blocking;
 
 pub(crate) const ALL_IDS: RangeInclusive<Hash> = Hash::ZERO..=Hash([u8::MAX; 32]);
-/// Maximum number of pages that are built at once. A page counts against its caller only once it is a response.
-const SCANS_MAX: usize = 2;
-static OWNER_SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
-/// Tokens have their own queue, so that they cannot delay the owner.
-static TOKEN_SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
 
 /// The history as one client sees it. The owner sees everything. For a spending token, other clients' work does not
 /// exist. In all methods, `prefix` is the start of an id, in hexadecimal.
@@ -47,8 +41,7 @@ impl History {
     /// Fails if `before` is not an entry.
     pub async fn page(self, filter: TaskFilter, before: Option<String>, limit: usize) -> Result<TaskPage, TaskError> {
         let before = before.map(|prefix| self.find(&prefix)).transpose()?.map(|entry| entry.position());
-        let scans = if self.viewer.is_some() { &TOKEN_SCANS } else { &OWNER_SCANS };
-        Ok(with_permit(scans, move || self.scan(&filter, before, limit)).await)
+        Ok(blocking(move || self.scan(&filter, before, limit)).await)
     }
 
     /// Cancels the selected tasks that have not ended, and returns their ids once that is on disk.
@@ -233,25 +226,11 @@ fn distinct(prefixes: &[String]) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::mpsc::sync_channel;
-
-    use futures::FutureExt as _;
-
     use super::*;
 
     #[test]
     fn repeated_prefix_is_looked_up_once() {
         let prefixes = ["b", "", "B", "", "a"].map(str::to_owned);
         assert_eq!(distinct(&prefixes).collect::<Vec<_>>(), ["b", "", "a"]);
-    }
-
-    #[tokio::test]
-    async fn abandoned_scan_keeps_its_permit() {
-        static PERMITS: Semaphore = Semaphore::const_new(1);
-        let (finish, finished) = sync_channel::<()>(1);
-        assert!(with_permit(&PERMITS, move || finished.recv()).now_or_never().is_none());
-        assert_eq!(PERMITS.available_permits(), 0);
-        finish.send(()).unwrap();
-        assert_eq!(with_permit(&PERMITS, || 7).await, 7);
     }
 }

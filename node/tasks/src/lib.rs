@@ -8,6 +8,7 @@
 //! - [`start`] starts the service from [`Services`] and returns a [`TaskHandle`].
 //! - [`Task`] is a task that this node runs for a client. It survives a restart.
 //! - [`History`] lists and finds a client's tasks and model calls.
+//! - [`gate`] limits how many API requests work at once.
 //! - [`wire`] has the messages between requester and host.
 //! - [`attached`] connects external programs, models and people as agents.
 //! - [`models`] streams the answers of language models, and pays for them afterwards.
@@ -43,6 +44,7 @@ mod back_off;
 pub mod checkpoints;
 mod diagnosis;
 mod executor;
+pub mod gate;
 mod handle;
 mod high_water_mark;
 mod history;

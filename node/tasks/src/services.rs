@@ -21,15 +21,14 @@ use mesh30k_native::{Environments, Runner};
 use mesh30k_p2p::Control;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock;
-use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::Sandbox;
 use mesh30k_tasks_core::order::reference_rate;
 use mesh30k_types::failure::Failure;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use crate::attached::{Attached, Tokens};
+use crate::gate::spawn_blocking;
 use crate::running::RunningParts;
 
 /// A spending token is charged this much in advance for transaction fees.
@@ -154,18 +153,7 @@ pub fn now() -> TimeMs {
     TimeMs(clock::wall_ms())
 }
 
-/// Runs blocking `work`. It keeps its permit if the caller disconnects, and until the caller has taken the result.
-pub(crate) async fn with_permit<T: Send + 'static>(
-    permits: &'static Semaphore,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
-    // The semaphores are never closed.
-    let permit = permits.acquire().await.ok();
-    let (result, _permit) = blocking(move || (work(), permit)).await;
-    result
-}
-
-/// Runs file I/O on the blocking thread pool.
+/// Runs file I/O on the blocking thread pool. An API request first waits at the [`crate::gate`].
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match spawn_blocking("task-files", work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(value) => value,

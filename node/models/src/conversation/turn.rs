@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use futures::future::join_all;
 use mesh30k_api::conversations::{Change, MemberFailure, Partner, TurnEvent, TurnRequest};
 use mesh30k_runtime::supervise;
+use mesh30k_tasks::gate;
 use mesh30k_types::agent_name::AgentName;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -103,7 +104,7 @@ impl Chat {
         let chat = self.clone();
         let lock = locked.clone();
         let members_permit = permit.clone();
-        supervise::spawn("conversation-turn", async move {
+        let answers = gate::inherit(async move {
             let body = &options.body;
             let outlives_client = options.outlives_client;
             let run = |(index, budget)| {
@@ -115,6 +116,7 @@ impl Chat {
             join_all(budgets.into_iter().enumerate().map(run)).await;
             drop(members_permit);
         });
+        supervise::spawn("conversation-turn", answers);
         Ok(Turn { locked: Some(locked), events, error: None, _permit: permit })
     }
 }

@@ -1,15 +1,23 @@
 //! Tests of the permission table and of the limits that authorisation applies.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use axum::Router;
+use axum::middleware::from_fn_with_state;
+use axum::routing::{get, post};
 use hyper_util::service::TowerToHyperService;
 use mesh30k_api::permissions::{AS_LOGIN_HEADER, ROUTES};
 use mesh30k_api::tokens::{JobRights, OWNER_TOKEN_FILE, OwnerToken, TokenRequest};
 use mesh30k_ledger::types::{TimeMs, Uftns};
-use mesh30k_runtime::clock;
+use mesh30k_runtime::{clock, supervise};
+use mesh30k_tasks::gate::{CALLER_PERMITS, TOTAL_PERMITS};
+use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::server::routes;
+use crate::tasks::detached;
 
 const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
@@ -251,4 +259,169 @@ async fn sends_oversized_chunk(path: &str, marker: Option<axum::Extension<FromDi
     let response = hyper::service::Service::call(&app, request).await.unwrap();
     assert!(response.status().is_success());
     response.into_body().into_data_stream().try_next().await.is_ok()
+}
+
+/// Records how many handlers work at once.
+#[derive(Default)]
+struct Load {
+    working: AtomicUsize,
+    peak: AtomicUsize,
+    long_polls: AtomicUsize,
+    /// Ends the long polls, which then work.
+    wake: CancellationToken,
+    /// Ends all work.
+    finish: CancellationToken,
+}
+
+impl Load {
+    async fn work(self: Arc<Self>) {
+        let work = move || {
+            self.peak.fetch_max(self.working.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
+            tokio::runtime::Handle::current().block_on(self.finish.cancelled());
+            self.working.fetch_sub(1, Ordering::SeqCst);
+        };
+        mesh30k_tasks::blocking(work).await;
+    }
+
+    async fn long_poll(self: Arc<Self>) {
+        crate::ledger::blocking(|| ()).await.unwrap();
+        self.long_polls.fetch_add(1, Ordering::SeqCst);
+        self.wake.cancelled().await;
+        self.work().await;
+    }
+}
+
+/// A router whose handlers know nothing of the gate.
+struct GatedApi {
+    app: Router,
+    auth: Arc<Auth>,
+    load: Arc<Load>,
+    folder: tempfile::TempDir,
+}
+
+impl GatedApi {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let auth = Arc::new(auth(&folder));
+        let load = Arc::new(Load::default());
+        let api: Router = Router::new()
+            .route("/v1/tasks", get(|State(load): State<Arc<Load>>| load.work()))
+            .route("/v1/tasks/{id}", get(|State(load): State<Arc<Load>>| load.long_poll()))
+            .route("/v1/tasks/cancel", post(|State(load): State<Arc<Load>>| detached(load.work())))
+            .route("/openai/v1/completions", post(|| std::future::ready("first token")))
+            .with_state(Arc::clone(&load));
+        let tools = api.clone().route_layer(from_fn_with_state(Arc::clone(&auth), authorize_tool));
+        // Like the MCP server, this makes its inner request in another task.
+        let mcp = move |headers: HeaderMap| {
+            let inner = send(&tools, "GET /v1/tasks", token(&headers));
+            async move { assert!(inner.await.unwrap()) }
+        };
+        let app = api.route("/mcp", post(mcp)).route_layer(from_fn_with_state(Arc::clone(&auth), authorize));
+        Self { app, auth, load, folder }
+    }
+
+    fn token(&self, name: &str) -> String {
+        let request = TokenRequest { name: name.parse().unwrap(), limit_uftns: Uftns::ZERO, jobs: None };
+        self.auth.tokens.create(request).unwrap()
+    }
+
+    fn flood(&self, route: &str, secret: &str, count: usize) -> Vec<JoinHandle<bool>> {
+        (0..count).map(|_| send(&self.app, route, secret)).collect()
+    }
+
+    /// Waits until `count` handlers work, and checks that no further one starts.
+    async fn expect_peak(&self, count: usize) {
+        reach(&self.load.peak, count).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!(self.load.peak.load(Ordering::SeqCst), count);
+    }
+
+    /// Ends all work, and checks that no request was refused.
+    async fn finish(&self, requests: Vec<JoinHandle<bool>>) {
+        self.load.finish.cancel();
+        for request in requests {
+            assert!(request.await.unwrap());
+        }
+    }
+}
+
+impl Drop for GatedApi {
+    /// The runtime of a failed test would otherwise wait for the work forever.
+    fn drop(&mut self) {
+        self.load.finish.cancel();
+    }
+}
+
+/// Starts a request to `METHOD path`. The task returns whether it succeeded, and aborting it is a disconnect.
+fn send(app: &Router, route: &str, secret: &str) -> JoinHandle<bool> {
+    let (method, path) = route.split_once(' ').unwrap();
+    let request = Request::builder().method(method).uri(path).header("authorization", format!("Bearer {secret}"));
+    let service = TowerToHyperService::new(app.clone());
+    let response = hyper::service::Service::call(&service, request.body(Body::empty()).unwrap());
+    supervise::spawn("test-request", response.map(|response| response.unwrap().status().is_success()))
+}
+
+async fn reach(counter: &AtomicUsize, count: usize) {
+    let reached = async {
+        while counter.load(Ordering::SeqCst) < count {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), reached).await.unwrap();
+}
+
+#[tokio::test]
+async fn disconnects_free_no_permits_and_other_callers_do_not_wait() {
+    let api = GatedApi::new();
+    let ana = api.token("ana");
+    let abandoned = api.flood("GET /v1/tasks", &ana, 100);
+    api.expect_peak(CALLER_PERMITS).await;
+    for request in abandoned {
+        request.abort();
+        assert!(request.await.is_err());
+    }
+    let mut requests = api.flood("GET /v1/tasks", &ana, 100);
+    requests.extend(api.flood("POST /v1/tasks/cancel", &ana, 100));
+    api.expect_peak(CALLER_PERMITS).await;
+
+    requests.extend(api.flood("GET /v1/tasks", &api.token("bob"), 20));
+    api.expect_peak(2 * CALLER_PERMITS).await;
+    let file = std::fs::read(api.folder.path().join(OWNER_TOKEN_FILE)).unwrap();
+    requests.extend(api.flood("GET /v1/tasks", &serde_json::from_slice::<OwnerToken>(&file).unwrap().token, 20));
+    api.expect_peak(2 * CALLER_PERMITS + 20).await;
+    api.finish(requests).await;
+}
+
+#[tokio::test]
+async fn long_polls_need_a_permit_only_to_build_their_result() {
+    let api = GatedApi::new();
+    let ana = api.token("ana");
+    let mut requests = api.flood("GET /v1/tasks/7", &ana, 300);
+    reach(&api.load.long_polls, 300).await;
+    requests.extend(api.flood("GET /v1/tasks", &ana, 1));
+    api.expect_peak(1).await;
+    api.load.wake.cancel();
+    api.expect_peak(CALLER_PERMITS).await;
+    api.finish(requests).await;
+}
+
+#[tokio::test]
+async fn full_gate_bounds_all_tokens_but_does_not_delay_a_model_call() {
+    let api = GatedApi::new();
+    let secrets = ["ana", "bob", "cem", "dan", "eva", "fay"].map(|name| api.token(name));
+    let requests = secrets.iter().flat_map(|secret| api.flood("GET /v1/tasks", secret, 10)).collect();
+    api.expect_peak(TOTAL_PERMITS).await;
+    assert!(send(&api.app, "POST /openai/v1/completions", &secrets[0]).await.unwrap());
+    api.finish(requests).await;
+}
+
+#[tokio::test]
+async fn mcp_tools_share_their_callers_permits_without_deadlock() {
+    let api = GatedApi::new();
+    let ana = api.token("ana");
+    let mut requests = api.flood("POST /mcp", &ana, 50);
+    api.expect_peak(CALLER_PERMITS).await;
+    requests.extend(api.flood("GET /v1/tasks", &ana, 10));
+    api.expect_peak(CALLER_PERMITS).await;
+    api.finish(requests).await;
 }

@@ -13,7 +13,6 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, OutputIndex};
-use tokio::sync::Semaphore;
 
 use crate::ledger::blocking;
 use crate::problem::ApiError;
@@ -23,9 +22,6 @@ use crate::problem::ApiError;
 const SETTLE_WAIT_MS: u64 = 20_000;
 /// Maximum length of the agent's error message in a failure reason.
 const STDERR_CHARS_MAX: usize = 1_000;
-/// Maximum number of results that are read at once. A result counts against its caller only once it is a response.
-const READS_MAX: usize = 4;
-static READS: Semaphore = Semaphore::const_new(READS_MAX);
 /// The largest archive that a call can produce: the contents, the index and its length.
 const ARCHIVE_BYTES_MAX: u64 = PROGRAM_OUTPUT_BYTES_MAX + INDEX_BYTES_MAX as u64 + 4;
 
@@ -56,8 +52,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     let lease = task.peek_output(0).await?;
     check_readable(task.is_native(), lease.blob().size)?;
     task.acknowledge(0);
-    let permit = READS.acquire().await.map_err(|_| ApiError::broken())?;
-    let (archive, _permit) = blocking(move || (File::open(lease.path()).and_then(read_archive), permit)).await?;
+    let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
     // A result from the cache has no run.
     let run = task.parts(0, 1).into_iter().find_map(|part| part.result?.run);

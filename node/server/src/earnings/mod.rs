@@ -13,6 +13,7 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Height, NodeId};
+use mesh30k_tasks::gate;
 use tokio::sync::Mutex;
 
 use self::tally::{BlockPay, Tally};
@@ -35,7 +36,9 @@ impl EarningsCache {
         let Some(node) = node else { return Ok(None) };
         let ledger = ledger.clone();
         let mut tally = Arc::clone(&self.0).lock_owned().await;
-        blocking(move || sum(&ledger, node, &mut tally, budget)).await?.map_err(|error| ApiError::internal(&error))
+        // All callers need the lock.
+        let summed = gate::exempt(blocking(move || sum(&ledger, node, &mut tally, budget)));
+        summed.await?.map_err(|error| ApiError::internal(&error))
     }
 
     /// Returns an agent's paid work in the blocks that are scanned so far.

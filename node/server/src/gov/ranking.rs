@@ -19,6 +19,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, ProposalId, TimeMs};
 use mesh30k_runtime::clock;
+use mesh30k_tasks::gate;
 use tokio::sync::Mutex;
 
 use crate::ledger::blocking;
@@ -169,6 +170,7 @@ impl RankingCache {
             *slot = Some(Cached { ranking: Arc::clone(&ranking), height, reuse_until });
             Ok::<_, StateError>(ranking)
         });
-        ranking.await?.map_err(|error| ApiError::internal(&error))
+        // All callers need the lock.
+        gate::exempt(ranking).await?.map_err(|error| ApiError::internal(&error))
     }
 }

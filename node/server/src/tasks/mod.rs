@@ -18,7 +18,7 @@ use mesh30k_api::tasks::{
     CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry,
 };
 use mesh30k_runtime::supervise;
-use mesh30k_tasks::{History, NewTask, Task, TaskError};
+use mesh30k_tasks::{History, NewTask, Task, TaskError, gate};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
@@ -202,10 +202,12 @@ fn history(state: &ApiState, caller: Caller) -> Result<History, ApiError> {
 }
 
 /// Runs `work` to completion even if the client disconnects, which drops the request's future. The work holds the
-/// request's share until it ends.
+/// request's share until it ends, and waits at the [`gate`] like its request.
 pub(super) async fn detached<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Result<T, ApiError> {
     let share = Share::current();
-    supervise::spawn("api-task", work.inspect(move |_| drop(share))).await.map_err(|_| ApiError::broken())
+    supervise::spawn("api-task", gate::inherit(work).inspect(move |_| drop(share)))
+        .await
+        .map_err(|_| ApiError::broken())
 }
 
 impl From<TaskError> for ApiError {

@@ -7,7 +7,7 @@ use axum::response::Response;
 use mesh30k_api::tasks::{
     AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
-use mesh30k_tasks::Task;
+use mesh30k_tasks::{Task, gate};
 use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -100,9 +100,12 @@ pub(super) async fn ended(
     Params(EndedParams { after, wait_ms }): Params<EndedParams>,
 ) -> Answer<Vec<PartRow>> {
     let task = find(&state, caller, &id)?;
-    let ended = timeout(Wait { wait_ms }.duration(), task.ended_parts(after, RESULTS_PAGE_MAX));
-    let Ok(rows) = ended.await else { return Ok(Json(Vec::new())) };
-    Ok(Json(rows))
+    let wait = Wait { wait_ms }.duration();
+    if timeout(wait, task.ended_parts(after, 1)).await.is_err() {
+        return Ok(Json(Vec::new()));
+    }
+    gate::enter().await;
+    Ok(Json(timeout(wait, task.ended_parts(after, RESULTS_PAGE_MAX)).await.unwrap_or_default()))
 }
 
 pub(super) async fn running(
@@ -110,6 +113,7 @@ pub(super) async fn running(
     caller: Caller,
     Segment(id): Segment<String>,
 ) -> Answer<Vec<PartRow>> {
+    gate::enter().await;
     Ok(Json(find(&state, caller, &id)?.running_parts(RESULTS_PAGE_MAX)))
 }
 

@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::context::CallError;
 use super::error::TaskError;
 use super::task::Task;
-use crate::services::with_permit;
+use crate::services::blocking;
 use crate::wire::{LOG_BYTES_MAX, LogTail, LogTails, TaskAnswer, TaskCall};
 
 /// Timeout of a request for a log. It is short, because a sleeping host delays the client's other requests.
@@ -32,12 +32,10 @@ const STOPPED_MAX: usize = 256;
 /// Maximum number of concurrent requests for tails to one host, and the time after which it gets no further ones.
 const TAIL_REQUESTS_MAX: usize = 8;
 const TAILS_TIMEOUT: Duration = Duration::from_secs(10);
-/// Each read of a finished part's log holds the archive's whole index, whose size the program chooses.
-static ARCHIVE_READS: Queues = Queues::new(4);
 /// Each answer holds up to 8 MiB of tails while it waits for the slowest host.
 static STOPPED_READS: Queues = Queues::new(16);
 
-/// Limits the number of concurrent reads. Memory counts against a caller only once it is a response.
+/// Limits the number of concurrent reads. The [`crate::gate`] does not count a request while it waits for a peer.
 struct Queues {
     owner: Semaphore,
     /// The tasks of tokens and logins have their own queue, so that they cannot delay the owner's.
@@ -81,7 +79,7 @@ impl Task {
             self.parts(part, 1).pop().ok_or_else(|| TaskError::NotFound(format!("part {part} does not exist")))?;
         if row.result.is_some() {
             let lease = self.peek_output(part).await?;
-            let bytes = read_archive(self.is_delegated(), move || File::open(lease.path()), stream, offset).await;
+            let bytes = blocking(move || read_stream(File::open(lease.path())?, stream, offset)).await;
             let bytes = bytes.map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")))?;
             return Ok(LogChunk { source: None, has_ended: true, data: Content::new(bytes) });
         }
@@ -175,15 +173,6 @@ impl Task {
     }
 }
 
-async fn read_archive<R: Read + Seek>(
-    is_delegated: bool,
-    open: impl FnOnce() -> io::Result<R> + Send + 'static,
-    stream: LogStream,
-    offset: u64,
-) -> io::Result<Vec<u8>> {
-    with_permit(ARCHIVE_READS.of(is_delegated), move || read_stream(open()?, stream, offset)).await
-}
-
 fn read_stream(mut archive: impl Read + Seek, stream: LogStream, offset: u64) -> io::Result<Vec<u8>> {
     let index = OutputIndex::read(&mut archive)?;
     let (start, length) = match stream {
@@ -202,18 +191,6 @@ mod tests {
     use mesh30k_types::output::{Exit, archive};
 
     use super::*;
-
-    #[tokio::test]
-    async fn archive_read_of_a_token_waits_but_does_not_delay_the_owner() {
-        let open = || Ok(io::Cursor::new(archive(Exit::Code(0), b"out", b"")));
-        let queue = ARCHIVE_READS.of(true);
-        let permits: Vec<_> = std::iter::from_fn(|| queue.try_acquire().ok()).collect();
-        let mut waiting = Box::pin(read_archive(true, open, LogStream::Stdout, 0));
-        assert!(tokio::time::timeout(Duration::from_millis(50), &mut waiting).await.is_err());
-        assert_eq!(read_archive(false, open, LogStream::Stdout, 0).await.unwrap(), b"out");
-        drop(permits);
-        assert_eq!(waiting.await.unwrap(), b"out");
-    }
 
     #[test]
     fn read_stays_within_its_stream() {

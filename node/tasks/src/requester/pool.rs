@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use super::context::CallError;
 use super::tasks::Tasks;
+use crate::gate;
 use crate::services::blocking;
 use crate::wire::{TaskAnswer, TaskCall};
 
@@ -161,7 +162,8 @@ impl PoolView {
     async fn report(&self, asker: NodeId) -> UsageReport {
         let services = &self.tasks.context().services;
         let tasks = Arc::clone(&self.tasks);
-        let jobs = self.jobs.get(blocking(move || count_jobs(&tasks))).await;
+        // The count runs under a lock that all callers need.
+        let jobs = self.jobs.get(gate::exempt(blocking(move || count_jobs(&tasks)))).await;
         let foreign: JobLoad = jobs.iter().filter(|(person, _)| person.node != services.me()).map(|job| job.1).sum();
         let pool = services.sandbox.pool();
         // The queue keeps its last offer while the host takes nothing, so that accepted jobs finish.

@@ -38,6 +38,7 @@ use super::turns::Turns;
 use super::uploads::Uploads;
 use crate::attached::TokenId;
 use crate::executor::{Executor, check_task_listings};
+use crate::gate;
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
 use crate::wire::HostOffer;
@@ -138,8 +139,9 @@ impl Tasks {
             return if is_same_submitter { Ok(task) } else { Err(taken()) };
         }
         let fallback = new.has_free_fallback.then(|| new.clone().free_on(self.context.services.me()));
-        match (self.start(new).await, fallback) {
-            (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => self.start(free).await,
+        // A start takes locks that all callers need. The turns and the budgets for bodies and listings bound it.
+        match (gate::exempt(self.start(new)).await, fallback) {
+            (Err(TaskError::Token(_) | TaskError::Funds(_)), Some(free)) => gate::exempt(self.start(free)).await,
             (started, _) => started,
         }
     }

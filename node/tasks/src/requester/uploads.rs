@@ -20,6 +20,7 @@ use mesh30k_types::failure::Failure;
 
 use super::error::TaskError;
 use crate::attached::{TokenId, Tokens};
+use crate::gate;
 use crate::services::{Services, blocking};
 
 const FILE: &str = "uploads.journal";
@@ -122,7 +123,8 @@ impl Uploads {
         let Some(token) = token else { return Ok(self.blobs.upload(body).await?) };
         let blob = self.upload_within(token, self.limit_bytes(token)?, body).await?;
         let uploads = self.clone();
-        blocking(move || uploads.record((token, blob))).await?;
+        // A disconnect must not leave the blob unrecorded.
+        gate::exempt(blocking(move || uploads.record((token, blob)))).await?;
         Ok(blob)
     }
 

@@ -8,9 +8,9 @@ use std::{fs, io};
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{TimeMs, Uftns};
-use mesh30k_runtime::{clock, supervise};
-use mesh30k_tasks::HighWaterMark;
+use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::TokenId;
+use mesh30k_tasks::{HighWaterMark, gate};
 use mesh30k_types::agent_name::AgentName;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
@@ -28,9 +28,6 @@ const SHARED_CONVERSATIONS_MAX: usize = CONVERSATIONS_MAX / 4 * 3;
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
-/// Maximum number of transcripts, lists and rows read at once. One counts against its caller only once it is a response.
-const READS_MAX: usize = 4;
-static READS: Semaphore = Semaphore::const_new(READS_MAX);
 const EXTENSION: &str = "journal";
 const FORMAT: Format = Format { name: "conversation", version: 2 };
 
@@ -91,7 +88,7 @@ impl ConversationStore {
     /// # Errors
     /// Fails if the directory cannot be read.
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
-        self.copy_from_slots(move |slots| {
+        self.with_slots(move |slots| {
             let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;
             let readable = slots.readable.values().map(|slot| slot.state()).filter(|state| is_visible(state.token));
             let unreadable = slots.unreadable.iter().filter(|(_, it)| is_visible(it.token()));
@@ -108,7 +105,7 @@ impl ConversationStore {
     /// # Errors
     /// Fails if the caller has no such conversation.
     pub async fn row(&self, token: Option<TokenId>, name: AgentName) -> Result<ConversationRow, ConversationError> {
-        self.copy_from_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
+        self.with_slots(move |slots| Ok(find(slots, token, name)?.state().row())).await
     }
 
     /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred times its size.
@@ -121,9 +118,7 @@ impl ConversationStore {
         name: AgentName,
     ) -> Result<Vec<Box<RawValue>>, ConversationError> {
         let slot = self.with_slots(move |slots| find(slots, token, name)).await?;
-        let permit = READS.acquire().await.map_err(io::Error::other)?;
-        let (entries, _permit) = blocking(move || Ok((slot.read(name)?, permit))).await?;
-        Ok(entries)
+        blocking(move || slot.read(name)).await
     }
 
     /// Deletes a conversation and its transcript, after its current turn.
@@ -167,16 +162,6 @@ impl ConversationStore {
         let turn = Arc::clone(&slot.turn).lock_owned().await;
         drop(place);
         Ok(Locked { slot, _turn: Arc::new(turn) })
-    }
-
-    /// Like [`Self::with_slots`], for a large result. It holds a permit of [`READS`] until the caller has the result.
-    async fn copy_from_slots<T: Send + 'static>(
-        &self,
-        copy: impl FnOnce(&mut Slots) -> Result<T, ConversationError> + Send + 'static,
-    ) -> Result<T, ConversationError> {
-        let permit = READS.acquire().await.map_err(io::Error::other)?;
-        let (copied, _permit) = self.with_slots(move |slots| Ok((copy(slots)?, permit))).await?;
-        Ok(copied)
     }
 
     async fn with_slots<T: Send + 'static>(
@@ -411,7 +396,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ConversationError> + Send + 'static,
 ) -> Result<T, ConversationError> {
-    supervise::spawn_blocking("conversation-store", work).await.map_err(io::Error::other)?
+    gate::spawn_blocking("conversation-store", work).await.map_err(io::Error::other)?
 }
 
 #[cfg(test)]

@@ -130,10 +130,16 @@ async fn lists_and_rows_wait_for_a_read_permit() {
     let folder = tempfile::tempdir().unwrap();
     let store = ConversationStore::new(folder.path().into());
     let name = start(&store, None, "a").await.unwrap().state().name;
-    let permits = READS.acquire_many(READS_MAX as u32).await.unwrap();
+    let limits = gate::Gate::default();
+    let (finish, finished) = tokio::sync::watch::channel(());
+    for _ in 0..gate::CALLER_PERMITS {
+        let mut finished = finished.clone();
+        let work = move || tokio::runtime::Handle::current().block_on(finished.changed());
+        assert!(limits.scope(None, gate::spawn_blocking("test", work)).now_or_never().is_none());
+    }
     let patience = std::time::Duration::from_millis(50);
-    assert!(tokio::time::timeout(patience, store.list(None)).await.is_err());
-    assert!(tokio::time::timeout(patience, store.row(None, name)).await.is_err());
-    drop(permits);
-    assert_eq!(store.list(None).await.unwrap(), [store.row(None, name).await.unwrap()]);
+    assert!(tokio::time::timeout(patience, limits.scope(None, store.list(None))).await.is_err());
+    assert!(tokio::time::timeout(patience, limits.scope(None, store.row(None, name))).await.is_err());
+    drop(finish);
+    assert_eq!(limits.scope(None, store.list(None)).await.unwrap(), [store.row(None, name).await.unwrap()]);
 }

@@ -17,6 +17,7 @@ pub(super) use self::service::run;
 use super::survey::Survey;
 use super::task::Task;
 use crate::attached::TokenId;
+use crate::gate;
 
 /// Admits tasks, and sends commands to the backlog's loop.
 #[derive(Clone)]
@@ -119,11 +120,11 @@ impl BacklogHandle {
         self.send(Command::Cancel(sequence));
     }
 
-    /// Starts no task while `work` runs.
+    /// Starts no task while `work` runs, so `work` must not wait at the gate.
     pub(super) async fn paused<T>(&self, work: impl Future<Output = T>) -> T {
         let _turn = self.pausing.lock().await;
         let _paused = self.starting.lock().await;
-        work.await
+        gate::exempt(work).await
     }
 
     fn send(&self, command: Command) {

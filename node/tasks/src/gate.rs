@@ -1,0 +1,208 @@
+//! A concurrency limit on the work of API requests, for each caller and in total.
+//!
+//! Work can take tens of megabytes before its result is charged to the caller. The server therefore runs every request
+//! but the owner's in [`Gate::scope`], where [`spawn_blocking`] waits for a permit. The request keeps the permit until
+//! the work has ended and the handler has used the result: until the handler returns, or waits for something else.
+//! So long polls, model calls and slow clients hold no permit, and no route has to be listed anywhere.
+//!
+//! The `blocking` functions of the server, tasks, plans and conversations all call [`spawn_blocking`]. Outside a
+//! request it does not wait. Code between two `await`s needs no permit, because the runtime's threads bound it.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use mesh30k_runtime::supervise;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinError;
+
+use crate::attached::TokenId;
+
+/// Maximum number of requests of one caller that work at once.
+pub const CALLER_PERMITS: usize = 4;
+/// The same for all callers together.
+pub const TOTAL_PERMITS: usize = 16;
+
+tokio::task_local! {
+    /// The request that is being handled, or `None` in [`exempt`] work.
+    static CURRENT: Option<RefCell<Request>>;
+}
+
+type Acquisition = BoxFuture<'static, Arc<[Option<OwnedSemaphorePermit>; 2]>>;
+/// A place in the queue that becomes a permit. Dropping the last clone returns it.
+type Ticket = Shared<Acquisition>;
+
+/// The permits of all callers. Clones share the same state.
+#[derive(Clone)]
+pub struct Gate {
+    /// An entry lives as long as its caller has a request or a permit, so a disconnect does not reset it.
+    callers: Arc<Mutex<BTreeMap<Option<TokenId>, Weak<Semaphore>>>>,
+    total: Arc<Semaphore>,
+}
+
+/// The semaphores for which one caller waits.
+#[derive(Clone)]
+struct Queue {
+    own: Arc<Semaphore>,
+    total: Arc<Semaphore>,
+}
+
+struct Request {
+    queue: Queue,
+    /// All concurrent work of a request shares one ticket, so the request never waits for itself.
+    latest: Option<WeakShared<Acquisition>>,
+    /// Holds the permit until the handler next waits.
+    kept: Option<Ticket>,
+}
+
+impl Default for Gate {
+    fn default() -> Self {
+        Self { callers: Arc::default(), total: Arc::new(Semaphore::new(TOTAL_PERMITS)) }
+    }
+}
+
+impl Gate {
+    /// Runs `handler` as a request of `caller`. `None` stands for all callers without a token.
+    pub fn scope<F: Future>(&self, caller: Option<TokenId>, handler: F) -> impl Future<Output = F::Output> + use<F> {
+        run(Some(Queue { own: self.semaphore_of(caller), total: Arc::clone(&self.total) }), handler)
+    }
+
+    fn semaphore_of(&self, caller: Option<TokenId>) -> Arc<Semaphore> {
+        let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(semaphore) = callers.get(&caller).and_then(Weak::upgrade) {
+            return semaphore;
+        }
+        let semaphore = Arc::new(Semaphore::new(CALLER_PERMITS));
+        callers.retain(|_, other| other.strong_count() > 0);
+        callers.insert(caller, Arc::downgrade(&semaphore));
+        semaphore
+    }
+}
+
+impl Request {
+    fn ticket(&mut self) -> Ticket {
+        if let Some(ticket) = self.latest.as_ref().and_then(WeakShared::upgrade) {
+            return ticket;
+        }
+        let Queue { own, total } = self.queue.clone();
+        let acquisition: Acquisition = Box::pin(async move {
+            // The caller's permit comes first, so that one caller cannot fill the queue for the total. The semaphores
+            // are never closed.
+            let own = own.acquire_owned().await.ok();
+            Arc::new([own, total.acquire_owned().await.ok()])
+        });
+        let ticket = acquisition.shared();
+        self.latest = ticket.downgrade();
+        ticket
+    }
+}
+
+/// Like [`supervise::spawn_blocking`], but a request first waits for its permit. If the future is dropped before that,
+/// `work` never runs. If it is dropped later, `work` keeps the permit until it ends.
+///
+/// # Errors
+/// Fails if `work` panics, or the runtime shuts down.
+pub fn spawn_blocking<T: Send + 'static>(
+    name: &'static str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = Result<T, JoinError>> + Send {
+    // The box keeps the futures of all callers small.
+    let work = Box::new(work);
+    async move {
+        let ticket = acquire().await;
+        let (result, ticket) = supervise::spawn_blocking(name, move || (work(), ticket)).await?;
+        with_request(|request| request.kept = ticket);
+        Ok(result)
+    }
+}
+
+/// Takes the request's permit until the handler next waits. Use it to build a large result without a blocking thread.
+pub async fn enter() {
+    let ticket = acquire().await;
+    with_request(|request| request.kept = ticket);
+}
+
+/// Makes `work` count against the current request's caller, even if it runs in another task.
+pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    run(with_request(|request| request.queue.clone()), work)
+}
+
+/// Runs `work` without permits, so something else must bound it. There are three reasons to use it:
+///
+/// - The work holds a lock that other callers need. They would otherwise wait behind this caller's whole queue.
+/// - Its blocking code waits for another request, which could deadlock.
+/// - Its blocking code must start even if the client disconnects.
+pub fn exempt<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    run(None, work)
+}
+
+fn run<F: Future>(queue: Option<Queue>, work: F) -> impl Future<Output = F::Output> {
+    let mut work = Box::pin(work);
+    let polled = poll_fn(move |context| {
+        let poll = work.as_mut().poll(context);
+        if poll.is_pending() {
+            with_request(|request| request.kept = None);
+        }
+        poll
+    });
+    CURRENT.scope(queue.map(|queue| RefCell::new(Request { queue, latest: None, kept: None })), polled)
+}
+
+/// Waits for the request's permit. Returns `None` outside a request.
+async fn acquire() -> Option<Ticket> {
+    let ticket = with_request(Request::ticket)?;
+    drop(ticket.clone().await);
+    Some(ticket)
+}
+
+fn with_request<T>(action: impl FnOnce(&mut Request) -> T) -> Option<T> {
+    CURRENT.try_with(|current| current.as_ref().map(|request| action(&mut request.borrow_mut()))).ok().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join_all;
+
+    use super::*;
+
+    fn used(gate: &Gate) -> usize {
+        TOTAL_PERMITS - gate.total.available_permits()
+    }
+
+    #[tokio::test]
+    async fn permit_covers_the_result_until_the_handler_waits() {
+        let gate = Gate::default();
+        let handler = async {
+            spawn_blocking("test", || ()).await.unwrap();
+            let with_result = used(&gate);
+            tokio::task::yield_now().await;
+            let after_wait = used(&gate);
+            enter().await;
+            [with_result, after_wait, used(&gate)]
+        };
+        assert_eq!(gate.scope(None, handler).await, [1, 0, 1]);
+        assert_eq!(used(&gate), 0);
+    }
+
+    #[tokio::test]
+    async fn concurrent_work_of_one_request_shares_a_permit() {
+        let gate = Gate::default();
+        let work = |_| {
+            let seen = gate.clone();
+            spawn_blocking("test", move || used(&seen))
+        };
+        let counts = gate.scope(None, join_all((0..2 * TOTAL_PERMITS).map(work))).await;
+        assert!(counts.into_iter().all(|count| count.unwrap() == 1));
+    }
+
+    #[tokio::test]
+    async fn exempt_work_passes_a_full_gate() {
+        let gate = Gate::default();
+        let _permits = gate.total.acquire_many(TOTAL_PERMITS as u32).await.unwrap();
+        assert!(gate.scope(None, enter()).now_or_never().is_none());
+        assert_eq!(gate.scope(None, exempt(spawn_blocking("test", || 7))).await.unwrap(), 7);
+    }
+}
