@@ -185,7 +185,10 @@ impl Participant {
     pub(super) fn on_target(&mut self) -> Vec<Effect> {
         match self.phase {
             Phase::Offered => self.stop(no_program()),
-            Phase::Preparing { .. } => self.stop(Miss::new(MissReason::NotReady, "its program was still preparing")),
+            // The program may be slow, or it may have died between two polls, which breaks no connection.
+            Phase::Preparing { .. } => {
+                self.stop(Miss::new(MissReason::NotReady, "its program did not report that it was ready"))
+            }
             Phase::Ready => self.stop(Miss::new(MissReason::NoProgram, "its program could not be told to go in time")),
             _ => Vec::new(),
         }

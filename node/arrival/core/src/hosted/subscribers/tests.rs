@@ -123,6 +123,14 @@ fn silence_has_the_reason_of_its_phase() {
 }
 
 #[test]
+fn program_that_dies_between_polls_is_not_said_to_be_preparing() {
+    let mut scene = Scene::new(1, T);
+    scene.poll(0);
+    let miss = Miss::new(MissReason::NotReady, "its program did not report that it was ready");
+    assert_eq!(scene.at(T).steps(), [Progress::Received, Progress::Missed(miss)]);
+}
+
+#[test]
 fn preparation_waits_for_mesh_time() {
     let mut scene = Scene::new(0, T);
     scene.enrol(0);
