@@ -53,7 +53,8 @@ fn report_says_what_each_faulty_program_did() {
     assert_eq!(reliability_ppm(&ana, "killed"), None);
 
     let command = broadcast(&ana.shell, "--in 4s --timeout 4s");
-    witness.wait_for(&event_id(&command), "prepare", &["killed", "stopped"]);
+    // Before its `ready` report, a program that dies between two polls looks to the node like a slow one.
+    witness.wait_for(&event_id(&command), "ready", &["killed", "stopped"]);
     killed.signal(Signal::KILL);
     stopped.signal(Signal::STOP);
     let report = witness.check(&command.ended());

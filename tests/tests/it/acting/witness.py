@@ -7,7 +7,7 @@ import threading
 import time
 from functools import partial
 
-from mesh30k import Conflict, Refuse, Subscriber, serve
+from mesh30k import Conflict, Listener, Refuse, Subscriber, serve
 
 LOG = os.open(sys.argv[1], os.O_WRONLY | os.O_APPEND)
 
@@ -35,8 +35,12 @@ AT_T = {
 }
 
 
+def log(event_id, name, step, payload=b""):
+    os.write(LOG, f"{event_id} {name} {step} {time.time_ns() // 1000} {payload.hex()}\n".encode())
+
+
 def call(step, faults, name, event):
-    os.write(LOG, f"{event.id} {name} {step} {time.time_ns() // 1000} {event.data.hex()}\n".encode())
+    log(event.id, name, step, event.data)
     if name in faults:
         faults[name]()
 
@@ -46,4 +50,14 @@ def prepare(name, event):
     return partial(call, "act", AT_T, name, event)
 
 
+def send_and_log(listener, reports, send=Listener._send):
+    """Logs `ready` once the node has applied that report. The node's API does not show this before T."""
+    send(listener, reports)
+    for report in reports:
+        if report["state"] == "ready":
+            [name] = listener._handlers[report["agent"]].args
+            log(report["event"], name, "ready")
+
+
+Listener._send = send_and_log
 serve(Subscriber(name, partial(prepare, name)) for name in sys.argv[2:])

@@ -81,7 +81,7 @@ impl Witness {
         Shell::new(self.dir.path()).with("MESH30K_API", api).paste(name, &format!("exec {command}"))
     }
 
-    /// Returns the calls so far of one step: `prepare` or `act`.
+    /// Returns the calls so far of one step: `prepare`, `ready` or `act`.
     pub(super) fn calls(&self, step: &str) -> Vec<Call> {
         let parse = |line: &str| {
             let fields: Vec<_> = line.strip_suffix('\n')?.split(' ').collect();
