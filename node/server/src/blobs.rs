@@ -212,7 +212,9 @@ impl From<UploadError> for ApiError {
         match error {
             UploadError::Blob(error) => error.into(),
             UploadError::Revoked => Self::unauthorized(error.to_string()),
-            UploadError::Quota(_) | UploadError::LoginQuota(_) => Self::conflict(error.to_string()),
+            UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
+                Self::conflict(error.to_string())
+            }
             UploadError::Journal(_) => Self::internal(&error),
         }
     }

@@ -43,7 +43,7 @@ use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
 use crate::wire::HostOffer;
 
-/// Maximum number of unfinished programs of a token without job rights, whose inputs have no storage quota.
+/// Maximum number of unfinished programs of a token without job rights.
 const PROGRAMS_MAX: usize = 32;
 
 /// The tasks of this node.

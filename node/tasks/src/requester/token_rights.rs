@@ -79,9 +79,7 @@ pub(super) async fn lease_own_inputs(
     if !inputs.iter().all(is_own) {
         return Err(not_uploaded());
     }
-    if context.services.tokens.job_rights(token).is_some() {
-        context.uploads.admit(token, &inputs)?;
-    }
+    context.uploads.admit(token, &inputs)?;
     Ok(leases)
 }
 

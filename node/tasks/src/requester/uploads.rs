@@ -47,6 +47,13 @@ pub enum UploadError {
         .0.limit_bytes
     )]
     LoginQuota(QuotaExceeded),
+    #[error(
+        "this token needs {} bytes for the inputs of its unfinished calls and its unread answers, but its limit is {}; \
+         wait for calls to end and read their answers, or ask the node's owner to raise blobs.quota_mib",
+        .0.needed_bytes,
+        .0.limit_bytes
+    )]
+    CallQuota(QuotaExceeded),
     #[error(transparent)]
     Blob(#[from] BlobError),
     #[error(transparent)]
@@ -178,14 +185,17 @@ impl Uploads {
         self.state().proofs.contains(&(token, *blob))
     }
 
-    /// Counts the leased inputs of a task against its token's quota, if they fit.
+    /// Counts the leased inputs of a task against its token's quota, if they fit. A token without job rights has the
+    /// default quota.
     pub(super) fn admit(&self, token: TokenId, inputs: &BTreeSet<BlobRef>) -> Result<(), UploadError> {
-        let limit_bytes = self.limit_bytes(token)?;
+        let rights = self.tokens.job_rights(token);
+        let default_bytes = self.default_limit_bytes();
         let mut state = self.state();
         let quota = state.quota(token);
-        quota.check(inputs, limit_bytes, self)?;
         // The token may be revoked before its task starts.
-        quota.remember_limit(Some(limit_bytes));
+        let limit_bytes = quota.remember_limit(rights.and_then(|rights| rights.storage_bytes)).unwrap_or(default_bytes);
+        let refusal = if rights.is_some() { UploadError::Quota } else { UploadError::CallQuota };
+        quota.check(inputs, limit_bytes, self).map_err(refusal)?;
         inputs.iter().for_each(|blob| quota.count(*blob, self));
         Ok(())
     }
@@ -303,7 +313,7 @@ impl From<UploadError> for Failure {
     fn from(error: UploadError) -> Self {
         match error {
             UploadError::Blob(error) => error.into(),
-            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) => {
+            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
                 Self::declined(error.to_string())
             }
             UploadError::Journal(_) => Self::internal(error.to_string()),
@@ -314,7 +324,7 @@ impl From<UploadError> for Failure {
 impl From<UploadError> for TaskError {
     fn from(error: UploadError) -> Self {
         match error {
-            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) => {
+            UploadError::Revoked | UploadError::Quota(_) | UploadError::LoginQuota(_) | UploadError::CallQuota(_) => {
                 Self::Conflict(error.to_string())
             }
             UploadError::Blob(_) | UploadError::Journal(_) => Self::Unavailable(error.to_string()),

@@ -16,7 +16,7 @@ use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::native::{MESH_FAILED, exits, ok, started};
+use crate::native::{MESH_FAILED, exits, ok, start, started};
 use crate::private::Member;
 
 /// Installs the binary `$0` with its libraries, because the build directory and its cache may be closed to other users.
@@ -114,6 +114,22 @@ fn dashboard_logins_share_an_upload_quota() {
     let refusal = upload(&log_in(), 2).unwrap_err();
     assert!(refusal.to_string().contains("uploads of dashboard logins"), "{refusal}");
     upload(&owner, 2).unwrap();
+}
+
+#[test]
+fn inputs_of_calls_count_against_their_tokens_quota() {
+    let ana = started("ana", "init", "lab --native-jobs none --set blobs.quota_mib=4");
+    let agent = start(&ana, "slow", "exec mesh30k agent attach slow --no-trial -- sleep 60");
+    agent.wait_for("ready until Ctrl-C");
+    let [editor, other] = ["editor", "other"]
+        .map(|name| ana.api().with_token(&ok(&ana, &format!("mesh30k node token add {name} --spend 5"))));
+    let call = |client: &ApiClient, letter: &str| {
+        client.post::<_, Value>("/v1/calls", &json!({ "agent": "slow", "input": letter.repeat(600 << 10) }))
+    };
+    call(&editor, "a").unwrap();
+    let refusal = call(&editor, "b").unwrap_err();
+    assert!(refusal.to_string().contains("inputs of its unfinished calls"), "{refusal}");
+    call(&other, "b").unwrap();
 }
 
 fn jobs_are_confined_and_bounded(ana: &Member, bob: &User) {
