@@ -19,12 +19,14 @@
 //!   [`Failure`](mesh30k_types::failure::Failure), and the part can run elsewhere.
 //!
 //! [`Environments`] builds conda and Python environments, with package managers that run in the same confinement.
+//! [`confine_server`] applies Landlock and seccomp to a program that the caller starts and supervises itself.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has a helper"))]
 
 mod enforcement;
 pub mod environment;
 mod gpu;
+mod grants;
 #[cfg(target_os = "linux")]
 mod linux;
 mod logs;
@@ -37,6 +39,7 @@ mod view;
 pub use enforcement::{Confinement, Enforcement};
 pub use environment::{Environments, Prefix, Resolved};
 pub use gpu::{Gpu, GpuLease, GpuVendor};
+pub use grants::Grants;
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
 pub use protocol::NativeExecution;
@@ -64,6 +67,20 @@ pub fn hide_arguments(is_secret: impl FnMut(&std::ffi::OsStr) -> bool) -> std::i
     #[cfg(target_os = "linux")]
     linux::command_line::hide(is_secret)?;
     Ok(())
+}
+
+/// Makes `command` start under Landlock and seccomp, like a job. It can accept TCP connections, but cannot open any.
+///
+/// # Errors
+/// Fails if this system lacks Landlock, or a granted directory cannot be read.
+#[cfg_attr(not(target_os = "linux"), allow(unused_variables, reason = "only Linux has Landlock"))]
+pub fn confine_server(command: &mut std::process::Command, grants: &Grants) -> std::io::Result<()> {
+    #[cfg(target_os = "linux")]
+    {
+        linux::server::confine(command, grants)
+    }
+    #[cfg(not(target_os = "linux"))]
+    Err(std::io::Error::new(std::io::ErrorKind::Unsupported, "it needs Linux"))
 }
 
 /// Serves a [`Runner`] on stdin and stdout, and then exits. Call it before the process opens a file or starts a thread.

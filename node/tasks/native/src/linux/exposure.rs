@@ -8,8 +8,9 @@ use std::{fs, io};
 
 use rustix::time::ClockId;
 
-use super::{sys, user};
-use crate::protocol::Launch;
+use super::sys;
+use crate::enforcement::Confinement;
+use crate::protocol::Access;
 use crate::view::{SYSTEM_DIRS, is_visible};
 
 /// Where administrators keep secrets among the system's files, and how many levels deep we look for them.
@@ -32,9 +33,13 @@ pub(super) enum Rule {
 pub(super) struct Exposure(pub(super) BTreeMap<PathBuf, Rule>);
 
 impl Exposure {
-    pub(super) fn of(launch: &Launch, secrets: &mut Secrets) -> io::Result<Self> {
-        let access = &launch.access;
-        let has_own_user = user::separate_id(launch).is_some();
+    pub(super) fn of(
+        access: &Access,
+        confinement: Confinement,
+        own_user: Option<u32>,
+        secrets: &mut Secrets,
+    ) -> io::Result<Self> {
+        let has_own_user = own_user.is_some();
         let mut rules = BTreeMap::new();
         secrets.refresh(sys::time(ClockId::Monotonic));
         let restricted = secrets.restricted.iter().filter(|_| !has_own_user);
@@ -54,7 +59,7 @@ impl Exposure {
         for dir in access.private.iter().filter(|dir| dir.is_dir()) {
             // bubblewrap cannot mount below a directory that the job's user cannot enter, so it hides that one.
             let is_closed = |parent: &&Path| {
-                is_visible(launch.confinement, access, parent)
+                is_visible(confinement, access, parent)
                     && parent.metadata().is_ok_and(|metadata| metadata.mode() & libc::S_IXOTH == 0)
             };
             let closed_parent = dir.ancestors().filter(|_| has_own_user).filter(is_closed).last();

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use landlock::{
-    ABI, Access as _, AccessFs, BitFlags, PathBeneath, Ruleset, RulesetAttr as _, RulesetCreated,
+    ABI, Access as _, AccessFs, AccessNet, BitFlags, NetPort, PathBeneath, Ruleset, RulesetAttr as _, RulesetCreated,
     RulesetCreatedAttr as _, RulesetError, RulesetStatus, Scope,
 };
 use rustix::fs::{Mode, OFlags};
@@ -17,7 +17,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 use super::exposure::{Exposure, Rule};
 use super::sys;
 use crate::part_dir::PartDir;
-use crate::protocol::Launch;
+use crate::protocol::{Access, Launch};
 
 /// We use the features of this version as far as the kernel has them.
 const VERSION: ABI = ABI::V6;
@@ -32,20 +32,48 @@ pub(super) fn can_scope_signals() -> io::Result<bool> {
 }
 
 pub(super) fn ruleset(launch: &Launch, dir: &PartDir, exposure: &Exposure) -> io::Result<RulesetCreated> {
+    let write = AccessFs::from_all(VERSION) & !(AccessFs::MakeBlock | AccessFs::MakeChar);
+    let mut ruleset = expose(Ruleset::default(), &launch.access, exposure, write)?;
+    allow(&mut ruleset, &dir.stdin(), AccessFs::from_read(VERSION))?;
+    allow(&mut ruleset, &dir.work(), write)?;
+    allow(&mut ruleset, &dir.temp(), write)?;
+    Ok(ruleset)
+}
+
+pub(super) fn server_ruleset(access: &Access, exposure: &Exposure, port: Option<u16>) -> io::Result<RulesetCreated> {
+    // With a link in place of a granted file, a server would gain the link's target at its next start.
+    let write = AccessFs::from_read(VERSION) | AccessFs::WriteFile | AccessFs::Truncate | AccessFs::MakeReg;
+    let base = Ruleset::default().handle_access(AccessNet::BindTcp).map_err(io::Error::other)?;
+    let ruleset = expose(base, access, exposure, write)?;
+    let Some(port) = port else { return Ok(ruleset) };
+    ruleset.add_rule(NetPort::new(port, AccessNet::BindTcp)).map_err(io::Error::other)
+}
+
+/// Runs in the child. CUDA does not start unless it can write the names of its threads.
+pub(super) fn allow_thread_names(ruleset: &mut RulesetCreated) -> io::Result<()> {
+    allow(ruleset, Path::new("/proc/self/task"), AccessFs::WriteFile | AccessFs::Truncate)
+}
+
+/// Completes `base` with the rules for the host's paths. `write` applies to the writable ones.
+fn expose(
+    base: Ruleset,
+    access: &Access,
+    exposure: &Exposure,
+    write: BitFlags<AccessFs>,
+) -> io::Result<RulesetCreated> {
     if !sys::landlock_version().is_ok_and(|version| version >= VERSION_MIN as libc::c_long) {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "it needs Linux 6.2 with Landlock enabled"));
     }
     let read = AccessFs::from_read(VERSION);
-    let write = AccessFs::from_all(VERSION) & !(AccessFs::MakeBlock | AccessFs::MakeChar);
     let hidden: Vec<_> = exposure.paths(Rule::Hide).collect();
-    let mut ruleset = deny_all().map_err(io::Error::other)?;
-    for path in exposure.paths(Rule::Read).chain(KERNEL_DIRS.map(Path::new)).chain([&*dir.stdin()]) {
+    let mut ruleset = deny_all(base).map_err(io::Error::other)?;
+    for path in exposure.paths(Rule::Read).chain(KERNEL_DIRS.map(Path::new)) {
         allow_except(&mut ruleset, path, read, &hidden)?;
     }
-    for path in exposure.paths(Rule::Write).chain([&*dir.work(), &*dir.temp()]) {
+    for path in exposure.paths(Rule::Write) {
         allow_except(&mut ruleset, path, write, &hidden)?;
     }
-    for device in launch.access.devices.iter().map(|device| &**device).chain(DEVICES.map(Path::new)) {
+    for device in access.devices.iter().map(|device| &**device).chain(DEVICES.map(Path::new)) {
         allow(&mut ruleset, device, AccessFs::from_file(VERSION))?;
     }
     Ok(ruleset)
@@ -64,8 +92,8 @@ pub(super) fn enter(ruleset: RulesetCreated) -> io::Result<()> {
     Ok(set_capabilities(None, CapabilitySets { effective: none, permitted: none, inheritable: none })?)
 }
 
-fn deny_all() -> Result<RulesetCreated, RulesetError> {
-    Ruleset::default().handle_access(AccessFs::from_all(VERSION))?.scope(Scope::from_all(VERSION))?.create()
+fn deny_all(base: Ruleset) -> Result<RulesetCreated, RulesetError> {
+    base.handle_access(AccessFs::from_all(VERSION))?.scope(Scope::from_all(VERSION))?.create()
 }
 
 /// Landlock has no rules that deny. So a directory with hidden descendants gets a rule for each of its other entries.

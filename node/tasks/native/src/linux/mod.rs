@@ -21,6 +21,7 @@ mod memory;
 mod network;
 mod processes;
 mod seccomp;
+pub(crate) mod server;
 mod spawn;
 mod supervisor;
 mod sys;
@@ -107,7 +108,7 @@ fn run(launch: &Launch, dir: &PartDir, channel: &Channel, secrets: &mut Secrets)
         cpu::lower_session(process::getpid().as_raw_pid());
     }
     let shared_files = inputs::prepare(launch, dir)?;
-    let exposure = Exposure::of(launch, secrets)?;
+    let exposure = Exposure::of(&launch.access, launch.confinement, user::separate_id(launch), secrets)?;
     let disk = DiskMeter::start(launch, dir)?;
     if channel.is_closed()? {
         return Err(channel::cancelled());

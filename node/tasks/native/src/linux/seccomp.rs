@@ -138,15 +138,28 @@ impl Filter {
             if !has_network {
                 filter.when(libc::SYS_socket, &[IsNot(0, libc::AF_UNIX)], fail(libc::EACCES));
             }
-            if !can_scope_signals {
-                filter.add_signal_rules();
-            }
-            filter.always(UNAVAILABLE_WITH_LANDLOCK, fail(libc::ENOSYS));
-            filter.add_file_rules();
-            filter.add_scheduling_rules();
-            filter.add_connection_rules();
-            filter.add_common_rules();
+            filter.add_landlock_rules(can_scope_signals);
         })
+    }
+
+    /// The filter of a server under Landlock, which can only accept connections.
+    pub(super) fn for_server(can_scope_signals: bool) -> io::Result<Self> {
+        Self::build(|filter| {
+            filter.always(&[libc::SYS_connect], fail(libc::EACCES));
+            filter.when(libc::SYS_socket, &[Masked(1, SOCKET_TYPE_MASK, libc::SOCK_DGRAM)], fail(libc::EACCES));
+            filter.add_landlock_rules(can_scope_signals);
+        })
+    }
+
+    fn add_landlock_rules(&mut self, can_scope_signals: bool) {
+        if !can_scope_signals {
+            self.add_signal_rules();
+        }
+        self.always(UNAVAILABLE_WITH_LANDLOCK, fail(libc::ENOSYS));
+        self.add_file_rules();
+        self.add_scheduling_rules();
+        self.add_connection_rules();
+        self.add_common_rules();
     }
 
     fn add_common_rules(&mut self) {

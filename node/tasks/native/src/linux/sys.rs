@@ -51,8 +51,8 @@ pub(super) fn ignore_termination() {
 
 /// Runs `step` in the child, between `fork` and `exec`. It may allocate, but must take no other lock.
 pub(super) fn before_exec(command: &mut Command, step: impl FnMut() -> io::Result<()> + Send + Sync + 'static) {
-    // SAFETY: The helper's only other threads are brokers. They take no lock except that of `malloc`, which the C
-    // library resets in the child.
+    // SAFETY: Another thread may hold a lock during the fork. `step` takes only that of `malloc`, which the C library
+    // resets in the child.
     unsafe { command.pre_exec(step) };
 }
 
