@@ -5,6 +5,7 @@
 
 mod add;
 mod client_settings;
+mod confinement;
 mod download;
 mod env;
 mod file_set;
@@ -46,8 +47,8 @@ const SERVE_HELP: &str = "Examples:
   mesh30k model serve --off
 
 The node saves these settings, which replace any earlier ones. It fetches and
-loads a model when a request needs it. llama-server is not sandboxed, so on a
-public network a name stands only for a model of this node's account.";
+loads a model when a request needs it. On Linux, llama-server runs confined. On
+a public network, a name stands only for a model of this node's account.";
 
 const ENV_HELP: &str = r#"Examples:
   mesh30k model env opencode

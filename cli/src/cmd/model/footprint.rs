@@ -75,7 +75,8 @@ impl Footprint {
 
 /// Runs the estimator, which reads only the header of the file. Returns bytes.
 fn estimate(llama: &Llama, files: &LocalFiles, context_tokens: Option<u32>) -> Option<u64> {
-    let mut command = llama.command(&llama.program.with_file_name(ESTIMATOR), context_tokens);
+    // If it cannot be confined, the start of the server says why.
+    let mut command = llama.command(&llama.program.with_file_name(ESTIMATOR), files, None, context_tokens).ok()?;
     let sizing = llama.arguments.windows(2).filter(|pair| SIZING_OPTIONS.contains(&pair[0].as_str()));
     command.args(sizing.flatten()).arg("--model").arg(&files.model).args(["--fit-print", "on"]);
     // No GPU is reserved yet.

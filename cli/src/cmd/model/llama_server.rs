@@ -16,6 +16,7 @@ use mesh30k_runtime::supervise::die_with_parent;
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde::{Deserialize, Serialize};
 
+use super::confinement::confine;
 use super::local_files::LocalFiles;
 use crate::exit::UsageError;
 use crate::fetch::fetch;
@@ -43,7 +44,10 @@ pub(super) struct Llama {
     pub(super) program: PathBuf,
     pub(super) arguments: Vec<String>,
     /// The directory to which paths in `arguments` are relative.
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
+    /// Whether the programs run with all the rights of the node's user.
+    #[serde(default)]
+    pub(super) is_unconfined: bool,
     environment: BTreeMap<String, String>,
 }
 
@@ -75,13 +79,41 @@ impl Llama {
             program: std::path::absolute(program)?,
             arguments,
             directory: std::env::current_dir().context("cannot read the working directory")?,
+            is_unconfined: false,
             environment: SAVED_VARIABLES.into_iter().filter_map(variable).collect(),
         })
     }
 
-    /// Returns a command for one of llama.cpp's programs. An option in `arguments` overrides `context_tokens`.
-    pub(super) fn command(&self, program: &Path, context_tokens: Option<u32>) -> Command {
+    /// Returns the absolute directories in a saved variable.
+    pub(super) fn folders(&self, variable: &str) -> Vec<PathBuf> {
+        let folders = self.environment.get(variable).into_iter().flat_map(std::env::split_paths);
+        folders.filter(|folder| folder.is_absolute()).collect()
+    }
+
+    /// Returns a command that lists the GPUs. It reads no model, and is unconfined so that it can load their driver.
+    pub(super) fn list_devices(&self) -> Command {
+        let mut command = self.prepare(Command::new(&self.program), None);
+        command.arg("--list-devices");
+        command
+    }
+
+    /// Returns a command for one of llama.cpp's programs, which may read `files` and listen on `port`. An option in
+    /// `arguments` overrides `context_tokens`.
+    pub(super) fn command(
+        &self,
+        program: &Path,
+        files: &LocalFiles,
+        port: Option<u16>,
+        context_tokens: Option<u32>,
+    ) -> Result<Command> {
         let mut command = Command::new(program);
+        if !self.is_unconfined {
+            confine(&mut command, self, files, port)?;
+        }
+        Ok(self.prepare(command, context_tokens))
+    }
+
+    fn prepare(&self, mut command: Command, context_tokens: Option<u32>) -> Command {
         command.envs(&self.environment).envs(context_tokens.map(|tokens| ("LLAMA_ARG_CTX_SIZE", tokens.to_string())));
         if self.directory.is_dir() {
             command.current_dir(&self.directory);
@@ -103,7 +135,7 @@ impl Llama {
         let key = hex::encode(secret);
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let (output, input) = io::pipe()?;
-        let mut command = self.command(&self.program, context_tokens);
+        let mut command = self.command(&self.program, &files, Some(address.port()), context_tokens)?;
         command.args(&self.arguments).arg("--model").arg(&files.model).args(["--alias", name, "--host", "127.0.0.1"]);
         if let Some(projector) = &files.projector {
             command.arg("--mmproj").arg(projector);
@@ -202,8 +234,20 @@ mod tests {
     /// Starts a shell script as the server. The model's path is its `$1`.
     fn started(script: &str) -> LlamaServer {
         let arguments = vec!["-c".to_owned(), script.to_owned()];
-        let llama = Llama { program: "/bin/sh".into(), arguments, directory: "/".into(), environment: BTreeMap::new() };
-        let files = LocalFiles { model: "/private/m.gguf".into(), projector: None, _links: None };
+        let llama = Llama {
+            program: "/bin/sh".into(),
+            arguments,
+            directory: "/".into(),
+            is_unconfined: true,
+            environment: BTreeMap::new(),
+        };
+        let files = LocalFiles {
+            model: "/private/m.gguf".into(),
+            projector: None,
+            blobs: Vec::new(),
+            data_dir: "/private".into(),
+            _links: None,
+        };
         llama.start(files, "m", None, &BTreeMap::new()).unwrap()
     }
 

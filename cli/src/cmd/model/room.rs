@@ -47,10 +47,8 @@ impl Room {
 
 /// Returns the usable memory of each GPU in bytes, the smallest first. A build without GPU support lists none.
 pub(super) fn gpu_sizes(llama: &Llama) -> Vec<u64> {
-    let mut command = llama.command(&llama.program, None);
-    command.arg("--list-devices");
     // Without a list, the whole model counts as host memory.
-    output_of(command).map_or_else(Vec::new, |list| gpu_sizes_in(&list))
+    output_of(llama.list_devices()).map_or_else(Vec::new, |list| gpu_sizes_in(&list))
 }
 
 fn gpu_sizes_in(list: &str) -> Vec<u64> {

@@ -10,6 +10,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use serde_json::json;
 
+use super::confinement::check_support;
 use super::llama_server::Llama;
 use super::settings::{MODELS_MAX, Settings, fetch_first};
 use super::stored::StoredModel;
@@ -53,6 +54,9 @@ pub(crate) struct ServeArgs {
     /// Skip the trial request to each named model.
     #[arg(long)]
     no_trial: bool,
+    /// Run llama-server without confinement. A crafted model file could then read this node's keys.
+    #[arg(long)]
+    unconfined: bool,
     /// More arguments for llama-server.
     #[arg(last = true)]
     arguments: Vec<String>,
@@ -67,7 +71,8 @@ impl ServeArgs {
             bail!(UsageError(format!("{} models are named, but a node serves at most {MODELS_MAX}", self.names.len())));
         }
         let parallel = self.slots.into_iter().flat_map(|slots| ["--parallel".to_owned(), slots.to_string()]);
-        let llama = Llama::find(parallel.chain(self.arguments).collect())?;
+        let mut llama = Llama::find(parallel.chain(self.arguments).collect())?;
+        llama.is_unconfined = self.unconfined || !can_confine(!self.names.is_empty())?;
         let node = session.home_node()?;
         let mut settings = Settings {
             names: Vec::new(),
@@ -113,6 +118,17 @@ impl ServeArgs {
         out.hint("To stop, run `mesh30k model serve --off`.");
         Ok(out)
     }
+}
+
+/// Returns whether this machine can confine the server. If it cannot, the owner must have chosen the models.
+fn can_confine(is_named: bool) -> Result<bool> {
+    let Err(error) = check_support() else { return Ok(true) };
+    let risk = format!(
+        "this machine cannot confine llama-server ({error}), so a crafted model file could read the node's keys"
+    );
+    ensure!(is_named, UsageError(format!("{risk}; name the models that you trust, or add --unconfined")));
+    note(format_args!("Warning: {risk}."));
+    Ok(false)
 }
 
 fn stop(node: &ApiClient) -> Result<Output> {

@@ -5,7 +5,9 @@ The repository `lab/damaged` delivers wrong bytes. Each download is printed.
 `lab/large` instead has a split model and a projector, which are also written to `large/`. `lab/stalled` has the same
 files, but never answers a request for the rest of a file.
 
-`llama-server` loads for as long as the file `llama-server.hold` exists, and with `--damaged` it cannot read its model.
+Both programs are in `llama/bin`. `llama-server` writes what it was given to the directory `--slot-save-path`.
+It loads for as long as the file `llama-server.hold` exists, and with `--damaged` it cannot read its model.
+With `--attack API_PORT`, it tries to escape, and writes what it has reached.
 `llama-fit-params` estimates 1 KiB for each token of `--ctx-size`, and fails without that option.
 """
 
@@ -17,16 +19,30 @@ import struct
 import threading
 
 LLAMA_SERVER = """#!/usr/bin/env python3
-import argparse, os, sys, time
+import argparse, os, pathlib, socket, sys, time
 parser = argparse.ArgumentParser()
-for name in "model", "alias", "host", "port", "parallel", "ctx-size", "mmproj":
+for name in "model", "alias", "host", "port", "parallel", "ctx-size", "mmproj", "slot-save-path", "attack":
     parser.add_argument(f"--{name}")
 parser.add_argument("--damaged", action="store_true")
 given = parser.parse_args()
 assert given.host == "127.0.0.1" and open(given.model, "rb").read(4) == b"GGUF"
-print(given.mmproj, file=open("llama-server.projector", "w"), flush=True)
-print(os.getpid(), given.model, file=open("llama-server.started", "w"), flush=True)
-print(os.getpid(), file=open("llama-server.starts", "a"), flush=True)
+state = pathlib.Path(given.slot_save_path)
+print(given.mmproj, file=open(state / "projector", "w"), flush=True)
+print(os.getpid(), given.model, file=open(state / "started", "w"), flush=True)
+print(os.getpid(), file=open(state / "starts", "a"), flush=True)
+if given.attack:
+    attacks = {
+        "keys": lambda: open(pathlib.Path(given.model).parents[2] / "keys/validator.key"),
+        "home": lambda: open(pathlib.Path.home() / "tiny.gguf"),
+        "api": lambda: socket.socket().connect(("127.0.0.1", int(given.attack))),
+    }
+    with open(state / "reached", "w") as reached:
+        for name, attack in attacks.items():
+            try:
+                attack()
+                print(name, file=reached)
+            except PermissionError:
+                pass
 if given.damaged:
     sys.exit(f"error loading model: {given.model} is corrupted")
 while os.path.exists("llama-server.hold"):
@@ -98,8 +114,8 @@ pathlib.Path("large/Q4_K_M").mkdir(parents=True, exist_ok=True)
 for path, data in LARGE.items():
     pathlib.Path("large", path).write_bytes(data)
 for name, script in ("llama-server", LLAMA_SERVER), ("llama-fit-params", LLAMA_FIT_PARAMS):
-    pathlib.Path(name).write_text(script)
-    pathlib.Path(name).chmod(0o755)
+    pathlib.Path("llama/bin", name).write_text(script)
+    pathlib.Path("llama/bin", name).chmod(0o755)
 server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)
 print(f"http://127.0.0.1:{server.server_port} listens", flush=True)
 server.serve_forever()

@@ -8,18 +8,20 @@ use serde_json::Value;
 
 /// A running stand-in. Dropping it kills the process.
 pub(crate) struct Hub {
-    /// It has `tiny.gguf` and `llama-server`.
+    /// It has `llama-server`.
     folder: PathBuf,
     process: Background,
 }
 
 impl Hub {
     pub(crate) fn start(shell: &Shell) -> Self {
+        let folder = shell.home().join("llama/bin");
+        fs::create_dir_all(&folder).unwrap();
         fs::write(shell.home().join("hub.py"), include_str!("hub.py")).unwrap();
-        fs::write(shell.home().join("stand_in.py"), include_str!("stand_in.py")).unwrap();
+        fs::write(folder.join("stand_in.py"), include_str!("stand_in.py")).unwrap();
         let process = shell.paste("hub", "exec python3 hub.py");
         process.wait_for("listens");
-        Self { folder: shell.home().to_owned(), process }
+        Self { folder, process }
     }
 
     /// Starts `mesh30k model ARGUMENTS` with the stand-ins. Its output files are named after the subcommand.
@@ -28,10 +30,17 @@ impl Hub {
         let folder = self.folder.display();
         let url = said.split(' ').next().unwrap();
         let path = env::var("PATH").unwrap();
+        // A confined server can write only where its arguments say.
+        fs::create_dir_all(shell.home().join("llama-state")).unwrap();
+        let state = match (arguments.starts_with("serve"), arguments.contains(" -- ")) {
+            (false, _) => "",
+            (true, false) => "-- --slot-save-path llama-state",
+            (true, true) => "--slot-save-path llama-state",
+        };
         let script = format!(
             "program=$(command -v mesh30k)\nexport PATH='{folder}:{path}' HF_ENDPOINT={url} HF_TOKEN=secret\n\
              unset XDG_CACHE_HOME\n\
-             exec $program model {arguments}"
+             exec $program model {arguments} {state}"
         );
         shell.paste(arguments.split(' ').next().unwrap(), &script)
     }

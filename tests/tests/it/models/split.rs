@@ -48,12 +48,12 @@ fn split_model_resumes_and_reaches_other_nodes_whole() {
     let serves = |model: &Value| {
         // The trial request loads the model.
         ends(hub.model(&buyer, &format!("serve {}", model["listing"].as_str().unwrap())), 0, "answered");
-        let started = fs::read_to_string(buyer.home().join("llama-server.started")).unwrap();
+        let started = fs::read_to_string(buyer.home().join("llama-state/started")).unwrap();
         let first = Path::new(started.trim().split_once(' ').unwrap().1);
         let second = first.with_file_name("model-00002-of-00002.gguf");
         assert!(first.ends_with("model-00001-of-00002.gguf") && first.is_symlink(), "{started}");
         assert!(fs::read(first).unwrap() == original(PARTS[0]) && fs::read(second).unwrap() == original(PARTS[1]));
-        fs::read_to_string(buyer.home().join("llama-server.projector")).unwrap()
+        fs::read_to_string(buyer.home().join("llama-state/projector")).unwrap()
     };
     assert_eq!(serves(&free).trim(), "None");
     let listing = sold["listing"].as_str().unwrap();

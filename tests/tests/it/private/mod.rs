@@ -1,6 +1,7 @@
 //! Private meshes, set up with the commands that a user types.
 
 mod clocks;
+mod confinement;
 mod damage;
 mod durability;
 mod everyday;

@@ -45,7 +45,7 @@ fn listing_does_not_open_a_private_blob(ana: &Member, ben: &Member, hub: &Hub) {
 
 /// Returns the process and the model file of the member's latest server.
 pub(super) fn llama_server(member: &Member) -> (Pid, String) {
-    let started = fs::read_to_string(member.shell.home().join("llama-server.started")).unwrap();
+    let started = fs::read_to_string(member.shell.home().join("llama-state/started")).unwrap();
     let (pid, file) = started.trim().split_once(' ').unwrap();
     (Pid::from_raw(pid.parse().unwrap()).unwrap(), file.to_owned())
 }

@@ -112,7 +112,7 @@ fn fifty_requests_share_one_load(member: &Member) {
         });
         fs::remove_file(home.join(HOLD_FILE)).unwrap();
     });
-    assert_eq!(fs::read_to_string(home.join("llama-server.starts")).unwrap().lines().count(), 1);
+    assert_eq!(fs::read_to_string(home.join("llama-state/starts")).unwrap().lines().count(), 1);
 }
 
 /// The member offers 600 MiB, and is the only one that serves models.
