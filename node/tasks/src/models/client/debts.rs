@@ -14,7 +14,7 @@ use mesh30k_ledger::features::escrow::{TaskReceipt, TaskReport};
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::{EscrowOpen, MAX_INTENSITY_MG_PER_KWH};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{NodeId, Purpose, Skill, TimeMs, TxId};
+use mesh30k_ledger::types::{NodeId, Purpose, Skill, TxId};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::spawn;
@@ -25,6 +25,7 @@ use mesh30k_types::failure::Failure;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use super::allowances::Allowances;
 use super::directory::Server;
 use super::escrows::Escrows;
 use super::link::{Link, LinkError};
@@ -38,10 +39,6 @@ pub(super) const PAYMENT_TOKENS: u64 = CREDIT_TOKENS as u64 / 2;
 const PAYMENT_DELAY: Duration = Duration::from_secs(2);
 /// Minimum pause between two payments to one agent, which limits the fees.
 const PAYMENT_PAUSE: Duration = Duration::from_millis(100);
-/// The tokens that this node pays a host on demand without having counted them, at most once per interval. They cover
-/// an answer that was cut off by a restart of this node or by a lost response.
-const ALLOWANCE_TOKENS: u64 = 1_024;
-const ALLOWANCE_INTERVAL_MS: u64 = 600_000;
 /// The ledger refunds an escrow after this long, if this node stops during a payment and does not come back.
 const ESCROW_MS: u64 = 600_000;
 /// This node stops trying to pay after this long. The host has written off the debt by then.
@@ -68,6 +65,8 @@ struct Payment<'a> {
     debts: &'a Debts,
     server: Server,
     tokens_max: u64,
+    /// The tokens of the last receipt that this node has tried to pay.
+    billed_tokens: u64,
     /// The release, until the host has confirmed it. Asking for another receipt before then would pay twice.
     release: Option<TxId>,
     /// True if the last try went to the ledger, which costs fees.
@@ -80,8 +79,7 @@ pub(super) struct Debts {
     link: Arc<Link>,
     escrows: Escrows,
     owed: Mutex<BTreeMap<(NodeId, Terms), Debt>>,
-    /// When each host last got the allowance.
-    allowances: Mutex<BTreeMap<NodeId, TimeMs>>,
+    allowances: Mutex<Allowances>,
 }
 
 impl Debts {
@@ -112,7 +110,7 @@ impl Debts {
         }
     }
 
-    /// Pays the allowance if the host claims more than this node has counted.
+    /// Pays from the host's allowance if the host claims more than this node has counted.
     pub(super) fn on_demand(self: &Arc<Self>, server: Server) {
         self.add(server, |debt| debt.is_demanded = true);
         self.pay_now(server);
@@ -144,13 +142,13 @@ impl Debts {
         loop {
             let _ = timeout(PAYMENT_DELAY, due.notified()).await;
             let taken = self.with(server, |debt| (take(&mut debt.unbilled), take(&mut debt.is_demanded)));
-            let tokens_max = match taken.unwrap_or_default() {
-                (0, true) if self.take_allowance(server.host) => ALLOWANCE_TOKENS,
-                (counted, _) => counted,
-            };
-            if tokens_max > 0 {
-                let payment = Payment { debts: &self, server, tokens_max, release: None, has_used_ledger: false };
-                self.pay_with_retries(payment, &due).await;
+            match taken.unwrap_or_default() {
+                (0, true) => {
+                    let reserved = lock(&self.allowances).reserve(server.host, monotonic());
+                    let billed_tokens = self.pay_with_retries(server, reserved.tokens, &due).await;
+                    lock(&self.allowances).settle(server.host, &reserved, billed_tokens);
+                }
+                (counted, _) => _ = self.pay_with_retries(server, counted, &due).await,
             }
             sleep(PAYMENT_PAUSE).await;
             let mut debts = lock(&self.owed);
@@ -162,17 +160,13 @@ impl Debts {
         }
     }
 
-    fn take_allowance(&self, host: NodeId) -> bool {
-        let mut allowances = lock(&self.allowances);
-        let now = monotonic();
-        allowances.retain(|_, at| now.since_ms(*at) < ALLOWANCE_INTERVAL_MS);
-        let is_unused = !allowances.contains_key(&host);
-        allowances.entry(host).or_insert(now);
-        is_unused
-    }
-
-    async fn pay_with_retries(&self, mut payment: Payment<'_>, due: &Notify) {
-        let server = payment.server;
+    /// Pays for at most `tokens_max` tokens. Returns the tokens that the host has billed.
+    async fn pay_with_retries(&self, server: Server, tokens_max: u64, due: &Notify) -> u64 {
+        if tokens_max == 0 {
+            return 0;
+        }
+        let mut payment =
+            Payment { debts: self, server, tokens_max, billed_tokens: 0, release: None, has_used_ledger: false };
         let started = monotonic();
         for retries in 0.. {
             let Err(error) = self.pay(&mut payment).await else { break };
@@ -187,6 +181,7 @@ impl Debts {
             let _ = timeout(RETRY.delay(retries), due.notified()).await;
         }
         self.with(server, |debt| debt.failure = None);
+        payment.billed_tokens
     }
 
     /// Pays one receipt. If it is for fewer tokens than were read, the host has forgotten the rest.
@@ -199,6 +194,7 @@ impl Debts {
                 Response::Receipt(Some(receipt)) if self.is_payable(server, &receipt, tokens_max) => {
                     let purchase = Payer::purchase(self.escrow_for(server, &receipt)?, &receipt);
                     payment.has_used_ledger = true;
+                    payment.billed_tokens = receipt.report.tokens;
                     drive(purchase, &self.services, payment).await?
                 }
                 Response::Receipt(None) => return Ok(()),

@@ -1,5 +1,6 @@
 //! The requester's side of model calls.
 
+mod allowances;
 mod answer;
 mod debts;
 mod descriptions;
