@@ -109,6 +109,7 @@ mod known_hosts;
 mod lane;
 mod members_only;
 mod metrics;
+mod muxer;
 mod rate_limit;
 mod redial;
 mod relays;

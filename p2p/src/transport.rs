@@ -18,6 +18,7 @@ use crate::config::{Config, TransportKind};
 use crate::counted_socket::CountedSocket;
 use crate::counters::Live;
 use crate::error::SpawnError;
+use crate::muxer::Muxer;
 
 /// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
 const MAX_STREAMS_PER_CONNECTION: usize = 256;
@@ -111,7 +112,8 @@ where
     let noise = noise::Config::new(keypair).map_err(|e| SpawnError::Transport(e.into()))?;
     let mut yamux = yamux::Config::default();
     yamux.set_max_num_streams(MAX_STREAMS_PER_CONNECTION);
-    Ok(sockets.upgrade(Version::V1Lazy).authenticate(noise).multiplex(yamux).timeout(timeout).boxed())
+    let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(noise).multiplex(yamux).timeout(timeout).boxed();
+    Ok(upgraded.map(|(peer, muxer), _| (peer, Muxer::wrap(muxer))).boxed())
 }
 
 /// Checks that the port is free, then starts listening.

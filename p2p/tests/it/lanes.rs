@@ -7,7 +7,7 @@ use mesh30k_p2p::{
     AcceptError, INBOX_FRAMES, Inbox, Lane, NotifyError, PeerClass, RateLimit, RequestError, TransportKind,
 };
 
-use crate::support::{BOTH, Node, TIMEOUT, connect, eventually, pair};
+use crate::support::{BOTH, Node, TIMEOUT, config, connect, eventually, pair, start};
 
 const ECHO: Lane = Lane::new("echo");
 
@@ -24,6 +24,31 @@ fn echo(mut inbox: Inbox) {
 
 async fn ask(from: &Node, to: &Node, lane: Lane, body: Bytes) -> Result<Bytes, RequestError> {
     from.control.request(to.id(), lane, body, TIMEOUT).await
+}
+
+/// A peer may have four streams on a lane. Those of closed connections must not count.
+#[tokio::test]
+async fn lane_works_after_the_server_has_closed_many_connections() {
+    let mut settings = config(1, TransportKind::Memory);
+    settings.timing.refusal = Duration::from_millis(10);
+    let mut server = start(settings).await;
+    let mut client = Node::new(2, TransportKind::Memory).await;
+    echo(server.control.accept(ECHO).unwrap());
+    client.control.reserve(server.id(), vec![server.address.clone()]).unwrap();
+    for closed in 0..6 {
+        server.up(client.id()).await;
+        let answered = tokio::time::timeout(TIMEOUT, async {
+            while ask(&client, &server, ECHO, "hello".into()).await.is_err() {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+        assert!(answered.await.is_ok(), "no answer after {closed} closed connections");
+        for _ in 0..mesh30k_p2p::MAX_STRIKES {
+            server.control.blame(client.id());
+        }
+        server.down(client.id()).await;
+        client.down(server.id()).await;
+    }
 }
 
 #[tokio::test]
