@@ -29,7 +29,6 @@ use mesh30k_ledger::outcome::Outcome as TxOutcome;
 use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, NodeId, TxId, Uftns};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
-use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{CallChain, INPUT_BYTES_MAX};
 use mesh30k_tasks_core::free_runs::FreeRuns;
@@ -73,8 +72,7 @@ pub(crate) struct Host {
     runs: Mutex<Runs>,
     free_runs: Mutex<FreeRuns<FreeEntry>>,
     long_polls: tokio::sync::Semaphore,
-    offer_turns: PeerBudget,
-    listing_readers: tokio::sync::Semaphore,
+    offer_turns: offer::OfferTurns,
     /// Held while a batch of keys is published.
     reveal_turn: tokio::sync::Mutex<()>,
 }
@@ -88,8 +86,7 @@ impl Host {
             runs: Mutex::default(),
             free_runs: Mutex::default(),
             long_polls: tokio::sync::Semaphore::new(free::LONG_POLLS_MAX),
-            offer_turns: PeerBudget::new(1),
-            listing_readers: tokio::sync::Semaphore::new(offer::LISTING_READERS_MAX),
+            offer_turns: offer::OfferTurns::default(),
             reveal_turn: tokio::sync::Mutex::default(),
         }
     }

@@ -2,11 +2,13 @@
 
 use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
+use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
 use mesh30k_tasks_core::order::{Quote, Signed, rate_under_load};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::MOUNTS_MAX;
 use mesh30k_types::native::Requirements;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Host;
 use crate::executor::NativeOffer;
@@ -14,7 +16,7 @@ use crate::services::{blocking, now};
 use crate::wire::{HostOffer, OfferFor};
 
 /// Maximum number of offers that read directory listings at a time.
-pub(super) const LISTING_READERS_MAX: usize = 2;
+const LISTING_READERS_MAX: usize = 2;
 const QUOTE_VALID_MS: u64 = 120_000;
 /// A saturated host reports this many more queued jobs, because a job there waits for the owner's programs.
 const SATURATED_QUEUE: u32 = 16;
@@ -26,6 +28,26 @@ struct Availability {
     fingerprint: Option<Hash>,
     /// Set only for WASI jobs. Native jobs are free, and the price of an agent is in the host's heartbeats.
     rate: Option<Uftns>,
+}
+
+/// Limits how many offers read directory listings at a time. Offers are free, so each requester's offers take turns.
+pub(super) struct OfferTurns {
+    requesters: PeerBudget,
+    readers: Semaphore,
+}
+
+impl Default for OfferTurns {
+    fn default() -> Self {
+        Self { requesters: PeerBudget::new(1), readers: Semaphore::new(LISTING_READERS_MAX) }
+    }
+}
+
+impl OfferTurns {
+    async fn acquire(&self, requester: NodeId) -> (BudgetPermit, Option<SemaphorePermit<'_>>) {
+        let turn = self.requesters.acquire(requester, 1).await;
+        // Only a closed semaphore fails, and this one is never closed.
+        (turn, self.readers.acquire().await.ok())
+    }
 }
 
 impl Host {
@@ -61,14 +83,13 @@ impl Host {
         Ok(HostOffer { quote, slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh, fingerprint })
     }
 
-    /// Returns how much of the mounts this host lacks. Offers are free, so each requester's offers take turns.
+    /// Returns how much of the mounts this host lacks.
     async fn missing_bytes(&self, from: NodeId, mut mounts: Vec<BlobRef>) -> u64 {
         if mounts.is_empty() {
             return 0;
         }
         mounts.truncate(MOUNTS_MAX);
-        let _turn = self.offer_turns.acquire(from, 1).await;
-        let _reader = self.listing_readers.acquire().await;
+        let _turn = self.offer_turns.acquire(from).await;
         let blobs = self.services.blobs.clone();
         blocking(move || blobs.missing_bytes(from, &mounts)).await
     }
@@ -110,4 +131,23 @@ impl Host {
 
 fn saturation_penalty(state: OfferState) -> u32 {
     if state == OfferState::Saturated { SATURATED_QUEUE } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn flood_of_offers_reads_few_listings_at_a_time() {
+        let turns = OfferTurns::default();
+        let start = |requester: u64| turns.acquire(NodeId(requester)).now_or_never();
+        let flood: Vec<_> = (0..256).filter_map(|_| start(0)).collect();
+        assert_eq!(flood.len(), 1, "concurrent offers of one requester");
+        let others: Vec<_> = (1..256).filter_map(start).collect();
+        assert_eq!(others.len(), LISTING_READERS_MAX - 1, "concurrent offers of the other requesters");
+        drop(flood);
+        assert!(start(0).is_some());
+    }
 }
