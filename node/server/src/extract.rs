@@ -248,6 +248,8 @@ pub(super) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
+
     use super::*;
     use crate::shares::{Pool, Shares};
 
@@ -287,5 +289,20 @@ mod tests {
         form.charge_json(br#"{"model":"m"}"#).unwrap();
         form.charge_json(format!("[{}0]", "{},".repeat(5_000)).as_bytes()).unwrap_err();
         form.charge_json(format!("\"{}\"", "A".repeat(2 << 20)).as_bytes()).unwrap_err();
+    }
+
+    #[tokio::test]
+    async fn large_body_is_not_read_while_its_caller_holds_another() {
+        let shares = Shares::default();
+        let content = Bytes::from(vec![0_u8; 48 << 20]);
+        let request = || {
+            let share = shares.admit(None, None, Pool { paths: &[], places: 16 }).unwrap();
+            Request::post("/").extension(share).body(axum::body::Body::from(content.clone())).unwrap()
+        };
+        let first = RawBody::<{ 64 << 20 }>::from_request(request(), &()).await.unwrap();
+        let mut second = Box::pin(RawBody::<{ 64 << 20 }>::from_request(request(), &()));
+        assert!(second.as_mut().now_or_never().is_none(), "one caller holds 96 MiB of bodies");
+        drop(first);
+        assert!(second.await.is_ok());
     }
 }

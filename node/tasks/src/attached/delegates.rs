@@ -30,3 +30,27 @@ impl Attached {
         closed.map(|row| row.agent).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_types::failure::FailureCode;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn token_of_the_owner_cannot_call_a_private_agent() {
+        let owner = AccountId([1; 20]);
+        let refusal = |allow: &str| {
+            let row = json!({
+                "name": "diary", "owner": owner, "allow": [allow], "agent": 1, "skill": "run", "price_uftns": 0,
+                "energy": "grid", "slots": 1, "on_event": false, "is_present": true, "queue_depth": 0, "done": 0,
+                "failed": 0, "checks": [], "tools": 0, "context": { "differs": false },
+            });
+            let row: AttachedRow = serde_json::from_value(row).unwrap();
+            check_delegate(&row, &owner).err().map(|failure| failure.code)
+        };
+        assert_eq!(refusal("owner"), Some(FailureCode::Forbidden), "a token has called an agent with --allow owner");
+        assert_eq!([refusal("anyone"), refusal(&owner.to_string())], [None, None]);
+    }
+}
