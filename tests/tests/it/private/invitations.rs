@@ -1,6 +1,9 @@
 //! A mesh of one machine, and the ways in which an invitation can fail.
 
+use mesh30k_ledger::types::Hash;
+use mesh30k_membership::private::InvitationToken;
 use mesh30k_tests::cli::{CommandOutput, unwrapped};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::process::Signal;
 
 use super::{MESH, Member};
@@ -109,4 +112,21 @@ fn second_operator_removes_founder_who_can_return_by_invitation() {
     fails(&ana.shell.run(&["freeze", "--reason", "coup"]), 4, "not an operator");
     ben.shell.run_ok("freeze --reason drill");
     ana.prints("status", "drill");
+}
+
+/// With another block in the token, the inviter stands for a member that serves a fork.
+#[test]
+#[ignore = "starts its own mesh: make soak"]
+fn new_member_refuses_a_history_without_the_inviters_block() {
+    let ana = Member::init("ana");
+    let mut token: InvitationToken = ana.invite("").parse().unwrap();
+    token.checkpoint.block = Hash::of(b"a block of another history");
+    let mut ben = Member::new("ben");
+    ben.start("join", &token.to_string());
+    wait_until("ben refuses the history", OUTCOME_TIMEOUT, || {
+        let said = unwrapped(&ben.node.as_ref().unwrap().said());
+        assert!(!said.contains("Ctrl-C stops the node"), "ben has joined another history: {said}");
+        if said.contains("contradicts the trusted checkpoint") { Ok(()) } else { Err(said) }
+    });
+    ben.prints("status", "below the network's trusted checkpoint");
 }
