@@ -71,7 +71,7 @@ impl SmallDisk {
         Some(disk)
     }
 
-    fn free_bytes(&self) -> u64 {
+    pub(crate) fn free_bytes(&self) -> u64 {
         let found = statvfs(&self.0).unwrap();
         found.f_bavail * found.f_frsize
     }

@@ -7,8 +7,8 @@ use mesh30k_api::tasks::{Stage, TaskStatus};
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::wait::wait_until;
 
-use crate::chaos::full_disk::SmallDisk;
-use crate::native::{Lab, MESH_FAILED, exits, numbers, ok};
+use crate::chaos::full_disk::{RESUME_MIB, SmallDisk};
+use crate::native::{Lab, MESH_FAILED, exits, numbers, ok, start};
 use crate::private::Member;
 
 const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -108,8 +108,7 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     };
     cleo.resume();
     cleo.wait_ready();
-    let flood = "mesh30k run builtin:toolbox --host cleo --max-output 250MiB --text '' -- flood";
-    exits(&ana, MESH_FAILED, flood, &["disk is too full"]);
+    flood_leaves_the_reserve_free(&ana, &disk);
     let failed = ok(&cleo, "seq 100000 | mesh30k run builtin:toolbox --local --detach -- exit 3");
     exits(&cleo, 3, &format!("mesh30k task wait {failed}"), &[]);
     ok(&cleo, "mesh30k node drain");
@@ -130,6 +129,19 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     ok(&ana, &format!("mesh30k task wait {id}"));
     // The piped input has survived, so the program runs again.
     exits(&cleo, 3, &format!("mesh30k task retry --failed {failed}"), &[]);
+}
+
+/// A host that checks its disk only after the write gives the same error, so this also watches the free space.
+fn flood_leaves_the_reserve_free(user: &Member, disk: &SmallDisk) {
+    let script = "mesh30k run builtin:toolbox --host cleo --max-output 250MiB --text '' -- flood";
+    let mut flood = start(user, "flood", script);
+    wait_until("the flood ends", WAIT_MAX, || {
+        let free_mib = disk.free_bytes() >> 20;
+        assert!(free_mib >= RESUME_MIB, "the job has left {free_mib} MiB free, but the reserve is {RESUME_MIB} MiB");
+        if flood.has_ended() { Ok(()) } else { Err(flood.said()) }
+    });
+    let output = flood.ended();
+    assert!(output.code == Some(MESH_FAILED) && unwrapped(&output.stderr).contains("disk is too full"), "{output:?}");
 }
 
 fn broken_member_gets_few_tasks(lab: &Lab) {
