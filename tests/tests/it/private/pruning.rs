@@ -14,6 +14,7 @@ const OLD_GROUP_STOPS_WITHIN: Duration = Duration::from_secs(6);
 #[test]
 fn new_member_joins_a_pruned_mesh() {
     let ana = started("ana", "init", MESH);
+    assert_eq!(ana.api().status().unwrap().retention_ms, Some(1_000), "`status` must show ledger.retention_s");
     prune_a_block_after(&ana, Height(0));
     let totals = CarbonTotals::fetch(&ana.api()).unwrap();
     assert_eq!(totals.missing_blocks, 0);
