@@ -68,3 +68,14 @@ fn mesh_survives_steps_of_one_and_of_all_clocks() {
         lab.members[1].run_remote_task(&format!("after{wrong_s}"));
     }
 }
+
+#[test]
+#[ignore = "starts its own mesh: make soak"]
+fn remote_task_runs_although_the_requesters_clock_is_slow() {
+    let ana = Member::init("ana");
+    let mut ben = ana.add("ben");
+    boot(&mut ben, -300);
+    ben.wait_ready();
+    assert_eq!(ben.shell.run_ok("run toolbox.wasm --remote --timeout 30s --text slow -- cat"), "slow");
+    wait_ready_at(&ben, 0);
+}

@@ -325,6 +325,7 @@ fn postdated_lease_is_replaced_at_once() {
         let mut table = LeaseTable::new();
         table.grant(FencingToken::new(1, 1), grant(1, 0, next_hour, FencingToken::NONE)).unwrap();
         let grants = manager(&[live], &[]).decide(&table, T0);
+        assert!(!grants.is_empty(), "the cluster has no lead until the postdated lease begins");
         table.grant(FencingToken::new(1, 2), grants[0]).unwrap();
         assert_eq!(table.holder(CLUSTER, T0).unwrap().0, NodeId(live));
     }
