@@ -239,10 +239,45 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
     wait_until_voting(&ana);
     ana.prints("invite", "mesh30k_");
     ana.prints("status", "database was rebuilt");
-    wait_until("the lost output is reported", OUTCOME_TIMEOUT, || {
+    let said = wait_until("the lost output is reported", OUTCOME_TIMEOUT, || {
         let said = unwrapped(&ana.shell.run(&["task", "result", task.trim()]).stderr);
-        if said.contains("run the task again") && !said.contains("keeps the task") { Ok(()) } else { Err(said) }
+        if said.contains("run the task again") { Ok(said) } else { Err(said) }
     });
+    assert!(!said.contains("keeps the task"), "{said}");
+}
+
+#[test]
+#[ignore = "waits for a recovery: make soak"]
+fn only_member_survives_a_cut_database_log_and_states_the_loss() {
+    let mut ana = Member::init("ana");
+    for _ in 0..3 {
+        ana.invite("");
+    }
+    wait_until("the ledger has a copy", OUTCOME_TIMEOUT, || {
+        fs::metadata(ana.dir().join("spare.d/ledger")).map_err(|error| error.to_string())
+    });
+    ana.node = None;
+    Damage::Halved.apply(&files_by_kind(&ana.dir())["db/log"]);
+    ana.resume();
+    ana.prints("status", "Later blocks are lost");
+    wait_until_voting(&ana);
+    ana.prints("invite", "mesh30k_");
+}
+
+#[test]
+#[ignore = "starts its own mesh: make soak"]
+fn status_names_an_agent_that_has_lost_its_state() {
+    let mut ana = Scene::new(Member::init("ana")).member;
+    ana.node = None;
+    fs::remove_dir_all(ana.dir().join("checkpoints")).unwrap();
+    for copy in ana.dir().join("spare.d").read_dir().unwrap().map(Result::unwrap) {
+        if copy.file_name().to_string_lossy().starts_with("checkpoints") {
+            fs::remove_file(copy.path()).unwrap();
+        }
+    }
+    ana.resume();
+    ana.prints("run tally --text lost", "I");
+    ana.prints("status", "its state is now empty");
 }
 
 #[test]
