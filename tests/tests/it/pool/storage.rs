@@ -1,19 +1,23 @@
 //! Many detached tasks with files, and submissions that a full queue or a full disk refuses.
 
 use std::fs;
+use std::time::Duration;
 
 use mesh30k_api::tasks::{NativeProgram, Program};
 use mesh30k_client::tasks::task;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, pause, wait_until};
+use mesh30k_types::blob::BlobRef;
 
 use super::listing::{restart, wait_for_count};
-use crate::chaos::full_disk::SmallDisk;
+use crate::chaos::full_disk::{READ_ONLY_MIB, RESUME_MIB, SmallDisk};
 use crate::native::{MESH_FAILED, exits, numbers, ok, started};
 use crate::private::Member;
 
 const COUNT_COLLECTORS: &str = r#"grep -las "$HOME/.*[c]ollectors.d" /proc/[0-9]*/cmdline | wc -l"#;
 /// The smallest limit of the queue: one token's tasks with `--within`.
 const DEFERRED_MAX: usize = 256;
+/// A node evicts no blob for this long after its start (`STARTUP_HOLD_MS`). No API shows when that ends.
+const STARTUP_HOLD: Duration = Duration::from_secs(60);
 
 #[test]
 fn one_collector_saves_all_detached_tasks() {
@@ -81,6 +85,46 @@ fn full_disk_refuses_a_task_and_keeps_the_others() {
     assert_eq!(ana.api().tasks().unwrap().len(), 2);
     ok(&ana, &format!("mesh30k task cancel {blocker}"));
     assert_eq!(ok(&ana, &format!("mesh30k task wait {queued}")), "kept");
+}
+
+#[test]
+#[ignore = "waits a minute until blobs can be evicted: make soak"]
+fn full_disk_keeps_the_inputs_of_failed_tasks() {
+    let mut ana = started("ana", "init", "lab --set blobs.repair_s=1");
+    ana.node = None;
+    ana.shell = ana.shell.with("MESH30K_NODE_DISK_READ_ONLY_MIB", &READ_ONLY_MIB.to_string());
+    ana.shell = ana.shell.with("MESH30K_NODE_DISK_RESUME_MIB", &RESUME_MIB.to_string());
+    let dir = ana.shell.home().join("data/mesh30k/lab");
+    let Some(disk) = SmallDisk::over(&dir) else {
+        println!("skipped: needs root, to mount a small disk");
+        return;
+    };
+    restart(&mut ana);
+    let before_restart = run_with_piped_input(&ana, 100_001, 3);
+    restart(&mut ana);
+    pause(STARTUP_HOLD);
+    let after_restart = run_with_piped_input(&ana, 100_002, 3);
+
+    // The input of a task that has succeeded shows when the node has evicted all that it may.
+    run_with_piped_input(&ana, 100_000, 0);
+    let evictable = BlobRef::of(&vec![0; 100_000]).hash.to_string();
+    let count_copies = format!("find '{}/blobs' -name '{evictable}*' | wc -l", dir.display());
+    assert_ne!(ok(&ana, &count_copies), "0");
+    disk.fill();
+    wait_for_output(&ana, &count_copies, "0");
+    disk.make_room();
+    ana.prints("status --json", "writable");
+    for task in [after_restart, before_restart] {
+        exits(&ana, 3, &format!("mesh30k task retry --failed {task}"), &[]);
+    }
+}
+
+/// Runs a task that gets `bytes` zeros from a pipe and exits with `code`. Returns its id.
+fn run_with_piped_input(user: &Member, bytes: usize, code: i32) -> String {
+    let run = format!("head -c {bytes} /dev/zero | mesh30k run builtin:toolbox --local --detach -- exit {code}");
+    let task = ok(user, &run);
+    exits(user, code, &format!("mesh30k task wait {task}"), &[]);
+    task
 }
 
 /// Returns the id of the task that holds the cores.
