@@ -110,9 +110,8 @@ impl Task {
         if by_host.is_empty() {
             return answer;
         }
-        let _permit = STOPPED_READS.of(self.is_delegated()).acquire().await.ok();
         let requests = by_host.into_iter().map(|(host, runs)| self.stopped_on(host, runs.into_iter().collect()));
-        for (logs, failure) in join_all(requests).await {
+        for (logs, failure) in in_turn(self.is_delegated(), join_all(requests)).await {
             answer.logs.extend(logs);
             answer.unavailable.extend(failure.as_ref().map(Failure::to_string));
         }
@@ -173,6 +172,12 @@ impl Task {
     }
 }
 
+/// Runs a `read` of stopped attempts' logs once its queue has room.
+async fn in_turn<T>(is_delegated: bool, read: impl Future<Output = T>) -> T {
+    let _permit = STOPPED_READS.of(is_delegated).acquire().await.ok();
+    read.await
+}
+
 fn read_stream(mut archive: impl Read + Seek, stream: LogStream, offset: u64) -> io::Result<Vec<u8>> {
     let index = OutputIndex::read(&mut archive)?;
     let (start, length) = match stream {
@@ -188,6 +193,9 @@ fn read_stream(mut archive: impl Read + Seek, stream: LogStream, offset: u64) ->
 
 #[cfg(test)]
 mod tests {
+    use std::future::{pending, ready};
+
+    use futures::FutureExt as _;
     use mesh30k_types::output::{Exit, archive};
 
     use super::*;
@@ -199,5 +207,16 @@ mod tests {
         assert_eq!(read(LogStream::Stdout, 1), b"ut");
         assert_eq!(read(LogStream::Stdout, u64::MAX), b"");
         assert_eq!(read(LogStream::Stderr, 0), vec![b'e'; LOG_BYTES_MAX]);
+    }
+
+    #[test]
+    fn sleeping_host_delays_the_stopped_logs_of_tokens_but_not_of_the_owner() {
+        let mut stalled: Vec<_> = (0..16).map(|_| Box::pin(in_turn(true, pending::<()>()))).collect();
+        assert!(stalled.iter_mut().all(|read| read.as_mut().now_or_never().is_none()));
+        let starts = |is_delegated| in_turn(is_delegated, ready(())).now_or_never().is_some();
+        assert!(!starts(true), "tokens have 17 reads of 8 MiB in progress");
+        assert!(starts(false), "the owner waits for tokens");
+        stalled.truncate(15);
+        assert!(starts(true));
     }
 }
