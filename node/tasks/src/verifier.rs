@@ -14,7 +14,7 @@ use mesh30k_tasks_core::trust::PROOF_FUEL_MAX;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{Job, Limits};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::executor::{DEFAULT_PRIORITY, Executor, Finished, Origin};
 use crate::seal::opens_wrong_bytes;
@@ -32,14 +32,33 @@ pub(crate) const FUEL_MARGIN: u64 = 1_000_000_000;
 pub(crate) struct Verifier {
     services: Arc<Services>,
     executor: Arc<Executor>,
-    turn: Semaphore,
+    turns: Turns,
+}
+
+/// The queues of the checks. Their semaphores are never closed, so a wait always ends with a permit.
+struct Turns {
+    jobs: Semaphore,
     /// Outputs have their own turn. A refund has a deadline, and a host could outlast it by queueing slow jobs.
-    output_turn: Semaphore,
+    outputs: Semaphore,
+}
+
+impl Turns {
+    const fn new() -> Self {
+        Self { jobs: Semaphore::const_new(1), outputs: Semaphore::const_new(1) }
+    }
+
+    async fn for_job(&self) -> Option<SemaphorePermit<'_>> {
+        self.jobs.acquire().await.ok()
+    }
+
+    async fn for_output(&self) -> Option<SemaphorePermit<'_>> {
+        self.outputs.acquire().await.ok()
+    }
 }
 
 impl Verifier {
     pub(crate) const fn new(services: Arc<Services>, executor: Arc<Executor>) -> Self {
-        Self { services, executor, turn: Semaphore::const_new(1), output_turn: Semaphore::const_new(1) }
+        Self { services, executor, turns: Turns::new() }
     }
 
     /// Signs an attestation if the evidence contradicts the receipt.
@@ -103,7 +122,7 @@ impl Verifier {
         let output = report.output;
         let check = async {
             let lease = blobs.fetch(ticket, sealed, &[sender]).await?;
-            let _turn = self.output_turn.acquire().await;
+            let _turn = self.turns.for_output().await;
             blocking(move || opens_wrong_bytes(&key, &blobs, &lease, &output)).await
         };
         tokio::time::timeout(CHECK_TIMEOUT, check).await.map_err(|_| too_slow())?
@@ -132,7 +151,7 @@ impl Verifier {
         let run = async {
             // The files are fetched first, so that a slow sender does not hold up other proofs.
             let inputs = self.executor.fetch_for_check(&Work::Job(job.clone()), ticket).await?;
-            let _turn = self.turn.acquire().await;
+            let _turn = self.turns.for_job().await;
             let origin = Origin::foreign(DEFAULT_PRIORITY);
             self.executor.rerun(&job, &inputs, fuel_max.min(PROOF_FUEL_MAX) + FUEL_MARGIN, origin).await
         };
@@ -175,6 +194,7 @@ fn check_offer(offer: &ResourceOffer) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt as _;
     use mesh30k_api::resources::OfferState;
     use mesh30k_ledger::codec::{decode, encode};
     use mesh30k_ledger::keys::Signature;
@@ -208,5 +228,15 @@ mod tests {
             assert!(check_offer(&offer(state, 0)).is_err());
         }
         assert!(check_offer(&offer(OfferState::Saturated, 1)).is_ok());
+    }
+
+    #[test]
+    fn slow_job_does_not_delay_the_proof_of_a_wrong_output() {
+        let turns = Turns::new();
+        let _slow_job = turns.for_job().now_or_never().unwrap();
+        assert!(turns.for_job().now_or_never().is_none());
+        let proof = turns.for_output().now_or_never();
+        assert!(proof.is_some(), "the proof of an output waits for a disputed job");
+        assert!(turns.for_output().now_or_never().is_none());
     }
 }
