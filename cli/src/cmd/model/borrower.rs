@@ -1,17 +1,19 @@
 //! Splits a model that fits on no single member: asks the model's other servers for memory, and borrows it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::net::UnixStream;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_api::models::ModelRow;
 use mesh30k_client::{ApiClient, in_parallel};
-use mesh30k_ledger::types::{NodeId, plain_line};
+use mesh30k_ledger::types::{AccountId, NodeId, plain_line};
 use mesh30k_tasks::models::tunnel::{Channel, Route, Sockets};
 
 use super::keeper::{NoRoom, Shared};
 use super::llama_server::RemoteLayers;
 use super::loan::{Ask, MESSAGE_MS, Offer, Reply, Standing, receive, send};
 use super::placement::{Part, Shape};
+use crate::cmd::agent::ModelTerms;
 use crate::output::sentence;
 use crate::units::size;
 
@@ -58,12 +60,9 @@ impl Lenders {
         let me = node.status()?.node.context("the node has not joined yet")?;
         let sockets = Sockets::of(&shared.data_dir);
         let mut rows: Vec<ModelRow> = node.get("/v1/model-servers?all=true")?;
-        rows.retain(|row| row.model.id == model && row.host != me);
-        // Any member can claim to serve the model. A lender gets its weights, and can read and forge its answers.
-        let nodes = node.nodes()?;
-        let account_of = |id: NodeId| nodes.iter().find(|row| row.node == id).map(|row| row.account);
-        let owner = account_of(me).context("the node is not registered")?;
-        rows.retain(|row| account_of(row.host).is_some_and(|account| shared.settings.terms.allows(&owner, &account)));
+        let accounts: BTreeMap<_, _> = node.nodes()?.into_iter().map(|row| (row.node, row.account)).collect();
+        let admitted = admitted_lenders(&shared.settings.terms, me, &accounts)?;
+        rows.retain(|row| row.model.id == model && admitted.contains(&row.host));
         let ask = |row: &ModelRow| -> Result<Option<Lender>> {
             let route = Route { node: row.host, agent: row.agent, channel: Channel::Loan };
             let tunnel = sockets.open(route).context("the node cannot open a tunnel; see its log")?;
@@ -163,11 +162,24 @@ impl Split {
     }
 }
 
+/// Returns the other nodes that `--allow` admits. Any member can claim to serve a model, but a lender gets its weights,
+/// and can read and forge its answers.
+fn admitted_lenders(
+    terms: &ModelTerms,
+    me: NodeId,
+    accounts: &BTreeMap<NodeId, AccountId>,
+) -> Result<BTreeSet<NodeId>> {
+    let owner = accounts.get(&me).context("the node is not registered")?;
+    let admitted = accounts.iter().filter(|(node, account)| **node != me && terms.allows(owner, account));
+    Ok(admitted.map(|(node, _)| *node).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
 
     use mesh30k_ledger::types::AgentId;
+    use serde_json::{Value, json};
 
     use super::*;
 
@@ -195,5 +207,17 @@ mod tests {
         assert!(matches!(failure(None, 20), (true, text) if text.starts_with("ben cannot hold a part now")));
         assert!(matches!(failure(None, 21), (false, text) if text.contains("on more members")));
         assert_eq!(failure(Some("no RPC"), 20), (false, "ben cannot hold a part: no RPC".to_owned()));
+    }
+
+    #[test]
+    fn member_that_may_not_call_the_model_is_no_lender() {
+        let accounts = BTreeMap::from([1_u8, 2, 3].map(|byte| (NodeId(u64::from(byte)), AccountId([byte; 20]))));
+        let admitted = |allow: Value| {
+            let terms: ModelTerms = serde_json::from_value(json!({ "allow": allow, "timeout_s": 1 })).unwrap();
+            Vec::from_iter(admitted_lenders(&terms, NodeId(1), &accounts).unwrap())
+        };
+        assert_eq!(admitted(json!([accounts[&NodeId(3)].to_string()])), [NodeId(3)], "lenders with --allow ACCOUNT");
+        assert!(admitted(json!(["owner"])).is_empty());
+        assert_eq!(admitted(Value::Null), [NodeId(2), NodeId(3)]);
     }
 }
