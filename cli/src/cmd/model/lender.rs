@@ -12,6 +12,7 @@ use std::{fs, thread};
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::models::ModelState;
 use mesh30k_api::work::{ModelReport, ReserveRequest};
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_native::{SocketCall, SocketSource};
 use mesh30k_platform::process::PrivateUsage;
 use mesh30k_runtime::clock::monotonic;
@@ -31,6 +32,19 @@ const PRIORITY_TURN_WAIT_MS: u64 = 10_000;
 const EXTRA_BYTES: u64 = 1 << 30;
 /// An `rpc-server` needs one thread for every two CPUs.
 const THREADS_MAX: u64 = 1_024;
+
+/// The result of one check of a loan.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Need {
+    /// Nothing waits for the memory.
+    Spare,
+    /// Another model waits. It gets the memory once the borrower is idle.
+    Wanted,
+    /// A job waits, or the node is draining. The borrower has only a grace period.
+    Required,
+    /// The part is gone, or its server exceeds its limits.
+    Ended,
+}
 
 /// A running `rpc-server`. It is killed when this value is dropped.
 struct RpcServer {
@@ -92,7 +106,7 @@ fn answer(shared: &Shared, tunnel: &UnixStream) -> Result<()> {
 }
 
 /// Holds a part until the borrower leaves. A recalled part is taken back after the service's `--timeout`.
-fn lend(shared: &Shared, agent: &ModelAgent, route: Route, mut tunnel: &UnixStream, memory_bytes: u64) -> Result<()> {
+fn lend(shared: &Shared, agent: &ModelAgent, route: Route, tunnel: &UnixStream, memory_bytes: u64) -> Result<()> {
     let lending = ModelReport { state: ModelState::Lending, ..ModelReport::default() };
     agent.report(&lending)?;
     shared.reserve(agent, ReserveRequest { memory_bytes, gpus: 0 })?;
@@ -100,20 +114,41 @@ fn lend(shared: &Shared, agent: &ModelAgent, route: Route, mut tunnel: &UnixStre
     let mut server = RpcServer::start(shared, route, memory_bytes)?;
     send(tunnel, &Reply::Lent)?;
     tunnel.set_read_timeout(Some(CHECK_INTERVAL))?;
-    let grace_ms = shared.settings.terms.timeout_s.saturating_mul(1_000);
-    let mut allowed_at = monotonic();
-    let mut checked = monotonic();
-    while tunnel.read_exact(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-        && server.runs_within_limits()
-        && !agent.is_detached()
-        && monotonic().since_ms(allowed_at) <= grace_ms.max(MESSAGE_MS)
-    {
-        let must_unload = agent.report(&lending).is_ok_and(|orders| orders.must_unload);
-        if must_unload || shared.has_lacked_room_since(checked) {
-            tunnel.write_all(&[RECALL])?;
+    let grace_ms = shared.settings.terms.timeout_s.saturating_mul(1_000).max(MESSAGE_MS);
+    let check = |checked: TimeMs| {
+        if !server.runs_within_limits() || agent.is_detached() {
+            Need::Ended
+        } else if agent.report(&lending).is_ok_and(|orders| orders.must_unload) {
+            Need::Required
+        } else if shared.has_lacked_room_since(checked) {
+            Need::Wanted
+        } else {
+            Need::Spare
         }
-        checked = monotonic();
-        if !must_unload {
+    };
+    Ok(hold(tunnel, grace_ms, monotonic, check)?)
+}
+
+/// Returns when a loan ends. After each timeout of a read from `tunnel`, `check` gets the time of the previous check.
+fn hold(
+    mut tunnel: &UnixStream,
+    grace_ms: u64,
+    now: impl Fn() -> TimeMs,
+    mut check: impl FnMut(TimeMs) -> Need,
+) -> io::Result<()> {
+    let mut checked = now();
+    let mut allowed_at = checked;
+    while tunnel.read_exact(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+        && now().since_ms(allowed_at) <= grace_ms
+    {
+        let need = check(checked);
+        match need {
+            Need::Spare => {}
+            Need::Wanted | Need::Required => tunnel.write_all(&[RECALL])?,
+            Need::Ended => break,
+        }
+        checked = now();
+        if need != Need::Required {
             allowed_at = checked;
         }
     }
@@ -148,5 +183,47 @@ impl Drop for RpcServer {
         drop(fs::remove_file(&self.socket));
         drop(self.child.kill());
         drop(self.child.wait());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::net::Shutdown;
+
+    use super::*;
+    use crate::cmd::model::loan::Standing;
+
+    const GRACE_MS: u64 = 5_000;
+
+    /// Lends for up to a minute, with one check a second. Returns the loan's seconds, and what the borrower has heard.
+    fn lend_while(need: impl Fn(u64) -> Need, leaves_at_s: Option<u64>) -> (u64, Standing) {
+        let (lender, borrower) = UnixStream::pair().unwrap();
+        lender.set_nonblocking(true).unwrap();
+        borrower.set_nonblocking(true).unwrap();
+        let elapsed_s = Cell::new(0_u64);
+        let check = |_: TimeMs| {
+            let second = elapsed_s.get() + 1;
+            elapsed_s.set(second);
+            if leaves_at_s == Some(second) {
+                borrower.shutdown(Shutdown::Write).unwrap();
+            }
+            if second == 60 { Need::Ended } else { need(second) }
+        };
+        hold(&lender, GRACE_MS, || TimeMs(elapsed_s.get() * 1_000), check).unwrap();
+        (elapsed_s.get(), Standing::of(&borrower))
+    }
+
+    #[test]
+    fn recalled_loan_ends_when_the_borrower_leaves_or_its_grace_period_is_over() {
+        let required_after_10_s = |second: u64| if second > 10 { Need::Required } else { Need::Spare };
+        assert_eq!(lend_while(required_after_10_s, None), (16, Standing::Recalled), "the borrower ignores the recall");
+        assert_eq!(lend_while(required_after_10_s, Some(12)), (12, Standing::Recalled));
+    }
+
+    #[test]
+    fn busy_borrower_keeps_a_loan_that_no_job_needs() {
+        assert_eq!(lend_while(|_| Need::Spare, None), (60, Standing::Held));
+        assert_eq!(lend_while(|_| Need::Wanted, None), (60, Standing::Recalled));
     }
 }
