@@ -15,6 +15,7 @@ mod recovery;
 mod serving;
 mod split_model;
 mod strangers;
+mod tunnels;
 
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};

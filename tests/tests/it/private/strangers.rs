@@ -14,7 +14,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_runtime::lanes::{self, Lane};
 
-use super::Member;
+use super::{Member, tunnels};
 
 /// Lane frame kinds.
 const REQUEST: u8 = 1;
@@ -97,6 +97,7 @@ fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTre
 fn stranger_and_removed_member_get_nothing() {
     let ana = Member::init("ana");
     let mut ben = ana.add("ben");
+    tunnels::are_limited_and_end_with_a_freeze(&ana, &ben);
     ben.node = None;
     let key = NodeIdentity::load_or_create(&ben.dir().join("keys")).unwrap().transport().unwrap();
 
@@ -115,4 +116,5 @@ fn stranger_and_removed_member_get_nothing() {
     ana.shell.run_ok("mesh member remove ben");
     ana.wait_members("ben is removed", |members| members.len() == 1);
     assert_eq!(served(&ana, key, everything), BTreeSet::new());
+    tunnels::end_with_the_lenders_removal(&ana);
 }
