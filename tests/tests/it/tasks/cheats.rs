@@ -1,6 +1,7 @@
 //! Attacks that succeeded against the first payment design. Each test names its finding in the security review.
 
 use mesh30k_api::harness::Fault;
+use mesh30k_api::jobs::JobList;
 use mesh30k_api::tasks::{Stage, TaskState};
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::{Wallet, WalletError};
@@ -163,7 +164,23 @@ fn host_cannot_move_an_escrow() {
     }
     alice.execute(Operation::EscrowCancel(EscrowCancel { escrow }), OUTCOME_TIMEOUT).unwrap();
     assert!(audit.finish().payments.is_empty());
+    drained_host_has_published_its_key(&mesh, &alice);
     stopped_host_has_published_its_key(&mut mesh, &alice);
+}
+
+/// The owner of a drained host may switch it off at once.
+fn drained_host_has_published_its_key(mesh: &TestMesh, alice: &Wallet) {
+    let audit = Audit::begin(mesh, 1, "alice");
+    let before = mesh.height(1);
+    let host = mesh.api(2).as_owner().unwrap();
+    paid_cat(alice, &[mesh.id(2)], b"work before a drain").unwrap();
+    host.post::<_, JobList>("/v1/jobs/drain", &()).unwrap();
+    wait_until("the host is drained", OUTCOME_TIMEOUT, || {
+        let list: JobList = host.get("/v1/jobs").unwrap();
+        if list.is_drained { Ok(()) } else { Err(format!("{list:?}")) }
+    });
+    assert_key_is_published(mesh, audit, before);
+    host.post::<_, JobList>("/v1/jobs/resume", &()).unwrap();
 }
 
 /// A host that was stopped right after paid work did not publish its key, and lost the payment an hour later.
@@ -172,15 +189,22 @@ fn stopped_host_has_published_its_key(mesh: &mut TestMesh, alice: &Wallet) {
     let before = mesh.height(1);
     paid_cat(alice, &[mesh.id(2)], b"last work").unwrap();
     assert!(mesh.stop(2));
+    assert_key_is_published(mesh, audit, before);
+}
+
+/// Checks that a block after `before` already has the key for the audit's first payment.
+#[track_caller]
+fn assert_key_is_published(mesh: &TestMesh, audit: Audit, before: Height) {
+    let last = mesh.height(1);
     let api = mesh.api(1);
     let report = audit.finish().payments[0].receipt.report;
-    let blocks = (before.0 + 1..=mesh.height(1).0).map(|height| api.block(Height(height)).unwrap());
+    let blocks = (before.0 + 1..=last.0).map(|height| api.block(Height(height)).unwrap());
     let mut sent = blocks.flat_map(|block| block.transactions).map(|id| api.receipt(&id).unwrap().transaction.tx);
     let is_published = sent.any(|tx| {
         let payment = report.payment_id(&tx.context());
         matches!(&tx.op, Operation::RevealKeys(reveal) if reveal.keys.iter().any(|key| key.payment == payment))
     });
-    assert!(is_published, "{report:?}");
+    assert!(is_published, "the key is not on the ledger: {report:?}");
 }
 
 /// A host took the payment for an agent's answer and withheld the key. The answer was lost.
