@@ -119,7 +119,8 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     ok(&cleo, "mesh30k node resume");
     let id = ok(&ana, "mesh30k run ../toolbox.wasm --host cleo --text 0 --detach -- cat");
     ana.prints(&format!("task show {id}"), "read-only");
-    cleo.prints(&format!("task show {own}"), "free up disk space");
+    let reason = "the disk has less than 128 MiB free (node.disk_resume_mib); free up disk space";
+    cleo.prints(&format!("task show {own}"), &format!("waiting for a host: cleo: {reason}"));
     cleo.node = None;
     cleo.resume();
     cleo.prints("status --json", "read-only");
