@@ -4,12 +4,13 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use mesh30k_config::datadir::{self, CONFIG_FILE, DataDir, GENESIS_FILE};
+use mesh30k_config::datadir::{self, CONFIG_FILE, GENESIS_FILE};
 use mesh30k_config::{Layers, NetworkFile, Origin, Value, compose};
 use mesh30k_keys::identity::{ACCOUNT_KEY_FILE, NodeIdentity};
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::ChainId;
 use mesh30k_membership::probe::socket_of;
+use mesh30k_node::data_format;
 use serde::{Deserialize, Serialize};
 
 use crate::exit::UsageError;
@@ -160,7 +161,7 @@ impl NodeDir {
 
     /// Creates missing files and writes changed ones. This is idempotent, so an interrupted run can be repeated.
     pub(crate) fn write(&self, network: &NetworkFile, settings: &Layers) -> Result<NodeIdentity> {
-        let data = DataDir::open(&self.dir)?;
+        let data = data_format::open(&self.dir)?;
         // Check under the lock, because a concurrent `init` may have created another mesh here.
         if let Some(own) = self.genesis()?.filter(|own| own.hash() != network.genesis().hash()) {
             return Err(self.other_network(&own).into());

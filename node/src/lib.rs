@@ -15,8 +15,10 @@
 //!
 //! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around it adds sockets,
 //! timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/` and `grid/` are shared by all subsystems.
+//! [`data_format`] versions and migrates what they store.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
+pub mod data_format;
 mod gossip;
 mod memory;
 mod node;

@@ -42,6 +42,7 @@ use mesh30k_tasks::attached::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
 
 use self::member::{MemberParts, start_member};
+use crate::data_format::{self, FormatError};
 use crate::{gossip, memory};
 
 /// An error from starting a node.
@@ -58,6 +59,8 @@ pub enum NodeError {
     /// The data directory cannot be opened.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    #[error(transparent)]
+    Format(#[from] FormatError),
     /// The free disk space cannot be read.
     #[error("cannot read the free disk space for {path}")]
     Disk {
@@ -148,7 +151,7 @@ impl Node {
     async fn start_all(config: &Config, emulation: Emulation, progress: Progress) -> Result<Self, NodeError> {
         let genesis = config.genesis()?;
         let region = config.node.region.parse::<Region>()?;
-        let data = DataDir::open(&config.node.data_dir)?;
+        let data = data_format::open(&config.node.data_dir)?;
         let contacts = set_aside_abandoned_ledger(&data)?;
         let identity = load_identity(config, &data)?;
         let metrics = Metrics::new()?;

@@ -4,6 +4,8 @@
 //!
 //! ```text
 //! DIR/lock          locked by the running process; contains its PID
+//! DIR/mesh30k-format-N, DIR/mesh30k-format-N.spare
+//!                   empty; N is the format version of all other files (see the node crate's `data_format`)
 //! DIR/store_id      32 random bytes (hex), created once; registered on the ledger to detect a wiped disk
 //! DIR/db/           RocksDB
 //! DIR/db_made       empty marker, created with the database to detect its loss
@@ -40,7 +42,7 @@ const MAX_SMALL_FILE_BYTES: u64 = 256;
 /// Subdirectories created when the data directory is opened.
 const FOLDERS: [&str; 2] = ["db", "keys"];
 /// Name of the marker file that is written once the database has been created.
-const DATABASE_MARKER: &str = "db_made";
+pub const DATABASE_MARKER: &str = "db_made";
 
 /// An error from opening a data directory.
 #[derive(Debug, thiserror::Error)]
@@ -131,7 +133,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Opens and locks a data directory, creating any missing parts.
+    /// Opens and locks a data directory, creating any missing parts. This does not check the format version.
     ///
     /// # Errors
     /// [`DataDirError`] if the directory is in use, incomplete or inaccessible.

@@ -13,6 +13,7 @@ use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
+use mesh30k_node::data_format;
 use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::wall_ms;
 
@@ -114,7 +115,7 @@ impl<'a> Launch<'a> {
         let layers = self.node.over(node::with_environment(Layers::new())?)?;
         let region = RegionChoice::of(&layers)?.region;
         self.claim(folder, None)?;
-        let data = DataDir::open(folder.path())?;
+        let data = data_format::open(folder.path())?;
         let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         let registration = NodeRegistration {
             transport_key: identity.transport_key().public().0.to_vec(),

@@ -7,12 +7,13 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_config::BootstrapNode;
-use mesh30k_config::datadir::{self, DataDir};
+use mesh30k_config::datadir;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_keys::keystore::KeyName;
 use mesh30k_ledger::features::topology::{MAX_ADDRESSES, NodeRegistration};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{Hash, Region};
+use mesh30k_node::data_format;
 use mesh30k_runtime::roster::peer_of;
 use serde::{Deserialize, Serialize};
 
@@ -112,7 +113,7 @@ impl Introduce {
 
 impl Machine {
     fn validator(self, region: Region) -> Result<Role> {
-        let data = DataDir::open(&self.dir)?;
+        let data = data_format::open(&self.dir)?;
         let identity = NodeIdentity::open(&data.keys(), data.has_run())?;
         let node = NodeRegistration {
             transport_key: identity.transport_key().public().0.to_vec(),
@@ -130,8 +131,10 @@ impl Machine {
     fn bootstrap(self) -> Result<Role> {
         let keys = datadir::keys_of(&self.dir);
         // Do not lock an existing directory, because its node may be running.
-        if !keys.is_dir() {
-            DataDir::open(&self.dir)?;
+        if keys.is_dir() {
+            data_format::check(&self.dir)?;
+        } else {
+            data_format::open(&self.dir)?;
         }
         let has_run = self.dir.join(mesh30k_files::spare::DIR).try_exists()?;
         let transport_key = NodeIdentity::open(&keys, has_run)?.transport_key().public();

@@ -1,0 +1,207 @@
+//! The redo log of one migration step. A later release may have to apply it, so its layout must not change.
+//!
+//! ```text
+//! DIR/migration-N.part/obsolete   the relative paths to delete first, each followed by a zero byte
+//! DIR/migration-N.part/new/       the files to move into DIR afterwards
+//! ```
+
+use std::ffi::OsStr;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use mesh30k_files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
+use mesh30k_tasks::HighWaterMark;
+
+const OBSOLETE_FILE: &str = "obsolete";
+const NEW_DIR: &str = "new";
+
+/// The changes of a migration step, which take effect together after it returns. Each `name` is relative to the data
+/// directory. The spare copy and the high-water mark of a changed file are renewed automatically.
+#[derive(Debug)]
+pub struct Draft {
+    dir: PathBuf,
+    new_dir: PathBuf,
+    obsolete: Vec<u8>,
+}
+
+impl Draft {
+    /// Returns the data directory, which has the old format. A step must not write to it.
+    #[must_use]
+    pub fn old_dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Creates or replaces a file. Only its owner can read it.
+    ///
+    /// # Errors
+    /// The draft has that file already, or as for [`Self::replace`].
+    pub fn write(&mut self, name: &Path, bytes: &[u8]) -> io::Result<()> {
+        mesh30k_files::create(&self.replace(name)?, bytes, Access::Owner)
+    }
+
+    /// Returns the path at which the step creates the replacement of a file or of a whole directory, such as a journal
+    /// or the database.
+    ///
+    /// # Errors
+    /// `name` is absolute, or the draft cannot be written.
+    pub fn replace(&mut self, name: &Path) -> io::Result<PathBuf> {
+        let old = self.dir.join(name);
+        // The owner keeps this file elsewhere, so the link stays and its target is replaced.
+        if old.is_symlink() && old.is_file() {
+            require_relative(name)?;
+        } else {
+            self.remove(name)?;
+        }
+        let path = self.new_dir.join(name);
+        make_dir(path.parent().unwrap_or(&self.new_dir))?;
+        Ok(path)
+    }
+
+    /// Deletes a file or a directory, if it exists.
+    ///
+    /// # Errors
+    /// `name` is absolute.
+    pub fn remove(&mut self, name: &Path) -> io::Result<()> {
+        require_relative(name)?;
+        // With its old mark, a shorter journal would look truncated.
+        let is_journal = name.extension().is_some_and(|extension| extension == "journal");
+        let mark = is_journal.then(|| name.with_extension(HighWaterMark::EXTENSION));
+        for name in mark.as_deref().into_iter().chain([name]) {
+            self.obsolete.extend_from_slice(name.as_os_str().as_bytes());
+            self.obsolete.push(0);
+        }
+        Ok(())
+    }
+
+    /// Lets `write` fill the draft of `version`, and syncs it. A failure leaves no draft, which frees its space.
+    pub(super) fn prepare(
+        dir: &Path,
+        version: usize,
+        write: fn(&mut Self) -> io::Result<()>,
+        on_change: &dyn Fn(),
+    ) -> io::Result<()> {
+        let root = path(dir, version);
+        if_present(fs::remove_dir_all(&root))?;
+        let fill = || -> io::Result<()> {
+            let mut draft = Self { dir: dir.to_owned(), new_dir: root.join(NEW_DIR), obsolete: Vec::new() };
+            make_dir(&draft.new_dir)?;
+            on_change();
+            write(&mut draft)?;
+            on_change();
+            mesh30k_files::create(&root.join(OBSOLETE_FILE), &draft.obsolete, Access::Owner)?;
+            on_change();
+            sync_tree(&root)?;
+            sync(dir)
+        };
+        // If the removal fails too, the next attempt repeats it.
+        fill().inspect_err(|_| drop(fs::remove_dir_all(&root)))
+    }
+}
+
+/// Returns the directory of the draft that leads to `version`. Its suffix keeps it out of backups.
+pub(super) fn path(dir: &Path, version: usize) -> PathBuf {
+    dir.join(format!("migration-{version}{TEMPORARY_SUFFIX}"))
+}
+
+/// Applies and deletes the draft of `version`, if there is one. Repeating the call completes an interrupted one.
+pub(super) fn apply(dir: &Path, version: usize, on_change: &dyn Fn()) -> io::Result<()> {
+    let root = path(dir, version);
+    let list = root.join(OBSOLETE_FILE);
+    if let Some(names) = if_present(fs::read(&list))? {
+        for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+            delete(&dir.join(OsStr::from_bytes(name)), on_change)?;
+        }
+        // The list must be gone before the first move, or a repetition would delete new files.
+        mesh30k_files::remove(&list)?;
+        on_change();
+    }
+    if root.join(NEW_DIR).try_exists()? {
+        move_tree(&root.join(NEW_DIR), dir, on_change)?;
+    }
+    if_present(fs::remove_dir_all(&root))?;
+    on_change();
+    sync(dir)
+}
+
+/// Deletes a file with its spare copy, or a tree. If `path` is a link to a directory or a mount point, it stays.
+fn delete(path: &Path, on_change: &dyn Fn()) -> io::Result<()> {
+    if !path.is_dir() {
+        match mesh30k_files::remove(path) {
+            Ok(()) => on_change(),
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
+            Err(error) => return Err(error),
+        }
+        return Ok(());
+    }
+    for child in children(path)?.into_iter().filter(|child| !child.ends_with("lost+found")) {
+        if child.is_symlink() {
+            mesh30k_files::remove(&child)?;
+        } else {
+            delete(&child, on_change)?;
+        }
+    }
+    match fs::remove_dir(path) {
+        Ok(()) => sync(path.parent().unwrap_or(path)),
+        Err(error) if path.is_symlink() || error.kind() == ErrorKind::ResourceBusy => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn move_tree(from: &Path, to: &Path, on_change: &dyn Fn()) -> io::Result<()> {
+    for child in children(from)? {
+        let Some(target) = child.file_name().map(|name| to.join(name)) else { continue };
+        if child.is_dir() {
+            make_dir(&target)?;
+            sync(to)?;
+            move_tree(&child, &target, on_change)?;
+        } else {
+            move_file(&child, &if_present(target.canonicalize())?.unwrap_or(target))?;
+        }
+        on_change();
+    }
+    Ok(())
+}
+
+fn move_file(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Ok(()) => sync(to.parent().unwrap_or(to)),
+        // The owner keeps this part of the directory on another disk.
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {
+            let copy = AtomicFile::begin(to, Access::Owner)?;
+            io::copy(&mut File::open(from)?, &mut copy.file())?;
+            copy.replace()?;
+            fs::remove_file(from)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn require_relative(name: &Path) -> io::Result<()> {
+    if name.is_absolute() {
+        let message = format!("{} is not relative to the data directory", name.display());
+        return Err(io::Error::new(ErrorKind::InvalidInput, message));
+    }
+    Ok(())
+}
+
+fn sync_tree(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        children(path)?.iter().try_for_each(|child| sync_tree(child))?;
+    }
+    sync(path)
+}
+
+fn sync(path: &Path) -> io::Result<()> {
+    File::open(path)?.sync_all()
+}
+
+fn children(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path())).collect()
+}
+
+fn make_dir(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}

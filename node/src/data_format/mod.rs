@@ -1,0 +1,81 @@
+//! The format version of a data directory, and the migrations between versions (ADR 0085).
+//!
+//! One version covers every file in the directory. It is stored in the names of two empty files, `mesh30k-format-N`
+//! and `mesh30k-format-N.spare`, so the truncation or loss of any one file cannot change it.
+//!
+//! - [`open`] replaces [`DataDir::open`] wherever a node is created or started. It records the version.
+//! - [`check`] guards every other use of a directory.
+//! - [`migrate`] runs the steps in `node/src/data_format/steps.rs`, at a start and after a restore.
+
+mod draft;
+mod error;
+mod marker;
+mod migration;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::fs::File;
+use std::path::Path;
+
+use mesh30k_config::datadir::DataDir;
+
+pub use self::draft::Draft;
+pub use self::error::FormatError;
+pub use self::marker::MARKER_PREFIX;
+use self::migration::Migration;
+pub use self::migration::{State, Step};
+use self::steps::STEPS;
+
+/// The version that this program reads and writes.
+pub const VERSION: usize = STEPS.len() + 1;
+
+/// Returns how the directory `dir`, which need not exist, relates to [`VERSION`]. Changes nothing.
+///
+/// # Errors
+/// [`FormatError::Newer`], [`FormatError::Unversioned`], or the directory cannot be listed.
+pub fn inspect(dir: &Path) -> Result<State, FormatError> {
+    Migration::new(dir, STEPS).inspect()
+}
+
+/// Fails unless this program can use the directory `dir` as it is. Changes nothing.
+///
+/// # Errors
+/// [`FormatError::Older`], [`FormatError::Interrupted`], or as for [`inspect`].
+pub fn check(dir: &Path) -> Result<(), FormatError> {
+    match inspect(dir)? {
+        State::Current => Ok(()),
+        State::Older { found } => Err(FormatError::Older { path: dir.to_owned(), found, supported: VERSION }),
+        State::Interrupted => Err(FormatError::Interrupted { path: dir.to_owned() }),
+    }
+}
+
+/// Opens and locks a data directory, and records its version if that is missing.
+///
+/// # Errors
+/// As for [`check`] and [`DataDir::open`].
+pub fn open(dir: &Path) -> Result<DataDir, FormatError> {
+    check(dir)?;
+    let data = DataDir::open(dir)?;
+    // Another program may have migrated the directory before this one got the lock.
+    check(dir)?;
+    record(dir, VERSION)?;
+    Ok(data)
+}
+
+/// Records that the files in `dir` have this version.
+///
+/// # Errors
+/// [`FormatError::Io`].
+pub fn record(dir: &Path, version: usize) -> Result<(), FormatError> {
+    marker::write(dir, version, &|| {}).map_err(|source| FormatError::Io { path: dir.to_owned(), source })
+}
+
+/// Migrates `dir` to [`VERSION`]. `_lock` is the directory's lock, and `announce` receives a sentence before each step.
+///
+/// # Errors
+/// [`FormatError::DiskFull`], [`FormatError::Step`], [`FormatError::Io`], or as for [`inspect`]. No data is lost, and
+/// the call can be repeated.
+pub fn migrate(dir: &Path, _lock: &File, announce: &dyn Fn(&str)) -> Result<(), FormatError> {
+    Migration::new(dir, STEPS).run(announce)
+}
