@@ -16,6 +16,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_config::datadir::{self, DataDirError};
 use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present, spare};
+use mesh30k_node::data_format::{self, State};
 use mesh30k_runtime::{losses, shared_tick};
 use mesh30k_tasks::HighWaterMark;
 
@@ -34,17 +35,30 @@ const MARKED: [&str; 2] = ["conversations", "tasks"];
 /// File sizes in bytes, by path in the data directory.
 type Inventory = BTreeMap<PathBuf, u64>;
 
-/// Repairs a stopped node of this machine, so that its configuration can be read. Leaves any other directory alone.
+/// Repairs and migrates a stopped node of this machine, so that it can start. Leaves any other directory alone.
 pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     let is_foreign = Claim::of(folder).is_ok() && claim::check(folder).is_err();
-    if is_foreign || !folder.has_spare_copies() {
+    let dir = folder.path();
+    // Newer data would look damaged, so it is refused first.
+    if is_foreign || (data_format::inspect(dir)? == State::Current && !folder.has_spare_copies()) {
         return Ok(());
     }
-    let dir = folder.path();
-    let _lock = match datadir::lock(dir) {
+    let lock = match datadir::lock(dir) {
         Err(DataDirError::InUse { .. }) => return Ok(()),
         lock => lock?,
     };
+    let state = data_format::inspect(dir)?;
+    // A migration needs intact files. Once it has begun, they must not be compared with their old copies.
+    if state != State::Interrupted && folder.has_spare_copies() {
+        repair_files(dir)?;
+    }
+    if state != State::Current {
+        data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
+    }
+    Ok(())
+}
+
+fn repair_files(dir: &Path) -> Result<()> {
     for repair in spare::repair(dir)? {
         note(format_args!("Warning: {repair}."));
     }

@@ -6,6 +6,7 @@ use mesh30k_client::events::EventsError;
 use mesh30k_client::operations::OperationError;
 use mesh30k_client::transaction_file::FileError;
 use mesh30k_client::wallet::WalletError;
+use mesh30k_node::data_format::FormatError;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 /// The documented exit codes. In addition, a crashed node exits with
@@ -111,6 +112,9 @@ impl ExitCode {
             return Some(Self::Unreachable);
         }
         if cause.is::<RefusedError>() || matches!(cause.downcast_ref(), Some(mesh30k_node::NodeError::Removed(_))) {
+            return Some(Self::Refused);
+        }
+        if cause.downcast_ref::<FormatError>().is_some_and(FormatError::is_permanent) {
             return Some(Self::Refused);
         }
         if let Some(error) = cause.downcast_ref::<ClientError>() {

@@ -14,6 +14,7 @@ use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_config::running::data_home;
 use mesh30k_ledger::types::Hash;
+use mesh30k_node::data_format;
 use serde::{Deserialize, Serialize};
 
 use crate::claim::Claim;
@@ -244,15 +245,17 @@ impl NodePlace {
         self.dir.is_some() || self.config.is_some()
     }
 
-    /// Returns the path of the node's configuration file.
+    /// Returns the path of the node's configuration file. Fails if the directory around it has another data format.
     pub(crate) fn config_file(&self) -> Result<PathBuf> {
         if let Some(config) = &self.config {
+            data_format::check(&config.with_file_name("."))?;
             return Ok(config.clone());
         }
         let advice = "no node has joined from this machine; start one with `mesh30k init` or `mesh30k join`, or select \
                       one with --dir";
         let missing = || JoinedNode::moved().unwrap_or_else(|| UsageError(advice.into()));
         let folder = JoinedNode::folder_or(self.dir.as_deref())?.ok_or_else(missing)?;
+        data_format::check(folder.path())?;
         let config = folder.config_file();
         ensure!(
             config.exists() || !folder.has_spare_copies(),
@@ -267,7 +270,7 @@ impl NodePlace {
         Ok(config)
     }
 
-    /// Like [`Self::config_file`], but first repairs the directory that contains the file.
+    /// Like [`Self::config_file`], but first repairs and migrates the directory that contains the file.
     pub(crate) fn repaired_config_file(&self) -> Result<PathBuf> {
         let beside_config = self.config.as_ref().map(|config| config.with_file_name("."));
         if let Some(folder) = JoinedNode::folder_or(beside_config.as_deref().or(self.dir.as_deref()))? {

@@ -28,7 +28,7 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::AccountId;
-use mesh30k_node::{Node as RunningNode, Progress};
+use mesh30k_node::{Node as RunningNode, Progress, data_format};
 use mesh30k_runtime::output::flush_log;
 use mesh30k_runtime::{priority, telemetry};
 use serde::Serialize;
@@ -220,6 +220,8 @@ fn run_configured(file: &Path, settings: &[String]) -> Result<Output> {
         api: config.api.listen,
         is_temporary: false,
     };
+    // Refuse newer data before the claim is written. It may be in another directory than the configuration file.
+    data_format::inspect(joined.folder.path())?;
     // A node that was set up by hand has no claim.
     if matches!(Claim::of(&joined.folder), Ok(Some(_)))
         && let Some(moved) = claim::take(&joined.folder, None)?
@@ -250,8 +252,9 @@ struct IdentityRow {
     validator_key: PublicKey,
 }
 
-/// Returns the node's key directory. Fails if it does not exist.
+/// Returns the node's key directory. Fails if it does not exist, or if the node has another data format.
 fn keys_of(config: &Config) -> Result<PathBuf> {
+    data_format::check(&config.node.data_dir)?;
     let keys = datadir::keys_of(&config.node.data_dir);
     if !keys.is_dir() {
         bail!("no keys found at {}; create the node with `mesh30k node init`", keys.display());

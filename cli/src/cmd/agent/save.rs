@@ -78,7 +78,10 @@ pub(super) fn install<T: Send + 'static>(
         }
     }
     let tokens = owner.get::<OwnerAnswer>("/v1/owner")?.directory;
-    let file = definition_file(tokens.parent().context("the node did not name its data directory")?, name);
+    let data_dir = tokens.parent().context("the node did not name its data directory")?;
+    // After an update, the node may still run the previous version.
+    mesh30k_node::data_format::check(data_dir)?;
+    let file = definition_file(data_dir, name);
     let previous = read_if_present(&file)?;
     let (end, ends) = sync_channel(2);
     on_signal(end.clone(), Err(anyhow::Error::new(ProgramExit(ExitCode::Interrupted as u8))))?;

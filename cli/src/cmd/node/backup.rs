@@ -24,6 +24,7 @@ use mesh30k_config::{Config, Layers};
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::Height;
+use mesh30k_node::data_format;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -43,13 +44,15 @@ const CONTACTS_MAX: usize = 32;
 /// Writes a backup. This is safe while the node runs, because it only appends to a file or replaces it atomically.
 pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Result<Output> {
     let config = layers(Some(config_file), &[])?.finish()?;
+    let keys = keys_of(&config)?;
     let genesis = config.genesis()?;
     let passphrase = session.explicit_passphrase()?;
-    let identity = NodeIdentity::load(&keys_of(&config)?)?;
+    let identity = NodeIdentity::load(&keys)?;
     let is_private = genesis.kind().is_private();
     let members = if is_private { members(&config) } else { Vec::new() };
     let store_id_file = config.node.data_dir.join(STORE_ID_FILE);
     let manifest = Manifest {
+        data_format: data_format::VERSION,
         chain: genesis.chain,
         source: std::path::absolute(&config.node.data_dir)?.as_os_str().as_bytes().to_vec(),
         store_id: fs::read(&store_id_file).with_context(|| format!("reading {}", store_id_file.display()))?,

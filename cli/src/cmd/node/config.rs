@@ -14,7 +14,7 @@ use serde_json::json;
 use super::{layers, with_environment};
 use crate::exit::UsageError;
 use crate::files::read_text;
-use crate::joined::NodePlace;
+use crate::joined::{JoinedNode, NodePlace};
 use crate::output::note;
 use crate::render::Output;
 
@@ -64,7 +64,8 @@ impl Configure {
         if self.explain {
             return Ok(Output::text_document(explain().trim_end()));
         }
-        let file = if self.place.is_given() { Some(self.place.config_file()?) } else { self.place.config_file().ok() };
+        let has_node = self.place.is_given() || JoinedNode::find().is_some();
+        let file = has_node.then(|| self.place.config_file()).transpose()?;
         let config = layers(file.as_deref(), &[])?.finish()?;
         let mut out = Output::new(&config);
         out.lines(toml::to_string(&config)?.trim_end().lines());

@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use mesh30k_chain::recovery::{self, Restart, SignedRestart, SignedStatement};
 use mesh30k_config::Config;
 use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_node::data_format;
 use mesh30k_runtime::clock::wall_ms;
 use serde::de::DeserializeOwned;
 use serde_json::json;
@@ -158,7 +159,9 @@ impl Step {
 
 impl NodeArgs {
     pub(crate) fn read(&self) -> Result<Config> {
-        Ok(layers(Some(&self.place.config_file()?), &self.settings)?.finish()?)
+        let config = layers(Some(&self.place.config_file()?), &self.settings)?.finish()?;
+        data_format::check(&config.node.data_dir)?;
+        Ok(config)
     }
 }
 

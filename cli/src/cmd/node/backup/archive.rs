@@ -5,6 +5,7 @@
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File};
 use std::io::{self, BufWriter, Read, Write};
+use std::num::NonZeroUsize;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::Path;
@@ -14,6 +15,7 @@ use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_files::if_present;
 use mesh30k_keys::keystore::{Passphrase, SealedError, SealedReader, SealedWriter};
 use mesh30k_ledger::types::ChainId;
+use mesh30k_node::data_format::{self, FormatError};
 use serde::{Deserialize, Serialize};
 
 pub(super) const STORE_ID_FILE: &str = "store_id";
@@ -26,6 +28,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 /// What a restore needs before it writes a file.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Manifest {
+    /// The format version of the files.
+    pub(super) data_format: usize,
     pub(super) chain: ChainId,
     /// The path of the original data directory, to detect that the node still runs there.
     pub(super) source: Vec<u8>,
@@ -34,6 +38,12 @@ pub(super) struct Manifest {
     pub(super) may_be_alone: bool,
     /// The text of the configuration file.
     pub(super) config: String,
+}
+
+/// The field that the manifests of all versions have.
+#[derive(Deserialize)]
+struct AnyManifest {
+    data_format: NonZeroUsize,
 }
 
 /// Writes a backup. As a [`Write`], it appends to the last file.
@@ -91,8 +101,14 @@ impl<W: Write> Write for ArchiveWriter<W> {
     }
 }
 
-pub(super) fn read_manifest(reader: &mut SealedReader<impl Read>) -> Result<Manifest> {
-    Ok(serde_json::from_slice(&reader.next_record()?.ok_or(SealedError::Damaged)?)?)
+/// Reads the manifest of the backup at `path`, unless its data is too new.
+pub(super) fn read_manifest(reader: &mut SealedReader<impl Read>, path: &Path) -> Result<Manifest> {
+    let record = reader.next_record()?.ok_or(SealedError::Damaged)?;
+    let found = serde_json::from_slice::<AnyManifest>(&record)?.data_format.get();
+    if found > data_format::VERSION {
+        bail!(FormatError::Newer { path: path.to_owned(), found, supported: data_format::VERSION });
+    }
+    Ok(serde_json::from_slice(&record)?)
 }
 
 /// Writes the files that follow the manifest to the empty directory `dir`, and syncs them.
@@ -126,6 +142,17 @@ pub(super) fn make_dir(path: &Path) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn newer_backup_is_refused_whatever_its_manifest_contains() {
+        let mut bytes = Vec::new();
+        let mut writer = SealedWriter::new(&mut bytes, None).unwrap();
+        writer.push(br#"{"data_format": 999, "chain": []}"#).unwrap();
+        writer.finish().unwrap();
+        let mut reader = SealedReader::open(bytes.as_slice(), || Err(SealedError::Passphrase)).unwrap();
+        let error = read_manifest(&mut reader, Path::new("a")).err().unwrap();
+        assert!(matches!(error.downcast_ref::<FormatError>(), Some(FormatError::Newer { found: 999, .. })), "{error}");
+    }
 
     #[test]
     fn extracts_large_files_and_rejects_path_traversal() {

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 use mesh30k_config::datadir::{CONFIG_FILE, GENESIS_FILE};
 use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_keys::identity::{NodeIdentity, VALIDATOR_KEY_FILE};
+use mesh30k_node::data_format::MARKER_PREFIX;
 use mesh30k_runtime::losses;
 use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
@@ -123,7 +124,7 @@ impl Selection<'_> {
             return Some(name.to_owned());
         }
         let is_left_out = LEFT_OUT.contains(&text.as_str())
-            || ["abandoned-", "recover-", "signlog"].iter().any(|prefix| text.starts_with(*prefix))
+            || ["abandoned-", "recover-", "signlog", MARKER_PREFIX].iter().any(|prefix| text.starts_with(*prefix))
             || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
             || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)))
             // A mark that is copied after its journal could exceed that copy.

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, BufReader, IsTerminal as _};
+use std::io::{self, BufReader, IsTerminal as _, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use mesh30k_files::{Access, if_present};
 use mesh30k_keys::identity::{VALIDATOR_KEY_FILE, renew_validator_key};
 use mesh30k_keys::keystore::SealedReader;
 use mesh30k_ledger::types::TimeMs;
+use mesh30k_node::data_format;
 use mesh30k_runtime::clock;
 use serde_json::json;
 
@@ -38,7 +39,7 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
         reader.has_passphrase() || !session.has_passphrase_file(),
         UsageError(format!("{} is not encrypted; to restore it anyway, omit --passphrase-file", backup.display()))
     );
-    let manifest = archive::read_manifest(&mut reader).with_context(failed)?;
+    let manifest = archive::read_manifest(&mut reader, backup).with_context(failed)?;
     if let Some(pid) = running_original(&manifest)? {
         // Nobody should stop a node for a backup that is damaged.
         while reader.next_record().with_context(failed)?.is_some() {}
@@ -50,7 +51,7 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
         || if io::stdin().is_terminal() { is_confirmed("Is this the only member of its mesh?") } else { Ok(false) };
     let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
     fill_empty(folder.path(), || {
-        archive::extract(&mut reader, folder.path())
+        unpack(&mut reader, folder.path(), &manifest)
             .and_then(|()| complete(&folder, &manifest, is_alone))
             .with_context(failed)
     })?;
@@ -103,6 +104,14 @@ fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
         }
     }
     Ok(None)
+}
+
+/// Extracts the files, and migrates them to the current data format.
+fn unpack(reader: &mut SealedReader<impl Read>, dir: &Path, manifest: &Manifest) -> Result<()> {
+    let lock = datadir::lock(dir)?;
+    data_format::record(dir, manifest.data_format)?;
+    archive::extract(reader, dir)?;
+    Ok(data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?)
 }
 
 /// Turns the extracted files into a node.
