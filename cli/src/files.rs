@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io::{BufWriter, ErrorKind, Read as _, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_files::{Access, AtomicFile};
 use mesh30k_terminal::{ByteStream, Escapes};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::exit::UsageError;
@@ -32,9 +33,21 @@ pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String> {
     }
 }
 
-/// Parses a JSON file of at most `bytes_max` bytes. `what` describes the expected content for error messages.
+/// The field with which a later release marks an incompatible JSON file. A file without it has format 1.
+#[derive(Deserialize)]
+struct AnyFormat {
+    format: u64,
+}
+
+/// Parses a JSON file of at most `bytes_max` bytes, and refuses a newer format. `what` describes the expected content
+/// for error messages.
 pub(crate) fn read_json<T: DeserializeOwned>(path: &Path, bytes_max: u64, what: &str) -> Result<T> {
-    serde_json::from_str(&read_text(path, bytes_max)?).with_context(|| format!("{} is not {what}", path.display()))
+    let text = read_text(path, bytes_max)?;
+    let shown = path.display();
+    if let Ok(AnyFormat { format: found @ 2.. }) = serde_json::from_str::<AnyFormat>(&text) {
+        bail!("{shown} has format {found}, but this program supports only format 1; install a newer mesh30k");
+    }
+    serde_json::from_str(&text).with_context(|| format!("{shown} is not {what}"))
 }
 
 /// Returns whether an output path stands for stdout.
@@ -149,6 +162,14 @@ mod tests {
         create(&path, "a").and_then(|()| replace(&path, "b")).unwrap();
         drop(writer);
         assert_eq!(io::read_to_string(reader).unwrap(), "ab");
+    }
+
+    #[test]
+    fn newer_json_file_is_refused() {
+        let home = tempfile::tempdir().unwrap();
+        let path = home.path().join("file");
+        std::fs::write(&path, r#"{"format": 2}"#).unwrap();
+        assert!(read_json::<serde_json::Value>(&path, 20, "it").unwrap_err().to_string().contains("has format 2"));
     }
 
     #[test]

@@ -105,6 +105,12 @@ struct Stored {
     signers: Signers,
 }
 
+/// The field that the files of all versions have.
+#[derive(Deserialize)]
+struct AnyVersion {
+    version: u32,
+}
+
 /// A transaction that is collecting signatures. All of its signatures are valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionFile {
@@ -173,10 +179,11 @@ impl TransactionFile {
     /// Returns [`FileError::Malformed`] or [`FileError::Tampered`].
     pub fn parse(text: &str) -> Result<Self, FileError> {
         let malformed = |reason: &dyn std::fmt::Display| FileError::Malformed(reason.to_string());
-        let Stored { version, hex, signers } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
+        let AnyVersion { version } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
         if version != VERSION {
             return Err(malformed(&format_args!("format version {version}; this program supports version {VERSION}")));
         }
+        let Stored { hex, signers, .. } = serde_json::from_str(text).map_err(|error| malformed(&error))?;
         let bytes = hex::decode(hex).map_err(|error| malformed(&error))?;
         let signed = SignedTransaction::from_bytes(&bytes).map_err(|error| malformed(&error))?;
         let has_signers = signers.account.is_well_formed()

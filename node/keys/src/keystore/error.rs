@@ -30,7 +30,12 @@ pub enum KeystoreError {
     /// The passphrase does not decrypt the key.
     #[error("wrong passphrase for key {name} ({path})")]
     WrongPassphrase { name: String, path: PathBuf },
-    /// The file is corrupt or has an unsupported format version.
+    #[error(
+        "key file {path} has format {found}, but this program supports formats up to {supported}; install a newer \
+         mesh30k"
+    )]
+    Newer { path: PathBuf, found: u64, supported: u32 },
+    /// The file is corrupt.
     #[error("key file {path} is damaged or not a mesh30k key ({reason}); restore it from a backup")]
     Damaged { path: PathBuf, reason: String },
     /// Other users can read or write the file.

@@ -13,7 +13,8 @@ use super::error::Defect;
 use super::kdf::Kdf;
 use super::passphrase::Passphrase;
 
-const VERSION: u32 = 1;
+/// The format version of all keystore entries.
+pub(super) const VERSION: u32 = 1;
 
 /// The reason why a key file could not be decrypted.
 #[derive(Debug, PartialEq, Eq)]

@@ -36,6 +36,7 @@ impl fmt::Display for KeyKind {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReferenceFile {
+    pub(super) version: u32,
     pub(super) kind: KeyKind,
     pub(super) policy: KeyPolicy,
     pub(super) account: AccountId,

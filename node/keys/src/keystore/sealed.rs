@@ -14,6 +14,8 @@ use super::kdf::Kdf;
 use super::passphrase::Passphrase;
 
 const MAGIC: &[u8] = b"mesh30k backup 2\n";
+/// The version in [`MAGIC`].
+const VERSION: u32 = 2;
 /// Part of the format, unlike [`Kdf::standard`], which may change.
 const KDF: Kdf = Kdf { memory_kib: 19_456, passes: 2, lanes: 1 };
 const RECORD_BYTES_MAX: u32 = 64 << 20;
@@ -23,6 +25,10 @@ const RECORD_BYTES_MAX: u32 = 64 << 20;
 pub enum SealedError {
     #[error("the file is damaged or is not a node backup")]
     Damaged,
+    #[error(
+        "the backup has format {found}, but this program supports formats up to {VERSION}; install a newer mesh30k"
+    )]
+    Newer { found: u32 },
     /// The first record of a stream with a passphrase fails its check.
     #[error("the passphrase is wrong, or the file is damaged")]
     Passphrase,
@@ -98,6 +104,9 @@ impl<R: Read> SealedReader<R> {
         let mut flag = [0_u8];
         let mut salt = [0_u8; 32];
         fill(&mut input, &mut magic)?;
+        if let Some(found) = version_of(&magic).filter(|found| *found > VERSION) {
+            return Err(SealedError::Newer { found }.into());
+        }
         fill(&mut input, &mut flag)?;
         fill(&mut input, &mut salt)?;
         let passphrase = match (magic.as_slice() == MAGIC, flag) {
@@ -133,6 +142,10 @@ impl<R: Read> SealedReader<R> {
         self.records += 1;
         Ok((!record.is_empty()).then_some(record))
     }
+}
+
+fn version_of(magic: &[u8]) -> Option<u32> {
+    str::from_utf8(magic.strip_prefix(b"mesh30k backup ")?).ok()?.trim_end().parse().ok()
 }
 
 fn fill(input: &mut impl Read, buffer: &mut [u8]) -> Result<(), SealedError> {
@@ -187,6 +200,14 @@ mod tests {
             flipped[bit / 8] ^= 1 << (bit % 8);
             assert!(opened(&flipped, "unused").is_err() && opened(&whole[..bit / 8], "unused").is_err(), "bit {bit}");
         }
+    }
+
+    #[test]
+    fn newer_format_is_not_reported_as_damage() {
+        assert_eq!(version_of(MAGIC), Some(VERSION));
+        let mut newer = MAGIC.to_vec();
+        newer[MAGIC.len() - 2] = b'9';
+        assert!(matches!(opened(&newer, "unused"), Err(SealedError::Newer { found: 9 })));
     }
 
     #[test]

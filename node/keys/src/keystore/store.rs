@@ -14,7 +14,7 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::error::KeystoreError;
-use super::file::{KeyFile, OpenError};
+use super::file::{KeyFile, OpenError, VERSION};
 use super::kdf::Kdf;
 use super::name::KeyName;
 use super::passphrase::Passphrase;
@@ -177,7 +177,7 @@ impl Keystore {
         account: AccountId,
     ) -> Result<KeyEntry, KeystoreError> {
         let path = self.path(name);
-        let file = ReferenceFile { kind, policy, account };
+        let file = ReferenceFile { version: VERSION, kind, policy, account };
         file.check().map_err(|defect| defect.in_file(&path))?;
         self.write(name, &path, &file)?;
         self.show(name)
@@ -221,7 +221,7 @@ impl Keystore {
         let path = self.path(name);
         Ok(match self.read_any(name, &path)? {
             Stored::Encrypted(file) => KeyEntry::encrypted(name, &file, path),
-            Stored::Reference(ReferenceFile { kind, policy, account }) => {
+            Stored::Reference(ReferenceFile { kind, policy, account, .. }) => {
                 KeyEntry { name: name.clone(), kind, policy, account, path }
             }
         })
@@ -294,7 +294,11 @@ impl Keystore {
         let mut text = String::new();
         file.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(io)?;
         let damaged = |reason| KeystoreError::Damaged { path: path.to_owned(), reason };
-        if serde_json::from_str::<serde_json::Value>(&text).is_ok_and(|json| json.get("kind").is_some()) {
+        let json: serde_json::Value = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
+        if let Some(found) = json["version"].as_u64().filter(|found| *found > u64::from(VERSION)) {
+            return Err(KeystoreError::Newer { path: path.to_owned(), found, supported: VERSION });
+        }
+        if json.get("kind").is_some() {
             let file: ReferenceFile = serde_json::from_str(&text).map_err(|error| damaged(error.to_string()))?;
             return file.check().map(|()| Stored::Reference(file)).map_err(|defect| defect.in_file(path));
         }

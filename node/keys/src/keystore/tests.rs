@@ -99,7 +99,8 @@ fn modified_key_file_is_rejected() {
         let new = if old == '1' { '2' } else { '1' };
         let damaged = format!("{}{new}{}", &text[..at], &text[at + 1..]);
         // Skip changes to the memory cost. A higher cost can be valid and would make the test slow.
-        if damaged.contains("\"memory_kib\": 64") {
+        // A higher version has its own test.
+        if damaged.contains("\"memory_kib\": 64") && !damaged.contains("\"version\": 2") {
             fs::write(&path, &damaged).unwrap();
             let refused = store.unlock(&name("alice"), &phrase("one")).unwrap_err();
             let expected = matches!(refused, KeystoreError::Damaged { .. } | KeystoreError::WrongPassphrase { .. });
@@ -112,6 +113,17 @@ fn modified_key_file_is_rejected() {
         fs::write(&path, &text[..cut]).unwrap();
         assert!(matches!(store.list(), Err(KeystoreError::Damaged { .. })));
     }
+}
+
+#[test]
+fn newer_entry_is_not_reported_as_damage() {
+    let (_dir, store) = keystore();
+    let policy = KeyPolicy::single(PublicKey([1; 32]));
+    let account = policy.account();
+    let path = store.add_reference(&name("cold"), KeyKind::WatchOnly, policy, account).unwrap().path;
+    assert!(fs::read_to_string(&path).unwrap().contains("\"version\": 1"));
+    fs::write(&path, r#"{"version": 2, "hardware": "token"}"#).unwrap();
+    assert!(matches!(store.show(&name("cold")), Err(KeystoreError::Newer { found: 2, supported: 1, .. })));
 }
 
 #[test]

@@ -14,13 +14,15 @@ use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
 use mesh30k_p2p::{Multiaddr, PeerId};
 
 const PREFIX: &str = "mesh30k_";
+/// The format version. Every version keeps the prefix, the checksum and this first byte.
+const VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 4;
 /// Maximum length of a token's text, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// An invitation's secret, the identity of its mesh, and the members to apply to.
 ///
-/// The text form is `mesh30k_` followed by the Borsh encoding and a checksum, in unpadded base64url.
+/// The text form is `mesh30k_` followed by a version byte, the Borsh encoding and a checksum, in unpadded base64url.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InvitationToken {
     /// The mesh's name and genesis hash.
@@ -58,6 +60,11 @@ pub enum TokenError {
     /// The prefix is missing, or the checksum does not match.
     #[error("the invitation token is incomplete or damaged; copy the whole line that `mesh30k invite` printed")]
     Damaged,
+    #[error(
+        "the invitation token has format {found}, but this program supports formats up to {VERSION}; install a newer \
+         mesh30k"
+    )]
+    Newer { found: u8 },
     /// The checksum matches, but the contents are invalid.
     #[error("the invitation token has an unknown format; run the same version of mesh30k on both machines")]
     Format,
@@ -138,7 +145,8 @@ impl fmt::Display for InvitationToken {
             addresses: it.addresses.iter().map(Multiaddr::to_vec).collect(),
         };
         let contacts = self.contacts.iter().map(contact).collect();
-        let mut bytes = encode(&Encoded {
+        let mut bytes = vec![VERSION];
+        bytes.extend(encode(&Encoded {
             secret,
             chain,
             genesis,
@@ -148,7 +156,7 @@ impl fmt::Display for InvitationToken {
             branch,
             admission_digest,
             contacts,
-        });
+        }));
         bytes.extend(checksum(&bytes));
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
@@ -171,6 +179,11 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
+        let bytes = match bytes.split_first() {
+            Some((&VERSION, fields)) => fields,
+            Some((&found, _)) if found > VERSION => return Err(TokenError::Newer { found }),
+            _ => return Err(TokenError::Format),
+        };
         let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, admission_digest, contacts } =
             decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
         let contact = |EncodedContact { name, is_operator, peer, addresses }: EncodedContact| {
@@ -224,6 +237,14 @@ mod tests {
         for length in 0..text.len() {
             assert_eq!(text[..length].parse::<InvitationToken>(), Err(TokenError::Damaged), "{length}");
         }
+    }
+
+    #[test]
+    fn newer_token_is_not_reported_as_damage() {
+        let mut bytes = vec![VERSION + 1, 7];
+        bytes.extend(checksum(&bytes));
+        let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes));
+        assert_eq!(text.parse::<InvitationToken>(), Err(TokenError::Newer { found: VERSION + 1 }));
     }
 
     proptest! {

@@ -30,6 +30,8 @@ pub enum ArchiveError {
          block certifies the new state"
     )]
     JustRestarted(Height),
+    #[error("the file has the format {0:?}, but this program reads `{FORMAT}`; use the mesh30k that wrote it")]
+    Format(String),
     #[error("the first line is not a valid `{FORMAT}` header: {0}")]
     Head(String),
     /// The state section is invalid.

@@ -19,6 +19,12 @@ use super::lineage::{HistoryError, HistoryVerifier};
 use super::{ArchiveError, FORMAT, Head, block_line};
 use crate::store::LedgerStore;
 
+/// The field that the header lines of all versions have.
+#[derive(serde::Deserialize)]
+struct AnyHead {
+    format: String,
+}
+
 /// Imports the lines of one archive into a ledger that contains only the genesis.
 pub(super) struct Reader<'a> {
     store: &'a LedgerStore,
@@ -33,10 +39,12 @@ pub(super) struct Reader<'a> {
 impl<'a> Reader<'a> {
     /// Verifies the header line and its finality proof, then marks the import as started in the store.
     pub(super) fn begin(store: &'a LedgerStore, genesis: &Genesis, first: &str) -> Result<Self, ArchiveError> {
-        let head: Head = serde_json::from_str(first).map_err(|error| ArchiveError::Head(error.to_string()))?;
-        if head.format != FORMAT {
-            return Err(ArchiveError::Head(head.format.chars().take(60).collect()));
+        let malformed = |error: serde_json::Error| ArchiveError::Head(error.to_string());
+        let AnyHead { format } = serde_json::from_str(first).map_err(malformed)?;
+        if format != FORMAT {
+            return Err(ArchiveError::Format(format.chars().take(60).collect()));
         }
+        let head: Head = serde_json::from_str(first).map_err(malformed)?;
         let found = head.certificate.context;
         let expected = genesis.context();
         if found != expected {

@@ -376,6 +376,8 @@ fn uncertified_archive_is_rejected_without_changes() {
         refused
     };
     assert!(matches!(with(&|lines| lines[0] = "{}".to_owned()), ArchiveError::Head(_)));
+    let newer = r#"{"format":"mesh30k ledger archive v9","shards":2}"#;
+    assert!(matches!(with(&|lines| lines[0] = newer.to_owned()), ArchiveError::Format(_)));
     assert!(matches!(with(&|lines| drop(lines.pop())), ArchiveError::Import(ImportError::Root { .. })));
     assert!(matches!(with(&|lines| lines[0] = earlier[0].clone()), ArchiveError::NotCertified(_)));
     let forged = |lines: &mut Vec<String>| lines[0] = lines[0].replacen("\"time\":", "\"time\":1", 1);
