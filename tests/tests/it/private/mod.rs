@@ -16,6 +16,7 @@ mod serving;
 mod split_model;
 mod strangers;
 mod tunnels;
+mod upgrades;
 
 use std::path::PathBuf;
 use std::sync::{LazyLock, Mutex};
