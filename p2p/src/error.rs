@@ -83,9 +83,12 @@ pub enum RequestError {
     /// The peer could not be reached.
     #[error("peer {peer} is unreachable")]
     Unreachable { peer: PeerId },
-    /// The peer does not serve this lane.
+    /// The peer does not serve this lane. It is starting, has another role, or runs a version without the lane.
     #[error("peer {peer} does not serve lane {lane}")]
-    Unsupported { peer: PeerId, lane: &'static str },
+    NotServed { peer: PeerId, lane: &'static str },
+    /// The peer does not know this request and has not processed it. Send an older request, or ask another peer.
+    #[error("the peer does not support this request; update mesh30k on it")]
+    Unsupported,
     /// No response arrived in time.
     #[error("no response on lane {lane} from {peer} within {after:?}")]
     Timeout { peer: PeerId, lane: &'static str, after: Duration },

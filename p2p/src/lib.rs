@@ -143,7 +143,7 @@ pub use gossip::{MAX_GOSSIP_BYTES, MAX_PENDING_VALIDATIONS, MAX_TOPIC_BYTES, MAX
 pub use identity::{keypair_from_seed, peer_id_of, public_key_of};
 pub use lane::{
     INBOX_FRAMES, Inbound, Inbox, Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER, OUTBOUND_QUEUE_FRAMES,
-    QUEUE_BYTES, Reply, UNSUPPORTED,
+    QUEUE_BYTES, Reply, Undecodable,
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::clock::{self, Instant};
 use crate::counters::locked;
+use crate::lane::Undecodable;
 use crate::remote::{PeerClass, Remote};
 use crate::shares::{Pool, Shares};
 
@@ -13,11 +14,13 @@ use crate::shares::{Pool, Shares};
 const PREFIX_MULTIPLIER: usize = 4;
 /// Maximum size of one peer's requests of one kind that are in progress.
 const IN_WORK_MIB_MAX: usize = 64;
-/// The undecodable messages that are tolerated, because a later version may have added their types.
+/// The unknown requests that are answered with "unsupported".
 const UNSUPPORTED_LIMIT: RateLimit =
     RateLimit { name: "unsupported", from: PeerClass::Unregistered, per_minute: 600, at_once: usize::MAX };
+/// The malformed messages that are tolerated.
+const MALFORMED_LIMIT: RateLimit = RateLimit { name: "malformed", ..UNSUPPORTED_LIMIT };
 /// An undecodable message counts once more for each of this many bytes.
-const UNSUPPORTED_UNIT_BYTES: usize = 64 << 10;
+const UNDECODABLE_UNIT_BYTES: usize = 64 << 10;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// The rate and concurrency limit for one kind of message.
@@ -129,9 +132,18 @@ impl RateLimits {
         Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote, bytes: 0 })
     }
 
-    /// Counts an undecodable message of `bytes` bytes, and returns whether the peer is still within its limit.
-    pub(crate) fn admit_unsupported(&self, remote: Remote, bytes: usize) -> bool {
-        (0..=bytes / UNSUPPORTED_UNIT_BYTES).all(|_| self.admit(&UNSUPPORTED_LIMIT, remote).is_ok())
+    /// Counts an undecodable message of `bytes` bytes. Fails if the peer has exceeded the limit for this cause.
+    pub(crate) fn admit_undecodable(
+        &self,
+        cause: Undecodable,
+        remote: Remote,
+        bytes: usize,
+    ) -> Result<(), RateLimitError> {
+        let limit = match cause {
+            Undecodable::Unknown => UNSUPPORTED_LIMIT,
+            Undecodable::Malformed => MALFORMED_LIMIT,
+        };
+        (0..=bytes / UNDECODABLE_UNIT_BYTES).try_for_each(|_| self.admit(&limit, remote).map(drop))
     }
 }
 

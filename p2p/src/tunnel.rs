@@ -47,7 +47,7 @@ impl Control {
         let mut streams = self.0.hub.streams.clone();
         match streams.open_stream(peer, lane.protocol()).await {
             Ok(stream) => Ok(stream.compat()),
-            Err(OpenStreamError::UnsupportedProtocol(_)) => Err(RequestError::Unsupported { peer, lane: lane.name() }),
+            Err(OpenStreamError::UnsupportedProtocol(_)) => Err(RequestError::NotServed { peer, lane: lane.name() }),
             Err(_) => Err(RequestError::Lost),
         }
     }

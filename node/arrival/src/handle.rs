@@ -16,7 +16,7 @@ use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::heartbeat::AgentReport;
-use mesh30k_p2p::Inbox;
+use mesh30k_p2p::{Inbox, Undecodable};
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::SharedRoster;
@@ -260,15 +260,19 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
             () = stop.cancelled() => return,
             inbound = inbox.recv() => inbound,
         };
-        let Some(inbound) = inbound else { return };
+        let Some(mut inbound) = inbound else { return };
         let arrived_us = wall_us();
         if inbound.admit(&access::EVENT.quota).is_err() {
             handle.0.shared.count("over_quota");
             continue;
         }
+        // This version has only notices on this lane. The arrival thread drops those that it does not know.
+        let is_notice = inbound.reply.is_none();
+        // The body may share a much larger read buffer, which the frame budget would not count.
+        let frame = inbound.decode(|body| is_notice.then(|| Bytes::copy_from_slice(body)).ok_or(Undecodable::Unknown));
+        let Some(frame) = frame else { continue };
         match roster.load().node_of(&inbound.peer) {
-            // The body may share a much larger read buffer, which the frame budget would not count.
-            Some(from) => handle.deliver(from, arrived_us, Bytes::copy_from_slice(&inbound.body)),
+            Some(from) => handle.deliver(from, arrived_us, frame),
             None => handle.0.shared.count("stranger"),
         }
     }

@@ -74,7 +74,7 @@ impl Refusal {
             Self::Wire(WireError::WrongChain { .. }) => "wrong_chain",
             Self::Wire(WireError::Expired { .. }) => "expired",
             Self::Wire(WireError::BadSignature { .. } | WireError::Unsigned { .. }) => "signature",
-            Self::Wire(WireError::UnknownVersion { .. } | WireError::OldPeer { .. }) => "version",
+            Self::Wire(WireError::UnknownVersion { .. }) => "version",
             Self::Wire(_) | Self::Body(_) => "malformed",
             Self::Duplicate { .. } => "duplicate",
             Self::UnregisteredNode { .. } => "stranger",

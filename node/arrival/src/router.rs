@@ -4,7 +4,6 @@ use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
-use mesh30k_types::wire::{Frame, WireError};
 
 use super::bundle::ITEMS_MAX;
 use super::context::Context;
@@ -218,9 +217,6 @@ impl Router {
         let _span = outcome.as_ref().ok().map(|opened| opened.message.span().entered());
         let outcome = outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
         if let Err(refusal) = outcome {
-            if matches!(refusal, Refusal::Wire(WireError::UnknownVersion { .. })) {
-                self.context.transport.send_frame(from, Frame::versions_answer().into());
-            }
             self.context.refuse(from, &refusal);
         }
     }

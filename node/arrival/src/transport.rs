@@ -5,7 +5,6 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::NodeId;
 
@@ -79,11 +78,6 @@ impl Transport {
             Some(parent) => self.send(parent, message),
             None => self.shared.count("no_parent"),
         }
-    }
-
-    /// Sends a raw frame without an envelope.
-    pub(super) fn send_frame(&self, to: NodeId, frame: Bytes) {
-        self.link.send(to, frame);
     }
 
     /// Decodes and validates a frame received at `arrived`.

@@ -5,12 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hashlink::LruCache;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
-use mesh30k_runtime::{access, clock, lanes, supervise};
+use mesh30k_runtime::{access, clock, supervise};
 use mesh30k_types::blob::BlobRef;
 use tokio::sync::Semaphore;
 
@@ -101,8 +102,7 @@ impl Server {
     }
 
     fn admit(self: &Arc<Self>, mut inbound: Inbound) {
-        let request = decode::<Request>(&inbound.body, lanes::BLOB.max_request_bytes());
-        let Ok(request) = request else { return inbound.refuse_unsupported() };
+        let Some(request) = decode::<Request>(&mut inbound) else { return };
         let Some(reply) = inbound.reply.take() else { return inbound.blame() };
         let Some(sender) = self.roster.load().node_of(&inbound.peer) else { return };
         let quota = match request {

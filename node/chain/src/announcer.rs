@@ -12,6 +12,7 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, NodeId};
 use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
+use mesh30k_runtime::inbound::gossip_verdict;
 
 use super::handle::LedgerHandle;
 use super::observer::AnnouncementSink;
@@ -41,7 +42,10 @@ impl Announcer {
     /// ignores announcements of blocks that are already final locally, because it has announced them itself.
     #[must_use]
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
-        let Ok(announcement) = decode::<Announcement>(data, MAX_GOSSIP_BYTES) else { return ValidationResult::Reject };
+        let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
+            Ok(announcement) => announcement,
+            Err(error) => return gossip_verdict(&error),
+        };
         let certificate = &announcement.certificate;
         if !is_whole(&announcement) {
             return ValidationResult::Reject;

@@ -12,7 +12,7 @@ use mesh30k_consensus::raft::Group;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
-use mesh30k_p2p::{Control, Inbox};
+use mesh30k_p2p::{Control, Inbound, Inbox};
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::{clock, lanes, supervise};
 use tokio::sync::Notify;
@@ -21,8 +21,6 @@ use super::handle::LedgerHandle;
 use super::peers::Peers;
 use super::wire::{SyncAnswer, SyncRequest, ValidatorNotice};
 
-/// Maximum size of a vote, stance, complaint or header message, in bytes.
-const NOTICE_BYTES_MAX: usize = 1_024;
 /// Timeout of a vote request.
 const VOTES_TIMEOUT: Duration = Duration::from_millis(500);
 /// Timeout of a block request.
@@ -100,7 +98,7 @@ impl ValidatorDriver {
                 () = self.woken.notified() => {}
                 () = self.ledger.pool_changed() => {}
                 inbound = votes.recv() => match inbound {
-                    Some(inbound) => self.on_notice(inbound.peer, &inbound.body),
+                    Some(inbound) => self.on_notice(inbound),
                     None => return Ended::Closed,
                 },
                 _ = still.tick() => if let Some(sentence) = self.ledger.stalled() {
@@ -123,12 +121,9 @@ impl ValidatorDriver {
         is_due && !self.ledger.disk().is_read_only()
     }
 
-    fn on_notice(&self, peer: mesh30k_p2p::PeerId, body: &[u8]) {
-        let Ok(notice) = decode::<ValidatorNotice>(body, NOTICE_BYTES_MAX) else {
-            tracing::debug!(%peer, "dropping malformed vote or complaint");
-            return;
-        };
-        let from = self.peers.node_of(&peer).unwrap_or(NodeId(0));
+    fn on_notice(&self, mut inbound: Inbound) {
+        let Some(notice) = mesh30k_runtime::inbound::decode::<ValidatorNotice>(&mut inbound) else { return };
+        let from = self.peers.node_of(&inbound.peer).unwrap_or(NodeId(0));
         match notice {
             ValidatorNotice::Vote(vote) => {
                 if let Some(side) = self.ledger.validator() {

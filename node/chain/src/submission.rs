@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_chain_core::RebroadcastTimer;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Control, Inbox, PeerId};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::hubs::Role;
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{clock, lanes, shared_tick};
 
 use super::handle::{LedgerHandle, Origin, SubmitError};
@@ -22,8 +23,6 @@ use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
 
 /// Interval between rebroadcast checks.
 const RESEND_EVERY: Duration = Duration::from_millis(500);
-/// Maximum message size in bytes, equal to the lane's limit.
-const MESSAGE_BYTES_MAX: usize = 1_024 * 1_024;
 /// Maximum size of the transactions in one batch, in bytes.
 const BATCH_BYTES: usize = 512 * 1_024;
 /// Maximum number of transactions waiting to be forwarded for the first time.
@@ -168,11 +167,8 @@ const fn rule_of(message: &TxMessage) -> &'static Rule {
 
 /// Handles the transaction lane: accepts transactions from peers and queues sponsorship requests.
 pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: SponsorQueue) {
-    while let Some(inbound) = inbox.recv().await {
-        let Ok(message) = decode::<TxMessage>(&inbound.body, MESSAGE_BYTES_MAX) else {
-            inbound.refuse_unsupported();
-            continue;
-        };
+    while let Some(mut inbound) = inbox.recv().await {
+        let Some(message) = decode::<TxMessage>(&mut inbound) else { continue };
         let pass = match inbound.admit(&rule_of(&message).quota) {
             Ok(pass) => pass,
             Err(over) => {

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Epoch, Height, Round};
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::supervise;
 use tokio::sync::Semaphore;
 
@@ -52,10 +53,7 @@ impl SyncServer {
     pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
         let places = Arc::new(Semaphore::new(READ_AT_ONCE));
         while let Some(mut inbound) = inbox.recv().await {
-            let Ok(request) = decode::<SyncRequest>(&inbound.body, inbound.body.len()) else {
-                inbound.refuse_unsupported();
-                continue;
-            };
+            let Some(request) = decode::<SyncRequest>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
             let request = self.polls.classify(&inbound.peer, request);
             match inbound.admit(&rule_of(&request).quota) {

@@ -101,8 +101,8 @@ rules! {
     CONTROL_FEED = on_lane(lanes::CONTROL, "control: feed, health", Member, (6_000, 64), "waiting up to 15 s, then sending a sector's leases or a health bulletin");
     /// Request for a sector's SLIs or the node's software version.
     CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs, version", Member, (6_000, 64), "copying 30 periods");
-    /// Expired messages, and messages for another protocol version or chain. Honest peers can also send these.
-    CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other versions", Unregistered, (120, ANY), "decoding one envelope and sending the supported versions");
+    /// Expired messages, and messages for another chain. Honest peers can also send these.
+    CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other chain", Unregistered, (120, ANY), "decoding one envelope");
     /// A coordinator's challenge to a host.
     CONFLICT_CHALLENGE = on_lane(lanes::CONFLICT, "conflict: challenge", Member, (1_200, 16), "signing 64 answers, for a voter of their sector");
     /// Reports of suspected conflicts, sent to a coordinator.

@@ -10,6 +10,7 @@
 //! | [`roster`] | an in-memory snapshot of the topology on the ledger |
 //! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
+//! | [`inbound`] | decoding of peers' messages, with tolerance for later versions |
 //! | [`peer_budget`] | backpressure on the work that one peer causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
@@ -22,6 +23,7 @@ pub mod access;
 pub mod clock;
 pub mod disk;
 pub mod hubs;
+pub mod inbound;
 pub mod lanes;
 pub mod losses;
 pub mod open_files;

@@ -292,18 +292,19 @@ impl TaskHandle {
     async fn serve(&self, inbox: &mut Inbox) {
         let requests_max = if self.services.is_private() { PRIVATE_REQUESTS_MAX } else { REQUESTS_MAX };
         let places = Arc::new(Semaphore::new(requests_max));
-        while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
+        while let Some(Some(mut inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
+            let Some(call) = mesh30k_runtime::inbound::decode::<TaskCall>(&mut inbound) else { continue };
             let permit = inbound.admit(&access::TASK.quota).map_err(|error| error.to_string()).and_then(|permit| {
                 let place = Arc::clone(&places).try_acquire_owned();
                 Ok((permit, place.map_err(|_| format!("{requests_max} requests are already in progress"))?))
             });
-            let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
+            let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
             match permit {
                 Err(reason) => reply.send(encode(&TaskAnswer::Refused(Failure::busy(reason))).into()),
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
-                        let answer = Box::pin(handle.answer(peer, &body)).await.unwrap_or_else(|refusal| {
+                        let answer = Box::pin(handle.answer(peer, call)).await.unwrap_or_else(|refusal| {
                             tracing::debug!(%peer, %refusal, "task request refused");
                             TaskAnswer::Refused(refusal)
                         });
@@ -315,9 +316,7 @@ impl TaskHandle {
         }
     }
 
-    async fn answer(&self, peer: PeerId, body: &[u8]) -> Result<TaskAnswer, Failure> {
-        let call = decode(body, MESSAGE_BYTES_MAX)
-            .map_err(|error| Failure::declined(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
+    async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<TaskAnswer, Failure> {
         let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         if self.services.is_leaving(from.id)? {

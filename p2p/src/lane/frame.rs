@@ -27,6 +27,8 @@ pub(crate) enum Kind {
     Refused,
     /// The first frame from the accepting side. It confirms that the stream is being served.
     Ready,
+    /// An error response: the receiver does not know the request.
+    Unsupported,
 }
 
 impl Kind {
@@ -38,6 +40,7 @@ impl Kind {
             Self::Busy => 3,
             Self::Refused => 4,
             Self::Ready => 5,
+            Self::Unsupported => 6,
         }
     }
 
@@ -49,6 +52,7 @@ impl Kind {
             3 => Self::Busy,
             4 => Self::Refused,
             5 => Self::Ready,
+            6 => Self::Unsupported,
             _ => return None,
         })
     }
@@ -207,7 +211,7 @@ mod tests {
 
     fn frames() -> impl Strategy<Value = Vec<Frame>> {
         let body = prop_oneof![0_usize..100, 4090_usize..4100, 0..=MAX];
-        let one = (0_u8..6, any::<u64>(), body).prop_map(|(kind, id, bytes)| Frame {
+        let one = (0_u8..7, any::<u64>(), body).prop_map(|(kind, id, bytes)| Frame {
             kind: Kind::from_u8(kind).unwrap(),
             id,
             body: Bytes::from(vec![kind; bytes]),
@@ -272,6 +276,6 @@ mod tests {
         };
         assert_eq!(refused(&74_u32.to_be_bytes()), FrameError::Oversized { bytes: 74, max: 73 });
         assert_eq!(refused(&8_u32.to_be_bytes()), FrameError::Undersized { bytes: 8 });
-        assert_eq!(refused(&[0, 0, 0, 9, 6]), FrameError::UnknownKind { kind: 6 });
+        assert_eq!(refused(&[0, 0, 0, 9, 7]), FrameError::UnknownKind { kind: 7 });
     }
 }

@@ -19,7 +19,7 @@ use super::frame::{Frame, Kind};
 use super::hub::Hub;
 use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
-use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER, UNSUPPORTED};
+use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
 use crate::activity::InFlight;
 use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
@@ -49,6 +49,15 @@ pub struct Inbound {
     source: Arc<Source>,
 }
 
+/// The reason why a message cannot be decoded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Undecodable {
+    /// It has a type or a variant that a later version may have added.
+    Unknown,
+    /// No version sends these bytes.
+    Malformed,
+}
+
 impl Inbound {
     /// Applies a rate limit to this message. Hold the returned permit until the message has been processed.
     ///
@@ -63,21 +72,34 @@ impl Inbound {
             .inspect_err(|_| self.source.counters.rate_limited.one())
     }
 
-    /// Counts a message that this node cannot decode. A later version may have added its type, so only a flood of
-    /// them is misbehaviour.
-    pub fn count_unsupported(&self) {
-        tracing::debug!(peer = %self.peer, lane = %self.source.lane, "unsupported message");
-        if !self.source.hub.rate_limits.admit_unsupported(self.remote, self.body.len()) {
-            self.blame();
+    /// Decodes the body with `read`. If that fails, it answers the request or drops the notice, and returns `None`.
+    ///
+    /// An unknown request gets "unsupported", or a refusal above a rate limit, and is never misbehaviour. A malformed
+    /// message is refused, and only a flood of them is misbehaviour.
+    pub fn decode<T>(&mut self, read: impl FnOnce(&[u8]) -> Result<T, Undecodable>) -> Option<T> {
+        let cause = match read(&self.body) {
+            Ok(message) => return Some(message),
+            Err(cause) => cause,
+        };
+        let Source { hub, lane, counters } = &*self.source;
+        tracing::debug!(peer = %self.peer, %lane, ?cause, "cannot decode a message");
+        let response = match (cause, hub.rate_limits.admit_undecodable(cause, self.remote, self.body.len())) {
+            (Undecodable::Unknown, Ok(())) => Response::Unsupported,
+            (Undecodable::Unknown, Err(over)) => {
+                counters.rate_limited.one();
+                Response::Refused(over.to_string())
+            }
+            (Undecodable::Malformed, admitted) => {
+                if admitted.is_err() {
+                    self.blame();
+                }
+                Response::Refused("the request is malformed".to_owned())
+            }
+        };
+        if let Some(mut reply) = self.reply.take() {
+            reply.answer(response);
         }
-    }
-
-    /// Calls [`Self::count_unsupported`], and refuses the request or drops the notice.
-    pub fn refuse_unsupported(self) {
-        self.count_unsupported();
-        if let Some(reply) = self.reply {
-            reply.refuse(UNSUPPORTED);
-        }
+        None
     }
 
     /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would never send. Three
@@ -107,6 +129,7 @@ enum Response {
     Body(Bytes, BufferReservation),
     Refused(String),
     Busy,
+    Unsupported,
 }
 
 /// The handle for responding to a request. Dropping it sends a refusal, so that the requester does not wait for its
@@ -371,6 +394,7 @@ impl Server {
                 (Kind::Refused, Bytes::from(bytes), None)
             }
             Response::Busy => (Kind::Busy, Bytes::new(), None),
+            Response::Unsupported => (Kind::Unsupported, Bytes::new(), None),
         };
         self.source.counters.frames_out.one();
         self.source.counters.bytes_out.add(body.len());
@@ -393,7 +417,7 @@ impl Server {
         let is_request = match frame.kind {
             Kind::Notice => false,
             Kind::Request => true,
-            Kind::Response | Kind::Busy | Kind::Refused | Kind::Ready => return false,
+            Kind::Response | Kind::Busy | Kind::Refused | Kind::Ready | Kind::Unsupported => return false,
         };
         let is_guest = hub.is_private && remote.class == PeerClass::Unregistered;
         if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {

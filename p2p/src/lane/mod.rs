@@ -15,6 +15,7 @@
 //! - Order is preserved only within one stream. Responses may arrive in any order.
 //! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and notices are dropped.
 //! - Messages are never resent automatically.
+//! - A server reads each message with [`Inbound::decode`], so every lane answers an unknown request in the same way.
 
 pub(crate) mod buffer_budget;
 pub(crate) mod frame;
@@ -30,7 +31,7 @@ use std::fmt;
 
 use libp2p::StreamProtocol;
 
-pub use inbound::{Inbound, Reply};
+pub use inbound::{Inbound, Reply, Undecodable};
 pub use inbox::Inbox;
 
 use crate::remote::PeerClass;
@@ -49,8 +50,6 @@ pub const MAX_REASON_BYTES: usize = 512;
 
 /// The reason with which a member of a private mesh refuses a guest's request.
 pub const NOT_A_MEMBER: &str = "the sender is not a member of this private mesh";
-/// The reason with which a node refuses a request that it cannot decode.
-pub const UNSUPPORTED: &str = "unsupported request; check that both nodes run the same version";
 
 const MIB: usize = 1 << 20;
 

@@ -178,7 +178,7 @@ impl Worker {
         let stream = match streams.open_stream(self.peer, self.protocol.clone()).await {
             Ok(stream) => stream,
             Err(OpenStreamError::UnsupportedProtocol(_)) => {
-                return Err(RequestError::Unsupported { peer: self.peer, lane: self.lane.name() });
+                return Err(RequestError::NotServed { peer: self.peer, lane: self.lane.name() });
             }
             Err(_) => return Ok(None),
         };
@@ -315,6 +315,7 @@ impl Worker {
         let result = match frame.kind {
             Kind::Response => Ok(frame.body),
             Kind::Busy => Err(RequestError::Busy),
+            Kind::Unsupported => Err(RequestError::Unsupported),
             Kind::Refused => {
                 let reason = frame.body.get(..frame.body.len().min(MAX_REASON_BYTES)).unwrap_or_default();
                 Err(RequestError::Refused { reason: String::from_utf8_lossy(reason).into_owned() })

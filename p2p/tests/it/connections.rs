@@ -73,7 +73,7 @@ async fn reserved_peer_and_its_lanes_reconnect() {
             loop {
                 match control.request(b_id, Lane::EVENT, body.clone(), TIMEOUT).await {
                     // The lane may still be backing off from an attempt made before the peer started serving it.
-                    Err(RequestError::Unsupported { .. } | RequestError::Unreachable { .. }) => {
+                    Err(RequestError::NotServed { .. } | RequestError::Unreachable { .. }) => {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
                     other => return other,

@@ -152,7 +152,7 @@ async fn fails_fast_on_unreachable_peer_or_unserved_lane() {
         ask(&a, &unregistered, ECHO, Bytes::new()).await,
         Err(RequestError::Unreachable { peer: unregistered.id() })
     );
-    assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::Unsupported { peer: b.id(), lane: "echo" }));
+    assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::NotServed { peer: b.id(), lane: "echo" }));
     assert_eq!(ask(&a, &a, ECHO, Bytes::new()).await, Err(RequestError::ToSelf));
     // Once the peer serves the lane, requests recover automatically.
     echo(b.control.accept(ECHO).unwrap());
@@ -160,7 +160,7 @@ async fn fails_fast_on_unreachable_peer_or_unserved_lane() {
     loop {
         match ask(&a, &b, ECHO, Bytes::new()).await {
             Ok(_) => break,
-            Err(error) => assert_eq!(error, RequestError::Unsupported { peer: b.id(), lane: "echo" }),
+            Err(error) => assert_eq!(error, RequestError::NotServed { peer: b.id(), lane: "echo" }),
         }
         tokio::task::yield_now().await;
     }
@@ -301,18 +301,35 @@ async fn undeliverable_notices_are_dropped_and_counted() {
     eventually("ten notices dropped", || a.control.counters().lanes["echo"].notices_dropped == 10).await;
 }
 
-#[tokio::test]
-async fn only_a_flood_of_undecodable_requests_is_misbehaviour() {
-    let (a, b) = pair(TransportKind::Memory).await;
-    let mut inbox = b.control.accept(ECHO).unwrap();
+/// Returns a client, and a server that cannot decode any message.
+async fn pair_that_fails_with(cause: mesh30k_p2p::Undecodable) -> (Node, Node) {
+    let (client, server) = pair(TransportKind::Memory).await;
+    let mut inbox = server.control.accept(ECHO).unwrap();
     tokio::spawn(async move {
-        while let Some(inbound) = inbox.recv().await {
-            inbound.refuse_unsupported();
+        while let Some(mut inbound) = inbox.recv().await {
+            assert_eq!(inbound.decode::<()>(|_| Err(cause)), None);
         }
     });
-    let unsupported = Err(RequestError::Refused { reason: mesh30k_p2p::UNSUPPORTED.to_owned() });
+    (client, server)
+}
+
+#[tokio::test]
+async fn flood_of_unknown_requests_is_rate_limited_without_a_strike() {
+    let (a, b) = pair_that_fails_with(mesh30k_p2p::Undecodable::Unknown).await;
+    for _ in 0..600 {
+        assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::Unsupported));
+    }
+    for _ in 0..3 * mesh30k_p2p::MAX_STRIKES {
+        assert!(matches!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::Refused { .. })));
+    }
+    assert_eq!(b.control.counters().node.misbehaviour, 0);
+}
+
+#[tokio::test]
+async fn only_a_flood_of_malformed_requests_is_misbehaviour() {
+    let (a, b) = pair_that_fails_with(mesh30k_p2p::Undecodable::Malformed).await;
     for _ in 0..601 {
-        assert_eq!(ask(&a, &b, ECHO, Bytes::new()).await, unsupported);
+        assert!(matches!(ask(&a, &b, ECHO, Bytes::new()).await, Err(RequestError::Refused { .. })));
     }
     assert_eq!(b.control.counters().node.misbehaviour, 1);
 }

@@ -87,9 +87,21 @@ const MECHANISMS: &[Mechanism] = &[
         signs: &[
             ("Envelope::new(", "Envelope::new(self.chain, id, stamp, expires, body)"),
             ("MessageIdSource", "ids: MessageIdSource,"),
-            ("Frame::Message(", "Frame::Message(envelope) => envelope,"),
+            ("Envelope::decode(", "let envelope = Envelope::decode(bytes)?;"),
         ],
         exemptions: &[],
+    },
+    Mechanism {
+        name: "mesh30k_p2p::Inbound::decode, which answers unknown requests",
+        home: "p2p/",
+        signs: &[
+            ("inbound.body", "let request = decode(&inbound.body, BYTES_MAX)?;"),
+            ("Inbound {… body", "let Inbound { peer, body, .. } = inbound;"),
+        ],
+        exemptions: &[
+            ("node/runtime/src/raft/transport.rs", "passes on the rest of a frame whose head it has decoded"),
+            ("testnet/bench/", "imitates nodes of its own version"),
+        ],
     },
     Mechanism {
         name: "mesh30k_files::confined",

@@ -22,7 +22,7 @@ use mesh30k_p2p::PeerId;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::{Roster, RosterNode, SharedRoster};
 use mesh30k_types::time::TimeUs;
-use mesh30k_types::wire::{Frame, MAX_BODY_BYTES};
+use mesh30k_types::wire::{Envelope, MAX_BODY_BYTES};
 
 use super::super::wire::Message;
 use super::super::*;
@@ -171,7 +171,7 @@ struct DirectLink {
 
 impl Link for DirectLink {
     fn send(&self, to: NodeId, frame: Bytes) -> bool {
-        if let Ok(Frame::Message(envelope)) = Frame::decode(&frame)
+        if let Ok(envelope) = Envelope::decode(&frame)
             && let Ok(Message::Down { .. }) = decode(&envelope.body, MAX_BODY_BYTES)
         {
             self.sent_down.fetch_add(1, Ordering::Relaxed);

@@ -178,7 +178,7 @@ async fn unknown_request_type_is_unsupported_and_no_strike() {
     let newer = mesh.connect(2, |_| {}).await;
     for _ in 0..3 * mesh30k_p2p::MAX_STRIKES {
         let answer = newer.request(peer, lanes::BLOB, vec![u8::MAX].into(), TIMEOUT).await;
-        assert_eq!(answer, Err(mesh30k_p2p::RequestError::Refused { reason: mesh30k_p2p::UNSUPPORTED.to_owned() }));
+        assert_eq!(answer, Err(mesh30k_p2p::RequestError::Unsupported));
     }
 }
 

@@ -36,7 +36,9 @@ impl LedgerHandle {
     /// evidence is penalised.
     #[must_use]
     pub fn on_evidence(&self, from: PeerId, data: &[u8]) -> ValidationResult {
-        let checked = Evidence::decode(data).map_err(|_| Refusal::False).and_then(|evidence| {
+        let decoded = Evidence::decode(data)
+            .map_err(|error| if error.is_unknown_variant() { Refusal::Useless } else { Refusal::False });
+        let checked = decoded.and_then(|evidence| {
             let is_wanted = self.evidence_store().entries().wants(&evidence);
             // Rate-limit first, because verifying the signatures of large evidence takes milliseconds.
             if !is_wanted || self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err() {

@@ -11,7 +11,7 @@ use mesh30k_ledger::finality::{Header, Phase, SignedHeader, Vote};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, Round, TimeMs};
-use mesh30k_p2p::Control;
+use mesh30k_p2p::{Control, RequestError, ValidationResult};
 use mesh30k_runtime::lanes;
 
 use super::FINAL;
@@ -114,4 +114,23 @@ async fn invalid_evidence_is_rejected_and_not_relayed() {
     let before = refused();
     tell(&liar, |height| height.to_be_bytes().to_vec(), || refused() > before).await;
     assert!(mesh.nodes.iter().all(|node| node.ledger.evidence().is_empty()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_evidence_and_validator_messages_are_not_penalised() {
+    let mesh = Mesh::start(4, 0).await;
+    let later = &mesh.nodes[0].control;
+    let node = &mesh.nodes[1];
+    assert_eq!(node.ledger.on_evidence(later.local_peer_id(), &[u8::MAX]), ValidationResult::Ignore);
+    assert_eq!(node.ledger.on_evidence(later.local_peer_id(), &[0]), ValidationResult::Reject);
+
+    let ask = || later.request(node.control.local_peer_id(), lanes::VOTE, Bytes::from_static(&[u8::MAX]), FINAL);
+    let is_unsupported = async {
+        // A validator serves the lane once its epoch has started.
+        while ask().await != Err(RequestError::Unsupported) {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+    };
+    tokio::time::timeout(FINAL, is_unsupported).await.expect("the vote lane answers");
+    assert_eq!(node.control.counters().node.misbehaviour, 0);
 }

@@ -10,7 +10,8 @@ use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::signing::{ChainContext, Domain};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, MAX_GOSSIP_BYTES, NotifyError, RequestError};
+use mesh30k_p2p::{Control, Inbound, MAX_GOSSIP_BYTES, NotifyError, RequestError, Undecodable};
+use mesh30k_runtime::inbound::cause;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::telemetry::Metrics;
@@ -64,7 +65,7 @@ pub enum DecodeError {
     /// The envelope was rejected.
     #[error("invalid envelope")]
     Wire(#[from] WireError),
-    #[error("unsupported message; check that both nodes run the same version")]
+    #[error("the message is malformed, or has a type that this version does not know")]
     Body(#[from] CodecError),
     /// The message type is not valid in this context.
     #[error("unexpected message type")]
@@ -263,6 +264,19 @@ impl MeshTransport {
     pub fn decode_as<T: BorshDeserialize + BorshSerialize>(&self, bytes: &[u8]) -> Result<T, DecodeError> {
         let envelope = self.checked(bytes)?;
         Ok(decode(&envelope.body, MAX_BODY_BYTES)?)
+    }
+
+    /// Like [`Self::decode_as`], for a request or a notice. If its body is malformed, or a later version has added it,
+    /// the sender has its answer, and the result is `None`. See [`Inbound::decode`].
+    pub fn decode_inbound<T: BorshDeserialize + BorshSerialize>(
+        &self,
+        inbound: &mut Inbound,
+    ) -> Option<Result<T, DecodeError>> {
+        inbound.decode(|bytes| match self.decode_as::<T>(bytes) {
+            Err(DecodeError::Body(error)) => Err(cause(&error)),
+            Err(DecodeError::Wire(WireError::UnknownVersion { .. })) => Err(Undecodable::Unknown),
+            other => Ok(other),
+        })
     }
 
     /// Signs and publishes a coordinator's gossip message.

@@ -19,6 +19,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{TimeMs, TxId};
 use mesh30k_membership_core::freeze::{ActiveFreezes, FreezeView, Merged};
 use mesh30k_p2p::ValidationResult;
+use mesh30k_runtime::inbound::gossip_verdict;
 use mesh30k_runtime::lanes;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::watch;
@@ -110,7 +111,10 @@ impl FreezeHandle {
     /// Applies a gossiped command. The validation result determines whether it is relayed.
     #[must_use]
     pub fn on_gossip(&self, data: &[u8]) -> ValidationResult {
-        let Ok(signed) = SignedTransaction::from_bytes(data) else { return ValidationResult::Reject };
+        let signed = match SignedTransaction::from_bytes(data) {
+            Ok(signed) => signed,
+            Err(error) => return gossip_verdict(&error),
+        };
         match self.apply_command(&signed) {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.

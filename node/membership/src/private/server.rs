@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use mesh30k_chain::{LedgerHandle, WalletError};
-use mesh30k_ledger::codec::{CodecError, decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::operation::{AdmitMember, Operation};
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Done, Limit, Rejection};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
 use mesh30k_p2p::{Inbox, PeerId, public_key_of};
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{access, clock, roster, supervise};
 use tokio::sync::Semaphore;
 
@@ -27,8 +28,6 @@ const CLOCKS_APART_MAX_MS: u64 = 10_000;
 /// The reason why this member cannot answer a request. The applicant receives the message, and may ask another member.
 #[derive(Debug, thiserror::Error)]
 enum Undecided {
-    #[error("the request is invalid ({0}); run the same version on both machines")]
-    Malformed(CodecError),
     #[error("the mesh cannot admit members now, because too few of its validators are online")]
     NoQuorum,
     #[error("{PENDING_MAX} other machines are joining")]
@@ -52,6 +51,7 @@ enum Undecided {
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner) {
     let pending = Arc::new(Semaphore::new(PENDING_MAX));
     while let Some(mut inbound) = inbox.recv().await {
+        let Some(request) = decode::<Request>(&mut inbound) else { continue };
         let Some(reply) = inbound.reply.take() else { continue };
         let permit = match inbound.admit(&access::ADMISSION.quota) {
             Ok(permit) => permit,
@@ -64,11 +64,10 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
         let pending = Arc::clone(&pending);
         let planner = planner.clone();
         supervise::spawn("admission", async move {
-            let answer = match decode(&inbound.body, inbound.body.len()) {
-                Ok(Request::Check) => check(&ledger, &inbound.peer),
-                Ok(Request::Apply { admit, clock }) => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
-                Ok(Request::Approve { validators }) => approve(&ledger, &inbound.peer, &planner, &validators),
-                Err(error) => Err(Undecided::Malformed(error)),
+            let answer = match request {
+                Request::Check => check(&ledger, &inbound.peer),
+                Request::Apply { admit, clock } => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
+                Request::Approve { validators } => approve(&ledger, &inbound.peer, &planner, &validators),
             };
             drop(permit);
             match answer {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, dial_back, ip_of, port_of};
+use mesh30k_p2p::{Control, Inbox, Multiaddr, PeerInfo, Undecodable, dial_back, ip_of, port_of};
 use mesh30k_runtime::{access, supervise};
 use tokio::sync::Semaphore;
 
@@ -18,6 +18,7 @@ const AT_ONCE_MAX: usize = 64;
 pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Control) {
     let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
     while let Some(mut inbound) = inbox.recv().await {
+        let Some(question) = inbound.decode(parse) else { continue };
         let Some(reply) = inbound.reply.take() else { continue };
         let admit = || {
             let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
@@ -26,7 +27,6 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             (control.is_private() || is_hub || ledger.chain_status().is_validator)
                 .then_some(())
                 .ok_or("this node is not a validator or a hub")?;
-            let question: DialBackRequest = postcard::from_bytes(&inbound.body).map_err(|error| error.to_string())?;
             let peer = control
                 .peer(&inbound.peer)
                 .filter(|peer| !peer.is_relayed())
@@ -34,10 +34,10 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             let place = Arc::clone(&places)
                 .try_acquire_owned()
                 .map_err(|_| "too many dial-back requests; try another validator or hub")?;
-            Ok::<_, String>((peer, question, (pass, place)))
+            Ok::<_, String>((peer, (pass, place)))
         };
         match admit() {
-            Ok((peer, question, held)) => drop(supervise::spawn("dial-back", async move {
+            Ok((peer, held)) => drop(supervise::spawn("dial-back", async move {
                 let answer = try_dial_back(&peer, &question).await;
                 drop(held);
                 reply.send(postcard::to_stdvec(&answer).unwrap_or_default().into());
@@ -45,6 +45,14 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             Err(reason) => reply.refuse(&reason),
         }
     }
+}
+
+fn parse(body: &[u8]) -> Result<DialBackRequest, Undecodable> {
+    postcard::from_bytes(body).map_err(|error| match error {
+        // Serde reports an unknown variant as a custom error.
+        postcard::Error::SerdeDeCustom => Undecodable::Unknown,
+        _ => Undecodable::Malformed,
+    })
 }
 
 async fn try_dial_back(peer: &PeerInfo, question: &DialBackRequest) -> DialBackResponse {

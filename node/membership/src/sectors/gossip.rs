@@ -4,6 +4,7 @@ use mesh30k_ledger::types::{Scope, SectorId};
 use mesh30k_membership_core::health::SectorHealth;
 use mesh30k_membership_core::registry::RegistryError;
 use mesh30k_p2p::ValidationResult;
+use mesh30k_runtime::inbound::gossip_verdict;
 use mesh30k_runtime::supervise;
 use mesh30k_types::wire::WireError;
 
@@ -22,6 +23,7 @@ impl SectorHandle {
             Err(DecodeError::Wire(WireError::Expired { .. } | WireError::UnknownVersion { .. })) => {
                 return ValidationResult::Ignore;
             }
+            Err(DecodeError::Body(error)) => return gossip_verdict(&error),
             Err(error) => {
                 tracing::debug!(%error, "rejected sector gossip message");
                 return ValidationResult::Reject;

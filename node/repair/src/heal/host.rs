@@ -8,15 +8,15 @@ use futures::future::join_all;
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::heal::{HealAction, HealOutcome, HealStep};
-use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Scope, TimeMs};
 use mesh30k_membership::mesh_ledger::MeshLedger as _;
 use mesh30k_p2p::Inbox;
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{access, shared_tick, supervise};
 use mesh30k_tasks::attached::{Absence, Repair, Replicator};
 use mesh30k_tasks::checkpoints::WaitFor;
-use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, OperatorCommandError, ReplayGuard};
+use mesh30k_types::command::{OperatorCommandError, ReplayGuard};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
@@ -66,16 +66,15 @@ impl Healer {
     /// Serves heal requests until the network shuts down.
     pub(super) async fn serve(&self, inbox: &mut Inbox) {
         while let Some(mut inbound) = self.replicator.ledger.recv_from_members(inbox).await {
+            let Some(request) = decode::<Request>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
             let admit = || {
                 let pass = inbound.admit(&access::HEAL.quota).map_err(|over| over.to_string())?;
-                let request: Request =
-                    decode(&inbound.body, MAX_SIGNED_COMMAND_BYTES).map_err(|error| error.to_string())?;
                 self.admit(&request).map_err(|refusal| refusal.to_string())?;
-                Ok::<_, String>((self.clone(), request, pass))
+                Ok::<_, String>((self.clone(), pass))
             };
             match admit() {
-                Ok((healer, request, pass)) => drop(supervise::spawn("heal-host", async move {
+                Ok((healer, pass)) => drop(supervise::spawn("heal-host", async move {
                     let steps = healer.repair_hosted(&request).await;
                     drop(pass);
                     reply.send(postcard::to_stdvec(&steps).unwrap_or_default().into());

@@ -98,7 +98,10 @@ impl<'a> HealRun<'a> {
         let answers = join_all(hosts.iter().map(|host| self.visit(*host))).await;
         for (host, answer) in hosts.into_iter().zip(answers) {
             let hosted = self.agents.iter().filter(|agent| agent.node == host).count();
-            let is_there = matches!(answer, Ok(_) | Err(RequestError::Refused { .. } | RequestError::Busy));
+            let is_there = matches!(
+                answer,
+                Ok(_) | Err(RequestError::Refused { .. } | RequestError::Busy | RequestError::Unsupported)
+            );
             let (outcome, detail) = match &answer {
                 Ok(_) => (HealOutcome::Healthy, "answers".to_owned()),
                 Err(error) if is_there => (HealOutcome::Failed, one_line(&error.to_string())),

@@ -9,7 +9,7 @@ use mesh30k_consensus::group::{GroupId, GroupKind, MemberId};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Inbound, Inbox, Lane, RequestError};
+use mesh30k_p2p::{Control, Inbound, Inbox, Lane, RequestError, Undecodable};
 use tokio::sync::Semaphore;
 
 use super::RaftRuntime;
@@ -125,24 +125,28 @@ pub async fn serve(mut inbox: Inbox, rule: Rule, groups: GroupSet<RaftRuntime>, 
     }
 }
 
+/// Parses the head of a frame. Returns its lane, whether it holds a chunk, its group and the length of the head.
+fn parse_head(frame: &[u8]) -> Result<(RaftLane, bool, GroupId, usize), Undecodable> {
+    let (tag, rest) = frame.split_first().ok_or(Undecodable::Malformed)?;
+    let lane = lane_of_tag(*tag).ok_or(Undecodable::Unknown)?;
+    let key = rest.get(..GroupId::KEY_BYTES).ok_or(Undecodable::Malformed)?;
+    // A later version may have more kinds of groups.
+    let group = GroupId::from_key(key).ok_or(Undecodable::Unknown)?;
+    Ok((lane, *tag == CHUNK_TAG, group, 1 + GroupId::KEY_BYTES))
+}
+
 async fn answer(
-    inbound: Inbound,
+    mut inbound: Inbound,
     groups: &GroupSet<RaftRuntime>,
     roster: &SharedRoster,
     snapshots: &Mutex<Reassembly>,
 ) {
+    let Some((lane, is_chunk, group, head_bytes)) = inbound.decode(parse_head) else { return };
+    let request = &inbound.body[head_bytes..];
     let from = roster.load().node_of(&inbound.peer);
     let Some(reply) = inbound.reply else { return };
     let Some(from) = from else {
         reply.refuse("the sending node is not on the ledger: register it first");
-        return;
-    };
-    let parsed = inbound.body.split_first().and_then(|(tag, rest)| {
-        let (key, request) = rest.split_at_checked(GroupId::KEY_BYTES)?;
-        Some((lane_of_tag(*tag)?, *tag == CHUNK_TAG, GroupId::from_key(key)?, request))
-    });
-    let Some((lane, is_chunk, group, request)) = parsed else {
-        reply.refuse("malformed Raft request");
         return;
     };
     if !is_chunk {

@@ -5,14 +5,15 @@
 use std::path::PathBuf;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AgentId, NodeId};
-use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_p2p::{Inbox, PeerId};
 use mesh30k_runtime::disk::DiskHandle;
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::supervise::spawn_blocking;
 use mesh30k_runtime::telemetry::Metrics;
-use mesh30k_runtime::{access, lanes, private_file};
+use mesh30k_runtime::{access, private_file};
 
 use super::encryption::files;
 use super::placement::holders;
@@ -26,8 +27,6 @@ const ALL_MIB_MAX: u64 = 512;
 enum Refusal {
     #[error("the request is malformed or corrupt")]
     Damaged,
-    #[error("{}", mesh30k_p2p::UNSUPPORTED)]
-    Unsupported,
     #[error("the requesting node does not host agent {0}")]
     NotHost(AgentId),
     #[error("this node is not a replica holder for agent {0}")]
@@ -62,13 +61,16 @@ impl ReplicaStore {
     /// Serves requests one at a time until the network shuts down.
     pub async fn serve(&self, ledger: &LedgerHandle, inbox: &mut Inbox) {
         while let Some(mut inbound) = ledger.recv_from_members(inbox).await {
+            let Some(request) = decode::<Request>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
             if let Err(over) = inbound.admit(&access::CHECKPOINT.quota) {
                 reply.refuse(&over.to_string());
                 continue;
             }
             let held = self.clone();
-            match spawn_blocking("checkpoint-copy", move || held.answer(&inbound)).await.unwrap_or(Err(Refusal::Disk)) {
+            let peer = inbound.peer;
+            let answered = spawn_blocking("checkpoint-copy", move || held.answer(&peer, request));
+            match answered.await.unwrap_or(Err(Refusal::Disk)) {
                 Ok(answer) => reply.send(answer.into()),
                 Err(refusal) => {
                     self.metrics.count_drops("checkpoint-copies", 1);
@@ -78,13 +80,10 @@ impl ReplicaStore {
         }
     }
 
-    fn answer(&self, inbound: &Inbound) -> Result<Vec<u8>, Refusal> {
-        let request = decode(&inbound.body, lanes::CHECKPOINT.max_body_bytes());
-        let request: Request =
-            request.inspect_err(|_| inbound.count_unsupported()).map_err(|_| Refusal::Unsupported)?;
+    fn answer(&self, peer: &PeerId, request: Request) -> Result<Vec<u8>, Refusal> {
         let (Request::Verify(agent) | Request::Get(agent) | Request::Put(EncryptedCheckpoint { agent, .. })) = request;
         let roster = self.roster.load();
-        let host = host_of(&roster, agent).filter(|host| roster.node_of(&inbound.peer) == Some(*host));
+        let host = host_of(&roster, agent).filter(|host| roster.node_of(peer) == Some(*host));
         let host = host.ok_or(Refusal::NotHost(agent))?;
         let copy = EncryptedCheckpoint::read(&self.folder, agent).map_err(disk_failure)?;
         match request {

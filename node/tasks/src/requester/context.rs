@@ -82,12 +82,13 @@ impl Context {
             return Err(CallError::Unreachable(format!("node {node} was removed from the mesh")));
         }
         let bytes = self.services.control.request(peer, lanes::TASK, Bytes::from(encode(call)), timeout).await;
-        let bytes = bytes.map_err(|error| {
-            CallError::Unreachable(match error {
-                RequestError::Unreachable { .. } => format!("node {node} is offline"),
-                RequestError::Timeout { .. } => format!("node {node} did not answer in time"),
-                error => format!("node {node} is not reachable: {error}"),
-            })
+        let bytes = bytes.map_err(|error| match error {
+            RequestError::Unsupported => {
+                Failure::declined(format!("node {node} does not support this request; update mesh30k on it")).into()
+            }
+            RequestError::Unreachable { .. } => CallError::Unreachable(format!("node {node} is offline")),
+            RequestError::Timeout { .. } => CallError::Unreachable(format!("node {node} did not answer in time")),
+            error => CallError::Unreachable(format!("node {node} is not reachable: {error}")),
         })?;
         match decode(&bytes, MESSAGE_BYTES_MAX) {
             Ok(TaskAnswer::Refused(failure)) => {

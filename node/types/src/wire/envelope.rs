@@ -8,18 +8,12 @@ use mesh30k_ledger::keys::{self, PublicKey, SecretKey, Signature};
 use mesh30k_ledger::signing::{ChainContext, Domain, signing_hash};
 use mesh30k_ledger::types::Hash;
 
-/// The protocol version that this build sends.
+/// The version of the envelope's format.
 pub const PROTOCOL_VERSION: u16 = 1;
-/// The protocol versions that this build accepts.
-pub const PROTOCOL_VERSIONS_KNOWN: &[u16] = &[PROTOCOL_VERSION];
 /// Maximum size of an encoded envelope (1 MiB). Larger data is fetched by its hash.
 pub const MAX_ENVELOPE_BYTES: usize = 1 << 20;
 /// Maximum size of a body, in bytes. It leaves space for the header, the signature and the largest possible extensions.
 pub const MAX_BODY_BYTES: usize = MAX_ENVELOPE_BYTES - (128 << 10);
-/// Reserved version number that marks a version negotiation reply. It must never change.
-const VERSIONS_ANSWER: u16 = 0;
-/// Maximum number of versions in a version negotiation reply.
-const MAX_VERSIONS: usize = 32;
 
 /// A mesh message: a header that any relay can validate, and a body for the recipient.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -53,16 +47,6 @@ pub struct EnvelopeSignature {
     pub signature: Signature,
 }
 
-/// A decoded frame from a connection.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Frame {
-    /// A message in a supported protocol version.
-    Message(Box<Envelope>),
-    /// A version negotiation reply. The peer rejected this node's version and lists its own supported versions. Do not
-    /// reply.
-    VersionsKnown(Vec<u16>),
-}
-
 /// The reason why a message was rejected. Variants are in the order of the checks.
 #[derive(Debug, thiserror::Error)]
 pub enum WireError {
@@ -72,12 +56,9 @@ pub enum WireError {
     /// The message is too short to contain a version.
     #[error("message has {bytes} bytes, too short to contain a protocol version")]
     NoVersion { bytes: usize },
-    /// This build does not support the version. Reply with [`Frame::versions_answer`].
-    #[error("unsupported protocol version {version}; supported versions are {PROTOCOL_VERSIONS_KNOWN:?}")]
+    /// This build does not support the version.
+    #[error("unsupported envelope version {version}; this node supports version {PROTOCOL_VERSION}")]
     UnknownVersion { version: u16 },
-    /// The peer rejected this node's protocol version and replied with its own supported versions.
-    #[error("the peer supports only protocol versions {versions:?}")]
-    OldPeer { versions: Vec<u16> },
     /// The input is not a canonically encoded envelope.
     #[error("message is not a canonically encoded envelope")]
     Codec(#[from] CodecError),
@@ -101,8 +82,8 @@ pub fn context_digest(context: &ChainContext) -> Hash {
     Hash::derive("mesh30k envelope chain v1", &[&codec::encode(context)])
 }
 
-impl Frame {
-    /// Decodes a frame. Checks the size first, then the version, then the canonical encoding.
+impl Envelope {
+    /// Decodes an envelope. Checks the size first, then the version, then the canonical encoding.
     ///
     /// # Errors
     /// Returns [`WireError::TooLarge`], [`WireError::NoVersion`], [`WireError::UnknownVersion`] or
@@ -111,29 +92,15 @@ impl Frame {
         if bytes.len() > MAX_ENVELOPE_BYTES {
             return Err(WireError::TooLarge { bytes: bytes.len(), limit: MAX_ENVELOPE_BYTES });
         }
-        let Some((head, rest)) = bytes.split_first_chunk::<2>() else {
+        let Some(head) = bytes.first_chunk::<2>() else {
             return Err(WireError::NoVersion { bytes: bytes.len() });
         };
         match u16::from_le_bytes(*head) {
-            PROTOCOL_VERSION => Ok(Self::Message(Box::new(codec::decode(bytes, MAX_ENVELOPE_BYTES)?))),
-            VERSIONS_ANSWER => {
-                Ok(Self::VersionsKnown(codec::decode(rest, MAX_VERSIONS.saturating_mul(2).saturating_add(4))?))
-            }
+            PROTOCOL_VERSION => Ok(codec::decode(bytes, MAX_ENVELOPE_BYTES)?),
             version => Err(WireError::UnknownVersion { version }),
         }
     }
 
-    /// Returns the reply to a message with an unsupported version. It lists the supported versions in an encoding that
-    /// never changes.
-    #[must_use]
-    pub fn versions_answer() -> Vec<u8> {
-        let mut bytes = VERSIONS_ANSWER.to_le_bytes().to_vec();
-        bytes.extend(codec::encode(&PROTOCOL_VERSIONS_KNOWN.to_vec()));
-        bytes
-    }
-}
-
-impl Envelope {
     /// Creates an unsigned message with this build's protocol version.
     #[must_use]
     pub const fn new(chain: Hash, id: MessageId, hlc: Hlc, expires: MeshTimeUs, body: Vec<u8>) -> Self {

@@ -1,7 +1,7 @@
 //! Envelope codec: wraps a node's outgoing messages, and decodes and validates incoming ones.
 
 use super::hlc::MAX_AHEAD_US;
-use super::{Envelope, Frame, Hlc, HlcClock, MessageIdSource, WireError, context_digest};
+use super::{Envelope, Hlc, HlcClock, MessageIdSource, WireError, context_digest};
 use crate::time::MeshTimeUs;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, NodeId};
@@ -42,15 +42,11 @@ impl EnvelopeCodec {
     /// # Errors
     /// Returns any [`WireError`] except [`WireError::Unsigned`] and [`WireError::BadSignature`].
     pub fn open(&mut self, now: MeshTimeUs, bytes: &[u8]) -> Result<Envelope, WireError> {
-        match Frame::decode(bytes)? {
-            Frame::Message(envelope) => {
-                envelope.check(self.chain, now)?;
-                // Ignore a timestamp that is too far in the future. The message itself may still be valid.
-                let _ = self.clock.observe(now, envelope.hlc);
-                Ok(*envelope)
-            }
-            Frame::VersionsKnown(versions) => Err(WireError::OldPeer { versions }),
-        }
+        let envelope = Envelope::decode(bytes)?;
+        envelope.check(self.chain, now)?;
+        // Ignore a timestamp that is too far in the future. The message itself may still be valid.
+        let _ = self.clock.observe(now, envelope.hlc);
+        Ok(envelope)
     }
 }
 

@@ -9,8 +9,7 @@
 //! because delivery is at least once.
 //!
 //! The encoding is canonical: each envelope has exactly one valid byte representation. The version is always the first
-//! field, so a node can answer an unsupported version with the list of those that it supports
-//! ([`Frame::versions_answer`]).
+//! field, so a node can tell a later version from garbage.
 
 mod envelope;
 mod envelope_codec;
@@ -22,8 +21,7 @@ mod seen;
 mod tests;
 
 pub use envelope::{
-    Envelope, EnvelopeSignature, Frame, MAX_BODY_BYTES, MAX_ENVELOPE_BYTES, PROTOCOL_VERSION, PROTOCOL_VERSIONS_KNOWN,
-    WireError, context_digest,
+    Envelope, EnvelopeSignature, MAX_BODY_BYTES, MAX_ENVELOPE_BYTES, PROTOCOL_VERSION, WireError, context_digest,
 };
 pub use envelope_codec::EnvelopeCodec;
 pub use extensions::{Extensions, ExtensionsError, MAX_EXTENSION_BYTES, MAX_EXTENSIONS};

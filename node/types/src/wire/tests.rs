@@ -32,17 +32,15 @@ fn golden_bytes() {
     ]
     .concat();
     assert_eq!(envelope().encode().unwrap(), written);
-    assert_eq!(Frame::versions_answer(), [0, 0, 1, 0, 0, 0, 1, 0], "must never change");
 }
 
 #[test]
 fn unknown_version_is_distinguished_from_garbage() {
     let mut bytes = envelope().encode().unwrap();
     bytes[0] = 200;
-    assert!(matches!(Frame::decode(&bytes), Err(WireError::UnknownVersion { version: 200 })));
-    assert_eq!(Frame::decode(&Frame::versions_answer()).unwrap(), Frame::VersionsKnown(vec![PROTOCOL_VERSION]));
-    assert!(matches!(Frame::decode(&[1]), Err(WireError::NoVersion { bytes: 1 })));
-    assert!(matches!(Frame::decode(&vec![1; MAX_ENVELOPE_BYTES + 1]), Err(WireError::TooLarge { .. })));
+    assert!(matches!(Envelope::decode(&bytes), Err(WireError::UnknownVersion { version: 200 })));
+    assert!(matches!(Envelope::decode(&[1]), Err(WireError::NoVersion { bytes: 1 })));
+    assert!(matches!(Envelope::decode(&vec![1; MAX_ENVELOPE_BYTES + 1]), Err(WireError::TooLarge { .. })));
 }
 
 #[test]
@@ -83,20 +81,20 @@ proptest! {
         sent.body = body;
         tags.into_iter().for_each(|tag| sent.extensions.set(tag, vec![7]).unwrap());
         let bytes = sent.encode().unwrap();
-        prop_assert_eq!(Frame::decode(&bytes).unwrap(), Frame::Message(Box::new(sent)));
-        prop_assert!(Frame::decode(&bytes[..cut.index(bytes.len())]).is_err());
+        prop_assert_eq!(Envelope::decode(&bytes).unwrap(), sent);
+        prop_assert!(Envelope::decode(&bytes[..cut.index(bytes.len())]).is_err());
         let mut longer = bytes;
         longer.extend(vec![0; extra]);
-        prop_assert!(Frame::decode(&longer).is_err());
+        prop_assert!(Envelope::decode(&longer).is_err());
     }
 
     #[test]
     fn decoding_never_panics(mut bytes in prop::collection::vec(any::<u8>(), 0..300)) {
-        let _ = Frame::decode(&bytes);
+        let _ = Envelope::decode(&bytes);
         if let Some(first) = bytes.get_mut(..2) {
             first.copy_from_slice(&[1, 0]);
         }
-        let _ = Frame::decode(&bytes);
+        let _ = Envelope::decode(&bytes);
     }
 
     #[test]

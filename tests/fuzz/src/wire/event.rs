@@ -11,7 +11,7 @@ use mesh30k_arrival_core::event::{DownMessage, EventId, SignedEvent};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_types::time::TimeUs;
-use mesh30k_types::wire::{Envelope, Frame, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
+use mesh30k_types::wire::{Envelope, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
 
 use crate::common::key;
 use crate::strict::{choose, strict, through_json};
@@ -41,8 +41,7 @@ pub fn event_wire(bytes: &[u8]) {
 }
 
 fn frame(bytes: &[u8]) {
-    let Ok(frame) = Frame::decode(bytes) else { return };
-    let Frame::Message(envelope) = frame else { return };
+    let Ok(envelope) = Envelope::decode(bytes) else { return };
     assert_eq!(envelope.encode().expect("it is not too large"), bytes);
     let world = &CERTIFIED.world;
     let _ = envelope.check(context_digest(&world.context), TimeUs(0));
@@ -82,7 +81,6 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     let with = |kind: u8, bytes: &[u8]| [&[kind], bytes].concat();
     vec![
         ("frame", with(0, &sound(watch.clone()).encode().expect("it is small"))),
-        ("versions", with(0, &Frame::versions_answer())),
         ("watch", with(1, &watch)),
         ("cancel", with(1, &cancel)),
         ("opened", with(2, &cancel)),

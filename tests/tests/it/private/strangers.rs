@@ -19,6 +19,9 @@ use super::{Member, tunnels};
 /// Lane frame kinds.
 const REQUEST: u8 = 1;
 const READY: u8 = 5;
+const UNSUPPORTED: u8 = 6;
+/// An unknown enum variant in Borsh and in postcard, an unknown envelope version, and an unknown Raft tag.
+const FROM_LATER_VERSION: [u8; 2] = [255, 0];
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Returns libp2p's own protocols: identify, ping, both halves of the relay, Kademlia and, last, gossip.
@@ -35,7 +38,8 @@ fn sync_requests() -> Vec<(Lane, Vec<u8>)> {
     requests.iter().map(|request| (lanes::SYNC, encode(request))).collect()
 }
 
-/// Sends one request. Returns `false` only if the node refuses it because the sender is not a member.
+/// Sends one request. A request from a later version is handled only if the answer is "unsupported". Any other is
+/// handled unless the node refuses it because the sender is not a member.
 async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
     let length = u32::try_from(9 + body.len()).unwrap().to_be_bytes();
     stream.write_all(&[&length[..], &[REQUEST], &1_u64.to_be_bytes(), body].concat()).await.unwrap();
@@ -46,6 +50,9 @@ async fn is_handled(mut stream: Stream, body: &[u8]) -> bool {
         let [a, b, c, d, kind, ..] = head;
         let mut answer = vec![0; u32::from_be_bytes([a, b, c, d]) as usize - 9];
         stream.read_exact(&mut answer).await.unwrap();
+        if kind != READY && body == FROM_LATER_VERSION {
+            return kind == UNSUPPORTED;
+        }
         if kind != READY {
             return !String::from_utf8_lossy(&answer).contains("not a member");
         }
@@ -107,6 +114,13 @@ fn stranger_and_removed_member_get_nothing() {
     offered.insert(lanes::RPC.to_string());
     let valid = sync_requests().into_iter().chain([(lanes::RPC, Vec::new())]).collect();
     assert_eq!(served(&ana, key.clone(), valid), offered);
+
+    // Every lane answers an unknown request with "unsupported". Only validators may use the vote lane, so the ledger
+    // service's tests cover it.
+    let of_members = || lanes::ALL.into_iter().filter(|lane| *lane != lanes::VOTE);
+    offered.extend(of_members().map(|lane| lane.to_string()));
+    let unknown = of_members().map(|lane| (lane, FROM_LATER_VERSION.to_vec())).collect();
+    assert_eq!(served(&ana, key.clone(), unknown), offered);
 
     // A guest is refused before the body is decoded, so an empty body stands for every request on a lane.
     let closed = lanes::ALL.into_iter().filter(|lane| *lane != lanes::ADMISSION).map(|lane| (lane, Vec::new()));

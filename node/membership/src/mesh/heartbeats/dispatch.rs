@@ -10,7 +10,7 @@ use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
 use mesh30k_runtime::supervise;
 use mesh30k_types::time::TimeUs;
-use mesh30k_types::wire::{Frame, WireError};
+use mesh30k_types::wire::WireError;
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 
@@ -84,13 +84,11 @@ impl Dispatcher {
     /// Number of permits of [`Self::readers`].
     pub(in crate::mesh) const READERS_MAX: usize = 2;
 
-    fn on_inbound(&self, inbound: Inbound) {
+    fn on_inbound(&self, mut inbound: Inbound) {
         let received_us = wall_us();
-        let opened = self.post.open(&inbound.body);
+        let Some(opened) = self.post.decode_inbound::<ControlMessage>(&mut inbound) else { return };
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
-        } else if matches!(opened, Err(DecodeError::Body(_))) {
-            inbound.count_unsupported();
         }
         let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_STALE, rule_of).quota);
         let Inbound { peer, reply, .. } = inbound;
@@ -113,19 +111,11 @@ impl Dispatcher {
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
                 self.on_request(&peer, question, received_us, (reply, permit));
             }
-            (Err(DecodeError::Wire(WireError::UnknownVersion { .. })), Some(reply)) => {
-                reply.send(Frame::versions_answer().into());
-            }
             (Err(error), reply) => {
                 tracing::debug!(%error, %peer, "rejected invalid control message");
                 self.post.metrics().count_drops("control-refused", 1);
                 if let Some(reply) = reply {
-                    let is_unknown = matches!(error, DecodeError::Body(_));
-                    reply.refuse(if is_unknown {
-                        mesh30k_p2p::UNSUPPORTED
-                    } else {
-                        "invalid message for the control lane"
-                    });
+                    reply.refuse("invalid message for the control lane");
                 }
             }
             (Ok(_), reply) => {

@@ -13,7 +13,8 @@ use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId, TimeMs};
 use mesh30k_membership_core::conflict::Quarantine;
 use mesh30k_membership_core::fencing::FencingToken;
 use mesh30k_membership_core::lead::Lease;
-use mesh30k_runtime::{access, lanes};
+use mesh30k_p2p::RequestError;
+use mesh30k_runtime::lanes;
 
 use super::{FreezeError, FreezeHandle, MeshHandle};
 use until::until;
@@ -282,17 +283,17 @@ async fn unknown_version_messages_are_rate_limited() {
     let asked = nodes[0].handle().post().control().local_peer_id();
     until("the two are connected", Duration::from_secs(60), || asker.is_connected(&asked)).await;
     let ask = || asker.request(asked, lanes::CONTROL, vec![200_u8, 0].into(), Duration::from_secs(20));
-    let per_minute = access::CONTROL_STALE.quota.per_minute;
+    let per_minute = 600;
     let mut answered = 0;
     let refusal = loop {
         match ask().await {
-            Ok(_) => answered += 1,
-            Err(refusal) => break format!("{refusal:?}"),
+            Err(RequestError::Unsupported) => answered += 1,
+            other => break format!("{other:?}"),
         }
         // The rate limit window may roll over during the test.
         assert!(answered <= 2 * per_minute, "the rate limit was not enforced");
     };
-    assert!(answered > 0 && refusal.contains("other versions"), "after {answered}: {refusal}");
+    assert!(answered > 0 && refusal.contains("rate limit exceeded"), "after {answered}: {refusal}");
     assert!(asker.is_connected(&asked), "a newer version must not cause a disconnect");
 }
 

@@ -73,6 +73,9 @@ impl Link {
         let bytes = loop {
             match self.services.control.request(peer, lanes::MODEL, body.clone(), timeout).await {
                 Err(RequestError::Busy | RequestError::QueueFull { .. }) if Instant::now() < deadline => {}
+                Err(error @ RequestError::Unsupported) => {
+                    return Err(LinkError::Refused(Failure::unavailable(error.to_string())));
+                }
                 sent => break sent.map_err(|error| LinkError::Unreachable(error.to_string()))?,
             }
             sleep(RETRY_PAUSE).await;

@@ -12,12 +12,13 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use mesh30k_api::jobs::JobKind;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::types::{AgentId, NodeId, Skill, SpanMs};
 use mesh30k_p2p::{Inbound, Inbox};
 use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::StartGate;
 use mesh30k_tasks_core::attached::Usage;
@@ -33,9 +34,7 @@ use self::billing::Tabs;
 use self::call::Call;
 use self::generation::Generation;
 pub(super) use self::generation::MEASURED_TOKENS_MIN;
-use super::wire::{
-    Batch, CallId, DESCRIBED_MAX, Described, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Served, Subject, Terms,
-};
+use super::wire::{Batch, CallId, DESCRIBED_MAX, Described, Open, Read, Request, Response, Served, Subject, Terms};
 use crate::attached::check_delegate;
 use crate::executor::{Executor, NewJob};
 use crate::host::Host;
@@ -91,14 +90,11 @@ impl ModelHost {
 
     /// Serves the model lane until the node shuts down.
     pub(crate) async fn serve(self: Arc<Self>, inbox: &mut Inbox) {
-        while let Some(Some(inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
+        while let Some(Some(mut inbound)) = self.services.shutdown.run_until_cancelled(inbox.recv()).await {
+            let Some(request) = decode::<Request>(&mut inbound) else { continue };
             let permit = inbound.admit(&access::MODEL.quota).map_err(|error| Failure::busy(error.to_string()));
-            let Inbound { peer, body, reply: Some(reply), .. } = inbound else { continue };
-            let admitted: Result<_, Failure> = permit.and_then(|permit| {
-                let request: Request = decode(&body, MESSAGE_BYTES_MAX)
-                    .map_err(|error| Failure::unavailable(format!("{} ({error})", mesh30k_p2p::UNSUPPORTED)))?;
-                Ok((permit, request))
-            });
+            let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
+            let admitted = permit.map(|permit| (permit, request));
             let is_open = matches!(admitted, Ok((_, Request::Open(..))));
             let host = Arc::clone(&self);
             let mut respond = Box::pin(async move {

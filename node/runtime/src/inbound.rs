@@ -1,0 +1,61 @@
+//! Decoding of peers' messages, with tolerance for later versions.
+//!
+//! A release changes a message only by appending enum variants (see docs/internals/releasing.md). An unknown variant,
+//! at any depth, is therefore not the sender's fault.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::codec::{self, CodecError};
+use mesh30k_p2p::{Inbound, Undecodable, ValidationResult};
+
+/// Decodes a lane's request or notice, whose size the lane has limited. If that fails, the sender has its answer, and
+/// the result is `None`. See [`Inbound::decode`].
+pub fn decode<T: BorshDeserialize + BorshSerialize>(inbound: &mut Inbound) -> Option<T> {
+    inbound.decode(|body| codec::decode(body, body.len()).map_err(|error| cause(&error)))
+}
+
+/// Classifies the error of a lane's message.
+#[must_use]
+pub fn cause(error: &CodecError) -> Undecodable {
+    if error.is_unknown_variant() { Undecodable::Unknown } else { Undecodable::Malformed }
+}
+
+/// Returns the verdict on gossip that cannot be decoded. It is never relayed, but only `Reject` penalises the sender.
+#[must_use]
+pub fn gossip_verdict(error: &CodecError) -> ValidationResult {
+    if error.is_unknown_variant() { ValidationResult::Ignore } else { ValidationResult::Reject }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, BorshSerialize, BorshDeserialize)]
+    enum Old {
+        Ping(Option<bool>),
+    }
+
+    #[derive(BorshSerialize)]
+    enum New {
+        Ping(Option<bool>),
+        Pong(u64),
+    }
+
+    fn judge(bytes: &[u8]) -> (Undecodable, ValidationResult) {
+        let error = codec::decode::<Vec<Old>>(bytes, 64).unwrap_err();
+        (cause(&error), gossip_verdict(&error))
+    }
+
+    #[test]
+    fn only_an_appended_variant_is_unknown() {
+        let later = codec::encode(&vec![New::Ping(None), New::Pong(7)]);
+        assert_eq!(judge(&later), (Undecodable::Unknown, ValidationResult::Ignore));
+
+        let truncated: &[u8] = &[1, 0, 0, 0, 0];
+        let bad_option: &[u8] = &[1, 0, 0, 0, 0, 2];
+        let bad_bool: &[u8] = &[1, 0, 0, 0, 0, 1, 2];
+        let trailing: &[u8] = &[1, 0, 0, 0, 0, 0, 0];
+        for bytes in [truncated, bad_option, bad_bool, trailing] {
+            assert_eq!(judge(bytes), (Undecodable::Malformed, ValidationResult::Reject), "{bytes:?}");
+        }
+    }
+}
