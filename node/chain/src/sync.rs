@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Height, Round};
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access::{self, Rule};
@@ -175,7 +176,12 @@ impl SyncServer {
         from: Height,
         to: Height,
     ) -> Result<Vec<(mesh30k_ledger::block::Block, mesh30k_ledger::finality::Certificate)>, SyncError> {
-        let last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
+        let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
+        // An outdated node must be able to decode the block that activates an upgrade, or it never learns why it stops.
+        let since = self.ledger.read(query::protocol).map_err(|error| SyncError(error.to_string()))?.since;
+        if from < since {
+            last = last.min(since.0.saturating_sub(1));
+        }
         let mut blocks = Vec::new();
         let mut bytes = 0;
         for height in from.0..=last {

@@ -3,11 +3,11 @@
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
+use mesh30k_consensus::app::{AppSnapshot, Application, EntryPolicy, LogPosition, RestoreRefused};
 use mesh30k_consensus::raft::Offence;
 use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::fencing::{FencingToken, raft_term_of, sector_term};
-use mesh30k_membership_core::lead::{SectorCoordinator, SectorState};
+use mesh30k_membership_core::lead::{SectorCoordinator, SectorEntry, SectorState};
 use tokio::sync::Notify;
 
 /// A voter's state for one sector.
@@ -79,7 +79,20 @@ impl SectorApp {
     }
 }
 
+/// A voter's reason for refusing an entry.
+#[derive(Debug, thiserror::Error)]
+#[error("the sector log entry has a type that this voter does not know; update mesh30k on it")]
+struct UnknownEntry;
+
 impl Application for SectorApp {
+    /// Refuses an entry that a later version may understand. Skipping it would give this voter another state.
+    fn entry_policy(&self) -> Option<EntryPolicy> {
+        Some(Arc::new(|entry| match SectorEntry::decode(entry) {
+            Err(error) if error.is_unknown_variant() => Err(UnknownEntry.into()),
+            _ => Ok(()),
+        }))
+    }
+
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
         let at = self.fencing(position);
         let mut voter_state = self.voter_state.lock();
@@ -127,7 +140,7 @@ impl Application for SectorApp {
 #[cfg(test)]
 mod tests {
     use mesh30k_ledger::types::{ClusterId, NodeId};
-    use mesh30k_membership_core::lead::{LEASE_US, LeaseGrant, SectorEntry};
+    use mesh30k_membership_core::lead::{LEASE_US, LeaseGrant};
     use mesh30k_types::time::TimeUs;
 
     use super::*;
@@ -166,6 +179,16 @@ mod tests {
         let from = until.plus_us(-LEASE_US);
         let grant = LeaseGrant { cluster, lead: NodeId(1), deputy: None, from, until, after: FencingToken::NONE };
         SectorEntry::Leases(vec![grant]).encode()
+    }
+
+    #[test]
+    fn voter_refuses_an_entry_of_a_later_version() {
+        let sector = SectorId(4);
+        let policy = SectorApp::new(sector, 0, SharedVoterState::new(sector)).entry_policy().unwrap();
+        let known = entry(sector, 1);
+        assert!(policy(&known).is_ok());
+        assert!(policy(&known[..9]).is_ok(), "every version skips a truncated entry");
+        assert!(policy(&[u8::MAX]).is_err());
     }
 
     #[test]

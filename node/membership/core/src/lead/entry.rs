@@ -44,7 +44,7 @@ pub enum SectorEffect {
     Lease(Lease),
     /// A lease grant was rejected.
     LeaseRefused(LeaseError),
-    /// This build cannot decode the entry. Every voter skips it in the same way.
+    /// The entry is malformed, so every voter skips it. A voter does not append an entry with an unknown variant.
     Unreadable,
 }
 
