@@ -5,6 +5,7 @@ use crate::features::faucet;
 use crate::features::governance::Constitution;
 use crate::features::members::MemberRecord;
 use crate::features::topology::NodeRegistration;
+use crate::features::upgrades::NEWEST_VERSION;
 use crate::finality::{Validator, ValidatorSet};
 use crate::key_policy::KeyPolicy;
 use crate::keys::PublicKey;
@@ -63,6 +64,7 @@ impl Genesis {
         let policy = KeyPolicy::single(account_key);
         let account = policy.account();
         let others = [
+            (Parameter::ProtocolVersion, NEWEST_VERSION),
             (Parameter::VotingMs, PERIOD_MS),
             (Parameter::FaucetAmount, faucet::USUAL_AMOUNT.0),
             (Parameter::FaucetPerPeriod, TREASURY.0),

@@ -1,7 +1,7 @@
 //! Protocol upgrades: a new version needs a passed vote and signals from enough validators. The rules then change
 //! between two blocks.
 
-use crate::common::{World, alice, bob, genesis, key, operator};
+use crate::common::{World, alice, bob, genesis, key, mesh, operator};
 use crate::seats::{candidate, passed, seat};
 use mesh30k_ledger::execute::BlockError;
 use mesh30k_ledger::features::governance::{ParameterChange, ProposalKind, ProposalStatus};
@@ -67,6 +67,27 @@ fn upgrade_needs_vote_which_can_be_revoked() {
     assert_eq!(in_force(&world), 1);
     vote(&mut world, 2);
     assert_eq!(in_force(&world), 2, "who runs a version runs those before it");
+}
+
+#[test]
+fn private_mesh_upgrades_without_a_vote_once_every_member_can() {
+    let next = NEWEST_VERSION + 1;
+    let mut world = mesh::mesh(3);
+    signal(&mut world, &[1, 2], next);
+    assert_eq!(in_force(&world), NEWEST_VERSION, "member 3 does not validate, but would be left behind");
+    signal(&mut world, &[2], NEWEST_VERSION);
+    signal(&mut world, &[3], next + 1);
+    assert_eq!(in_force(&world), NEWEST_VERSION, "member 2 has downgraded");
+    signal(&mut world, &[2], next + 1);
+    assert_eq!(in_force(&world), next);
+}
+
+#[test]
+fn removed_member_does_not_hold_back_an_upgrade() {
+    let mut world = mesh::mesh(3);
+    signal(&mut world, &[1, 2], NEWEST_VERSION + 1);
+    world.must(&key(1), mesh::remove(3));
+    assert_eq!(in_force(&world), NEWEST_VERSION + 1);
 }
 
 #[test]

@@ -59,10 +59,16 @@ impl LedgerHandle {
         })
     }
 
-    /// Returns this validator's readiness signal if it still needs to be submitted.
+    /// Returns this node's readiness signal if it still needs to be submitted.
     fn due_signal(&self) -> Option<SignalVersion> {
-        let pending = self.pending_upgrade()?;
         let version = self.supported_version();
+        if self.genesis().kind().is_private() {
+            let me = self.roster().node_of(&self.control().local_peer_id())?;
+            let record = self.read(query::protocol).ok()?;
+            return (version >= record.version && version != record.supported_by(me))
+                .then_some(SignalVersion { version });
+        }
+        let pending = self.pending_upgrade()?;
         let me = self.validator()?.shared.core().tracker.config().own?;
         pending.awaits_signal(me, version).then_some(SignalVersion { version })
     }
@@ -71,7 +77,7 @@ impl LedgerHandle {
 /// Watches for approved protocol upgrades. If this node does not support the new version, it logs a warning. Otherwise,
 /// if it is a validator, it submits a readiness signal.
 ///
-/// Nothing is submitted without a pending upgrade.
+/// A member of a private mesh needs no pending upgrade: it signals whenever its newest version has changed.
 pub(crate) async fn watch(ledger: &LedgerHandle) {
     let mut warned = None;
     let mut tries = 0_u32;

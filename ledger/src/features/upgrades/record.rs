@@ -15,7 +15,7 @@ pub struct ProtocolRecord {
     pub version: u64,
     /// Height at which this version became active.
     pub since: Height,
-    /// Maps each validator to the newest version that it supports, as last signalled.
+    /// Maps each validator, or each member of a private mesh, to the newest version that it supports, as last signalled.
     pub signals: BTreeMap<NodeId, u64>,
 }
 
@@ -62,6 +62,12 @@ impl ProtocolRecord {
             return Err(Outdated { since: self.since, needed: self.version, supported });
         }
         Ok(())
+    }
+
+    /// Returns the newest version that `node` is known to support: its last signal, or else the active version.
+    #[must_use]
+    pub fn supported_by(&self, node: NodeId) -> u64 {
+        self.signals.get(&node).map_or(self.version, |signalled| self.version.max(*signalled))
     }
 
     /// Returns the validators' readiness for the approved version `voted`, or `None` if it is not newer than the active

@@ -1,4 +1,4 @@
-//! Version signalling by validators.
+//! Version signalling by validators, and by the members of a private mesh.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -8,10 +8,10 @@ use thiserror::Error;
 use super::{ProtocolRecord, protocol};
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Missing, Rejection, within};
-use crate::types::NodeId;
+use crate::types::{AccountId, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
 
-/// Signals a validator's newest supported protocol version, replacing any earlier signal. Nodes send this operation
+/// Signals a node's newest supported protocol version, replacing any earlier signal. Nodes send this operation
 /// automatically.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct SignalVersion {
@@ -19,11 +19,11 @@ pub struct SignalVersion {
     pub version: u64,
 }
 
-/// A validator signalled its newest supported version.
+/// A node signalled its newest supported version.
 #[derive(
     Debug, Clone, Copy, PartialEq, Eq, Error, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
-#[error("validator {node} supports protocol versions up to {version}")]
+#[error("node {node} supports protocol versions up to {version}")]
 pub struct VersionSignalled {
     pub node: NodeId,
     pub version: u64,
@@ -33,10 +33,14 @@ impl SignalVersion {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<VersionSignalled, ExecError> {
         let mut record = protocol(working)?;
         within(Field::ProtocolVersion, self.version, record.version, Parameter::ProtocolVersion.bounds().1)?;
-        let validators = &working.chain.validators;
+        let signers: Vec<(AccountId, NodeId)> = if working.kind().is_private() {
+            working.members()?.iter().map(|member| (member.account, member.node)).collect()
+        } else {
+            working.chain.validators.0.iter().map(|seat| (seat.account, seat.node)).collect()
+        };
         let unknown = Rejection::Unknown(Missing::ValidatorAccount(call.account));
-        let node = validators.0.iter().find(|seat| seat.account == call.account).ok_or(unknown)?.node;
-        record.signals.retain(|node, _| validators.get(*node).is_some());
+        let node = signers.iter().find(|(account, _)| *account == call.account).ok_or(unknown)?.1;
+        record.signals.retain(|node, _| signers.iter().any(|(_, signer)| signer == node));
         record.signals.insert(node, self.version);
         working.write(ProtocolRecord::KEY.to_vec(), &record);
         Ok(VersionSignalled { node, version: self.version })
