@@ -110,7 +110,7 @@ fn connection_limits(config: &Config) -> connection_limits::ConnectionLimits {
 fn identify(config: &Config, keypair: &Keypair) -> identify::Behaviour {
     identify::Behaviour::new(
         identify::Config::new(config.protocol_version(), keypair.public())
-            .with_agent_version(format!("mesh30k/{}", env!("CARGO_PKG_VERSION")))
+            .with_agent_version(config.version.announcement())
             // A member listens at every other member's relay. The list would exceed identify's message size.
             .with_hide_listen_addrs(config.is_private)
             .with_push_listen_addr_updates(!config.is_private)

@@ -10,6 +10,7 @@ use crate::error::SpawnError;
 use crate::remote::PeerClassifier;
 use crate::spawner::Spawner;
 use crate::topology::{NoTopology, Topology};
+use crate::version::Version;
 
 /// Maximum length of a chain name, in bytes.
 pub const MAX_CHAIN_NAME_BYTES: usize = 64;
@@ -153,6 +154,8 @@ pub struct Config {
     pub topology: Arc<dyn Topology>,
     /// A custom task spawner. By default, tasks run on the current tokio runtime.
     pub spawner: Option<Spawner>,
+    /// The version that this node announces. Only tests change it.
+    pub version: Version,
 }
 
 impl Config {
@@ -176,6 +179,7 @@ impl Config {
             classifier: PeerClassifier::default(),
             topology: Arc::new(NoTopology),
             spawner: None,
+            version: Version::OWN,
         }
     }
 

@@ -21,6 +21,7 @@ use crate::lane::{Inbox, Lane};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::Remote;
 use crate::task_members::MemberAddresses;
+use crate::version::Incompatible;
 
 /// Shuts the node down when the last handle is dropped.
 pub(crate) struct Owner {
@@ -233,10 +234,20 @@ impl Control {
         self.0.hub.report(peer, Violation::Misbehaviour);
     }
 
-    /// Returns the connected peers that are on the same chain, without the guests of a private mesh.
+    /// Returns the connected peers that are on the same chain, without guests and incompatible peers.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerInfo> {
-        self.0.hub.directory.infos().into_iter().filter(|info| !self.0.hub.is_guest(&info.peer)).collect()
+        let hub = &self.0.hub;
+        let infos = hub.directory.infos().into_iter();
+        infos.filter(|info| info.works_with(hub.version) && !hub.is_guest(&info.peer)).collect()
+    }
+
+    /// Returns the peers that have a connection, but whose version is too far from this node's.
+    #[must_use]
+    pub fn incompatible(&self) -> Vec<(PeerId, Incompatible)> {
+        let hub = &self.0.hub;
+        let infos = hub.directory.infos().into_iter();
+        infos.filter_map(|info| Some((info.peer, hub.version.check(info.version?).err()?))).collect()
     }
 
     /// Returns the connected guests of a private mesh. Some may be members that this node does not know of yet.
@@ -251,10 +262,10 @@ impl Control {
         self.0.hub.directory.info(peer)
     }
 
-    /// Returns whether a peer is connected and on the same chain.
+    /// Returns whether a peer is connected, on the same chain and compatible.
     #[must_use]
     pub fn is_connected(&self, peer: &PeerId) -> bool {
-        self.0.hub.directory.is_up(peer)
+        self.0.hub.directory.is_usable(peer, self.0.hub.version)
     }
 
     /// Returns this node's listen addresses, excluding relay addresses.

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::address::is_relayed;
 use crate::address_prefix::AddressPrefix;
 use crate::counters::locked;
+use crate::version::Version;
 
 /// The side that initiated a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,6 +29,8 @@ pub struct PeerInfo {
     pub direction: Direction,
     /// Remote address of the active connection, or `/p2p-circuit` if it is relayed.
     pub address: Multiaddr,
+    /// The version that the peer has announced. `None` until it has, and for a guest.
+    pub version: Option<Version>,
     /// Round-trip time of the last ping.
     pub rtt: Option<Duration>,
     /// Whether the peer is reserved, which means that the node keeps it connected.
@@ -41,6 +44,10 @@ impl PeerInfo {
     #[must_use]
     pub fn is_relayed(&self) -> bool {
         is_relayed(&self.address)
+    }
+
+    pub(crate) fn works_with(&self, own: Version) -> bool {
+        self.version.is_none_or(|version| own.check(version).is_ok())
     }
 }
 
@@ -61,7 +68,7 @@ pub(crate) struct Directory {
     reach: Mutex<HashMap<PeerId, watch::Sender<Reach>>>,
     infos: Mutex<BTreeMap<PeerId, PeerInfo>>,
     listening: Mutex<Vec<Multiaddr>>,
-    /// Signals every change of the keys of `infos`.
+    /// Signals every change of the keys of `infos`, and of whether a peer is compatible.
     pub(crate) changes: watch::Sender<()>,
     closed: std::sync::atomic::AtomicBool,
 }
@@ -145,6 +152,11 @@ impl Directory {
 
     pub(crate) fn is_up(&self, peer: &PeerId) -> bool {
         locked(&self.infos).contains_key(peer)
+    }
+
+    /// Returns whether a peer is up, and works with a node of the version `own`.
+    pub(crate) fn is_usable(&self, peer: &PeerId, own: Version) -> bool {
+        locked(&self.infos).get(peer).is_some_and(|info| info.works_with(own))
     }
 
     pub(crate) fn set_listening(&self, addresses: Vec<Multiaddr>) {

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId, identity};
 
+use crate::version::Incompatible;
+
 /// Error returned for an invalid transport key.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
@@ -89,6 +91,9 @@ pub enum RequestError {
     /// The peer does not know this request and has not processed it. Send an older request, or ask another peer.
     #[error("the peer does not support this request; update mesh30k on it")]
     Unsupported,
+    /// The peer's version is too far from this node's. Nothing was sent.
+    #[error("the peer {0}")]
+    Incompatible(Incompatible),
     /// No response arrived in time.
     #[error("no response on lane {lane} from {peer} within {after:?}")]
     Timeout { peer: PeerId, lane: &'static str, after: Duration },

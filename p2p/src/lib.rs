@@ -39,6 +39,11 @@
 //! list of members may be out of date. [`Control::set_members`] keeps a connection to every member, directly or through
 //! another member as a relay.
 //!
+//! # Versions
+//!
+//! A peer whose [`Version`] is too far from this node's does not count as connected, and gets no lane messages. It is
+//! not banned, and its connection stays open, so that both sides can report it through [`Control::incompatible`].
+//!
 //! # Example
 //!
 //! One node sends a request to another over loopback TCP.
@@ -127,6 +132,7 @@ mod task_plan;
 mod topology;
 mod transport;
 mod tunnel;
+mod version;
 
 pub use address::{ip_of, port_of, tcp_address, through_any_relay};
 pub use address_prefix::AddressPrefix;
@@ -156,3 +162,4 @@ pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};
 pub use task_members::MemberAddresses;
 pub use topology::Topology;
 pub use tunnel::{Tunnel, TunnelListener};
+pub use version::{Incompatible, Release, Version};

@@ -64,6 +64,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         stall_timeout: config.timing.stall_timeout,
         classifier: config.classifier.clone(),
         is_private: config.is_private,
+        version: config.version,
         activity: Default::default(),
         rate_limits: Default::default(),
         held: Default::default(),

@@ -9,6 +9,7 @@ use libp2p::{Multiaddr, PeerId};
 use crate::address::is_relayed;
 use crate::clock::Instant;
 use crate::directory::{Direction, PeerInfo};
+use crate::version::Version;
 
 /// Number of consecutive ping failures after which a connection is closed.
 const MAX_PING_FAILURES: u32 = 2;
@@ -35,6 +36,7 @@ struct Entry {
     /// Whether the identify timeout has expired and the connections are being closed.
     overdue: bool,
     rtt: Option<Duration>,
+    version: Option<Version>,
 }
 
 /// All connected peers.
@@ -98,6 +100,11 @@ impl Table {
         if verified { Closed::LastVerified } else { Closed::LastUnverified }
     }
 
+    /// Records the version that a connected peer has announced. Returns whether it has changed.
+    pub(crate) fn set_version(&mut self, peer: &PeerId, version: Option<Version>) -> bool {
+        self.peers.get_mut(peer).is_some_and(|entry| std::mem::replace(&mut entry.version, version) != version)
+    }
+
     /// Marks a peer as identified on this chain. Returns `true` the first time.
     pub(crate) fn verify(&mut self, peer: &PeerId) -> bool {
         self.unverified.remove(peer);
@@ -152,6 +159,7 @@ impl Table {
             peer: *peer,
             direction: first.direction,
             address: first.address.clone(),
+            version: entry.version,
             rtt: entry.rtt,
             reserved,
             connections: entry.connections.len(),

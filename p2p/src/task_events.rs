@@ -171,12 +171,23 @@ impl Task {
             self.refuse(clock::now(), peer, Refusal::ForeignChain { theirs });
             return;
         }
+        self.note_version(peer, crate::Version::parse(&info.agent_version));
         if let Some(remote) = self.table.direct_address(&peer).cloned() {
             let is_relay = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
             self.relays.identified(clock::now(), peer, remote.clone(), is_relay);
             self.note_addresses(peer, &remote, info);
         }
         self.verify(peer);
+    }
+
+    fn note_version(&mut self, peer: PeerId, version: Option<crate::Version>) {
+        let was_usable = self.hub.directory.is_usable(&peer, self.hub.version);
+        if self.table.set_version(&peer, version) {
+            self.refresh(&peer);
+        }
+        if was_usable != self.hub.directory.is_usable(&peer, self.hub.version) {
+            self.hub.directory.changes.send_replace(());
+        }
     }
 
     /// Makes a connected peer available to lanes and to the application.

@@ -23,6 +23,7 @@ use crate::lane::inbox::{self, Inbox};
 use crate::rate_limit::RateLimits;
 use crate::remote::{PeerClass, PeerClassifier};
 use crate::spawner::{Spawner, TaskKind};
+use crate::version::Version;
 
 /// Maximum number of concurrent workers, one per (peer, lane).
 const MAX_WORKERS: usize = 4096;
@@ -47,6 +48,7 @@ pub(crate) struct Hub {
     pub(crate) stall_timeout: Duration,
     pub(crate) classifier: PeerClassifier,
     pub(crate) is_private: bool,
+    pub(crate) version: Version,
     pub(crate) activity: Activity,
     pub(crate) rate_limits: RateLimits,
     pub(crate) held: BufferBudget,

@@ -330,7 +330,7 @@ impl Server {
         let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
         let mut answers = Answers { responses, batch: Vec::new(), waiting: VecDeque::new(), last: None, in_flight: 0 };
         let mut steps = 0_u32;
-        link.push(Kind::Ready, 0, Bytes::new());
+        link.push(Kind::Ready, 0, self.source.hub.version.announcement().into());
         loop {
             match self.step(&mut link, &mut answers).await {
                 Step::Closed => return None,

@@ -184,7 +184,12 @@ impl Worker {
         };
         let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
         match poll_fn(|cx| link.poll_frame(cx)).await {
-            Ok(Frame { kind: Kind::Ready, .. }) => return Ok(Some(link)),
+            Ok(Frame { kind: Kind::Ready, body, .. }) => {
+                if let Some(version) = std::str::from_utf8(&body).ok().and_then(crate::Version::parse) {
+                    self.hub.version.check(version).map_err(RequestError::Incompatible)?;
+                }
+                return Ok(Some(link));
+            }
             Err(LinkError::Io(_) | LinkError::Ended) => return Ok(None),
             Ok(_) => self.hub.report(self.peer, Violation::Unexpected),
             Err(error) => self.complain(&error),

@@ -50,7 +50,11 @@ impl Hostile {
         let mut stream = self.streams.open_stream(self.victim, protocol).await.unwrap();
         let mut greeting = [0; 13];
         stream.read_exact(&mut greeting).await.unwrap();
-        assert_eq!(greeting, [0, 0, 0, 9, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let length = greeting[3];
+        assert_eq!(greeting, [0, 0, 0, length, 5, 0, 0, 0, 0, 0, 0, 0, 0]);
+        let mut version = vec![0; usize::from(length) - 9];
+        stream.read_exact(&mut version).await.unwrap();
+        assert!(version.starts_with(b"mesh30k/"));
         stream
     }
 

@@ -9,3 +9,4 @@ mod plans;
 mod private;
 mod relays;
 mod support;
+mod versions;

@@ -1,0 +1,69 @@
+//! Nodes of different versions.
+
+use bytes::Bytes;
+use mesh30k_p2p::{Incompatible, Lane, PeerClass, PeerClassifier, Release, RequestError, TransportKind, Version};
+
+use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
+
+const ECHO: Lane = Lane::new("echo").open_to_guests();
+
+/// Returns the version 0.`minor`.0, which works with the minor release before it.
+const fn version(minor: u16) -> Version {
+    Version { release: Release([0, minor, 0]), oldest_peer: Release([0, minor - 1, 0]) }
+}
+
+/// Starts an echo server of the version 0.`minor`.0. In a private mesh, it regards every peer as a guest.
+async fn node(minor: u8, is_private: bool) -> Node {
+    let mut config = config(minor, TransportKind::Memory);
+    config.version = version(minor.into());
+    if is_private {
+        config.is_private = true;
+        config.classifier = PeerClassifier::new(|_| PeerClass::Unregistered);
+    }
+    let node = start(config).await;
+    let mut inbox = node.control.accept(ECHO).unwrap();
+    tokio::spawn(async move {
+        while let Some(inbound) = inbox.recv().await {
+            inbound.reply.unwrap().send(inbound.body);
+        }
+    });
+    node
+}
+
+async fn ask(from: &Node, to: &Node) -> Result<Bytes, RequestError> {
+    from.control.request(to.id(), ECHO, Bytes::from_static(b"hello"), TIMEOUT).await
+}
+
+#[tokio::test]
+async fn adjacent_versions_work_together_and_distant_ones_are_reported_on_both_sides() {
+    let mut old = node(1, false).await;
+    let mut middle = node(2, false).await;
+    let mut new = node(3, false).await;
+    connect(&mut old, &mut middle).await;
+    connect(&mut middle, &mut new).await;
+    connect(&mut old, &mut new).await;
+
+    for (end, own, other, theirs) in [(&old, 1, &new, 3), (&new, 3, &old, 1)] {
+        assert_eq!(ask(end, &middle).await.unwrap(), "hello");
+        assert_eq!(ask(&middle, end).await.unwrap(), "hello");
+        let expected = Incompatible { own: version(own), peer: version(theirs) };
+        assert_eq!(ask(end, other).await, Err(RequestError::Incompatible(expected)));
+        assert_eq!(end.control.incompatible(), [(other.id(), expected)]);
+        assert!(!end.control.is_connected(&other.id()));
+        let peers: Vec<_> = end.control.peers().iter().map(|info| (info.peer, info.version)).collect();
+        assert_eq!(peers, [(middle.id(), Some(version(2)))]);
+        assert_eq!(end.control.counters().node.peers_refused, 0);
+    }
+
+    old.control.shutdown().await;
+    eventually("the report ends with the connection", || new.control.incompatible().is_empty()).await;
+}
+
+#[tokio::test]
+async fn guest_learns_that_its_version_is_too_old() {
+    let mut guest = node(1, true).await;
+    let mut member = node(3, true).await;
+    connect(&mut guest, &mut member).await;
+    let expected = Incompatible { own: version(1), peer: version(3) };
+    assert_eq!(ask(&guest, &member).await, Err(RequestError::Incompatible(expected)));
+}
