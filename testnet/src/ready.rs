@@ -180,6 +180,7 @@ mod tests {
         Some(Status {
             conflicts: Default::default(),
             version: String::new(),
+            peer_versions: Vec::new(),
             chain: String::new(),
             genesis: Hash::ZERO,
             kind: Default::default(),

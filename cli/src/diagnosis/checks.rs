@@ -174,6 +174,10 @@ fn bootstrap(probes: &[Probe], proxy_variable: Option<&str>, has_peers: bool) ->
     }
     for probe in probes {
         let Err(miss) = probe.clock_ahead_ms else { continue };
+        if let ProbeFailure::Version(incompatible) = miss {
+            findings.push(severity.of_error(Kind::Bootstrap, format!("{} {incompatible}", probe.place)));
+            continue;
+        }
         let (cause, remedy) = missed(miss);
         let kind = if miss == ProbeFailure::Unresolved { Kind::Dns } else { Kind::Bootstrap };
         findings.push(severity.of(kind, format!("{} {cause}", probe.place)).with_remedy(remedy));
@@ -211,6 +215,7 @@ const fn missed(miss: ProbeFailure) -> (&'static str, &'static str) {
             "try later, or fetch a newer network file",
         ),
         ProbeFailure::Foreign => ("belongs to another network", "fetch a newer network file"),
+        ProbeFailure::Version(_) => ("runs an incompatible version", UPDATE),
         ProbeFailure::OtherKey => {
             ("has a different key from the one in the network file", "fetch a newer file, or contact the operators")
         }

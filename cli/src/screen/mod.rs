@@ -8,6 +8,7 @@
 //! - `node_role` describes the node's service as a hub, and its traffic and disk use.
 //! - `governance` renders the votes and seats that need attention.
 //! - `pool` renders the machines and who uses them.
+//! - `versions` says who runs which version.
 //! - `agent_counts` counts agents by state.
 //!
 //! Printed text is wrapped at 80 columns. Suggested commands are never wrapped, so that they can be copied.
@@ -19,6 +20,7 @@ pub(crate) mod governance;
 mod node_role;
 pub(crate) mod pool;
 mod summary;
+pub(crate) mod versions;
 
 use mesh30k_api::diagnosis::{Finding, Severity};
 use mesh30k_api::status::Status;

@@ -186,6 +186,7 @@ impl Summary<'_> {
                 status.version, status.protocol.version
             ),
         ];
+        sentences.extend(super::versions::sentence(&status.version, &status.peer_versions, self.members));
         if let Some(Ok(own)) = self.pool.filter(|_| !status.kind.is_private()) {
             sentences.push(pool::load(own));
         }

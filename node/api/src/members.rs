@@ -32,6 +32,8 @@ pub struct MemberRow {
     pub is_self: bool,
     /// Whether the answering node is connected to the member.
     pub is_online: bool,
+    /// The version that the member announces. Absent without a connection to it.
+    pub version: Option<String>,
     pub is_operator: bool,
     pub is_validator: bool,
     /// Whether the member will be removed as soon as another one has taken its validator seat.

@@ -46,6 +46,9 @@ pub struct Status {
     pub retention_ms: Option<u64>,
     /// Number of connected peers.
     pub peers: usize,
+    /// The versions that the registered nodes with a connection to this one announce, most common first. At most 8.
+    #[serde(default)]
+    pub peer_versions: Vec<VersionRow>,
     /// The node's reachability, as measured by other nodes.
     #[serde(default)]
     pub reachability: Reachability,
@@ -103,6 +106,17 @@ pub struct Status {
     pub offenders: Vec<OffenderRow>,
     /// Peak resident memory in KiB, or null if the system does not report it.
     pub peak_rss_kib: Option<u64>,
+}
+
+/// The peers that run one version.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct VersionRow {
+    pub version: String,
+    /// False if this node refuses them, because their version is too far from its own.
+    pub is_compatible: bool,
+    pub count: usize,
+    /// The first 8 of them.
+    pub nodes: Vec<NodeId>,
 }
 
 /// A node's use of the network and the disk, projected to 30 days from its last hour in sync.

@@ -12,7 +12,7 @@ use libp2p::multiaddr::Protocol;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, Event, Events, Keypair, Multiaddr, PeerId, Refusal, tcp_address};
+use mesh30k_p2p::{Control, Event, Events, Incompatible, Keypair, Multiaddr, PeerId, Refusal, tcp_address};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::lanes;
 use mesh30k_types::time::TimeUs;
@@ -61,6 +61,8 @@ pub enum ProbeFailure {
     Foreign,
     /// The node's key differs from the one in the address.
     OtherKey,
+    /// The node's version is too far from this program's.
+    Version(Incompatible),
 }
 
 /// Returns the network name, which nodes exchange when they connect.
@@ -95,6 +97,9 @@ async fn probe(context: &ChainContext, address: &str) -> io::Result<Probe> {
         let peer = greet(&control, &mut events, target.connect().await?).await?;
         if target.peer.is_some_and(|meant| meant != peer) {
             return Err(ProbeFailure::OtherKey);
+        }
+        if let Some((_, incompatible)) = control.incompatible().pop() {
+            return Err(ProbeFailure::Version(incompatible));
         }
         Ok(clock_ahead_ms(&control, context, peer).await)
     };

@@ -83,6 +83,7 @@ mod tokens;
 mod trends;
 mod tuning;
 mod usage;
+mod versions;
 mod why;
 mod work;
 

@@ -40,10 +40,10 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
     let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
     let relay = only_relay(&seen, &roster, state.control());
-    ledger.read(|state| {
-        let operators = query::operators(state)?;
+    ledger.read(|view| {
+        let operators = query::operators(view)?;
         let mut rows = Vec::new();
-        for member in query::members(state)? {
+        for member in query::members(view)? {
             let seen = seen.iter().find(|seen| seen.node == member.node);
             // Both are missing for a moment while a member joins.
             let (Some(seen), Some(node)) = (seen, roster.nodes.get(&member.node)) else { continue };
@@ -55,6 +55,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 addresses: node.record.addresses.clone(),
                 is_self: me == Some(member.node),
                 is_online: seen.is_online,
+                version: super::versions::release_of(state.control(), &node.peer).map(|release| release.to_string()),
                 is_operator: operators.keys.contains(&member.account_key),
                 is_validator: seen.is_validator,
                 is_leaving: member.is_leaving,
@@ -64,7 +65,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
                 joined: member.joined,
                 region: node.record.region,
                 agents: roster.hosted_by(member.node).count(),
-                usage: query::usage(state, &member.account)?,
+                usage: query::usage(view, &member.account)?,
             });
         }
         Ok(rows)

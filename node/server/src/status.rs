@@ -78,6 +78,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         usage,
         retention_ms: ledger.retention_ms(),
         peers: control.peers().len(),
+        peer_versions: super::versions::rows(state),
         reachability: reachability(state),
         addresses: addresses(state),
         nat: state.finding().and_then(|finding| finding.nat),

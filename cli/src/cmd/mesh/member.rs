@@ -118,6 +118,7 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
         &[0, 4, 5, 6],
         members.iter().map(row).collect(),
     );
+    out.lines(crate::screen::versions::sentence(&status.version, &status.peer_versions, members));
     match pool {
         Ok(pool) => {
             out.line("");

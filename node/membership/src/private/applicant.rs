@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_p2p::{Control, Keypair, PeerId};
+use mesh30k_p2p::{Control, Keypair, PeerId, RequestError};
 use mesh30k_runtime::clock::wall_ms;
 
 use super::token::InvitationToken;
@@ -84,6 +84,7 @@ impl Applicant<'_> {
         let mut admission = Admission::Unreachable;
         // A member on another branch than the inviter's may have forked, so it is asked last.
         let mut on_other_branch = Vec::new();
+        let mut incompatible = None;
         loop {
             let peer = match checks.next().await {
                 Some(Ok((peer, Response::Unknown { branch } | Response::Member { branch, .. })))
@@ -93,6 +94,10 @@ impl Applicant<'_> {
                     continue;
                 }
                 Some(Ok((peer, _))) => peer,
+                Some(Err(SendError::Request(RequestError::Incompatible(versions)))) => {
+                    incompatible = Some(versions);
+                    continue;
+                }
                 Some(Err(_)) => continue,
                 None => match on_other_branch.pop() {
                     Some(peer) => peer,
@@ -106,6 +111,9 @@ impl Applicant<'_> {
                 Err(_) if matches!(admission, Admission::Refused(_)) => {}
                 Err(error) => admission = Admission::Postponed(error.to_string()),
             }
+        }
+        if let (Admission::Unreachable, Some(versions)) = (&admission, incompatible) {
+            return Admission::Refused(format!("a member of the mesh {versions}"));
         }
         match admission {
             Admission::Unreachable if self.finds_only_strangers(control).await => Admission::OtherMesh,

@@ -56,6 +56,9 @@ fn jobs_are_counted_once(lab: &Lab) -> String {
         cleo.prints("status", words);
     }
     cleo.prints("mesh member list", &format!("ben {cores} / 0"));
+    for command in ["mesh member list", "status"] {
+        cleo.prints(command, concat!("all connected nodes run version ", env!("CARGO_PKG_VERSION")));
+    }
     let json = ok(cleo, "mesh30k status --json");
     assert!(json.contains("no_native_jobs") && !json.contains("confidential"), "{json}");
     let metrics = ben.api().text("/metrics").unwrap();

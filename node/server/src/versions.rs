@@ -1,0 +1,76 @@
+//! The software versions of this node's peers, as they announce them.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::status::VersionRow;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_p2p::{Control, PeerId, Release, Version};
+
+use super::state::ApiState;
+
+/// Maximum number of versions, of nodes per version, and of warnings. Peers choose what they announce.
+const SHOWN_MAX: usize = 8;
+
+/// Returns the release of this node, or of a peer with a connection to it.
+pub(super) fn release_of(control: &Control, peer: &PeerId) -> Option<Release> {
+    let version = if *peer == control.local_peer_id() { Version::OWN } else { control.peer(peer)?.version? };
+    Some(version.release)
+}
+
+/// Groups the registered nodes that have a connection to this one by their release.
+pub(super) fn rows(state: &ApiState) -> Vec<VersionRow> {
+    let roster = state.ledger().roster();
+    let compatible = state.control().peers().into_iter().filter_map(|info| Some((info.peer, info.version?)));
+    let refused = state.control().incompatible().into_iter().map(|(peer, versions)| (peer, versions.peer));
+    group(compatible.chain(refused).filter_map(|(peer, version)| Some((roster.node_of(&peer)?, version))))
+}
+
+fn group(versions: impl Iterator<Item = (NodeId, Version)>) -> Vec<VersionRow> {
+    let mut groups: BTreeMap<(Release, bool), Vec<NodeId>> = BTreeMap::new();
+    for (node, version) in versions {
+        groups.entry((version.release, Version::OWN.check(version).is_ok())).or_default().push(node);
+    }
+    let mut rows = Vec::new();
+    for ((release, is_compatible), mut nodes) in groups {
+        let count = nodes.len();
+        nodes.sort_unstable();
+        nodes.truncate(SHOWN_MAX);
+        rows.push(VersionRow { version: release.to_string(), is_compatible, count, nodes });
+    }
+    rows.sort_by_key(|row| Reverse(row.count));
+    rows.truncate(SHOWN_MAX);
+    rows
+}
+
+/// Describes the incompatible peers that this node needs: members of a private mesh, validators, or any registered node
+/// if there is no other peer. On a public network, anyone could otherwise raise an alert.
+pub(super) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<String> {
+    let roster = state.ledger().roster();
+    let validators = state.ledger().shared_roster().validators();
+    let warnings = state.control().incompatible().into_iter().filter_map(|(peer, versions)| {
+        let node = roster.node_of(&peer)?;
+        if let Some(member) = members.iter().find(|member| member.node == node) {
+            return Some(format!("member {} {versions}", member.name));
+        }
+        (validators.contains(&node) || state.control().peers().is_empty()).then(|| format!("node {node} {versions}"))
+    });
+    warnings.take(SHOWN_MAX).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invented_versions_cannot_hide_the_common_one() {
+        let invented = |patch| Version { release: Release([0, 0, patch]), oldest_peer: Release([0, 0, 0]) };
+        let liars = (1..=100_u16).map(|number| (NodeId(1_000 + u64::from(number)), invented(number)));
+        let rows = group(liars.chain((1..=20).rev().map(|number| (NodeId(number), Version::OWN))));
+        assert_eq!(rows.len(), SHOWN_MAX);
+        assert_eq!((rows[0].count, rows[0].is_compatible), (20, true));
+        assert_eq!(rows[0].nodes, (1..=8).map(NodeId).collect::<Vec<_>>());
+        assert!(!rows[1].is_compatible);
+    }
+}
