@@ -21,6 +21,9 @@ pub struct Problem {
     pub failure_code: Option<FailureCode>,
 }
 
+/// The `Server` header of this version's responses.
+pub const SERVER: &str = concat!("mesh30k/", env!("CARGO_PKG_VERSION"));
+
 /// Problem type: no agent matches the event's filters.
 pub const NO_AGENTS_MATCH: &str = "/problems/no-agents-match";
 

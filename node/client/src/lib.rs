@@ -52,7 +52,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::problem::Problem;
+use mesh30k_api::problem::{Problem, SERVER};
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -104,6 +104,17 @@ pub fn bypass_proxy_if_local(address: &str, config: ConfigBuilder<AgentScope>) -
 }
 
 type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
+
+/// Returns a remark for an error message if the node runs another version than this program, and otherwise nothing.
+fn version_note(answer: &Answer) -> String {
+    let server = answer.as_ref().ok().and_then(|response| response.headers().get("server")?.to_str().ok());
+    match server.filter(|server| server.starts_with("mesh30k/") && *server != SERVER) {
+        Some(server) => {
+            format!(" (the node runs {server:.32} and this program is {SERVER}: update or restart the older one)")
+        }
+        None => String::new(),
+    }
+}
 
 /// The result of a liveness probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -232,12 +243,14 @@ impl ApiClient {
     }
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {
+        let note = version_note(&answer);
         let bytes = self.bytes(path, answer)?;
-        parse_untrusted(&bytes).map_err(|error| self.unexpected(path, &error.to_string()))
+        parse_untrusted(&bytes).map_err(|error| self.unexpected(path, &format!("{error}{note}")))
     }
 
     /// Returns the body of a successful response, or converts the failure to a `ClientError`.
     fn bytes(&self, path: &str, answer: Answer) -> Result<Vec<u8>, ClientError> {
+        let note = version_note(&answer);
         let mut answer =
             answer.map_err(|error| ClientError::Unreachable { url: self.base.clone(), reason: error.to_string() })?;
         let status = answer.status();
@@ -251,8 +264,12 @@ impl ApiClient {
             return Ok(bytes);
         }
         match serde_json::from_slice::<Problem>(&bytes) {
+            // An older node answers in these ways to a field, a path or a method that it does not know.
+            Ok(problem) if matches!(problem.status, 400 | 404 | 405) => {
+                Err(ClientError::Refused(Problem { detail: format!("{}{note}", problem.detail), ..problem }))
+            }
             Ok(problem) => Err(ClientError::Refused(problem)),
-            Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}"))),
+            Err(_) => Err(self.unexpected(path, &format!("HTTP status {status}{note}"))),
         }
     }
 
@@ -271,6 +288,19 @@ mod tests {
         let probe = |address: &str| ApiClient::new(address).probe(Duration::from_millis(200));
         assert_eq!(probe(&suspended.local_addr().unwrap().to_string()), Liveness::Unresponsive);
         assert_eq!(probe("127.0.0.1:1"), Liveness::Down);
+    }
+
+    #[test]
+    fn errors_name_the_version_of_a_node_only_if_it_differs() {
+        let error = |server: &str, status: u16, body: &str| {
+            let response = ureq::http::Response::builder().status(status).header("server", server);
+            let response = response.body(ureq::Body::builder().data(body)).unwrap();
+            ApiClient::new("127.0.0.1:1").read::<u8>("/v1/new", Ok(response)).unwrap_err().to_string()
+        };
+        let not_found = r#"{"type":"/problems/not-found","title":"Not found","status":404,"detail":"unknown path"}"#;
+        assert_eq!(error(SERVER, 404, not_found), "unknown path");
+        assert!(error("mesh30k/0.0.1", 404, not_found).starts_with("unknown path (the node runs mesh30k/0.0.1 and"));
+        assert!(error("mesh30k/9.0.0", 200, "{}").contains("the node runs mesh30k/9.0.0"));
     }
 
     #[test]

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
-use axum::http::{Method, Uri};
+use axum::http::{HeaderValue, Method, Uri, header};
 use axum::middleware;
+use axum::response::Response;
 use tokio_util::sync::CancellationToken;
 
 use super::auth::{Auth, authorize, authorize_tool};
@@ -180,6 +181,13 @@ pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
         .layer(middleware::from_fn_with_state(Guard::new(hosts.clone()), guard))
         .layer(middleware::from_fn(super::openai::convert_errors))
         .layer(middleware::from_fn_with_state(Arc::new(hosts), cors))
+        .layer(middleware::map_response(|response: Response| std::future::ready(with_version(response))))
+}
+
+/// Lets a client of another version explain why it and this node do not understand each other.
+fn with_version(mut response: Response) -> Response {
+    response.headers_mut().insert(header::SERVER, HeaderValue::from_static(mesh30k_api::problem::SERVER));
+    response
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {
