@@ -12,8 +12,9 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{Control, Keypair, PeerId, RequestError};
 use mesh30k_runtime::clock::wall_ms;
 
+use super::send::SendError;
 use super::token::InvitationToken;
-use super::wire::{APPLY_TIMEOUT, Request, Response, SendError};
+use super::wire::{APPLY_TIMEOUT, Request, Response};
 use crate::probe::network_name;
 
 /// Timeout for connecting to a member and getting its first answer.

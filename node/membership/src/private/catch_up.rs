@@ -14,7 +14,8 @@ use mesh30k_runtime::shared_tick;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use super::wire::{Request, Response, SendError};
+use super::send::SendError;
+use super::wire::{Request, Response};
 
 /// A member that is not connected after this time counts as away.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

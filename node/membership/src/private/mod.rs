@@ -18,6 +18,7 @@ mod catch_up;
 mod relay;
 mod removal;
 mod seating;
+mod send;
 mod server;
 mod split_brain;
 mod temporary;

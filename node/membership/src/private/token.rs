@@ -5,24 +5,23 @@ use std::str::FromStr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::signing::ChainContext;
-use mesh30k_ledger::types::{ChainId, Hash, MemberName, TimeMs};
+use mesh30k_ledger::types::{Hash, MemberName, TimeMs};
 use mesh30k_p2p::{Multiaddr, PeerId};
 
+use super::wire::{EncodedContact, EncodedToken, TokenFormat};
+
 const PREFIX: &str = "mesh30k_";
-/// The format version. Every version keeps the prefix, the checksum and this first byte.
-const VERSION: u8 = 1;
 const CHECKSUM_BYTES: usize = 4;
 /// Maximum length of a token's text, in bytes.
 const TEXT_BYTES_MAX: usize = 8 << 10;
 
 /// An invitation's secret, the identity of its mesh, and the members to apply to.
 ///
-/// The text form is `mesh30k_` followed by a version byte, the Borsh encoding and a checksum, in unpadded base64url.
+/// The text form is `mesh30k_` followed by the Borsh encoding and a checksum, in unpadded base64url.
 #[derive(Clone, PartialEq, Eq)]
 pub struct InvitationToken {
     /// The mesh's name and genesis hash.
@@ -60,35 +59,9 @@ pub enum TokenError {
     /// The prefix is missing, or the checksum does not match.
     #[error("the invitation token is incomplete or damaged; copy the whole line that `mesh30k invite` printed")]
     Damaged,
-    #[error(
-        "the invitation token has format {found}, but this program supports formats up to {VERSION}; install a newer \
-         mesh30k"
-    )]
-    Newer { found: u8 },
     /// The checksum matches, but the contents are invalid.
-    #[error("the invitation token has an unknown format; run the same version of mesh30k on both machines")]
+    #[error("the invitation token has a format that this version does not know; update mesh30k on this machine")]
     Format,
-}
-
-#[derive(BorshSerialize, BorshDeserialize)]
-struct Encoded {
-    secret: [u8; 16],
-    chain: ChainId,
-    genesis: Hash,
-    expires: TimeMs,
-    is_temporary: bool,
-    checkpoint: Checkpoint,
-    branch: Hash,
-    admission_digest: Hash,
-    contacts: Vec<EncodedContact>,
-}
-
-#[derive(BorshSerialize, BorshDeserialize)]
-struct EncodedContact {
-    name: MemberName,
-    is_operator: bool,
-    peer: Vec<u8>,
-    addresses: Vec<Vec<u8>>,
 }
 
 impl InvitationToken {
@@ -145,8 +118,7 @@ impl fmt::Display for InvitationToken {
             addresses: it.addresses.iter().map(Multiaddr::to_vec).collect(),
         };
         let contacts = self.contacts.iter().map(contact).collect();
-        let mut bytes = vec![VERSION];
-        bytes.extend(encode(&Encoded {
+        let mut bytes = encode(&TokenFormat::First(EncodedToken {
             secret,
             chain,
             genesis,
@@ -179,13 +151,18 @@ impl FromStr for InvitationToken {
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;
-        let bytes = match bytes.split_first() {
-            Some((&VERSION, fields)) => fields,
-            Some((&found, _)) if found > VERSION => return Err(TokenError::Newer { found }),
-            _ => return Err(TokenError::Format),
-        };
-        let Encoded { secret, chain, genesis, expires, is_temporary, checkpoint, branch, admission_digest, contacts } =
-            decode(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
+        let TokenFormat::First(token) = decode::<TokenFormat>(bytes, TEXT_BYTES_MAX).map_err(|_| TokenError::Format)?;
+        let EncodedToken {
+            secret,
+            chain,
+            genesis,
+            expires,
+            is_temporary,
+            checkpoint,
+            branch,
+            admission_digest,
+            contacts,
+        } = token;
         let contact = |EncodedContact { name, is_operator, peer, addresses }: EncodedContact| {
             let addresses = addresses.into_iter().take(Self::ADDRESSES_MAX).map(|bytes| bytes.try_into().ok());
             Some(Contact {
@@ -240,11 +217,11 @@ mod tests {
     }
 
     #[test]
-    fn newer_token_is_not_reported_as_damage() {
-        let mut bytes = vec![VERSION + 1, 7];
+    fn later_format_is_not_reported_as_damage() {
+        let mut bytes = vec![u8::MAX];
         bytes.extend(checksum(&bytes));
         let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes));
-        assert_eq!(text.parse::<InvitationToken>(), Err(TokenError::Newer { found: VERSION + 1 }));
+        assert_eq!(text.parse::<InvitationToken>(), Err(TokenError::Format));
     }
 
     proptest! {

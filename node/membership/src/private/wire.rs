@@ -1,15 +1,13 @@
-//! Messages of the admission lane.
+//! Messages of the admission lane, and the contents of an invitation token.
 
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::codec::{CodecError, decode, encode};
+use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::operation::AdmitMember;
 use mesh30k_ledger::signing::KeyedSignature;
-use mesh30k_ledger::types::{Hash, Height, NodeId, Round, TimeMs};
-use mesh30k_p2p::{Control, PeerId, RequestError};
-use mesh30k_runtime::lanes;
+use mesh30k_ledger::types::{ChainId, Hash, Height, MemberName, NodeId, Round, TimeMs};
 
 /// Time that a member waits for an application to become final.
 pub(super) const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -40,28 +38,29 @@ pub(super) enum Response {
     Approved(KeyedSignature),
 }
 
-/// The reason why a member gave no usable answer. A later attempt may succeed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum SendError {
-    /// The member cannot decide now. Only its message is sent over the wire.
-    #[error("{reason}")]
-    Postponed { reason: String },
-    #[error(transparent)]
-    Request(RequestError),
-    #[error("the member's answer is invalid: {0}")]
-    Malformed(CodecError),
-    #[error("the member did not answer the application")]
-    UnexpectedAnswer,
+/// The contents of an invitation token, in each format that a release has written.
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) enum TokenFormat {
+    First(EncodedToken),
 }
 
-impl Request {
-    /// Sends the request to a member.
-    pub(super) async fn send(&self, control: &Control, peer: PeerId, timeout: Duration) -> Result<Response, SendError> {
-        let answer = control.request(peer, lanes::ADMISSION, encode(self).into(), timeout).await;
-        let answer = answer.map_err(|error| match error {
-            RequestError::Refused { reason } => SendError::Postponed { reason },
-            other => SendError::Request(other),
-        })?;
-        decode(&answer, answer.len()).map_err(SendError::Malformed)
-    }
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) struct EncodedToken {
+    pub(super) secret: [u8; 16],
+    pub(super) chain: ChainId,
+    pub(super) genesis: Hash,
+    pub(super) expires: TimeMs,
+    pub(super) is_temporary: bool,
+    pub(super) checkpoint: Checkpoint,
+    pub(super) branch: Hash,
+    pub(super) admission_digest: Hash,
+    pub(super) contacts: Vec<EncodedContact>,
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(super) struct EncodedContact {
+    pub(super) name: MemberName,
+    pub(super) is_operator: bool,
+    pub(super) peer: Vec<u8>,
+    pub(super) addresses: Vec<Vec<u8>>,
 }
