@@ -94,6 +94,10 @@ growth: ## measure disk, memory and time for ten million transfers on RocksDB (A
 fuzz: ## fuzz the decoders with libFuzzer (ARGS="MINUTES TARGET...", default: 10 minutes for all; SANITIZER=address)
 	@.tools/fuzz.sh $(ARGS)
 
+.PHONY: wire-fixtures
+wire-fixtures: build-tests ## add samples of new message variants to this release's folder in tests/fixtures
+	@WRITE_WIRE_FIXTURES=1 $(CARGO) nextest run --locked --workspace --tests --profile full every_variant_has_a_wire_fixture
+
 .PHONY: faults
 faults: ## simulate consensus and ledger under faults with 500 seeds (ARGS="FIRST COUNT", or one SEED for its trace)
 	@cargo run --locked --package mesh30k-chain-core --example faults -- $(ARGS)

@@ -1,20 +1,18 @@
 //! Tickets: signed capabilities to read blobs.
 
-use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use borsh::{BorshDeserialize, BorshSerialize};
 use hashlink::LruCache;
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::keys::{SecretKey, Signature, verify};
+use mesh30k_ledger::keys::{SecretKey, verify};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::roster::SharedRoster;
-use serde::{Deserialize, Serialize};
 
 use crate::blocking::locked;
+pub use crate::wire::Ticket;
 
 /// The grantee of a ticket that every registered node may use. Real node ids start at 1.
 pub(crate) const ANY_NODE: NodeId = NodeId(0);
@@ -22,22 +20,6 @@ pub(crate) const ANY_NODE: NodeId = NodeId(0);
 const SKEW_MS: u64 = 60_000;
 /// Number of tickets whose signature check is cached. A download sends its ticket with every request.
 const CHECKED_MAX: usize = 256;
-/// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own copy of the ticket.
-const BLOBS_MAX: u32 = 32;
-
-/// An owner's permission for one node to read some of its blobs from any node that holds them.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
-pub struct Ticket {
-    /// The node that signed the ticket with its host key.
-    pub owner: NodeId,
-    /// The node that may read.
-    pub grantee: NodeId,
-    /// The hash of a directory also covers its files.
-    #[borsh(deserialize_with = "read_blobs")]
-    pub blobs: Vec<Hash>,
-    pub expires: TimeMs,
-    signature: Signature,
-}
 
 impl Ticket {
     /// Returns whether the ticket names `reader` and `hash`. Does not check the signature or the expiry.
@@ -54,16 +36,6 @@ impl Ticket {
     pub(crate) const fn is_expired(&self, now_ms: u64) -> bool {
         now_ms > self.expires.0.saturating_add(SKEW_MS)
     }
-}
-
-/// Decodes the hashes like a `Vec`, but refuses more than [`BLOBS_MAX`].
-fn read_blobs<R: io::Read>(reader: &mut R) -> io::Result<Vec<Hash>> {
-    let count = u32::deserialize_reader(reader)?;
-    if count > BLOBS_MAX {
-        let reason = format!("the ticket names {count} blobs, but the limit is {BLOBS_MAX}; use a directory");
-        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-    }
-    (0..count).map(|_| Hash::deserialize_reader(reader)).collect()
 }
 
 /// Returns the entry of [`Ticket::blobs`] that covers one file and nothing else. A file from a third party could

@@ -1,13 +1,41 @@
 //! The messages of the blob lane, encoded with Borsh.
 
-use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::types::{AccountId, Hash, NodeId};
-use mesh30k_types::blob::BlobRef;
+use std::io;
 
-use crate::ticket::Ticket;
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::keys::Signature;
+use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs};
+use mesh30k_types::blob::BlobRef;
+use serde::{Deserialize, Serialize};
 
 /// Maximum content per response, in bytes.
 pub(crate) const READ_BYTES_MAX: u64 = 512 << 10;
+/// Maximum number of hashes in a ticket. A job needs at most 18, and every download has its own copy of the ticket.
+const BLOBS_MAX: u32 = 32;
+
+/// An owner's permission for one node to read some of its blobs from any node that holds them.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct Ticket {
+    /// The node that signed the ticket with its host key.
+    pub owner: NodeId,
+    /// The node that may read.
+    pub grantee: NodeId,
+    /// The hash of a directory also covers its files.
+    #[borsh(deserialize_with = "read_blobs")]
+    pub blobs: Vec<Hash>,
+    pub expires: TimeMs,
+    pub(crate) signature: Signature,
+}
+
+/// Decodes the hashes like a `Vec`, but refuses more than [`BLOBS_MAX`].
+fn read_blobs<R: io::Read>(reader: &mut R) -> io::Result<Vec<Hash>> {
+    let count = u32::deserialize_reader(reader)?;
+    if count > BLOBS_MAX {
+        let reason = format!("the ticket names {count} blobs, but the limit is {BLOBS_MAX}; use a directory");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+    }
+    (0..count).map(|_| Hash::deserialize_reader(reader)).collect()
+}
 
 /// A blob, and the proof that the sender may read it.
 #[derive(Clone, Debug, BorshSerialize, BorshDeserialize)]

@@ -30,6 +30,7 @@ pub mod operations;
 pub mod orders;
 pub mod plans;
 pub mod raft;
+pub mod samples;
 pub mod sign_log;
 pub mod snapshot;
 pub mod strict;
@@ -40,4 +41,12 @@ pub mod world;
 // The task lane's source files also import the blob store and the sandbox, which are too heavy to build here.
 extern crate self as mesh30k_blobs;
 extern crate self as mesh30k_sandbox;
-pub use wire::tasks::{SandboxError, Ticket};
+pub use wire::blobs::Ticket;
+pub use wire::tasks::SandboxError;
+
+// The dial-back lane's source file imports this function, which would need libp2p.
+extern crate self as mesh30k_p2p;
+/// Stub with the same parameters.
+pub const fn tcp_address(ip: std::net::IpAddr, port: u16) -> std::net::SocketAddr {
+    std::net::SocketAddr::new(ip, port)
+}

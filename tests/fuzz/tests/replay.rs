@@ -1,13 +1,22 @@
-//! Replays the fuzz corpus as an ordinary test, without instrumentation or libFuzzer.
+//! Replays the fuzz corpus as an ordinary test, without instrumentation or libFuzzer, and the wire fixtures of every release.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_fuzz::samples::{Explorer, Message, Sample};
 use mesh30k_fuzz::targets::ALL;
+use mesh30k_fuzz::wire::messages;
 
 const CORPUS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../fixtures");
+/// The wire fixtures, within the folder of a release.
+const WIRE: &str = "wire/messages.txt";
+const RELEASE: &str = concat!(env!("CARGO_PKG_VERSION_MAJOR"), ".", env!("CARGO_PKG_VERSION_MINOR"));
+const WIRE_HEADER: &str = "# Written by `make wire-fixtures`: the inputs of tests/fuzz/corpus that are messages, and samples from\n\
+    # tests/fuzz/src/samples.rs. Each line has a message, its bytes, and names of variants in it. Never change a released line.\n";
 
 fn entries(folder: &Path) -> BTreeSet<PathBuf> {
     fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
@@ -32,4 +41,124 @@ fn every_corpus_input_passes_its_target() {
         }
     }
     assert!(failed.is_empty(), "these inputs panic: {failed:#?}");
+}
+
+/// Returns a line of the wire fixtures.
+fn line(message: &Message, sample: &Sample) -> String {
+    format!("{} {} {}", message.name, hex::encode(&sample.bytes), sample.variants.join(" ")).trim_end().to_owned()
+}
+
+/// Returns the lines for every variant of every message.
+fn lines_of_variants(messages: &[Message]) -> Vec<String> {
+    let mut explorer = Explorer::default();
+    let mut lines = Vec::new();
+    for message in messages {
+        lines.extend(explorer.samples(message).iter().map(|sample| line(message, sample)));
+    }
+    lines
+}
+
+/// Returns whether a line still decodes, to the same variants, and is encoded as the same bytes again.
+fn is_understood(messages: &[Message], line: &str) -> bool {
+    let mut words = line.split(' ');
+    let name = words.next().unwrap();
+    let bytes = hex::decode(words.next().unwrap()).unwrap();
+    let read = messages.iter().find(|message| message.name == name).and_then(|message| (message.read)(&bytes));
+    read.is_some_and(|(again, text)| again == bytes && words.all(|variant| text.contains(variant)))
+}
+
+fn own_wire_fixtures() -> PathBuf {
+    Path::new(FIXTURES).join(RELEASE).join(WIRE)
+}
+
+#[test]
+fn wire_fixtures_of_every_release_are_understood() {
+    let messages = messages();
+    let files = entries(Path::new(FIXTURES)).into_iter().map(|release| release.join(WIRE));
+    let files: Vec<PathBuf> = files.filter(|file| file.exists()).collect();
+    assert!(files.iter().any(|file| file.ends_with(Path::new("0.1").join(WIRE))), "the fixtures of 0.1 are missing");
+    for file in files {
+        let text = fs::read_to_string(&file).unwrap();
+        let broken: Vec<&str> =
+            text.lines().filter(|it| !it.starts_with('#') && !is_understood(&messages, it)).collect();
+        assert!(broken.is_empty(), "a message of {file:?} has changed; append a variant instead: {broken:#?}");
+    }
+}
+
+#[test]
+fn every_variant_has_a_wire_fixture() {
+    if std::env::var_os("WRITE_WIRE_FIXTURES").is_some() {
+        write_wire_fixtures();
+    }
+    let text = fs::read_to_string(own_wire_fixtures()).expect("run `make wire-fixtures`");
+    let committed: BTreeSet<&str> = text.lines().collect();
+    let mut missing = lines_of_variants(&messages());
+    missing.retain(|line| !committed.contains(line.as_str()));
+    assert!(missing.is_empty(), "run `make wire-fixtures` to add these: {missing:#?}");
+}
+
+/// Writes this release's fixtures. It only adds lines, so it cannot hide a changed message.
+fn write_wire_fixtures() {
+    let messages = messages();
+    let mut lines = lines_of_variants(&messages);
+    for path in entries(Path::new(CORPUS)).iter().flat_map(|target| entries(target)) {
+        let input = fs::read(path).unwrap();
+        // The first byte of many inputs selects their type.
+        for bytes in [&input[..], input.get(1..).unwrap_or_default()] {
+            let sample = Sample { bytes: bytes.to_vec(), variants: Vec::new() };
+            lines.extend(
+                messages
+                    .iter()
+                    .map(|message| line(message, &sample))
+                    .filter(|it| !bytes.is_empty() && is_understood(&messages, it)),
+            );
+        }
+    }
+    let file = own_wire_fixtures();
+    let mut text = if file.exists() { fs::read_to_string(&file).unwrap() } else { WIRE_HEADER.to_owned() };
+    let mut written: BTreeSet<String> = text.lines().map(str::to_owned).collect();
+    for line in lines.into_iter().filter(|line| written.insert(line.clone())) {
+        text.push_str(&line);
+        text.push('\n');
+    }
+    fs::create_dir_all(file.parent().unwrap()).unwrap();
+    fs::write(file, text).unwrap();
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+enum Colour {
+    Red,
+    Blue(mesh30k_ledger::types::Region),
+}
+
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+enum Released {
+    Ping,
+    Pong,
+    Paint { name: mesh30k_ledger::types::MemberName, colours: Option<Vec<Colour>> },
+}
+
+#[test]
+fn wire_fixtures_find_nested_variants_and_detect_changes() {
+    #[derive(Debug, BorshSerialize, BorshDeserialize)]
+    enum Reordered {
+        Pong,
+        Ping,
+    }
+    #[derive(Debug, BorshSerialize, BorshDeserialize)]
+    enum Widened {
+        Ping(bool),
+    }
+    let released = [Message::borsh::<Released>("test")];
+    let lines = lines_of_variants(&released);
+    let expected = [
+        "test 00 Ping",
+        "test 01 Pong",
+        "test 020100000061010100000000 Paint Red",
+        "test 0201000000610101000000014445 Paint Blue",
+    ];
+    assert_eq!(lines, expected);
+    assert!(lines.iter().all(|line| is_understood(&released, line)));
+    assert!(!is_understood(&[Message::borsh::<Reordered>("test")], &lines[0]));
+    assert!(!is_understood(&[Message::borsh::<Widened>("test")], &lines[0]));
 }

@@ -10,6 +10,7 @@ use openraft::impls::TokioRuntime;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::samples::Message;
 use crate::strict::choose;
 
 /// Decodes a frame and checks its round trip.
@@ -80,4 +81,11 @@ mod samples {
         let said = answers.iter().map(|(name, body)| (*name, with(1, encode(sender, &(body, &proof, grant)))));
         asked.chain(said).collect()
     }
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![
+        Message::postcard::<(u8, frame::Sender, frame::RequestBody<TokioRuntime>)>("raft-request"),
+        Message::postcard::<(u8, frame::Sender, frame::ResponseBody<TokioRuntime>)>("raft-answer"),
+    ]
 }

@@ -18,6 +18,7 @@ use wire::{Answer, ConflictError, Request, SectorRequest};
 
 use super::MAX_BYTES;
 use crate::common::key;
+use crate::samples::Message;
 use crate::strict::{choose, strict, through_json};
 use crate::world::CERTIFIED;
 
@@ -91,5 +92,13 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("testimony", answer(Answer::ChallengeResponses(vec![signed]))),
         ("entries", encode(&(2_u8, &entries))),
         ("chain", answer(Answer::Chain(apply(entries).conflicts().chain(0).cloned().collect()))),
+    ]
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![
+        Message::borsh::<Request>("conflict-request"),
+        Message::borsh::<ConflictError>("conflict-error"),
+        Message::borsh::<Result<Answer, ConflictError>>("conflict-answer"),
     ]
 }

@@ -14,6 +14,7 @@ use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Envelope, Hlc, MAX_BODY_BYTES, MessageIdSource, context_digest};
 
 use crate::common::key;
+use crate::samples::Message;
 use crate::strict::{choose, strict, through_json};
 use crate::world::CERTIFIED;
 
@@ -85,4 +86,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("cancel", with(1, &cancel)),
         ("opened", with(2, &cancel)),
     ]
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![Message::borsh::<Envelope>("envelope"), Message::borsh::<wire::Message>("event")]
 }

@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{AgentId, Hash, Scope};
 use mesh30k_types::command::MAX_SIGNED_COMMAND_BYTES;
 
 use super::MAX_BYTES;
+use crate::samples::Message;
 use crate::strict::{choose, stable_json, strict};
 
 /// Decodes a request or a response of the "heal" and "checkpoint" lanes.
@@ -48,5 +49,14 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("steps", postcard::to_stdvec(&(1_u8, steps)).expect("they can be written")),
         ("put", encode(&(2_u8, checkpoints::Request::Put(sealed.clone())))),
         ("copy", encode(&(3_u8, Some(sealed)))),
+    ]
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![
+        Message::borsh::<wire::Request>("heal-request"),
+        Message::postcard::<Vec<HealStep>>("heal-answer"),
+        Message::borsh::<checkpoints::Request>("checkpoint-request"),
+        Message::borsh::<Option<checkpoints::EncryptedCheckpoint>>("checkpoint-answer"),
     ]
 }

@@ -1,6 +1,15 @@
 //! Fuzz targets for node-to-node messages other than Raft.
 
+#[allow(dead_code)]
+#[path = "../../../../node/membership/src/private/wire.rs"]
+mod admission;
+#[allow(dead_code)]
+#[path = "../../../../node/blobs/src/wire.rs"]
+pub mod blobs;
 pub mod conflicts;
+#[allow(dead_code)]
+#[path = "../../../../node/membership/src/reachability/wire.rs"]
+mod dial_back;
 pub mod event;
 pub mod heal;
 #[allow(dead_code)]
@@ -13,8 +22,19 @@ pub mod sectors;
 pub mod sponsor;
 pub mod tasks;
 
-use mesh30k_membership_core::lead::{SectorDelta, SectorEntry};
+use std::collections::BTreeMap;
 
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_consensus::finality::snapshot::Manifest;
+use mesh30k_ledger::block::Block;
+use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_membership_core::lead::{SectorDelta, SectorEntry};
+use mesh30k_types::blob::TreeEntry;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::output::OutputIndex;
+
+use crate::samples::Message;
 use crate::strict::{choose, strict};
 
 /// A size limit that exceeds the lane limits for these messages.
@@ -55,4 +75,41 @@ pub fn sector_wire(bytes: &[u8]) {
             assert!(news.is_none_or(|news| news.encode() == bytes));
         }
     }
+}
+
+/// Returns every type that nodes exchange. The wire fixtures refer to them by name, so a name must never change.
+pub fn messages() -> Vec<Message> {
+    let mut all = vec![
+        Message::borsh::<Failure>("failure"),
+        Message::borsh::<Operation>("operation"),
+        Message::borsh::<SignedTransaction>("transaction"),
+        Message::borsh::<Block>("block"),
+        Message::borsh::<Evidence>("evidence"),
+        Message::borsh::<Manifest>("snapshot-manifest"),
+        Message::borsh::<ledger::Announcement>("block-announcement"),
+        Message::borsh::<ledger::SyncRequest>("sync-request"),
+        Message::borsh::<ledger::SyncAnswer>("sync-answer"),
+        Message::borsh::<ledger::TxMessage>("tx-request"),
+        Message::borsh::<ledger::SponsorAnswer>("tx-answer"),
+        Message::borsh::<ledger::ValidatorNotice>("vote"),
+        Message::borsh::<sectors::ControlMessage>("control"),
+        Message::borsh::<sectors::SectorGossip>("sector-gossip"),
+        Message::borsh::<SectorEntry>("sector-entry"),
+        Message::borsh::<admission::Request>("admission-request"),
+        Message::borsh::<admission::Response>("admission-answer"),
+        Message::borsh::<admission::TokenFormat>("invitation-token"),
+        Message::borsh::<blobs::Request>("blob-request"),
+        Message::borsh::<blobs::Response>("blob-answer"),
+        Message::borsh::<BTreeMap<String, TreeEntry>>("directory-listing"),
+        Message::borsh::<OutputIndex>("output-index"),
+        Message::postcard::<dial_back::DialBackRequest>("dial-back-request"),
+        Message::postcard::<dial_back::DialBackResponse>("dial-back-answer"),
+    ];
+    all.extend(tasks::messages());
+    all.extend(models::messages());
+    all.extend(event::messages());
+    all.extend(conflicts::messages());
+    all.extend(heal::messages());
+    all.extend(crate::raft::messages());
+    all
 }

@@ -12,6 +12,7 @@ use mesh30k_tasks_core::models::{
 };
 use wire::{Batch, MESSAGE_BYTES_MAX, Open, Read, Request, Response, Terms};
 
+use crate::samples::Message;
 use crate::strict::{choose, strict};
 
 /// Decodes a request or a response of the model lane. Checks a request as a host does, and counts a batch as a
@@ -58,5 +59,12 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("open", encode(&(0_u8, Request::Open(open, Read { id: 1, index: 0, tokens_max: 128 })))),
         ("batch", encode(&(1_u8, Response::Batch(batch)))),
+    ]
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![
+        Message::borsh::<Request>("model-request"),
+        Message::borsh::<Result<Response, mesh30k_types::failure::Failure>>("model-answer"),
     ]
 }

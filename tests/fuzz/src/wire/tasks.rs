@@ -7,7 +7,6 @@ mod sandbox_error;
 #[path = "../../../../node/tasks/src/wire.rs"]
 mod wire;
 
-use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
@@ -20,19 +19,11 @@ use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{MESSAGE_BYTES_MAX, OfferFor, Reservation, ReservationId, RunRequest, TaskAnswer, TaskCall};
 
+use super::blobs::Ticket;
 use crate::common::key;
+use crate::samples::Message;
 use crate::strict::{choose, strict};
 use crate::world::CERTIFIED;
-
-/// Stub with the encoding of the blob store's ticket, whose source file needs the node's runtime.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Ticket {
-    owner: NodeId,
-    grantee: NodeId,
-    blobs: Vec<Hash>,
-    expires: TimeMs,
-    signature: Signature,
-}
 
 /// Decodes a request or a response of the task lane. Checks and prices the work of an order, as a host does.
 pub fn task_wire(bytes: &[u8]) {
@@ -125,4 +116,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("request", encode(&(0_u8, TaskCall::Run(Box::new(request))))),
         ("refusal", encode(&(1_u8, TaskAnswer::Refused(Failure::of_exit(3, "no".to_owned()))))),
     ]
+}
+
+pub(crate) fn messages() -> Vec<Message> {
+    vec![Message::borsh::<TaskCall>("task-request"), Message::borsh::<TaskAnswer>("task-answer")]
 }
