@@ -156,6 +156,12 @@ fn early_attestation_costs_its_fee_and_harms_nobody() {
 }
 
 #[test]
+fn last_voter_to_attest_period_zero_keeps_its_seat() {
+    let mut world = attested_early("@reviewer1");
+    assert_eq!(world.wait(), Some(Vec::new()));
+}
+
+#[test]
 fn rediscovers_an_attack_without_each_defence() {
     rediscover(1);
 }

@@ -22,7 +22,8 @@ pub(super) fn has_missed_two_periods(
     voter: NodeId,
 ) -> Result<bool, StateError> {
     let today = period_of(working.now);
-    for period in [today.saturating_sub(2), today.saturating_sub(3)] {
+    for days_ago in [2, 3] {
+        let Some(period) = today.checked_sub(days_ago) else { return Ok(false) };
         let record: Option<SectorAttestationRecord> = working.read(&SectorAttestationRecord::key(period, sector))?;
         if !record.is_some_and(|record| record.anchored.is_some() && record.missing.contains(&voter)) {
             return Ok(false);
