@@ -29,7 +29,7 @@ use crate::types::{
     Uftns, period_of,
 };
 
-/// The initial state of a chain.
+/// The initial state of a chain. It is complete: no release supplies a value that it omits.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct Genesis {
     pub chain: ChainId,
@@ -43,21 +43,17 @@ pub struct Genesis {
     pub accounts: Vec<GenesisAccount>,
     /// The initial operator keys, which authorise freezes and thaws.
     pub operators: Operators,
-    /// Parameters that differ from their defaults.
-    #[serde(default)]
+    /// The initial value of every parameter.
     pub parameters: Parameters,
     /// The limits that no vote can change.
-    #[serde(default)]
     pub constitution: Constitution,
     /// Carbon intensities and the access list.
     pub regions: Regions,
     /// Initial balances of the pools.
-    #[serde(default)]
     pub pools: GenesisPools,
     /// Maximum total amount of FTNS that can be minted.
     pub supply_cap: Uftns,
     /// The initial role holders.
-    #[serde(default)]
     pub roles: Vec<GenesisRole>,
     /// The name of node 1 in a private mesh, whose only member it is. `None` on a public network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,7 +75,6 @@ pub struct GenesisNode {
     #[serde(flatten)]
     pub registration: NodeRegistration,
     /// Attested share of energy from on-site or contracted renewables, in parts per million.
-    #[serde(default)]
     pub renewable_ppm: u32,
 }
 
@@ -91,7 +86,6 @@ pub struct GenesisAccount {
     /// The initial balance.
     pub balance: Uftns,
     /// The account's region. It counts as attested.
-    #[serde(default)]
     pub region: Option<Region>,
 }
 
@@ -191,9 +185,8 @@ impl Genesis {
         put(keyspace::OPERATORS.to_vec(), encode(&self.operators));
         put(keyspace::PARAMETERS.to_vec(), encode(&self.parameters));
         put(keyspace::REGIONS.to_vec(), encode(&self.regions));
-        if let Some(&version) = self.parameters.0.get(&Parameter::ProtocolVersion) {
-            put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord { version, ..ProtocolRecord::default() }));
-        }
+        let version = self.parameters.get(Parameter::ProtocolVersion);
+        put(ProtocolRecord::KEY.to_vec(), encode(&ProtocolRecord::initial(version)));
         put(Constitution::KEY.to_vec(), encode(&self.constitution));
         for (office, term) in self.first_terms() {
             put(TermRecord::key(office), encode(&term));

@@ -6,6 +6,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::io;
 use std::str::FromStr;
 
 use crate::types::{Uftns, serde_as_text};
@@ -32,7 +33,7 @@ macro_rules! parameters {
                 match self { $(Self::$variant => concat!($($doc),+).trim_ascii_start(),)* }
             }
 
-            /// Returns the value used unless the genesis or a vote sets another.
+            /// Returns the value that a new genesis gets unless its founders choose another. Execution never reads it.
             #[must_use]
             pub const fn default_value(self) -> u64 {
                 match self { $(Self::$variant => $default,)* }
@@ -179,27 +180,80 @@ impl Parameter {
     }
 }
 
-/// The current parameter values. Only explicitly set values are stored; the others use their defaults.
-#[derive(
-    Debug,
-    Clone,
-    Default,
-    PartialEq,
-    Eq,
-    BorshSerialize,
-    BorshDeserialize,
-    serde::Serialize,
-    serde::Deserialize,
-    JsonSchema,
-)]
-#[serde(transparent)]
-pub struct Parameters(pub BTreeMap<Parameter, u64>);
+/// A value for every parameter. Decoding fails if one is missing, so a release that changes a default cannot change an
+/// existing chain.
+///
+/// The binary encoding lists the values in declaration order. The JSON encoding maps names to values.
+#[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, serde::Serialize, serde::Deserialize, JsonSchema)]
+#[serde(try_from = "BTreeMap<Parameter, u64>", into = "BTreeMap<Parameter, u64>")]
+pub struct Parameters(Vec<u64>);
+
+/// A list of parameter values is incomplete.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("parameter `{0}` has no value; every parameter must be listed")]
+pub struct MissingParameter(pub Parameter);
+
+impl Default for Parameters {
+    /// Returns the values from which a new genesis starts.
+    fn default() -> Self {
+        Self(Parameter::ALL.iter().map(|parameter| parameter.default_value()).collect())
+    }
+}
+
+impl Extend<(Parameter, u64)> for Parameters {
+    fn extend<I: IntoIterator<Item = (Parameter, u64)>>(&mut self, changes: I) {
+        for (parameter, value) in changes {
+            self.set(parameter, value);
+        }
+    }
+}
+
+impl TryFrom<BTreeMap<Parameter, u64>> for Parameters {
+    type Error = MissingParameter;
+
+    fn try_from(values: BTreeMap<Parameter, u64>) -> Result<Self, MissingParameter> {
+        let value_of = |parameter: &Parameter| values.get(parameter).copied().ok_or(MissingParameter(*parameter));
+        Parameter::ALL.iter().map(value_of).collect::<Result<Vec<u64>, _>>().map(Self)
+    }
+}
+
+impl From<Parameters> for BTreeMap<Parameter, u64> {
+    fn from(parameters: Parameters) -> Self {
+        Parameter::ALL.iter().copied().zip(parameters.0).collect()
+    }
+}
+
+impl BorshDeserialize for Parameters {
+    fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
+        let values = Vec::<u64>::deserialize_reader(reader)?;
+        if values.len() != Parameter::ALL.len() {
+            let reason = format!("found {} parameter values, expected {}", values.len(), Parameter::ALL.len());
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
+        Ok(Self(values))
+    }
+}
 
 impl Parameters {
+    /// Returns the default values with these changes. A later change of a parameter replaces an earlier one.
+    #[must_use]
+    pub fn defaults_with(changes: impl IntoIterator<Item = (Parameter, u64)>) -> Self {
+        let mut parameters = Self::default();
+        parameters.extend(changes);
+        parameters
+    }
+
     /// Returns the current value of a parameter.
     #[must_use]
+    #[allow(clippy::indexing_slicing, reason = "every constructor stores one value per parameter")]
     pub fn get(&self, parameter: Parameter) -> u64 {
-        self.0.get(&parameter).copied().unwrap_or_else(|| parameter.default_value())
+        self.0[parameter as usize]
+    }
+
+    /// Changes a parameter. It does not check the bounds.
+    #[allow(clippy::indexing_slicing, reason = "every constructor stores one value per parameter")]
+    pub fn set(&mut self, parameter: Parameter, value: u64) {
+        self.0[parameter as usize] = value;
     }
 
     /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is below that amount.

@@ -1,7 +1,5 @@
 //! Builds the genesis of a local testnet: validators, user accounts, parameters and region tables.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context as _, Result, anyhow};
 use mesh30k_ledger::features::faucet;
 use mesh30k_ledger::features::governance::{Constitution, ElectedRole};
@@ -128,7 +126,7 @@ pub fn node_account(key: PublicKey) -> GenesisAccount {
 /// Returns the testnet's parameters. A node's agents cannot be split across sectors, so the sector capacity must fit
 /// the largest node (node 1).
 fn parameters(size: Size) -> Parameters {
-    Parameters(BTreeMap::from([
+    Parameters::defaults_with([
         (Parameter::SectorCapacity, SECTOR_CAPACITY.max(u64::from(size.agents_of(1)))),
         (Parameter::HoldMarginMs, if size.is_large() { LARGE_HOLD_MARGIN_MS } else { 0 }),
         (Parameter::VotingMs, VOTING_MS),
@@ -142,7 +140,7 @@ fn parameters(size: Size) -> Parameters {
         (Parameter::RegistrationsPerPrefix, 0),
         (Parameter::RegistrationPrice, 0),
         (Parameter::NewHostAgents, 0),
-    ]))
+    ])
 }
 
 /// Parses a two-letter region code.

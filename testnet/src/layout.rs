@@ -195,7 +195,7 @@ impl Layout {
     /// # Errors
     /// Fails if the directory is not writable.
     pub fn use_defaults(&mut self, parameters: &[Parameter]) -> Result<()> {
-        self.genesis.parameters.0.retain(|parameter, _| !parameters.contains(parameter));
+        self.genesis.parameters.extend(parameters.iter().map(|parameter| (*parameter, parameter.default_value())));
         self.write()
     }
 

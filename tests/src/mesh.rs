@@ -90,7 +90,7 @@ impl TestMesh {
     #[must_use]
     pub fn start_for_voting(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |layout| {
-            layout.genesis.parameters.0.insert(Parameter::VotingMs, 10_000);
+            layout.genesis.parameters.set(Parameter::VotingMs, 10_000);
             layout.write().expect("the genesis is written");
         })
     }
@@ -102,7 +102,7 @@ impl TestMesh {
     #[must_use]
     pub fn start_with_open_votes(nodes: usize, validators: usize, agents: u32) -> Self {
         Self::start_with(nodes, validators, agents, |layout| {
-            layout.genesis.parameters.0.insert(Parameter::VotingMs, 3_600_000);
+            layout.genesis.parameters.set(Parameter::VotingMs, 3_600_000);
             layout.write().expect("the genesis is written");
         })
     }

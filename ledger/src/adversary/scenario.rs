@@ -132,7 +132,7 @@ pub(super) fn genesis() -> Genesis {
         nodes: VALIDATORS.map(|name| (name, "DE", 0)).into_iter().chain(hosts).map(node).collect(),
         accounts: PARTIES.iter().filter(|party| party.name != "@sybil").map(account).collect(),
         operators: Operators { threshold: 1, keys: vec![party("@val4").key.public()] },
-        parameters: Parameters(parameters.into()),
+        parameters: Parameters::defaults_with(parameters),
         constitution: Constitution::default(),
         regions: tables::regions().unwrap(),
         pools: GenesisPools { treasury, carbon_pool },

@@ -76,7 +76,7 @@ impl Genesis {
             nodes: vec![GenesisNode { account, registration, renewable_ppm: 0 }],
             accounts: vec![GenesisAccount { policy, balance: Uftns::ZERO, region: None }],
             operators: Operators { threshold: 1, keys: vec![account_key] },
-            parameters: Parameters(ZERO.into_iter().map(|parameter| (parameter, 0)).chain(others).collect()),
+            parameters: Parameters::defaults_with(ZERO.into_iter().map(|parameter| (parameter, 0)).chain(others)),
             constitution: CONSTITUTION,
             regions,
             pools: GenesisPools { treasury: TREASURY, ..GenesisPools::default() },

@@ -50,7 +50,7 @@ pub fn sector_canaries(state: State<'_>) -> Answer<BTreeMap<SectorId, SectorCana
     let mut sectors = BTreeMap::new();
     for record in running.into_iter().filter(|record| !record.is_superseded) {
         let mut parameters: Parameters = read_or_corrupt(state, keyspace::PARAMETERS)?;
-        parameters.0.extend(record.canary.changes.iter().map(|change| (change.parameter, change.value)));
+        parameters.extend(record.canary.changes.iter().map(|change| (change.parameter, change.value)));
         let canary = SectorCanary { proposal: record.proposal, ends_at: record.ends_at(), parameters };
         sectors.extend(record.canary.sectors.into_iter().map(|sector| (sector, canary.clone())));
     }

@@ -3,14 +3,14 @@
 use super::{Answer, State, parameter, validator_set};
 use crate::features::upgrades::{PendingUpgrade, ProtocolRecord};
 use crate::parameters::Parameter;
-use crate::state::read;
+use crate::state::read_or_corrupt;
 
 /// Returns the protocol version of the next block.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn protocol(state: State<'_>) -> Answer<ProtocolRecord> {
-    Ok(read(state, ProtocolRecord::KEY)?.unwrap_or_default())
+    read_or_corrupt(state, ProtocolRecord::KEY)
 }
 
 /// Returns the pending protocol upgrade, if any. It has passed a vote and is waiting for validators to signal support.

@@ -20,10 +20,8 @@ pub struct Regions {
     /// Regions whose requesters pay no premium.
     pub access_list: BTreeSet<Region>,
     /// The regions most vulnerable to climate change. Their requesters get a higher scheduling priority.
-    #[serde(default)]
     pub vulnerable_list: BTreeSet<Region>,
     /// The sources of the tables.
-    #[serde(default)]
     pub sources: Vec<TableSource>,
 }
 

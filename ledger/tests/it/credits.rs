@@ -37,7 +37,7 @@ fn only_savings_on_another_attested_host_earn_credits() {
     assert_eq!(earn(&mut world, &key(1)), 0, "own node");
     world.must(&key(1), declare(Declaration::Region(region("FR"))));
     assert_eq!(earn(&mut world, &bob()), 0, "the host's location is no longer attested");
-    let mut free = world_with(|genesis| _ = genesis.parameters.0.insert(Parameter::CarbonPrice, 0));
+    let mut free = world_with(|genesis| genesis.parameters.set(Parameter::CarbonPrice, 0));
     assert_eq!(earn(&mut free, &bob()), 0, "no carbon price");
 }
 

@@ -21,8 +21,8 @@ const TREASURY: u64 = 1_000_000_000;
 fn world(holders: u64) -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(TREASURY);
-    genesis.parameters.0.insert(Parameter::DividendQuarterMs, QUARTER_MS);
-    genesis.parameters.0.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
+    genesis.parameters.set(Parameter::DividendQuarterMs, QUARTER_MS);
+    genesis.parameters.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
     for n in 0..holders {
         let policy = KeyPolicy::single(PublicKey(Hash::of(&n.to_le_bytes()).0));
         genesis.accounts.push(GenesisAccount { policy, balance: Uftns(100), region: None });

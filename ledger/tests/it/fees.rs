@@ -9,9 +9,11 @@ use mesh30k_ledger::types::Uftns;
 use proptest::prelude::*;
 
 fn parameters(floor: u64, ceiling: u64, target: u64) -> Parameters {
-    Parameters(
-        [(Parameter::BaseFee, floor), (Parameter::BaseFeeMax, ceiling), (Parameter::TargetBlockWeight, target)].into(),
-    )
+    Parameters::defaults_with([
+        (Parameter::BaseFee, floor),
+        (Parameter::BaseFeeMax, ceiling),
+        (Parameter::TargetBlockWeight, target),
+    ])
 }
 
 proptest! {

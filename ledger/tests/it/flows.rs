@@ -193,7 +193,7 @@ fn invalid_receipts_are_not_paid() {
 #[test]
 fn nodes_and_agents_are_placed_in_order() {
     let mut genesis = common::genesis();
-    genesis.parameters.0.insert(Parameter::NewHostAgents, 0);
+    genesis.parameters.set(Parameter::NewHostAgents, 0);
     let mut world = World::of(genesis);
     // Four nodes with 75 agents each fill sector 0. The fifth node opens sector 1.
     for n in 1..=4_u16 {
@@ -232,7 +232,7 @@ fn nodes_and_agents_are_placed_in_order() {
 #[test]
 fn sponsorship_is_rate_limited_per_minute() {
     let mut genesis = common::genesis();
-    genesis.parameters.0.insert(Parameter::SponsoredPerMinute, 2);
+    genesis.parameters.set(Parameter::SponsoredPerMinute, 2);
     let mut world = World::of(genesis);
     let mut newcomer = |n: u8, after_ms| {
         let mut tx = world.tx(&key(n), register(Some(node_registration(n)), vec![]));

@@ -28,7 +28,7 @@ const FEE: u64 = 20;
 fn world(treasury: u64) -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(treasury);
-    genesis.parameters.0.extend([
+    genesis.parameters.extend([
         (Parameter::StarterGrant, STARTER),
         (Parameter::ServiceGrant, SERVED),
         (Parameter::GrantsPerPeriod, CAP),

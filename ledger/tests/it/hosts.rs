@@ -16,7 +16,7 @@ const SECTOR: SectorId = SectorId(0);
 /// size is 10.
 fn world() -> World {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::ClusterSize, 10);
+    genesis.parameters.set(Parameter::ClusterSize, 10);
     let mut world = World::of(genesis);
     for n in 1..=4_u16 {
         world.must(&key(n as u8), register(None, agents(n * 10..n * 10 + 5)));

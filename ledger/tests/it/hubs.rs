@@ -20,7 +20,7 @@ use mesh30k_ledger::types::{Declaration, Hash, NodeId, PERIOD_MS, Scope, SectorI
 /// Returns a genesis with the validators 1 to 4 and the proven nodes 5 to 12. The nodes 9 to 12 have no attested region.
 fn with_volunteers(volunteers: &[u8]) -> Genesis {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::SectorCapacity, 10);
+    genesis.parameters.set(Parameter::SectorCapacity, 10);
     genesis.pools.treasury = Uftns::ftns(100);
     let node = |n| GenesisNode {
         account: id_of(&key(n)),
@@ -327,7 +327,7 @@ fn demoted_unproven_volunteer_ranks_last() {
 #[test]
 fn demoted_volunteers_do_not_hide_other_volunteers() {
     let mut genesis = with_volunteers(&[5, 6, 7, 8, 9, 10, 11]);
-    genesis.parameters.0.insert(Parameter::NewHostAgents, 0);
+    genesis.parameters.set(Parameter::NewHostAgents, 0);
     let mut world = world_of(genesis, &[12]);
     // The ledger reads four entries of each group for a new sector.
     for silent in 5..=8 {
@@ -385,7 +385,7 @@ fn single_voter_cannot_evict_another() {
 #[test]
 fn deregistered_voter_is_replaced_when_a_candidate_appears() {
     let mut genesis = with_volunteers(&[5, 6, 7]);
-    genesis.parameters.0.insert(Parameter::DeregisterAfterMs, PERIOD_MS);
+    genesis.parameters.set(Parameter::DeregisterAfterMs, PERIOD_MS);
     let mut world = world_of(genesis, &[5]);
     (1..=4).for_each(|n| go_behind_nat(&mut world, n));
     assert_eq!((0..3).map(|_| day(&mut world, &[5])).sum::<u64>(), 1);

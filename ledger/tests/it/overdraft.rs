@@ -20,7 +20,7 @@ const AFFORDABLE: u64 = 137;
 /// Returns a ledger without fees, and an account whose balance is 1 uFTNS short of `AFFORDABLE + 1` payments.
 fn chain() -> (World, SecretKey) {
     let mut genesis = common::genesis();
-    genesis.parameters.0.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
+    genesis.parameters.extend([(Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
     let mut world = World::of(genesis);
     let payer = key(77);
     let owned = AFFORDABLE * PRICE + PRICE - 1;

@@ -25,7 +25,7 @@ const TIMELOCK_MS: u64 = 2_000;
 
 fn world() -> World {
     let mut genesis = genesis();
-    genesis.parameters.0.extend([(Parameter::VotingMs, VOTING_MS), (Parameter::TimelockMs, TIMELOCK_MS)]);
+    genesis.parameters.extend([(Parameter::VotingMs, VOTING_MS), (Parameter::TimelockMs, TIMELOCK_MS)]);
     World::of(genesis)
 }
 

@@ -145,7 +145,7 @@ fn unsupported_version_stops_execution() {
 #[test]
 fn genesis_may_set_later_version() {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::ProtocolVersion, 2);
+    genesis.parameters.set(Parameter::ProtocolVersion, 2);
     let mut world = World::of(genesis);
     assert_eq!((in_force(&world), pending(&world)), (2, None));
     assert!(!world.one(&bob(), hidden_title()).is_executed());

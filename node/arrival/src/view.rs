@@ -191,7 +191,7 @@ mod tests {
         let canary = |margin_ms| SectorCanary {
             proposal: ProposalId(7),
             ends_at: TimeMs(5),
-            parameters: Parameters([(Parameter::HoldMarginMs, margin_ms)].into()),
+            parameters: Parameters::defaults_with([(Parameter::HoldMarginMs, margin_ms)]),
         };
         let rules = Rules {
             operators: Vec::new(),

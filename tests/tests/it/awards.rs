@@ -10,7 +10,7 @@ use serde_json::Value;
 fn guide_pays_an_award_and_dividends() {
     let mesh = TestMesh::start_with(4, 4, 4, |layout| {
         let short_quarters = [(Parameter::DividendQuarterMs, 10_000), (Parameter::DividendTreasuryPpm, 1_000)];
-        layout.genesis.parameters.0.extend(short_quarters);
+        layout.genesis.parameters.extend(short_quarters);
         layout.write().unwrap();
     });
     let home = tempfile::tempdir().unwrap();

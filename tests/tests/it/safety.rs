@@ -45,7 +45,7 @@ fn refused(user: &Requester, command: &str, words: &str) {
 #[test]
 fn votes_thaw_deny_and_replace_the_operator() {
     let mesh = TestMesh::start_with(2, 1, 20, |layout| {
-        layout.genesis.parameters.0.insert(Parameter::TimelockMs, 0);
+        layout.genesis.parameters.set(Parameter::TimelockMs, 0);
         layout.write().unwrap();
     });
     let user = Requester::at(&mesh, 1);

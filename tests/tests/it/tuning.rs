@@ -29,7 +29,7 @@ const DAY_US: i64 = 86_400_000_000;
 /// Starts a mesh with one node in each sector.
 fn start(sectors: u32, validators: usize, voting_ms: u64) -> TestMesh {
     TestMesh::start_with(sectors as usize, validators, sectors * AGENTS_PER_SECTOR, |layout| {
-        layout.genesis.parameters.0.extend([
+        layout.genesis.parameters.extend([
             (Parameter::SectorCapacity, AGENTS_PER_SECTOR.into()),
             (Parameter::HoldMarginMs, MARGIN_MS),
             (Parameter::VotingMs, voting_ms),

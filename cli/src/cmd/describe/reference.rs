@@ -70,8 +70,8 @@ fn parameters() -> String {
         [format!("`{name}`"), default, format!("{min} to {max}"), track, description]
     };
     format!(
-        "The genesis sets these parameters, and only a vote changes them. A network's genesis may override \
-         the defaults below. Run `mesh30k gov info parameters` for the values on your network.\n\n{}",
+        "The genesis lists all of these parameters, and only a vote changes them. The defaults below apply \
+         only when a genesis is created. Run `mesh30k gov info parameters` for the values on your network.\n\n{}",
         table(["name", "default", "range", "track", "description"], Parameter::ALL.iter().map(row))
     )
 }

@@ -132,7 +132,8 @@ impl BuyArgs {
         let limit = self.max_cost.unwrap_or(MAX_COST_DEFAULT);
         if delivery_node(row).is_none() {
             let rows = session.client()?.parameters()?.into_iter();
-            let parameters = Parameters(rows.filter_map(|row| Some((row.name.parse().ok()?, row.value))).collect());
+            let parameters =
+                Parameters::defaults_with(rows.filter_map(|row| Some((row.name.parse().ok()?, row.value))));
             let cost = row.record.cost(quantity, &parameters).and_then(|(price, fee)| price.checked_add(fee));
             let cost = cost.unwrap_or(Uftns(u64::MAX));
             let refusal = format!("the purchase costs {cost}, which exceeds the limit of {limit}; raise --max-cost");

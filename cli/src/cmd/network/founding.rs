@@ -87,7 +87,7 @@ pub(super) fn begin(
     limits: &Limits,
 ) -> Result<NetworkDescription> {
     let set = set.iter().map(|change| (change.parameter, change.value));
-    let parameters = Parameters(PARAMETERS.into_iter().chain(set).collect());
+    let parameters = Parameters::defaults_with(PARAMETERS.into_iter().chain(set));
     let constitution = limits.constitution(&parameters);
     parameters.check(&constitution).map_err(|reason| UsageError(format!("{reason}; change the value with --set")))?;
     let genesis = Genesis {

@@ -53,7 +53,7 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     let addresses = nodes.flat_map(|node| node.addresses.iter().map(|one| vec![node.name.clone(), dialled(one)]));
     out.table(&["bootstrap", "address"], &[], addresses.collect());
     out.line("");
-    let parameters = genesis.parameters.0.iter().map(|(name, value)| vec![name.to_string(), name.format_value(*value)]);
+    let parameters = genesis.parameters.all().map(|(name, value)| vec![name.to_string(), name.format_value(value)]);
     out.table(&["parameter", "value"], &[1], parameters.collect());
     out.line("");
     out.table(&["fixed limit", "value"], &[1], parameter_values::limits(&genesis.constitution));

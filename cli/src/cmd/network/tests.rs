@@ -87,7 +87,7 @@ fn rejects_genesis_controlled_by_one_founder() {
     let mut unnamed = seven();
     rich.genesis.accounts[1].balance = Uftns::ftns(400_000);
     assert!(matches!(power::check(&rich), Err(PowerError::Passes { name, .. }) if name == "b"));
-    sleepy.genesis.parameters.0.insert(Parameter::QuorumPpm, 140_000);
+    sleepy.genesis.parameters.set(Parameter::QuorumPpm, 140_000);
     assert!(matches!(power::check(&sleepy), Err(PowerError::Passes { .. })));
     unnamed.founders.clear();
     assert!(matches!(power::check(&unnamed), Err(PowerError::Freezes(_))));

@@ -33,7 +33,6 @@ pub struct NodeRegistration {
     /// The region of the node's power grid.
     pub region: Region,
     /// Whether the node volunteers as a hub. A private mesh ignores it.
-    #[serde(default)]
     pub is_volunteer: bool,
 }
 

@@ -18,7 +18,7 @@ pub const NEWEST_VERSION: u64 = 2;
 pub(crate) const PLAIN_TITLES: u64 = 2;
 
 pub(crate) fn protocol(working: &WorkingState<'_>) -> Result<ProtocolRecord, StateError> {
-    Ok(working.read(ProtocolRecord::KEY)?.unwrap_or_default())
+    working.must_read(ProtocolRecord::KEY)
 }
 
 /// Activates the protocol version that governance approved, if enough validators support it, or the one that all members

@@ -44,14 +44,13 @@ pub struct Outdated {
     pub supported: u64,
 }
 
-impl Default for ProtocolRecord {
-    fn default() -> Self {
-        Self { version: 1, since: Height(1), signals: BTreeMap::new() }
-    }
-}
-
 impl ProtocolRecord {
     pub(crate) const KEY: &'static [u8] = b"gU";
+
+    /// Returns the record of a chain that starts with `version`.
+    pub(crate) const fn initial(version: u64) -> Self {
+        Self { version, since: Height(1), signals: BTreeMap::new() }
+    }
 
     /// Checks that a node supporting versions up to `supported` can execute the next block.
     ///

@@ -18,7 +18,7 @@ use mesh30k_ledger::types::{Hash, ProposalId, Scope, SectorId, Uftns};
 pub(super) fn run(h: &mut History) {
     let mut genesis = genesis();
     genesis.constitution.treasury_limit = Uftns::ftns(10);
-    genesis.parameters.0.insert(Parameter::MaxConsecutiveTerms, 2);
+    genesis.parameters.set(Parameter::MaxConsecutiveTerms, 2);
     h.scene.world = two_sectors(genesis);
     [treasury, delegations, offices, canaries, emergencies].iter().for_each(|chapter| chapter(h));
 }

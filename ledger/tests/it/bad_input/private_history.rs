@@ -17,7 +17,7 @@ pub(super) fn members(h: &mut History) {
     h.reject("no_faucet", &key(1), claim());
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns(7);
-    genesis.parameters.0.extend([(Parameter::FaucetAmount, 5), (Parameter::FaucetPerPeriod, 5)]);
+    genesis.parameters.extend([(Parameter::FaucetAmount, 5), (Parameter::FaucetPerPeriod, 5)]);
     h.scene.world = World::of(genesis);
 
     h.reject("not_member", &key(2), claim());

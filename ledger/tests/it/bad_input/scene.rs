@@ -58,7 +58,7 @@ pub fn schedule(world: &World) -> Schedule {
 
 pub fn scene() -> Scene {
     let mut genesis = crate::common::genesis();
-    genesis.parameters.0.insert(Parameter::VotingMs, HOUR_MS);
+    genesis.parameters.set(Parameter::VotingMs, HOUR_MS);
     let mut world = mesh(World::of(genesis));
     for (who, role) in [(key(1), StakeRole::Host), (key(2), StakeRole::Validator), (bob(), StakeRole::Reviewer)] {
         world.must(&who, Operation::Bond(Bond { role, amount: Uftns(500_000) }));

@@ -79,8 +79,8 @@ impl Network {
         let mut genesis = genesis();
         genesis.time = TimeMs(genesis.time.0.next_multiple_of(PERIOD_MS));
         genesis.pools.treasury = Uftns::ftns(10_000);
-        genesis.parameters.0.insert(Parameter::SectorCapacity, sector_capacity);
-        genesis.parameters.0.insert(Parameter::DeregisterAfterMs, DEREGISTER_AFTER_DAYS * PERIOD_MS);
+        genesis.parameters.set(Parameter::SectorCapacity, sector_capacity);
+        genesis.parameters.set(Parameter::DeregisterAfterMs, DEREGISTER_AFTER_DAYS * PERIOD_MS);
         genesis.nodes.iter_mut().for_each(|validator| validator.registration.is_volunteer = false);
         genesis.accounts.extend(hosts.iter().map(|host| GenesisAccount {
             policy: KeyPolicy::single(host.key.public()),

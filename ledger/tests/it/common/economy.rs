@@ -30,7 +30,7 @@ pub fn world() -> World {
 pub fn world_with(change: impl FnOnce(&mut Genesis)) -> World {
     let mut genesis = genesis();
     let zeros = [Parameter::BaseFee, Parameter::BaseFeeMax];
-    genesis.parameters.0.extend(zeros.map(|parameter| (parameter, 0)));
+    genesis.parameters.extend(zeros.map(|parameter| (parameter, 0)));
     genesis.pools = GenesisPools { carbon_pool: FUND, treasury: FUND };
     genesis.accounts[0].balance = Uftns::ftns(200_000);
     change(&mut genesis);

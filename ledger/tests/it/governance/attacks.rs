@@ -18,8 +18,8 @@ const FOUNDER: u64 = 100_000 * Uftns::PER_FTNS;
 /// Returns seven equal founders, accounts 0 to 6, under a quorum of 33.4 %. The `others` follow from account 7.
 fn founders(others: &[u64]) -> Crowd {
     let mut genesis = genesis_of(&[&[FOUNDER; 7], others].concat());
-    genesis.parameters.0.extend([(Parameter::QuorumPpm, 334_000), (Parameter::ProposalDeposit, Uftns::PER_FTNS)]);
-    genesis.parameters.0.insert(Parameter::TimelockMs, 5_000);
+    genesis.parameters.extend([(Parameter::QuorumPpm, 334_000), (Parameter::ProposalDeposit, Uftns::PER_FTNS)]);
+    genesis.parameters.set(Parameter::TimelockMs, 5_000);
     Crowd::of(genesis)
 }
 
@@ -69,7 +69,7 @@ fn genesis_floors_bind_every_vote() {
         assert_eq!(world.refusal(&alice(), propose(set(&[(parameter, floor - 1)]))), "parameter_bounds");
         assert_eq!(world.pass(set(&[(parameter, floor)])).status, ProposalStatus::Executed);
         let mut below = genesis.clone();
-        below.parameters.0.insert(parameter, floor - 1);
+        below.parameters.set(parameter, floor - 1);
         assert!(below.initial_changes().is_err(), "{parameter}");
     }
 }
@@ -223,7 +223,7 @@ fn guardian_has_highest_urgency_for_one_transaction_at_a_time() {
 fn backlog_of_scheduled_payments_does_not_delay_count() {
     const HOUR_MS: u64 = 3_600_000;
     let mut genesis = genesis_of(&[FOUNDER, 1_000_000]);
-    genesis.parameters.0.extend([(Parameter::VotingMs, HOUR_MS), (Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
+    genesis.parameters.extend([(Parameter::VotingMs, HOUR_MS), (Parameter::BaseFee, 0), (Parameter::BaseFeeMax, 0)]);
     let mut crowd = Crowd::of(genesis);
     let id = crowd.open(0, ProposalKind::Text);
     cast(&mut crowd, id, [0], Choice::Yes);

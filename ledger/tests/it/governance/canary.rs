@@ -31,7 +31,7 @@ type Reports = [Option<Measurement>; 3];
 /// Returns a ledger with four sectors of three voters each.
 fn world() -> World {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::SectorCapacity, 10);
+    genesis.parameters.set(Parameter::SectorCapacity, 10);
     let mut world = World::of(genesis);
     for n in 1..=4_u16 {
         world.must(&key(n as u8), register(None, agents(n * 10..n * 10 + 10)));

@@ -81,7 +81,7 @@ pub fn genesis_of(balances: &[u64]) -> Genesis {
     let accounts = balances.iter().enumerate().map(entry).collect();
     let mut genesis = Genesis { accounts, roles: Vec::new(), supply_cap: Uftns(u64::MAX), ..genesis() };
     let free = [Parameter::BaseFee, Parameter::BaseFeeMax, Parameter::ProposalDeposit];
-    genesis.parameters.0.extend(free.map(|parameter| (parameter, 0)));
+    genesis.parameters.extend(free.map(|parameter| (parameter, 0)));
     genesis
 }
 

@@ -64,7 +64,7 @@ impl<'a> Row<'a> {
         let mut balances: Vec<u64> = self.votes.iter().map(|(_, raw)| scaled(*raw)).collect();
         balances.push(scaled(self.total) - balances.iter().sum::<u64>());
         let mut genesis = genesis_of(&balances);
-        genesis.parameters.0.insert(Parameter::QuorumPpm, self.quorum_pct as u64 * 10_000);
+        genesis.parameters.set(Parameter::QuorumPpm, self.quorum_pct as u64 * 10_000);
         let mut crowd = Crowd::of(genesis);
         let role = RoleChange { role: ElectedRole::Oracle, account: account(0), appointed: true };
         let ids = [ProposalKind::Text, ProposalKind::Role(role)].map(|kind| crowd.open(0, kind));

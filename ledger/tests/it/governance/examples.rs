@@ -24,7 +24,7 @@ const OPEN: ProposalId = ProposalId(4);
 
 /// Returns a ledger with two sectors and 100 FTNS in the treasury.
 pub fn two_sectors(mut genesis: Genesis) -> World {
-    genesis.parameters.0.insert(Parameter::SectorCapacity, 10);
+    genesis.parameters.set(Parameter::SectorCapacity, 10);
     genesis.pools.treasury = Uftns::ftns(100);
     let mut world = World::of(genesis);
     for n in 1..=2_u16 {

@@ -17,7 +17,7 @@ fn funded() -> World {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns::ftns(1_000);
     genesis.constitution.treasury_limit = Uftns::ftns(100);
-    genesis.parameters.0.insert(Parameter::DividendTreasuryPpm, 0);
+    genesis.parameters.set(Parameter::DividendTreasuryPpm, 0);
     World::of(genesis)
 }
 

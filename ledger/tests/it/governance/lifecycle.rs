@@ -56,7 +56,7 @@ fn deposit_is_refunded_only_with_quorum_and_a_tenth_of_yes() {
 #[test]
 fn deposit_is_at_most_a_thousandth_of_all_power() {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::ProposalDeposit, Parameter::ProposalDeposit.bounds().1);
+    genesis.parameters.set(Parameter::ProposalDeposit, Parameter::ProposalDeposit.bounds().1);
     let mut world = World::of(genesis);
     let id = world.open(&operator(), ProposalKind::Text);
     assert!((19_000_000..=19_100_000).contains(&world.proposal(id).deposit.0));

@@ -105,8 +105,8 @@ impl Model {
         genesis.roles =
             reviewers.iter().map(|n| GenesisRole { role: ElectedRole::Reviewer, account: account(*n) }).collect();
         genesis.pools.treasury = Uftns(TREASURY);
-        genesis.parameters.0.extend(PARAMETERS);
-        genesis.parameters.0.extend([(Parameter::UnbondingMs, 3_000), (Parameter::MaxConsecutiveTerms, 100)]);
+        genesis.parameters.extend(PARAMETERS);
+        genesis.parameters.extend([(Parameter::UnbondingMs, 3_000), (Parameter::MaxConsecutiveTerms, 100)]);
         Self {
             crowd: Crowd::of(genesis),
             holdings: balances.to_vec(),

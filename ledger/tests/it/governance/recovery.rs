@@ -44,7 +44,7 @@ fn hostile_genesis(rng: &mut ChaCha8Rng) -> Genesis {
     for &parameter in Parameter::ALL.iter().chain(Parameter::ALL).filter(|each| **each != Parameter::ProtocolVersion) {
         let (min, max) = parameter.bounds();
         let mut parameters = genesis.parameters.clone();
-        parameters.0.insert(parameter, [min, max, rng.random_range(min..=max)][rng.random_range(0..3)]);
+        parameters.set(parameter, [min, max, rng.random_range(min..=max)][rng.random_range(0..3)]);
         if parameters.check(&genesis.constitution).is_ok() {
             genesis.parameters = parameters;
         }
@@ -131,7 +131,7 @@ fn small_holders_can_propose_thaw_under_highest_deposit() {
     let mut genesis = genesis_of(&[1_000; HOLDERS]);
     let policy = KeyPolicy::single(operator().public());
     genesis.accounts.push(GenesisAccount { policy, balance: Uftns(600_000), region: None });
-    genesis.parameters.0.insert(Parameter::ProposalDeposit, Parameter::ProposalDeposit.bounds().1);
+    genesis.parameters.set(Parameter::ProposalDeposit, Parameter::ProposalDeposit.bounds().1);
     let mut world = World::of(genesis);
     let freeze = Freeze { scope: Scope::Global, reason: "no".into(), until: world.now().plus_ms(FREEZE_MS) };
     world.must(&operator(), Operation::Freeze(freeze));

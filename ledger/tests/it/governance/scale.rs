@@ -114,7 +114,7 @@ fn ten_thousand_dust_votes_at_once_are_spread_over_blocks_and_count_at_face_valu
 #[test]
 fn thousands_of_open_proposals_do_not_slow_other_transactions() {
     let mut genesis = genesis_of(&[1_000_000, 1_000_000]);
-    genesis.parameters.0.insert(Parameter::VotingMs, 60_000);
+    genesis.parameters.set(Parameter::VotingMs, 60_000);
     let mut crowd = Crowd::of(genesis);
     let cost_of_payment = |crowd: &mut Crowd| {
         let changes = crowd.block(1, vec![crowd.transaction(0, 0, pay(1, 1))]).changes;

@@ -23,7 +23,7 @@ const GUARDIAN: ElectedRole = ElectedRole::Guardian;
 /// Returns a ledger that allows two consecutive terms.
 fn world() -> World {
     let mut genesis = genesis();
-    genesis.parameters.0.insert(Parameter::MaxConsecutiveTerms, 2);
+    genesis.parameters.set(Parameter::MaxConsecutiveTerms, 2);
     World::of(genesis)
 }
 

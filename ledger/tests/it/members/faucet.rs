@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{PERIOD_MS, Uftns};
 fn newcomer_claims_daily_with_only_its_starter_grant() {
     let mut genesis = genesis();
     genesis.pools.treasury = Uftns::ftns(100);
-    genesis.parameters.0.extend([(Parameter::FaucetAmount, 5_000_000), (Parameter::FaucetPerPeriod, 10_000_000)]);
+    genesis.parameters.extend([(Parameter::FaucetAmount, 5_000_000), (Parameter::FaucetPerPeriod, 10_000_000)]);
     let mut world = World::of(genesis);
     assert!(world.sponsored(&key(5), register(Some(node_registration(5)), vec![]), 1).is_executed());
     let pay = Operation::Transfer(Transfer { to: id_of(&alice()), amount: Uftns(1), memo: String::new() });

@@ -63,13 +63,9 @@ impl RealNodes {
         let count = REAL_ORDINARY.end as usize - 1;
         let mut layout = Layout::create(dir, Size::new(count, VALIDATORS.count(), u32::try_from(count)?)?)?;
         // The hubs are not running while the agents register, and must not be replaced for that.
-        layout.genesis.parameters.0.insert(Parameter::SectorLostAfterMs, PERIOD_MS);
+        layout.genesis.parameters.set(Parameter::SectorLostAfterMs, PERIOD_MS);
         // A surge of joining nodes must meet the limit of a public network.
-        layout
-            .genesis
-            .parameters
-            .0
-            .insert(Parameter::SponsoredPerMinute, Parameter::SponsoredPerMinute.default_value());
+        layout.genesis.parameters.set(Parameter::SponsoredPerMinute, Parameter::SponsoredPerMinute.default_value());
         layout.genesis.nodes = layout.nodes.iter().map(genesis_node).collect::<Result<_>>()?;
         layout.nodes.iter().try_for_each(configure)?;
         let mut ports = Ports::default();

@@ -130,7 +130,7 @@ fn waves_and_plans_act_once_and_questions_never(ana: &Member, witness: &Witness)
 fn event_without_ids_reaches_subscribers_in_all_sectors_and_no_other_program() {
     // With 256 emulated agents or fewer, the node would list the ids.
     let mesh = TestMesh::start_with(3, 1, 300, |layout| {
-        layout.genesis.parameters.0.insert(Parameter::SectorCapacity, 100);
+        layout.genesis.parameters.set(Parameter::SectorCapacity, 100);
         layout.write().unwrap();
     });
     assert_eq!(mesh.tree(1).unwrap().sectors.len(), 3);

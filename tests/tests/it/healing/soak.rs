@@ -60,7 +60,7 @@ struct Soak {
 fn mesh_recovers_from_kills_within_slo() {
     let kills: usize = std::env::var("MESH30K_SOAK_KILLS").map_or(10, |kills| kills.parse().unwrap());
     let mesh = TestMesh::start_with(NODES, 4, AGENTS, |layout| {
-        layout.genesis.parameters.0.insert(Parameter::SectorCapacity, SECTOR_CAPACITY);
+        layout.genesis.parameters.set(Parameter::SectorCapacity, SECTOR_CAPACITY);
         layout.use_defaults(&[]).unwrap();
     });
     let query_node = 1;

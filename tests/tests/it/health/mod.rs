@@ -44,7 +44,7 @@ impl GrownMesh {
             let size = Size::new(3, 3, agents).unwrap();
             let shares = (1..=3).map(|number| size.agents_of(number)).chain(hosts.iter().copied());
             layout.nodes.iter_mut().zip(shares).for_each(|(node, agents)| node.agents = agents);
-            layout.genesis.parameters.0.extend(parameters.iter().copied());
+            layout.genesis.parameters.extend(parameters.iter().copied());
             layout.write().unwrap();
             layout.size = size;
             later = layout.nodes.split_off(3);

@@ -113,7 +113,7 @@ fn ordinary_node_costs_the_same_among_20_and_60_nodes() {
     // A failed test keeps the logs.
     let mut dir = tempfile::Builder::new().prefix("mesh30k-test-").disable_cleanup(true).tempdir().unwrap();
     let mut layout = Layout::create(dir.path(), Size::new(60, VALIDATORS as usize, 60).unwrap()).unwrap();
-    layout.genesis.parameters.0.insert(Parameter::SectorCapacity, SECTOR_NODES.into());
+    layout.genesis.parameters.set(Parameter::SectorCapacity, SECTOR_NODES.into());
     layout.set_hubs(&VOLUNTEERS.collect::<Vec<_>>()).unwrap();
     let mut network = Network { processes: BTreeMap::new(), layout };
 

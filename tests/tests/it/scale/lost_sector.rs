@@ -38,7 +38,7 @@ fn sector_gets_new_voters_after_all_its_hubs_are_killed() {
     let mut mesh = TestMesh::start_with(5, 1, 5, |layout| {
         layout.nodes[4].agents = AGENTS;
         let parameters = [(Parameter::SectorCapacity, AGENTS.into()), (Parameter::SectorLostAfterMs, 3_000)];
-        layout.genesis.parameters.0.extend(parameters);
+        layout.genesis.parameters.extend(parameters);
         layout.set_hubs(&HUBS).unwrap();
         layout.size = Size::new(4, 1, 4).unwrap();
         later = layout.nodes.pop();

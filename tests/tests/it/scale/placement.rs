@@ -14,7 +14,7 @@ const AGENTS_PER_SECTOR: u32 = 12;
 #[test]
 fn placement_asks_three_sectors_and_finds_agents_in_any() {
     let mesh = TestMesh::start_with(NODES as usize, 1, NODES * AGENTS_PER_SECTOR, |layout| {
-        layout.genesis.parameters.0.insert(Parameter::SectorCapacity, AGENTS_PER_SECTOR.into());
+        layout.genesis.parameters.set(Parameter::SectorCapacity, AGENTS_PER_SECTOR.into());
         layout.write().unwrap();
     });
     assert_eq!(mesh.tree(1).unwrap().sectors.len(), NODES as usize);

@@ -63,6 +63,6 @@ pub(crate) fn apply(working: &mut WorkingState<'_>, changes: &[ParameterChange])
 
 fn changed(working: &WorkingState<'_>, changes: &[ParameterChange]) -> Parameters {
     let mut parameters = working.chain.parameters.clone();
-    parameters.0.extend(changes.iter().map(|change| (change.parameter, change.value)));
+    parameters.extend(changes.iter().map(|change| (change.parameter, change.value)));
     parameters
 }

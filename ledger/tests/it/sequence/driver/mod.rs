@@ -96,8 +96,8 @@ fn genesis() -> Genesis {
     let reviewers = [key(1), operator()].map(|key| GenesisRole { role: ElectedRole::Reviewer, account: id_of(&key) });
     genesis.roles.extend(reviewers);
     // Small enough that a single transaction moves the base fee.
-    genesis.parameters.0.insert(Parameter::TargetBlockWeight, 100);
-    genesis.parameters.0.insert(Parameter::BaseFeeMax, 3);
+    genesis.parameters.set(Parameter::TargetBlockWeight, 100);
+    genesis.parameters.set(Parameter::BaseFeeMax, 3);
     for (parameter, value) in [
         // Low enough that one validator's vote decides a proposal.
         (Parameter::QuorumPpm, 10_000),
@@ -107,7 +107,7 @@ fn genesis() -> Genesis {
         (Parameter::RegistrationPrice, audit::LISTING_PRICE),
         (Parameter::AwardsPerPeriod, audit::AWARDS_PER_DAY),
     ] {
-        genesis.parameters.0.insert(parameter, value);
+        genesis.parameters.set(parameter, value);
     }
     genesis
 }

@@ -69,7 +69,7 @@ impl Chain {
             accounts: balances.map(funded).collect(),
             operators: Operators { threshold: 1, keys: vec![public] },
             supply_cap: Uftns::ftns(1_000_000),
-            parameters: Parameters([(Parameter::VotingMs, 3_600_000)].into()),
+            parameters: Parameters::defaults_with([(Parameter::VotingMs, 3_600_000)]),
             regions: Default::default(),
             pools: Default::default(),
             roles: Vec::new(),

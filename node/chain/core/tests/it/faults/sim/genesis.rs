@@ -65,7 +65,7 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
         accounts: owners,
         operators: Operators { threshold: 2, keys: (0..3).map(|n| key("operator", n).public()).collect() },
         // Short voting periods, so that votes end while faults are active.
-        parameters: Parameters([(Parameter::VotingMs, 1_500), (Parameter::TimelockMs, 500)].into()),
+        parameters: Parameters::defaults_with([(Parameter::VotingMs, 1_500), (Parameter::TimelockMs, 500)]),
         regions: Regions {
             intensities_mg_per_kwh: [("DE".parse().unwrap(), 380_000)].into(),
             default_intensity_mg_per_kwh: 480_000,
