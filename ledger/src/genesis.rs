@@ -51,8 +51,6 @@ pub struct Genesis {
     pub regions: Regions,
     /// Initial balances of the pools.
     pub pools: GenesisPools,
-    /// Maximum total amount of FTNS that can be minted.
-    pub supply_cap: Uftns,
     /// The initial role holders.
     pub roles: Vec<GenesisRole>,
     /// The name of node 1 in a private mesh, whose only member it is. `None` on a public network.
@@ -122,8 +120,8 @@ pub enum GenesisError {
     Parameter(Rejection),
     #[error("the {0} role has more than {MAX_HOLDERS} holders")]
     RoleHolders(ElectedRole),
-    #[error("balances and pools add up to more than the supply cap of {0}")]
-    Supply(Uftns),
+    #[error("balances and pools add up to more than {}", Uftns(u64::MAX))]
+    Supply,
     #[error("a private mesh must start with one node, which is its only validator and its only operator")]
     Founder,
     #[error("cannot build the genesis state")]
@@ -151,10 +149,10 @@ impl Genesis {
         self.check()?;
         let mut changes = ChangeSet::new();
         let mut put = |key: Vec<u8>, value: Vec<u8>| drop(changes.insert(key, Some(value)));
-        let mut totals = self.pool_totals()?;
+        let GenesisPools { carbon_pool, treasury } = self.pools;
+        let mut totals = Totals { carbon_pool, treasury, ..Totals::default() };
         for entry in &self.accounts {
-            totals.balances =
-                totals.balances.checked_add(entry.balance).ok_or(GenesisError::Supply(self.supply_cap))?;
+            totals.balances = totals.balances.checked_add(entry.balance).ok_or(GenesisError::Supply)?;
             let account = Account {
                 policy: Some(entry.policy.clone()),
                 balance: entry.balance,
@@ -165,10 +163,7 @@ impl Genesis {
             };
             put(keyspace::account(&entry.policy.account()).to_vec(), encode(&account));
         }
-        totals.minted = u64::try_from(totals.held()).map(Uftns).map_err(|_| GenesisError::Supply(self.supply_cap))?;
-        if totals.minted > self.supply_cap {
-            return Err(GenesisError::Supply(self.supply_cap));
-        }
+        totals.minted = u64::try_from(totals.held()).map(Uftns).map_err(|_| GenesisError::Supply)?;
         let next_node = self.put_nodes(&mut put);
         let counters =
             Counters { next_node, next_agent: AgentId(1), next_proposal: ProposalId(1), next_sector: SectorId(0) };
@@ -247,15 +242,6 @@ impl Genesis {
             }
         }
         terms
-    }
-
-    fn pool_totals(&self) -> Result<Totals, GenesisError> {
-        Ok(Totals {
-            supply_cap: self.supply_cap,
-            carbon_pool: self.pools.carbon_pool,
-            treasury: self.pools.treasury,
-            ..Totals::default()
-        })
     }
 
     fn check(&self) -> Result<(), GenesisError> {

@@ -256,7 +256,7 @@ mod tests {
         let balances = Uftns(balances);
         let escrows = Uftns(escrows);
         let minted = Uftns(balances.0.saturating_add(escrows.0));
-        Totals { minted, supply_cap: minted, balances, escrows, ..Totals::default() }
+        Totals { minted, balances, escrows, ..Totals::default() }
     }
 
     /// Returns a schedule record that locks `amount`.

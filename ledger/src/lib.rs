@@ -64,7 +64,6 @@
 //!     nodes: vec![GenesisNode { account: alice, registration, renewable_ppm: 0 }],
 //!     accounts: vec![GenesisAccount { policy, balance: Uftns::ftns(100), region: None }],
 //!     operators: Operators { threshold: 1, keys: vec![key.public()] },
-//!     supply_cap: Uftns::ftns(1_000),
 //!     parameters: Default::default(),
 //!     regions: Default::default(),
 //!     pools: Default::default(),

@@ -40,8 +40,6 @@ const NODE_BALANCE: Uftns = Uftns::ftns(1_000);
 /// Opening balance of each pool. The carbon pool pays for climate awards, and the treasury for other awards,
 /// starter grants and the faucet.
 const POOL_BALANCE: Uftns = Uftns::ftns(10_000);
-/// Hard limit on the token supply.
-const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
 
 /// A validator in the genesis.
 #[derive(Clone, Debug)]
@@ -107,7 +105,6 @@ pub fn compose(
         parameters: parameters(size),
         regions: tables::regions()?,
         pools: GenesisPools { carbon_pool: POOL_BALANCE, treasury: POOL_BALANCE },
-        supply_cap: SUPPLY_CAP,
         roles: roles.collect(),
         founder: None,
         // The default floors are the lowest, so that a vote can choose any pace.

@@ -136,7 +136,6 @@ pub(super) fn genesis() -> Genesis {
         constitution: Constitution::default(),
         regions: tables::regions().unwrap(),
         pools: GenesisPools { treasury, carbon_pool },
-        supply_cap: Uftns::ftns(1_000_000_000),
         roles: roles.into_iter().flat_map(holders).collect(),
         founder: None,
     }

@@ -80,7 +80,6 @@ impl Genesis {
             constitution: CONSTITUTION,
             regions,
             pools: GenesisPools { treasury: TREASURY, ..GenesisPools::default() },
-            supply_cap: TREASURY,
             roles: Vec::new(),
             founder: Some(name),
         }

@@ -29,12 +29,10 @@ pub struct Globals {
     Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
 )]
 pub struct Totals {
-    /// Total ever minted.
+    /// Total minted by the genesis. Nothing is minted later.
     pub minted: Uftns,
     /// Total ever burned, for example half of each fee.
     pub burned: Uftns,
-    /// Maximum total amount of FTNS that can be minted.
-    pub supply_cap: Uftns,
     /// Sum of free balances.
     pub balances: Uftns,
     /// Sum of stakes.
@@ -88,10 +86,9 @@ impl Totals {
         parts.fold(0_u128, |sum, part| sum.saturating_add(u128::from(part.0)))
     }
 
-    /// Returns whether the sum equals minted minus burned, and the supply cap is respected.
+    /// Returns whether the sum equals minted minus burned.
     #[must_use]
     pub fn is_conserved(&self) -> bool {
         u128::from(self.minted.0).checked_sub(u128::from(self.burned.0)) == Some(self.held())
-            && self.minted <= self.supply_cap
     }
 }

@@ -25,7 +25,7 @@ fn unbalanced_totals_fail_block_execution() {
         |globals| globals.totals.balances.0 += 1,
         |globals| globals.totals.treasury.0 += 1,
         |globals| globals.totals.burned.0 += 1,
-        |globals| globals.totals.supply_cap = Uftns(1),
+        |globals| globals.totals.minted.0 += 1,
     ];
     for change in bends {
         let mut world = World::new();

@@ -34,7 +34,6 @@ const PARAMETERS: [(Parameter, u64); 7] = [
 ];
 /// Initial balance of each operator and validator. The balance is also their voting power.
 const FOUNDER_BALANCE: Uftns = Uftns::ftns(100_000);
-const SUPPLY_CAP: Uftns = Uftns::ftns(1_000_000_000);
 /// The default constitution. The treasury limit is 5 % of the treasury.
 const CONSTITUTION: Constitution = Constitution {
     treasury_limit: Uftns(INITIAL_POOLS.treasury.0 / 20),
@@ -100,7 +99,6 @@ pub(super) fn begin(
         parameters,
         regions: tables::regions()?,
         pools: INITIAL_POOLS,
-        supply_cap: SUPPLY_CAP,
         roles: Vec::new(),
         founder: None,
         constitution,

@@ -84,7 +84,6 @@ pub fn genesis() -> Genesis {
             ..Regions::default()
         },
         pools: GenesisPools { carbon_pool: Uftns::ftns(10), treasury: Uftns::ZERO },
-        supply_cap: Uftns::ftns(1_000_000),
         roles: roles(),
         founder: None,
         constitution: Default::default(),

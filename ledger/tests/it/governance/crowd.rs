@@ -79,7 +79,7 @@ pub fn genesis_of(balances: &[u64]) -> Genesis {
         region: None,
     };
     let accounts = balances.iter().enumerate().map(entry).collect();
-    let mut genesis = Genesis { accounts, roles: Vec::new(), supply_cap: Uftns(u64::MAX), ..genesis() };
+    let mut genesis = Genesis { accounts, roles: Vec::new(), ..genesis() };
     let free = [Parameter::BaseFee, Parameter::BaseFeeMax, Parameter::ProposalDeposit];
     genesis.parameters.extend(free.map(|parameter| (parameter, 0)));
     genesis

@@ -106,7 +106,6 @@ impl Participants {
             parameters: Parameters::default(),
             regions: tables::regions()?,
             pools,
-            supply_cap: Uftns(u64::MAX),
             roles: self.oracles.iter().flat_map(roles).collect(),
             founder: None,
             constitution: Constitution::default(),

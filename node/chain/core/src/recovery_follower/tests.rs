@@ -10,7 +10,7 @@ use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::KeyedSignature;
-use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId, TimeMs, Uftns};
+use mesh30k_ledger::types::{AccountId, ChainId, Hash, NodeId, TimeMs};
 use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChangeError, VotedSetChange};
 
 use super::*;
@@ -48,7 +48,6 @@ fn genesis() -> Genesis {
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
-        supply_cap: Uftns(1),
         roles: Vec::new(),
         founder: None,
         constitution: Default::default(),

@@ -57,7 +57,6 @@ pub fn genesis(chain: &str) -> Genesis {
         parameters: Parameters::default(),
         regions: Regions::default(),
         pools: GenesisPools::default(),
-        supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
         constitution: Default::default(),

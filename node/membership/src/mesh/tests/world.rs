@@ -279,7 +279,6 @@ fn genesis(nodes: u64) -> Genesis {
             ..Regions::default()
         },
         pools: GenesisPools::default(),
-        supply_cap: Uftns::ftns(1_000_000),
         roles: Vec::new(),
         founder: None,
         constitution: Default::default(),

@@ -68,7 +68,6 @@ impl Chain {
             nodes: vec![GenesisNode { account: founder, registration, renewable_ppm: 0 }],
             accounts: balances.map(funded).collect(),
             operators: Operators { threshold: 1, keys: vec![public] },
-            supply_cap: Uftns::ftns(1_000_000),
             parameters: Parameters::defaults_with([(Parameter::VotingMs, 3_600_000)]),
             regions: Default::default(),
             pools: Default::default(),

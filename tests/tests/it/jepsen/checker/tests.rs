@@ -30,7 +30,7 @@ impl Run {
             damaged: None,
         };
         let supply = Uftns(5_000);
-        let totals = Totals { minted: supply, supply_cap: supply, balances: supply, ..Totals::default() };
+        let totals = Totals { minted: supply, balances: supply, ..Totals::default() };
         let account =
             TaskAccount { task: TASK, node: 1, is_settled: true, billed_uftns: 7, locked_uftns: 0, accused_hosts: 0 };
         let observed = Observations {

@@ -72,7 +72,6 @@ pub fn genesis(validators: u64, accounts: u64) -> Genesis {
             ..Regions::default()
         },
         pools: GenesisPools::default(),
-        supply_cap: Uftns(ENDOWMENT * 1_000),
         roles: Vec::new(),
         founder: None,
         constitution: Default::default(),
