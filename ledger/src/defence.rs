@@ -14,7 +14,7 @@ pub(crate) enum Defence {
     RatingWeight,
     /// A purpose raises the priority only after it has been attested.
     AttestedPurpose,
-    /// The price of a sealed output is held until its key is revealed.
+    /// The price and the charges of a sealed output are held until its key is revealed.
     KeyBeforePayment,
     /// A revealed key must open the receipt's hash lock.
     HashLock,

@@ -63,7 +63,7 @@ impl Audit {
         Self { locked_before: locked(&api), api, before }
     }
 
-    /// Waits until the node's tasks are settled and nothing new is locked but hosts' earnings, and returns what happened.
+    /// Waits until the node's tasks are settled and nothing new is locked but held payments, and returns what happened.
     ///
     /// # Panics
     /// Panics if money stays locked, a job was paid twice in one task, or the payer lost anything but prices and fees.
@@ -78,9 +78,10 @@ impl Audit {
             let held_uftns = self.so_far().held_uftns();
             match locked(&self.api) {
                 now if now.0 <= self.locked_before.0 + held_uftns => Ok(()),
-                now => {
-                    Err(format!("{now} is locked, {held_uftns} uFTNS for hosts, and {} was before", self.locked_before))
-                }
+                now => Err(format!(
+                    "{now} is locked, {held_uftns} uFTNS of it held, and {} was before",
+                    self.locked_before
+                )),
             }
         });
         let after = self.api.account(&self.before.account).expect("the payer's account");
@@ -143,10 +144,10 @@ impl Statement {
         self.payments.iter().map(|payment| payment.price.total.0).sum()
     }
 
-    /// Returns what the ledger holds for hosts. No test runs until a hold ends.
+    /// Returns the sum of the held payments. No test runs until a hold ends.
     fn held_uftns(&self) -> u64 {
         let sealed = self.payments.iter().filter(|payment| payment.receipt.report.seal.is_some());
-        sealed.map(|payment| payment.price.base.0).sum()
+        sealed.map(|payment| payment.price.total.0).sum()
     }
 
     /// Returns the sum of everything that was ever locked.

@@ -120,6 +120,24 @@ fn coalition_host_is_paid_only_for_the_right_bytes_and_a_timely_key() {
     }
 }
 
+/// The customer's escrow hides a loss until it is refunded, so this runs the whole script.
+#[test]
+fn host_that_does_not_deliver_wastes_no_charges() {
+    for is_key_withheld in [true, false] {
+        let mut world = World::new();
+        let mut idle = World::new();
+        send(&mut world, &release("@green", "$wanted"), is_key_withheld);
+        if !is_key_withheld {
+            send(&mut world, &step("@green", "", json!({"reveal_keys": {"keys": []}})), true);
+        }
+        while world.wait().is_some() {
+            idle.wait().unwrap();
+        }
+        let score = Books::of(&world).unwrap().against(&Books::of(&idle).unwrap());
+        assert!(!score.meets(Objective::Loss), "{score:?}");
+    }
+}
+
 #[test]
 fn honest_host_is_paid_although_its_requester_cancels() {
     let mut world = World::new();

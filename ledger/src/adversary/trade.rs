@@ -35,6 +35,8 @@ pub(super) struct Trade {
     receipt: TaskReceipt,
     requester: &'static Party,
     host: &'static Party,
+    /// What the requester pays on top of the receipt's price.
+    charges: Uftns,
     /// Whether the host has sealed other bytes than its receipt names.
     is_false: bool,
 }
@@ -112,9 +114,10 @@ impl World {
                 let requester = owner(&query::escrow(&self.state, &part.escrow).unwrap().unwrap().opener);
                 let host = owner(&part.worker);
                 let is_false = !host.is_honest && !step.is_truthful;
-                let trade = Trade { payment, receipt, requester, host, is_false };
+                let charges = part.price.total.saturating_sub(part.price.base);
+                let trade = Trade { payment, receipt, requester, host, charges, is_false };
                 if requester.is_honest {
-                    self.excuse_charges(requester, &outcome);
+                    self.excuse_fees(requester, &outcome);
                 }
                 if host.is_honest {
                     self.deliver(&trade);
@@ -202,25 +205,26 @@ impl World {
     /// Executes an honest party's transaction, unless the ledger rejects it.
     fn react(&mut self, sender: &Party, op: &Operation) {
         let Ok(applied) = self.submit(sender, op, 1) else { return };
-        self.excuse_charges(sender, &applied.outcomes[0]);
+        self.excuse_fees(sender, &applied.outcomes[0]);
         self.commit(applied.changes);
     }
 
-    /// Counts a readable output as worth its price, to its requester and to its host.
+    /// Counts a readable output as worth its price, to its requester and to its host. To an honest requester it is also
+    /// worth the charges. Charges without a delivery are a loss.
     fn deliver(&mut self, trade: &Trade) {
         let value = i128::from(trade.receipt.report.price.0);
-        *self.off_ledger.entry(trade.requester.name).or_default() += value;
+        let charges = if trade.requester.is_honest { i128::from(trade.charges.0) } else { 0 };
+        *self.off_ledger.entry(trade.requester.name).or_default() += value + charges;
         *self.off_ledger.entry(trade.host.name).or_default() -= value;
     }
 
-    /// Counts an honest party's fees and charges as no loss. It accepts them as the cost of trading with strangers.
-    fn excuse_charges(&mut self, payer: &Party, outcome: &Outcome) {
-        let charges = match outcome {
-            Outcome::Executed { effect: Effect::PartReleased(part), .. } => part.price.unrecoverable(),
+    /// Counts an honest party's transaction fee, and the market fee of a completed purchase, as no loss.
+    fn excuse_fees(&mut self, payer: &Party, outcome: &Outcome) {
+        let market_fee = match outcome {
             Outcome::Executed { effect: Effect::Bought(bought), .. } => bought.fee,
             _ => Uftns::ZERO,
         };
-        *self.off_ledger.entry(payer.name).or_default() += i128::from(outcome.fee().0 + charges.0);
+        *self.off_ledger.entry(payer.name).or_default() += i128::from(outcome.fee().0 + market_fee.0);
     }
 
     fn status(&self, trade: &Trade) -> Option<HoldStatus> {

@@ -54,7 +54,7 @@ pub(super) struct World {
     /// The trades that are not settled, oldest first.
     pub(super) trades: Vec<Trade>,
     /// What each party holds outside the ledger, in uFTNS: the outputs that it received, less those that it delivered,
-    /// plus its excused charges.
+    /// plus its excused fees.
     pub(super) off_ledger: BTreeMap<&'static str, i128>,
 }
 

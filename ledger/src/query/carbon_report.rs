@@ -427,7 +427,7 @@ impl CarbonReport {
     pub fn carbon_pool(&self, opening: &GenesisPools, totals: &Totals) -> FundCheck {
         FundCheck {
             opening_uftns: opening.carbon_pool.0,
-            in_uftns: self.total().carbon_uftns,
+            in_uftns: self.total().carbon_uftns.saturating_sub(totals.unpaid_carbon.0),
             out_uftns: self.awards.queued_uftns.saturating_sub(self.awards.returned_uftns),
             held_uftns: totals.carbon_pool.0,
         }

@@ -32,7 +32,7 @@ pub fn held_payment(state: State<'_>, id: &Hash) -> Answer<Option<HeldPayment>> 
     read(state, &HeldPayment::key(id))
 }
 
-/// Returns the sum of the payments that the ledger holds for a host's account.
+/// Returns the sum of the base prices that the ledger holds for a host's account.
 ///
 /// # Errors
 /// Fails if the state cannot be read.

@@ -1,18 +1,29 @@
 //! Payment against delivery, with a host or a requester that cheats. Node 1 is the host.
 
-use crate::common::economy::{gains, one_part, release, settle, world};
+use crate::common::economy::{
+    content, gains, listing, offer, one_part, publish, rate, release, settle, task, totals, world,
+};
 use crate::common::tasks::{PART, false_receipt, mesh, receipt, report};
 use crate::common::{World, alice, bob, id_of, key, operator};
 use mesh30k_ledger::features::escrow::{
     HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
 };
+use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::*;
-use mesh30k_ledger::query;
+use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Hash, Scope, Uftns};
 
 const KEY: Hash = Hash([7; 32]);
 /// The base price in [`report`].
 const PRICE: i64 = 5_000;
+/// Bob's premium of 20 %.
+const PREMIUM: u64 = 1_000;
+/// The carbon charge for [`report`]: 4,751 ug at 0.1 uFTNS each, rounded up.
+const CARBON: u64 = 476;
+/// What Bob pays for a part without a royalty.
+const TOTAL: i64 = PRICE + (PREMIUM + CARBON) as i64;
+/// What the host's renewable half saves, in micrograms.
+const SAVED_UG: u64 = 4_751;
 
 fn sealed() -> TaskReport {
     TaskReport { seal: Some(Seal { ciphertext: Hash::of(b"sealed"), lock: Seal::lock_of(&KEY) }), ..report(0) }
@@ -50,6 +61,85 @@ fn proof(world: &World, validators: &[u8]) -> Operation {
     Operation::ProveFalseReceipt(false_receipt(world, receipt(world, sealed()), validators))
 }
 
+/// Bob releases a sealed part of node 4's program, which has a royalty of 10 %. Returns the listing and the payment.
+fn hold_with_royalty(world: &mut World) -> (Hash, Hash) {
+    let program = publish(world, &key(4), offer(Item::Program(content("module")), 0, 0, 100_000));
+    let open = EscrowOpen { listing: Some(program), ..one_part(world, PART) };
+    settle(world, &bob(), open, sealed());
+    (program, sealed().payment_id(&world.context))
+}
+
+/// Returns the treasury, the carbon pool and the balance of node 4, and Bob's credits in micrograms.
+fn proceeds(world: &World) -> [u64; 4] {
+    let credits = query::credits(&world.state, &id_of(&bob())).unwrap().unwrap_or_default();
+    [totals(world).treasury.0, totals(world).carbon_pool.0, world.balance(&id_of(&key(4))), credits.held_ug]
+}
+
+#[test]
+fn charges_credits_and_rating_weight_wait_for_the_end_of_the_hold() {
+    let mut world = world();
+    let (program, payment) = hold_with_royalty(&mut world);
+    let [treasury, pool, seller, credits_ug] = proceeds(&world);
+    world.must(&bob(), rate(program, 5));
+    world.must(&key(1), reveal(&[(payment, KEY)]));
+    assert_eq!((credits_ug, listing(&world, program).rating.weight), (0, Uftns(1)));
+
+    assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [PRICE, 0]);
+    assert_eq!(proceeds(&world), [treasury + PREMIUM, pool + CARBON, seller + 500, SAVED_UG]);
+    let paid = listing(&world, program);
+    assert_eq!((paid.impact.runs, paid.impact.buyers, paid.impact.earned), (1, 1, Uftns(500)));
+    assert_eq!((paid.rating.count, paid.rating.weight), (1, Uftns((PREMIUM + CARBON) / 2)));
+}
+
+#[test]
+fn undelivered_part_costs_nothing_and_earns_nothing() {
+    for is_proven in [false, true] {
+        let mut world = world();
+        let balance = world.balance(&id_of(&bob()));
+        let (program, payment) = hold_with_royalty(&mut world);
+        let before = proceeds(&world);
+        world.must(&bob(), rate(program, 5));
+        if is_proven {
+            world.must(&key(1), reveal(&[(payment, KEY)]));
+            world.must(&bob(), proof(&world, &[2, 3, 4]));
+        }
+        world.run(REVEAL_WINDOW_MS, Vec::new());
+        assert_eq!((world.balance(&id_of(&bob())), proceeds(&world)), (balance, before));
+        assert_eq!((before[3], listing(&world, program).rating.weight), (0, Uftns(1)));
+    }
+}
+
+#[test]
+fn refund_returns_retired_credits() {
+    let mut world = world();
+    task(&mut world, &bob(), PART, report(0));
+    world.must(&bob(), Operation::RetireCredits(RetireCredits { amount_ug: 1_000 }));
+    let used_ug = |world: &World| query::credits(&world.state, &id_of(&bob())).unwrap().unwrap().offset_ug;
+    hold(&mut world);
+    assert_eq!(used_ug(&world), 1_000);
+    world.run(REVEAL_WINDOW_MS, Vec::new());
+    assert_eq!(used_ug(&world), 0);
+}
+
+#[test]
+fn carbon_pool_reconciles_during_and_after_a_hold() {
+    for is_revealed in [false, true] {
+        let mut world = world();
+        let (escrow, _) = world.must(&bob(), Operation::EscrowOpen(one_part(&world, PART)));
+        let signed = world.signed(&bob(), release(&world, escrow, sealed()));
+        let (block, execution) = world.run(10, vec![signed]);
+        let mut sums = CarbonReport::default();
+        sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
+        let pool = |world: &World| sums.carbon_pool(&world.genesis.pools, &totals(world));
+        assert_eq!((pool(&world).balances(), pool(&world).in_uftns), (true, 0));
+        if is_revealed {
+            world.must(&key(1), reveal(&[(sealed().payment_id(&world.context), KEY)]));
+        }
+        world.run(REVEAL_WINDOW_MS.max(PROOF_WINDOW_MS), Vec::new());
+        assert_eq!((pool(&world).balances(), pool(&world).in_uftns), (true, if is_revealed { CARBON } else { 0 }));
+    }
+}
+
 #[test]
 fn host_is_paid_once_and_only_after_its_key_is_public() {
     let mut world = world();
@@ -77,7 +167,7 @@ fn withheld_key_is_refunded_without_a_transaction() {
     for wrong in [&[(payment, Hash::ZERO)][..], &[(Hash::ZERO, KEY)], &[(payment, KEY), (payment, KEY)]] {
         assert_eq!(world.refusal(&key(1), reveal(wrong)), "unknown");
     }
-    assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, PRICE]);
+    assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, TOTAL]);
     assert_eq!(world.refusal(&key(1), reveal(&[(payment, KEY)])), "unknown");
     world.must(&bob(), proof(&world, &[2, 3, 4]));
     assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [0, 0]);
@@ -88,7 +178,7 @@ fn withheld_key_is_refunded_without_a_transaction() {
 fn refunded_payment_leaves_no_record_and_is_not_paid() {
     let mut world = world();
     let payment = hold(&mut world);
-    assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, PRICE]);
+    assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, TOTAL]);
     assert_eq!(wait(&mut world, REFUND_RECORD_MS), [0, 0]);
     assert_eq!(status(&world, &payment), None);
 }
@@ -102,7 +192,7 @@ fn proven_receipt_is_refunded_before_and_after_its_key_is_public() {
             world.must(&key(1), reveal(&[(payment, KEY)]));
         }
         let proof = proof(&world, &[2, 3, 4]);
-        assert_eq!(gains(&mut world, [key(1), bob()], |world| _ = world.must(&alice(), proof)), [0, PRICE]);
+        assert_eq!(gains(&mut world, [key(1), bob()], |world| _ = world.must(&alice(), proof)), [0, TOTAL]);
         assert_eq!(wait(&mut world, REVEAL_WINDOW_MS + PROOF_WINDOW_MS), [0, 0]);
     }
 }

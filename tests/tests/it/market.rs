@@ -66,11 +66,15 @@ fn tasks_pay_royalties_and_agents(mesh: &TestMesh, said: &str) {
     assert!(said.contains("WITH ROYALTY") && said.contains("HELLO, MARKET"));
     // A short part costs about 100 uFTNS on node 2, and 300 on node 3.
     let Impact { runs, earned, .. } = listing(mesh, "program").record.impact;
-    assert!(runs == 1 && (5..20).contains(&earned.0), "{runs} runs earned {earned}");
+    let tasks = mesh.api(1).as_owner().unwrap().tasks().unwrap();
+    let royalty_uftns: u64 = tasks.iter().map(|task| task.bill.royalty_uftns.0).sum();
+    assert!(runs == 1 && (5..20).contains(&royalty_uftns), "{runs} runs paid {royalty_uftns} uFTNS");
+    // The ledger's tests of held payments cover the end of the hold.
+    assert_eq!(earned, Uftns::ZERO, "the royalty is still held");
     assert!(said.contains("agent Converts text to upper case 0.050000 FTNS yes"));
     let agent = listing(mesh, "agent").record;
-    assert_eq!((agent.impact.runs, agent.impact.earned, agent.rating.mean_milli()), (1, Uftns(50_000), Some(4_000)));
-    assert_eq!(agent.rating.weight, Uftns(5_000), "half of Alice's premium of 20 %");
+    assert_eq!((agent.impact.runs, agent.impact.earned, agent.rating.mean_milli()), (1, Uftns::ZERO, Some(4_000)));
+    assert_eq!(agent.rating.weight, Uftns(1), "Alice's premium is still held");
 }
 
 fn hosts_compete_on_price(mesh: &TestMesh, said: &str) {
@@ -90,7 +94,9 @@ fn search_filters_ranks_and_pages(mesh: &TestMesh, shell: &Shell) {
         (page.rows.iter().map(|row| row.record.item.kind()).collect(), page.matches)
     };
     let all = || ListingsQuery { all: true, ..ListingsQuery::default() };
-    assert_eq!(kinds(ListingsQuery { limit: Some(1), ..all() }), (vec!["agent"], 4));
+    assert_eq!(kinds(ListingsQuery { limit: Some(1), ..all() }), (vec!["data"], 4), "the oldest among equals");
+    shell.run_ok(&format!("market rate {} 1 --key bob", listing(mesh, "data").id));
+    assert_eq!(kinds(all()).0, ["model", "program", "agent", "data"]);
     assert_eq!(kinds(ListingsQuery { offset: 1, seller: Some(mesh.account("carol")), ..all() }), (vec!["program"], 2));
     assert_eq!(kinds(ListingsQuery { seller: Some(mesh.account("carol")), ..all() }).0, ["model", "program"]);
     assert_eq!(kinds(ListingsQuery { words: "kenya RAIN".into(), ..all() }).0, ["data"]);

@@ -105,6 +105,16 @@ pub(crate) fn offset(working: &mut WorkingState<'_>, id: &AccountId, carbon_ug: 
     Ok(offset_ug)
 }
 
+/// Makes retired credits usable again, because the part that they offset was refunded.
+pub(crate) fn undo_offset(working: &mut WorkingState<'_>, id: &AccountId, offset_ug: u64) -> Result<(), ExecError> {
+    if offset_ug > 0 {
+        let mut record = credits(working, id)?;
+        record.offset_ug = record.offset_ug.saturating_sub(offset_ug);
+        working.write(CreditRecord::key(id), &record);
+    }
+    Ok(())
+}
+
 /// Issues credits, for a computed saving or an import that was approved by vote. Returns the amount issued, which is less
 /// only if the total would overflow.
 pub(crate) fn issue(working: &mut WorkingState<'_>, to: &AccountId, amount_ug: u64) -> Result<u64, ExecError> {

@@ -2,6 +2,8 @@
 
 use borsh::{BorshDeserialize, BorshSerialize};
 
+use super::Seal;
+use crate::features::pricing::Price;
 use crate::records::Deadline;
 use crate::state::keyspace::key;
 use crate::types::{AccountId, EscrowId, Hash, Uftns};
@@ -13,16 +15,21 @@ pub const PROOF_WINDOW_MS: u64 = 3_600_000;
 /// How long the record of a refunded payment is kept: one week.
 pub const REFUND_RECORD_MS: u64 = 604_800_000;
 
-/// The base price of a released part whose receipt has a [`Seal`](super::Seal). Its id is
+/// The price and the charges of a released part whose receipt has a [`Seal`]. Its id is
 /// [`TaskReport::payment_id`](super::TaskReport::payment_id).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HeldPayment {
     pub escrow: EscrowId,
     /// The host's account.
     pub worker: AccountId,
-    pub amount: Uftns,
-    /// The hash lock from the receipt's seal.
-    pub lock: Hash,
+    /// The ledger holds its total.
+    pub price: Price,
+    /// The opener's retired credits that the part has used, in micrograms. A refund returns them.
+    pub offset_ug: u64,
+    /// The credits that the opener gets when the hold ends with a payment, in micrograms.
+    pub credits_ug: u64,
+    /// The receipt's seal.
+    pub seal: Seal,
     pub status: HoldStatus,
     /// The end of the window that belongs to the status.
     pub deadline: Deadline,
@@ -52,14 +59,14 @@ impl HeldPayment {
         key(b"c2", &[&worker.0])
     }
 
-    /// Returns the key of the sum of all payments that are held for an account.
+    /// Returns the key of the sum of all base prices that are held for an account.
     pub(crate) fn total_key(worker: &AccountId) -> Vec<u8> {
         key(b"c3", &[&worker.0])
     }
 
     /// Returns the funds that this record holds.
     pub(crate) const fn locked(&self) -> Uftns {
-        if matches!(self.status, HoldStatus::Refunded) { Uftns::ZERO } else { self.amount }
+        if matches!(self.status, HoldStatus::Refunded) { Uftns::ZERO } else { self.price.total }
     }
 
     /// Returns this payment's key in that index.

@@ -1,7 +1,7 @@
-//! Hash-locked payments: the price of an encrypted output stays locked until its key is public.
+//! Hash-locked payments: the price and the charges of an encrypted output stay locked until its key is public.
 //!
 //! ```text
-//! release --> Locked --RevealKeys--> Revealed --PROOF_WINDOW_MS--> paid to the host, and deleted
+//! release --> Locked --RevealKeys--> Revealed --PROOF_WINDOW_MS--> paid out, and deleted
 //!               |                        |
 //!               +--REVEAL_WINDOW_MS--> Refunded <--ProveFalseReceipt
 //!                                        +--REFUND_RECORD_MS--> deleted
@@ -11,37 +11,46 @@
 //! `docs/adr/0062-encrypt-answers-until-paid.md`.
 
 use super::close::refund as refund_to_opener;
+use super::payout::pay_out;
 use super::release::PartReleased;
-use super::{Escrow, HeldPayment, HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS};
+use super::{
+    Escrow, HeldPayment, HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, mandate_record,
+};
+use crate::features::carbon::credits;
+use crate::features::market::rate::reweigh;
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::rejection::{Done, Rejection};
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// Locks the base price of a released part, in place of paying it to the host.
+/// Holds the whole price of a released part. The funds stay in the locked total, and the caller takes them out of the
+/// escrow's record.
 pub(super) fn begin(
     working: &mut WorkingState<'_>,
     id: &Hash,
-    lock: Hash,
+    seal: Seal,
     released: &PartReleased,
 ) -> Result<(), ExecError> {
     if working.get(&HeldPayment::key(id))?.is_some() {
         return Err(Rejection::AlreadyDone(Done::ReceiptPaid).into());
     }
-    let amount = released.price.base;
+    let price = released.price;
     let payment = HeldPayment {
         escrow: released.escrow,
         worker: released.worker,
-        amount,
-        lock,
+        price,
+        offset_ug: released.offset_ug,
+        credits_ug: released.credits_ug,
+        seal,
         status: HoldStatus::Locked,
         deadline: working.set_deadline(working.now.plus_ms(REVEAL_WINDOW_MS), &Due::HoldEnds(*id)),
     };
     working.write(HeldPayment::key(id), &payment);
-    working.write(payment.lock_key(id), &lock);
-    working.count_locked(amount)?;
-    change_total(working, &payment.worker, |total| total.checked_add(amount))
+    working.write(payment.lock_key(id), &seal.lock);
+    let totals = &mut working.globals_mut().totals;
+    totals.unpaid_carbon = totals.unpaid_carbon.saturating_add(price.carbon);
+    change_total(working, &payment.worker, |total| total.checked_add(price.base))
 }
 
 /// Stores the key of a locked payment, and starts the window for proofs. The caller has checked the key.
@@ -62,25 +71,29 @@ pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec
     if !working.has_passed(payment.deadline, &Due::HoldEnds(*id)) {
         return Ok(());
     }
-    let amount = payment.amount;
+    let price = payment.price;
     if payment.status == HoldStatus::Locked {
         refund(working, id)?;
-        events.push(DueEvent::HoldRefunded { payment: *id, escrow: payment.escrow, amount });
+        events.push(DueEvent::HoldRefunded { payment: *id, escrow: payment.escrow, amount: price.total });
         return Ok(());
     }
     working.remove(HeldPayment::key(id));
     if payment.status == HoldStatus::Refunded {
         return Ok(());
     }
-    change_total(working, &payment.worker, |total| total.checked_sub(amount))?;
-    working.unlock(&payment.worker, amount)?;
-    events.push(DueEvent::HoldPaid { payment: *id, to: payment.worker, amount });
+    change_total(working, &payment.worker, |total| total.checked_sub(price.base))?;
+    let totals = &mut working.globals_mut().totals;
+    totals.unpaid_carbon = totals.unpaid_carbon.saturating_sub(price.carbon);
+    let escrow: Escrow = working.must_read(&Escrow::key(&payment.escrow))?;
+    pay_out(working, &escrow, &payment.worker, &price, payment.credits_ug)?;
+    if let Some(listing) = &escrow.listing {
+        reweigh(working, listing, &escrow.opener)?;
+    }
+    events.push(DueEvent::HoldPaid { payment: *id, to: payment.worker, amount: price.base });
     Ok(())
 }
 
-/// Returns a payment to where it came from, if it is still held.
-///
-/// The part's charges are not returned. They have earned credits, which must cost more than they are worth.
+/// Returns a payment to where it came from, if it is still held: the price, the charges and the retired credits.
 pub(super) fn refund(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
     let Some(payment) = read_held(working, id)? else { return Ok(()) };
     working.unschedule(payment.deadline.planned, &Due::HoldEnds(*id))?;
@@ -89,9 +102,14 @@ pub(super) fn refund(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
     }
     let deadline = working.set_deadline(working.now.plus_ms(REFUND_RECORD_MS), &Due::HoldEnds(*id));
     working.write(HeldPayment::key(id), &HeldPayment { status: HoldStatus::Refunded, deadline, ..payment });
-    change_total(working, &payment.worker, |total| total.checked_sub(payment.amount))?;
+    change_total(working, &payment.worker, |total| total.checked_sub(payment.price.base))?;
     let escrow: Escrow = working.must_read(&Escrow::key(&payment.escrow))?;
-    refund_to_opener(working, &escrow, payment.amount)
+    credits::undo_offset(working, &escrow.opener, payment.offset_ug)?;
+    if let Some(mandate) = &escrow.mandate {
+        let offset = escrow.terms.carbon(payment.offset_ug);
+        mandate_record::adjust(working, mandate, |used| used.saturating_sub(offset))?;
+    }
+    refund_to_opener(working, &escrow, payment.price.total)
 }
 
 /// Reads a payment that is neither paid nor refunded.

@@ -3,9 +3,9 @@
 //! The opener funds an escrow from its balance, directly or through a [`Mandate`].
 //! Only the opener and the escrow's manager can move
 //! the funds: they release a part against the host's signed [`TaskReceipt`], or cancel the rest. A host cannot collect
-//! on its own, so it keeps the output encrypted until the release. The price then becomes a [`HeldPayment`], which the
-//! host gets only by revealing the key. A host that signs a false receipt loses that payment and its bond
-//! once a quorum of validators has signed an [`Attestation`].
+//! on its own, so it keeps the output encrypted until the release. The price and the charges then become a
+//! [`HeldPayment`], which is paid out only if the host reveals the key. A host that signs a false receipt loses that
+//! payment and its bond once a quorum of validators has signed an [`Attestation`].
 
 mod attestation;
 pub(crate) mod cancel;
@@ -17,6 +17,7 @@ mod mandate;
 pub(crate) mod mandate_record;
 pub(crate) mod open;
 mod own;
+mod payout;
 mod record;
 pub(crate) mod release;
 pub(crate) mod reveal;

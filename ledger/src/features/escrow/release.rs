@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::close::{close, refund};
 use super::false_receipt::must_be_unpunished;
 use super::own::managed_open_escrow;
+use super::payout::pay_out;
 use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, hold, mandate_record};
 use crate::defence::Defence;
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
@@ -22,8 +23,8 @@ use crate::types::{AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Sco
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the receipt's price and
-/// the charges, and refunds the rest of the part's funds. If the receipt has a seal, the ledger holds the price until the
-/// host has revealed the key.
+/// the charges, and refunds the rest of the part's funds. If the receipt has a seal, the ledger holds the price and the
+/// charges until the host has revealed the key.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct EscrowRelease {
     pub escrow: EscrowId,
@@ -52,7 +53,7 @@ pub struct PartReleased {
     pub footprint: Footprint,
     /// The part of the footprint that the opener's retired credits offset, in micrograms.
     pub offset_ug: u64,
-    /// The carbon credits that the opener earned, in micrograms.
+    /// The carbon credits that the opener earned, in micrograms. A held payment brings them when it is paid out.
     pub credits_ug: u64,
     /// The amount refunded to the opener.
     pub returned: Uftns,
@@ -65,8 +66,8 @@ impl EscrowRelease {
         let mut escrow = managed_open_escrow(working, call, &id)?;
         check_part(working, &escrow, report)?;
         let host = check_receipt(working, escrow.capability, &self.receipt)?;
-        let released = assess(working, (id, &escrow), (report, self.deficit_ug), &host)?;
-        pay(working, &escrow, report, &released)?;
+        let mut released = assess(working, (id, &escrow), (report, self.deficit_ug), &host)?;
+        pay(working, &escrow, report, &mut released)?;
         working.count_usage(&escrow.opener, &host.account, &WorkTotals::of_part(report, &released.footprint))?;
         let spent = released.price.total.saturating_add(released.returned);
         escrow.locked = escrow.locked.checked_sub(spent).ok_or(Rejection::AmountOverflow)?;
@@ -80,7 +81,7 @@ impl EscrowRelease {
     }
 }
 
-/// Computes a part's footprint and price, and updates the opener's carbon credits.
+/// Computes a part's footprint and price, and uses the opener's retired credits.
 fn assess(
     working: &mut WorkingState<'_>,
     (id, escrow): (EscrowId, &Escrow),
@@ -100,9 +101,8 @@ fn assess(
     let carbon_ug = footprint.carbon_ug.saturating_sub(offset_ug);
     let price = price(&PriceInput { base: report.price, reserve, carbon_ug, terms });
     let uftns_per_g = terms.carbon_price.max(working.parameter(Parameter::CarbonPrice));
-    let earned_ug =
+    let credits_ug =
         if is_own { 0 } else { credits::earned_ug(&footprint, deficit_ug, price.unrecoverable(), uftns_per_g) };
-    let credits_ug = if earned_ug > 0 { credits::issue(working, opener, earned_ug)? } else { 0 };
     let limit = escrow.amount_per_part.checked_add(reserve);
     let returned = limit.and_then(|limit| limit.checked_sub(price.total)).ok_or(Rejection::AmountOverflow)?;
     let part = report.part;
@@ -110,31 +110,27 @@ fn assess(
     Ok(PartReleased { escrow: id, part, worker, price, footprint, offset_ug, credits_ug, returned })
 }
 
-/// Distributes one part's funds to the host, the funds, the program's sellers and the opener.
+/// Pays out or holds one part's price, and returns the rest of its funds to the opener.
 fn pay(
     working: &mut WorkingState<'_>,
     escrow: &Escrow,
     report: &TaskReport,
-    released: &PartReleased,
+    released: &mut PartReleased,
 ) -> Result<(), ExecError> {
-    let PartReleased { price, worker, returned, .. } = released;
-    working.uncount_locked(price.total)?;
-    working.add_to_treasury(price.premium)?;
-    let totals = &mut working.globals_mut().totals;
-    totals.carbon_pool = totals.carbon_pool.checked_add(price.carbon).ok_or(Rejection::AmountOverflow)?;
+    let PartReleased { price, worker, returned, credits_ug, .. } = *released;
+    if let Some(listing) = &escrow.listing {
+        count_run(working, listing, (&escrow.opener, &worker))?;
+    }
     match report.seal.filter(|_| Defence::KeyBeforePayment.is_on()) {
         Some(seal) => {
             // A host could otherwise use up the only proof before it is paid.
             must_be_unpunished(working, report)?;
             let id = report.payment_id(&working.chain.context);
-            hold::begin(working, &id, seal.lock, released)?;
+            hold::begin(working, &id, seal, released)?;
         }
-        None => working.credit(worker, price.base)?,
+        None => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
     }
-    if let Some(listing) = &escrow.listing {
-        count_run(working, listing, (&escrow.opener, worker), price)?;
-    }
-    refund(working, escrow, *returned)?;
+    refund(working, escrow, returned)?;
     let offset = escrow.terms.carbon(released.offset_ug);
     escrow
         .mandate

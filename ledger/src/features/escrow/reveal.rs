@@ -62,7 +62,7 @@ impl RevealKeys {
             let is_unlocked = payment.is_some_and(|payment| {
                 payment.status == HoldStatus::Locked
                     && payment.worker == *sender
-                    && (payment.lock == Seal::lock_of(&revealed.output_key) || !Defence::HashLock.is_on())
+                    && (payment.seal.lock == Seal::lock_of(&revealed.output_key) || !Defence::HashLock.is_on())
             });
             if !is_unlocked || !seen.insert(revealed.payment) {
                 return Err(Rejection::Unknown(Missing::LockedPayment(revealed.payment)).into());

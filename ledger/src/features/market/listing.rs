@@ -64,7 +64,7 @@ pub struct Payee {
 pub struct Impact {
     /// Number of accounts that have bought the item or paid for a task with it.
     pub buyers: u64,
-    /// Number of paid task parts that ran the program or called the agent.
+    /// Number of released task parts that ran the program or called the agent.
     pub runs: u64,
     /// Number of sales and runs of the listings that are derived from this one.
     pub citations: u64,

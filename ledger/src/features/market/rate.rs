@@ -8,7 +8,7 @@ use thiserror::Error;
 use super::{Listing, Purchase};
 use crate::defence::Defence;
 use crate::rejection::{Field, Missing, Rejection, within};
-use crate::types::{Hash, Uftns};
+use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Rates a listing that the sender has bought from, or has paid a task for. It replaces the sender's earlier rating.
@@ -38,11 +38,30 @@ impl Rate {
         let listing = working.listing(&id)?;
         let key = Purchase::key(&call.account, &id);
         let purchase: Purchase = working.read(&key)?.ok_or(Rejection::Unknown(Missing::Purchase(call.account)))?;
-        let weight = if Defence::RatingWeight.is_on() { purchase.fees.max(Uftns(1)) } else { Uftns::ftns(1) };
-        let others = purchase.stars.map_or(listing.rating, |old| listing.rating.without(old, purchase.weight));
-        let rating = others.with(stars, weight).ok_or(Rejection::AmountOverflow)?;
-        working.write(key, &Purchase { stars: Some(stars), weight, ..purchase });
-        working.write(Listing::key(&id), &Listing { rating, ..listing });
-        Ok(Rated { listing: id, stars, weight })
+        let (listing, purchase) = with_rating(listing, purchase, stars).ok_or(Rejection::AmountOverflow)?;
+        working.write(key, &purchase);
+        working.write(Listing::key(&id), &listing);
+        Ok(Rated { listing: id, stars, weight: purchase.weight })
     }
+}
+
+/// Updates the weight of a buyer's rating after a held payment, because buyers usually rate before the hold ends.
+pub(crate) fn reweigh(working: &mut WorkingState<'_>, id: &Hash, buyer: &AccountId) -> Result<(), ExecError> {
+    let key = Purchase::key(buyer, id);
+    let Some(purchase) = working.read::<Purchase>(&key)? else { return Ok(()) };
+    let Some(stars) = purchase.stars else { return Ok(()) };
+    // An overflow keeps the old weight, because it must not stop the payment.
+    if let Some((listing, purchase)) = with_rating(working.listing(id)?, purchase, stars) {
+        working.write(key, &purchase);
+        working.write(Listing::key(id), &listing);
+    }
+    Ok(())
+}
+
+/// Returns both records with the buyer's rating replaced, or `None` on overflow.
+fn with_rating(listing: Listing, purchase: Purchase, stars: u8) -> Option<(Listing, Purchase)> {
+    let weight = if Defence::RatingWeight.is_on() { purchase.fees.max(Uftns(1)) } else { Uftns::ftns(1) };
+    let others = purchase.stars.map_or(listing.rating, |old| listing.rating.without(old, purchase.weight));
+    let rating = others.with(stars, weight)?;
+    Some((Listing { rating, ..listing }, Purchase { stars: Some(stars), weight, ..purchase }))
 }

@@ -19,26 +19,46 @@ pub(crate) fn royalty_ppm(working: &WorkingState<'_>, id: &Hash, module: &Hash) 
     }
 }
 
-/// Pays the royalty of a paid task part, and counts the part as a use of the listing that its escrow names.
+/// Returns whether a part counts as a use of the listing: another account ran its program, or called its agent.
+fn is_use(listing: &Listing, requester: &AccountId, host: &AccountId) -> bool {
+    *requester != listing.seller && (!matches!(listing.item, Item::Agent(_)) || *host == listing.seller)
+}
+
+/// Counts a released part as a use of the listing that its escrow names. The requester may then rate the listing.
 pub(crate) fn count_run(
+    working: &mut WorkingState<'_>,
+    id: &Hash,
+    (requester, host): (&AccountId, &AccountId),
+) -> Result<(), ExecError> {
+    let mut listing = working.listing(id)?;
+    if is_use(&listing, requester, host) {
+        listing.impact.runs = listing.impact.runs.saturating_add(1);
+        let purchase = purchase_after(working, (id, &mut listing), requester, Uftns::ZERO, Uftns::ZERO)?;
+        working.write(Purchase::key(requester, id), &purchase);
+        working.write(Listing::key(id), &listing);
+    }
+    Ok(())
+}
+
+/// Pays the royalty of a part whose payment is final, and adds its cost to the requester's purchase.
+pub(crate) fn pay_run(
     working: &mut WorkingState<'_>,
     id: &Hash,
     (requester, host): (&AccountId, &AccountId),
     price: &Price,
 ) -> Result<(), ExecError> {
     let mut listing = working.listing(id)?;
-    let is_other = *requester != listing.seller;
+    let is_counted = is_use(&listing, requester, host);
     let paid = if !matches!(listing.item, Item::Agent(_)) {
-        distribute(working, &mut listing, price.royalty, is_other)?;
+        distribute(working, &mut listing, price.royalty, is_counted)?;
         price.royalty
-    } else if *host == listing.seller && is_other {
+    } else if is_counted {
         listing.impact.earned = listing.impact.earned.saturating_add(price.base);
         price.base
     } else {
         return Ok(());
     };
-    if is_other {
-        listing.impact.runs = listing.impact.runs.saturating_add(1);
+    if is_counted {
         let lost = price.unrecoverable().share(LOST_CHARGES_PPM);
         let purchase = purchase_after(working, (id, &mut listing), requester, paid, lost)?;
         working.write(Purchase::key(requester, id), &purchase);

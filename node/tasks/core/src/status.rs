@@ -122,7 +122,7 @@ pub struct Bill {
     pub baseline_ug: u64,
     /// The least accurate source of a grid intensity among the parts. `None` until a part has run.
     pub intensity_source: Option<IntensitySource>,
-    /// The carbon credits that the payer earned, in micrograms of CO2e.
+    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a held payment arrive when its hold ends.
     pub credits_ug: u64,
     /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It moves no money.
     pub reported_energy_mj: u64,

@@ -196,7 +196,7 @@ impl Payment {
             match context.services.hold_status(report)? {
                 Some(HoldStatus::Revealed(key)) => return Ok(key),
                 Some(HoldStatus::Refunded) => {
-                    return Err(Failure::declined("it did not deliver, so the ledger has refunded the base price"));
+                    return Err(Failure::declined("it did not deliver, so the ledger has refunded the payment"));
                 }
                 Some(HoldStatus::Locked) | None => {}
             }

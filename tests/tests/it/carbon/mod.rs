@@ -24,12 +24,20 @@ fn report(shell: &Shell, options: &str) -> Use {
     totals.report().total()
 }
 
+/// The guide waits for the credits of Alice's task, which arrive after an hour. A vote gives her some in seconds.
+fn import_credits_for_alice(shell: &Shell) {
+    let proposed = shell.run_ok("gov propose import-credits 500ug alice --source test --key alice --json");
+    let proposed: serde_json::Value = serde_json::from_str(&proposed).unwrap();
+    shell.run_ok(&format!("gov vote {} yes --key alice", proposed["created"][0].as_str().unwrap()));
+}
+
 #[test]
 fn carbon_guide_runs_and_reports_match_bills() {
     let home = tempfile::tempdir().unwrap();
-    let mesh = TestMesh::start(4, 4, 30);
+    let mesh = TestMesh::start_for_voting(4, 4, 30);
     let shell = guide::shell(home.path(), &mesh);
     assert!(shell.run_ok("market carbon report").contains("No paid tasks found"));
+    import_credits_for_alice(&shell);
     let said = guide::run_in(&shell, "docs/guides/carbon.md#Lower and report emissions");
     for words in [
         "region KE: 0 of 2 attestations",

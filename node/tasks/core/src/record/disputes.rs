@@ -4,7 +4,7 @@ use mesh30k_ledger::features::escrow::TaskReceipt;
 use mesh30k_ledger::types::{TimeMs, TxId};
 use mesh30k_types::blob::BlobRef;
 
-use super::{PartState, TaskRecord};
+use super::{PartState, Settlement, TaskRecord};
 use crate::status::Stage;
 
 /// A payment that the ledger may refund, because its key did not arrive in time or opened wrong bytes.
@@ -16,6 +16,8 @@ pub struct Dispute {
     pub receipt: TaskReceipt,
     /// The encrypted output.
     pub sealed: BlobRef,
+    /// What the payment added to the bill.
+    pub settlement: Settlement,
 }
 
 impl TaskRecord {
@@ -31,19 +33,23 @@ impl TaskRecord {
     }
 
     pub(super) fn on_disputed(&mut self, part: u32) {
-        if let Some(PartState::Paid { execution, tx, .. }) = self.parts.get(part as usize)
+        if let Some(PartState::Paid { execution, tx, settlement }) = self.parts.get(part as usize)
             && !self.refunded.contains(tx)
         {
-            self.disputes.insert(*tx, Dispute { part, tx: *tx, receipt: execution.receipt, sealed: execution.output });
+            let receipt = execution.receipt;
+            let sealed = execution.output;
+            self.disputes.insert(*tx, Dispute { part, tx: *tx, receipt, sealed, settlement: **settlement });
         }
     }
 
     pub(super) fn on_refunded(&mut self, at: TimeMs, tx: TxId) {
-        let Some(Dispute { part, receipt, .. }) = self.disputes.remove(&tx) else { return };
+        let Some(Dispute { part, receipt, settlement, .. }) = self.disputes.remove(&tx) else { return };
         self.refunded.insert(tx);
-        let report = receipt.report;
-        self.bill.cost_uftns.0 = self.bill.cost_uftns.0.saturating_sub(report.price.0);
-        let detail = format!("{}, because node {} did not deliver", report.price, report.host);
+        let price = settlement.price;
+        self.bill.cost_uftns = self.bill.cost_uftns.saturating_sub(price.total);
+        self.bill.royalty_uftns = self.bill.royalty_uftns.saturating_sub(price.royalty);
+        self.bill.credits_ug = self.bill.credits_ug.saturating_sub(settlement.credits_ug);
+        let detail = format!("{}, because node {} did not deliver", price.total, receipt.report.host);
         self.note(at, Some(part), Stage::Refunded, detail);
     }
 }

@@ -246,7 +246,7 @@ pub enum Event {
     Disputed {
         part: u32,
     },
-    /// The ledger has refunded the base price of a disputed payment.
+    /// The ledger has refunded a disputed payment, including its charges.
     Refunded {
         tx: TxId,
     },

@@ -378,4 +378,5 @@ fn dispute_outlives_its_part_and_its_refund_leaves_the_bill_once() {
         record.apply(AT, event);
     }
     assert_eq!((record.disputes().count(), record.bill().cost_uftns), (1, Uftns(7)));
+    assert_eq!((record.bill().royalty_uftns, record.bill().credits_ug), (Uftns(2), 3));
 }
