@@ -1,17 +1,18 @@
 //! Queries for a task's scheduling priority and price, and for the stake of its host.
 
 use super::{
-    Answer, State, account, attested_purpose, bond, context, emergency, globals, jail, listing, named, network_kind,
-    node, parameters, regions, tip,
+    Answer, State, account, attested_purpose, bond, emergency, jail, listing, named, network_kind, parameters, regions,
+    tip,
 };
 use crate::defence::Defence;
-use crate::features::escrow::{Escrow, EscrowStatus, HeldPayment, TaskReceipt};
+use crate::features::escrow::{Escrow, EscrowStatus, HeldPayment, TaskReceipt, false_receipt};
 use crate::features::pricing::{ChargeTerms, Reserve};
 use crate::features::priority::SchedulingPriority;
 use crate::features::staking::StakeRole;
-use crate::features::topology::{NodeRecord, RetiredHostKeys};
+use crate::features::topology::NodeRecord;
 use crate::state::{keyspace, read};
 use crate::types::{AccountId, Hash, Purpose, Uftns};
+use crate::working::{ExecError, WorkingState};
 
 /// Returns the funds that are locked for tasks in the first `limit` escrows. Unlike the ledger's totals,
 /// this excludes starter grants and scheduled payments.
@@ -122,15 +123,15 @@ pub fn is_jailed(state: State<'_>, id: &AccountId) -> Answer<bool> {
     Ok(record.is_in_force(tip(state)?.time))
 }
 
-/// Returns whether the receipt is signed by its host's current key, or by a retired key that is still slashable.
+/// Returns whether a host is liable for the receipt: the ledger holds its payment, or it is signed by the host's current
+/// key or by a retired key that is still slashable.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn is_slashable_receipt(state: State<'_>, receipt: &TaskReceipt) -> Answer<bool> {
-    let Some(host) = node(state, receipt.report.host)? else { return Ok(false) };
-    let retired: RetiredHostKeys = read(state, &RetiredHostKeys::key(host.id))?.unwrap_or_default();
-    let context = context(state)?;
-    let globals = globals(state)?;
-    let now = tip(state)?.time;
-    Ok(retired.slashable(host.host_key, &globals, now).any(|key| receipt.is_signed_by_host(&key, &context)))
+    match false_receipt::signer(&WorkingState::after_tip(state)?, receipt) {
+        Ok(_) => Ok(true),
+        Err(ExecError::Rejected(_)) => Ok(false),
+        Err(ExecError::State(error)) => Err(error),
+    }
 }

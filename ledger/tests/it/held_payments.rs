@@ -3,15 +3,16 @@
 use crate::common::economy::{
     content, gains, listing, offer, one_part, publish, rate, release, settle, task, totals, world,
 };
+use crate::common::mesh as private;
 use crate::common::tasks::{PART, false_receipt, mesh, receipt, report};
-use crate::common::{World, alice, bob, id_of, key, operator};
+use crate::common::{World, agent_key, agents, alice, bob, id_of, key, operator, register};
 use mesh30k_ledger::features::escrow::{
     HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
 };
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::query::{self, CarbonReport};
-use mesh30k_ledger::types::{Hash, Scope, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, Scope, Uftns};
 
 const KEY: Hash = Hash([7; 32]);
 /// The base price in [`report`].
@@ -195,6 +196,31 @@ fn proven_receipt_is_refunded_before_and_after_its_key_is_public() {
         assert_eq!(gains(&mut world, [key(1), bob()], |world| _ = world.must(&alice(), proof)), [0, TOTAL]);
         assert_eq!(wait(&mut world, REVEAL_WINDOW_MS + PROOF_WINDOW_MS), [0, 0]);
     }
+}
+
+#[test]
+fn deregistered_host_cannot_escape_a_proof() {
+    let mut world = private::mesh(2);
+    world.must(&key(2), register(None, agents(0..1)));
+    world.must(&key(1), private::claim());
+    let balance = world.balance(&id_of(&key(1)));
+    let report = TaskReport { host: NodeId(2), ..sealed() };
+    let signed = report.sign(&world.context, &key(2), &agent_key(0));
+    let (escrow, _) = world.must(&key(1), Operation::EscrowOpen(one_part(&world, PART)));
+    world.must(&key(1), Operation::EscrowRelease(EscrowRelease { escrow, receipt: signed, deficit_ug: 0 }));
+    world.must(&key(2), reveal(&[(report.payment_id(&world.context), KEY)]));
+    world.must(&key(2), private::remove(2));
+
+    // Any other ciphertext would also open wrong bytes.
+    let mut forged = signed;
+    forged.report.seal = Some(Seal { ciphertext: Hash::ZERO, lock: Seal::lock_of(&KEY) });
+    let is_slashable = [signed, forged].map(|it| query::is_slashable_receipt(&world.state, &it).unwrap());
+    assert_eq!(is_slashable, [true, false]);
+    let [proof, forgery] = [signed, forged].map(|it| Operation::ProveFalseReceipt(false_receipt(&world, it, &[1])));
+    assert_eq!(world.refusal(&key(1), forgery), "unknown_node");
+    world.must(&key(1), proof);
+    assert_eq!(world.balance(&id_of(&key(1))), balance);
+    assert!(query::is_jailed(&world.state, &id_of(&key(2))).unwrap());
 }
 
 #[test]

@@ -11,6 +11,7 @@ use crate::features::staking::slash::{Slashed, penalize};
 use crate::features::topology::{NodeRecord, RetiredHostKeys};
 use crate::rejection::{Done, Rejection};
 use crate::state::keyspace::key;
+use crate::types::AccountId;
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Key prefix of punished reports. The value is the id of the transaction that proved the report false.
@@ -26,7 +27,8 @@ const WHOLE_BOND_PPM: u64 = 1_000_000;
 /// pay to decrypt an output that it has already verified.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct ProveFalseReceipt {
-    /// Must be signed by the host's current key, or by a key that it replaced within the unbonding period.
+    /// Must be signed by the host's current key, or by a key that it replaced within the unbonding period, unless the
+    /// ledger holds its payment.
     pub receipt: Box<TaskReceipt>,
     /// Attestations by a quorum of the current validators, in any order. Others are ignored.
     pub attestations: Vec<Attestation>,
@@ -37,24 +39,16 @@ impl ProveFalseReceipt {
         let report = &self.receipt.report;
         let context = working.chain.context;
         must_be_unpunished(working, report)?;
-        let host: NodeRecord =
-            working.read(&NodeRecord::key(report.host))?.ok_or(Rejection::UnknownNode(report.host))?;
-        let retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(host.id))?.unwrap_or_default();
-        if !retired
-            .slashable(host.host_key, working.globals(), working.now)
-            .any(|key| self.receipt.is_signed_by_host(&key, &context))
-        {
-            return Err(Rejection::BadHostSignature.into());
-        }
+        let host = signer(working, &self.receipt)?;
         self.check_quorum(working)?;
         let punished = punished_key(working, report);
         working.write(punished, &call.id);
         if Defence::RefundOnProof.is_on() {
             hold::refund(working, &report.payment_id(&context))?;
         }
-        let (amount, reward) = penalize(working, &host.account, StakeRole::Host, WHOLE_BOND_PPM, &call.account)?;
-        let jailed_until = working.jail(&host.account, &call.id)?;
-        Ok(Slashed { account: host.account, amount, reward, jailed_until })
+        let (amount, reward) = penalize(working, &host, StakeRole::Host, WHOLE_BOND_PPM, &call.account)?;
+        let jailed_until = working.jail(&host, &call.id)?;
+        Ok(Slashed { account: host, amount, reward, jailed_until })
     }
 
     /// Verifies at most one attestation per current validator.
@@ -69,6 +63,26 @@ impl ProveFalseReceipt {
         let quorum = if Defence::ProofQuorum.is_on() { validators.quorum() as u64 } else { 0 };
         if found < quorum { Err(Rejection::TooFewAttestations { found, quorum }) } else { Ok(()) }
     }
+}
+
+/// Returns the account that is liable for a receipt.
+///
+/// The release has checked the signatures of a held payment's report. A host therefore stays liable during the hold, even
+/// if it is deregistered or replaces its key.
+pub(crate) fn signer(working: &WorkingState<'_>, receipt: &TaskReceipt) -> Result<AccountId, ExecError> {
+    let report = &receipt.report;
+    let context = &working.chain.context;
+    // The id covers everything but the seal.
+    let held = hold::read_held(working, &report.payment_id(context))?;
+    if let Some(payment) = held.filter(|payment| report.seal == Some(payment.seal)) {
+        return Ok(payment.worker);
+    }
+    let host: NodeRecord = working.read(&NodeRecord::key(report.host))?.ok_or(Rejection::UnknownNode(report.host))?;
+    let retired: RetiredHostKeys = working.read(&RetiredHostKeys::key(host.id))?.unwrap_or_default();
+    let is_signed = retired
+        .slashable(host.host_key, working.globals(), working.now)
+        .any(|key| receipt.is_signed_by_host(&key, context));
+    if is_signed { Ok(host.account) } else { Err(Rejection::BadHostSignature.into()) }
 }
 
 /// Rejects a report that was already proven false.

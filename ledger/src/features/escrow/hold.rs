@@ -113,7 +113,7 @@ pub(super) fn refund(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
 }
 
 /// Reads a payment that is neither paid nor refunded.
-fn read_held(working: &WorkingState<'_>, id: &Hash) -> Result<Option<HeldPayment>, ExecError> {
+pub(super) fn read_held(working: &WorkingState<'_>, id: &Hash) -> Result<Option<HeldPayment>, ExecError> {
     let payment: Option<HeldPayment> = working.read(&HeldPayment::key(id))?;
     Ok(payment.filter(|payment| payment.status != HoldStatus::Refunded))
 }
