@@ -177,7 +177,8 @@ def agent(
     skill: "run", "infer" for an agent that OpenAI clients can use, or "review".
     price: FTNS per job, or per 1,000 tokens for "infer". The default is 0.01,
         or 0 in a private mesh.
-    spend: the most FTNS that `Job.call` and `Job.run` may cost in total.
+    spend: the most FTNS that `Job.call` and `Job.run` may cost in total. On a public
+        network, `allow` must then name the callers.
     slots: how many jobs run at the same time.
     allow: who may call the agent: "anyone", "owner", an account, or a list.
     events_per_hour: the rate limit of `Agent.event`, instead of the node's default.

@@ -62,6 +62,7 @@ pub struct Declaration {
     #[serde(default)]
     pub allow: AllowList,
     /// The most that the agent may spend on its own calls, in total. The default is 0, which allows only free work.
+    /// On a public network, an agent that may spend cannot allow `anyone`.
     #[serde(default)]
     pub spend_uftns: Uftns,
     /// The model that an agent with the `infer` skill serves. By default, the model has the agent's name.

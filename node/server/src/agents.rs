@@ -112,6 +112,7 @@ fn refusal(error: AttachError) -> ApiError {
         | AttachError::NotSubscribed(_)
         | AttachError::SkillWithoutSlots { .. }
         | AttachError::Duplicate(_)
+        | AttachError::SpendsForAnyone(_)
         | AttachError::NotForGroup(_) => ApiError::bad_request(sentence(&error)),
         AttachError::Registration(_) => ApiError::refused(sentence(&error)),
         AttachError::State(_) | AttachError::Token(_) | AttachError::File(_) => ApiError::internal(&error),

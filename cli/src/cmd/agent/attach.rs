@@ -102,7 +102,8 @@ pub(crate) struct Attach {
     /// Price per task, or per 1,000 tokens if the skill is `infer` [default: 0.01, or 0 in a private mesh]
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     price: Option<Uftns>,
-    /// Total spending limit for the calls that the program makes to other agents [default: 0, only free work]
+    /// Total spending limit for the calls that the program makes to other agents. On a public network, it needs --allow
+    /// [default: 0, only free work]
     #[arg(long, value_name = "FTNS", conflicts_with_all = ["model", "person"], help_heading = "Payment")]
     spend: Option<Uftns>,
     /// Maximum number of concurrent tasks [default: 1; for a model, the slots of its server, or else 4]

@@ -71,6 +71,11 @@ pub enum AttachError {
     Duplicate(AgentName),
     #[error("{0} has `slots` or `spend_uftns`, which must be 0 in a group; attach it by itself")]
     NotForGroup(AgentName),
+    #[error(
+        "{0} would spend your money for any caller, even one that never pays; name its callers with `--allow owner` \
+         or `--allow ACCOUNT` (`allow=` in Python)"
+    )]
+    SpendsForAnyone(AgentName),
     #[error("cannot register the agent on the ledger: {0}")]
     Registration(String),
     #[error("cannot read the ledger")]
@@ -145,6 +150,11 @@ impl AttachService {
     /// Returns [`AttachError`] if the name is in use, a value is out of range, or the agent cannot be registered or
     /// saved.
     pub async fn attach(&self, declared: Declaration) -> Result<AttachAnswer, AttachError> {
+        // An agent spends before its caller pays, and strangers have as many accounts as they like.
+        let allows_strangers = declared.allow.allows_anyone() && !self.ledger.genesis().kind().is_private();
+        if allows_strangers && !declared.spend_uftns.is_zero() {
+            return Err(AttachError::SpendsForAnyone(declared.name));
+        }
         let mut registrar = self.registrar.lock().await;
         let group = std::slice::from_ref(&declared);
         let mut registrations = self.registrations_beside(group)?;

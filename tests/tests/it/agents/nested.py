@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import os
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,9 +11,10 @@ from mesh30k import BadInput, CallFailed, Fail, Job, Refused, agent
 
 counts = itertools.count(1)
 retried: set[str] = set()
+CALLERS = os.environ["CALLERS"].split()
 
 
-@agent("back", price="0.02", spend=1)
+@agent("back", price="0.02", spend=1, allow=CALLERS)
 async def back(job: Job) -> object:
     if job.input == "circle":
         return await job.call_async("front", "circle")
@@ -27,7 +29,7 @@ async def back(job: Job) -> object:
     return {"remaining": job.remaining, "depth": len(job.callers)}
 
 
-@agent("front", spend="0.09")
+@agent("front", spend="0.09", allow=CALLERS)
 async def front(job: Job) -> object:
     if job.input == "abandon":
         call = asyncio.ensure_future(job.call_async("back", "hang"))

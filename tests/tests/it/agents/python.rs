@@ -50,8 +50,12 @@ fn python_agents_stream_and_call_each_other_within_limits() {
     succeeds(installing);
     let here = shell_at(home.path(), &mesh, 1).with_wasi_programs();
     let checking = check_types(&here);
+    let accounts: Vec<String> = mesh.api(1).nodes().unwrap().iter().map(|row| row.account.to_string()).collect();
+    let callers = accounts.join(" ");
     let [_poet, back, _parrot, _editor, _front, thrifty] = AGENTS.map(|(name, node, command)| {
-        shell_at(home.path(), &mesh, node).paste(name, &format!("exec venv/bin/python {command}"))
+        shell_at(home.path(), &mesh, node)
+            .with("CALLERS", &callers)
+            .paste(name, &format!("exec venv/bin/python {command}"))
     });
     for node in [1, 2] {
         wait_until("the node lists all agents", WAIT_MAX, || {
@@ -60,6 +64,7 @@ fn python_agents_stream_and_call_each_other_within_limits() {
         });
     }
     assert_eq!(here.run_ok("run editor --text rain").trim(), "AN ODE TO RAIN");
+    agent_cannot_spend_for_strangers(&here);
     answers_stream_and_stop(&here, &thrifty);
     only_free_work_is_allowed_by_default(&here, &mesh);
     unfinished_calls_are_not_paid(&here, &mesh, &back);
@@ -110,6 +115,12 @@ fn answers_stream_and_stop(here: &Shell, thrifty: &Background) {
     thrifty.wait_for("thrifty was closed");
     let refused = ask("thrifty", "invalid", "cat");
     assert!(refused.starts_with("HTTP/1.1 400") && refused.contains("I do not understand"), "{refused}");
+}
+
+/// Any caller could use up the limit with jobs that fail, or that it does not pay for.
+fn agent_cannot_spend_for_strangers(here: &Shell) {
+    let answer = here.run(&["agent", "attach", "lavish", "--spend", "1", "--no-trial", "--", "cat"]);
+    assert!(answer.code != Some(0) && unwrapped(&answer.stderr).contains("name its callers"), "{answer:?}");
 }
 
 fn only_free_work_is_allowed_by_default(here: &Shell, mesh: &TestMesh) {

@@ -29,6 +29,11 @@ pub enum Caller {
 pub struct CallerError(AddressError);
 
 impl AllowList {
+    #[must_use]
+    pub fn allows_anyone(&self) -> bool {
+        self.0.contains(&Caller::Anyone)
+    }
+
     /// Returns whether `caller` may call an agent whose node has the account `owner`.
     #[must_use]
     pub fn allows(&self, owner: &AccountId, caller: &AccountId) -> bool {
@@ -39,7 +44,7 @@ impl AllowList {
     /// owner, so the list must name even the account of the agent's own node.
     #[must_use]
     pub fn allows_delegates_of(&self, caller: &AccountId) -> bool {
-        self.0.contains(&Caller::Anyone) || self.0.contains(&Caller::Account(*caller))
+        self.allows_anyone() || self.0.contains(&Caller::Account(*caller))
     }
 }
 
@@ -52,7 +57,7 @@ impl Default for AllowList {
 /// Formats who is accepted in effect: `anyone`, or `owner` followed by the listed accounts.
 impl fmt::Display for AllowList {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.contains(&Caller::Anyone) {
+        if self.allows_anyone() {
             return write!(formatter, "{}", Caller::Anyone);
         }
         write!(formatter, "{}", Caller::Owner)?;
