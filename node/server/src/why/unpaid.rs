@@ -24,6 +24,8 @@ struct Facts {
     done: usize,
     unpaid: Vec<UnpaidPart>,
     jailed_until: Option<TimeMs>,
+    /// The earnings that the ledger holds.
+    held: Uftns,
 }
 
 struct UnpaidPart {
@@ -50,6 +52,7 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
         } else {
             explain(&mut why, &facts);
         }
+        explain_held(&mut why, facts.held);
     }
     Ok(Json(why.build()))
 }
@@ -66,7 +69,18 @@ fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Re
         unpaid.push(UnpaidPart { escrow, price: hosted.price, open_until });
     }
     let jailed_until = query::jail(state, account)?.map(|jail| jail.until);
-    Ok(Facts { now, done: done.len(), unpaid, jailed_until })
+    let held = query::held_earnings(state, account)?;
+    Ok(Facts { now, done: done.len(), unpaid, jailed_until, held })
+}
+
+fn explain_held(why: &mut DiagnosisBuilder, held: Uftns) {
+    if !held.is_zero() {
+        let text = format!(
+            "The ledger holds {held} of this node's earnings. Each payment reaches the balance an hour after this node \
+             has published the key of its output."
+        );
+        why.note(text, Some("mesh30k wallet balance node"));
+    }
 }
 
 fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
@@ -78,7 +92,7 @@ fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
     );
 }
 
-fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until }: &Facts) {
+fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, held }: &Facts) {
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Requesters do not use this node until {until}, because of a proven offence."),
@@ -86,13 +100,14 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until }
         );
     }
     unpaid.iter().take(LISTED_MAX).for_each(|part| owed(why, part));
-    if *done == 0 {
+    // A restart forgets the completed parts, but not their held payments.
+    if *done == 0 && held.is_zero() {
         why.cause(
             "This node has completed no task with a price recently. Native jobs and its own tasks are free, and \
              uptime alone earns nothing.",
             Some("mesh30k doctor no-work"),
         );
-    } else {
+    } else if *done > 0 {
         let paid = done.saturating_sub(unpaid.len());
         let done = count(*done as u64, "task");
         let text = format!(
@@ -123,7 +138,7 @@ mod tests {
     fn distinguishes_pending_lost_and_no_work() {
         let output = |done, unpaid| {
             let now = TimeMs(5);
-            causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now) }))
+            causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now), held: Uftns::ZERO }))
         };
         let part = |open_until| vec![UnpaidPart { escrow: EscrowId::ZERO, price: Uftns(7), open_until }];
         assert_eq!(output(1, Vec::new()), "");
@@ -131,5 +146,11 @@ mod tests {
         assert!(output(0, Vec::new()).contains("uptime alone earns nothing"));
         assert!(output(1, part(None)).contains("for 0.000007 FTNS. It will not be paid"));
         assert!(output(1, part(Some(TimeMs(9)))).contains("has not paid yet"));
+    }
+
+    #[test]
+    fn held_earnings_show_that_there_was_work() {
+        let facts = Facts { now: TimeMs(5), done: 0, unpaid: Vec::new(), jailed_until: None, held: Uftns(7) };
+        assert_eq!(causes(|why| explain(why, &facts)), "");
     }
 }

@@ -10,6 +10,7 @@ use mesh30k_api::members::MemberList;
 use mesh30k_api::tasks::{RetryRequest, TaskState, TaskStatus};
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_client::{ApiClient, ClientError, in_parallel};
+use mesh30k_ledger::features::escrow::{PROOF_WINDOW_MS, REVEAL_WINDOW_MS};
 use mesh30k_ledger::operation::{Effect, Operation};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::receipt::Receipt;
@@ -153,6 +154,7 @@ fn read_ledger(cluster: &Cluster, tasks: &[(usize, TaskStatus)], observed: &mut 
     let receipts = read_blocks(cluster, observed);
     let tip = receipts.keys().next_back().copied().context("no node has a block")?;
     let mut escrows = Vec::new();
+    let mut earnings_uftns: BTreeMap<AccountId, u64> = BTreeMap::new();
     for receipt in receipts.values().flatten() {
         let Outcome::Executed { effect, .. } = &receipt.outcome else { continue };
         match (&receipt.transaction.tx.op, effect) {
@@ -164,12 +166,15 @@ fn read_ledger(cluster: &Cluster, tasks: &[(usize, TaskStatus)], observed: &mut 
                 let report = release.receipt.report;
                 let price_uftns = part.price.total.0;
                 observed.payments.push(JobPayment { task: report.task, job: report.input, price_uftns });
+                if report.seal.is_some() {
+                    *earnings_uftns.entry(part.worker).or_default() += part.price.base.0;
+                }
             }
             _ => {}
         }
     }
     let api = cluster.site(FOUNDER).api();
-    observed.money = Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip))?;
+    observed.money = Deadline::after(OUTCOME_TIMEOUT).retry(|| read_money(&api, tip, &earnings_uftns))?;
     observed.validator_changes = api.validators()?.epoch.0;
     let mut locked: BTreeMap<Hash, u64> = BTreeMap::new();
     for id in &escrows {
@@ -213,13 +218,20 @@ fn read_blocks(cluster: &Cluster, observed: &mut Observations) -> BTreeMap<Heigh
     receipts
 }
 
-/// Fails if the node is behind `tip`, or if a new block arrives meanwhile.
-fn read_money(api: &ApiClient, tip: Height) -> Result<Money> {
-    let mut accounts: BTreeSet<AccountId> = api.genesis()?.accounts.iter().map(|it| it.policy.account()).collect();
+/// `earnings_uftns` has each host's base prices of sealed parts. Fails if the node is behind `tip`, or if a new block
+/// arrives meanwhile.
+fn read_money(api: &ApiClient, tip: Height, earnings_uftns: &BTreeMap<AccountId, u64>) -> Result<Money> {
+    let genesis = api.genesis()?;
+    let mut accounts: BTreeSet<AccountId> = genesis.accounts.iter().map(|it| it.policy.account()).collect();
     accounts.insert(RECIPIENT);
-    let CarbonTotals { height, totals, .. } = CarbonTotals::fetch(api)?;
+    accounts.extend(earnings_uftns.keys());
+    let CarbonTotals { height, time, totals, .. } = CarbonTotals::fetch(api)?;
     ensure!(height >= tip, "node {FOUNDER} is at block {height} of {tip}");
     let mut money = Money { totals, ..Money::default() };
+    // A clock fault can end a hold early. In a private mesh, block time can also go back afterwards.
+    if !genesis.kind().is_private() && time.since_ms(genesis.time) < REVEAL_WINDOW_MS.min(PROOF_WINDOW_MS) {
+        money.earned_uftns = earnings_uftns.values().sum();
+    }
     for account in accounts {
         let row = match api.account(&account) {
             // The first transfer creates the recipient's account, and a private mesh has no transfers.
@@ -228,6 +240,7 @@ fn read_money(api: &ApiClient, tip: Height) -> Result<Money> {
         };
         ensure!(row.height == height, "the ledger keeps changing");
         money.balances_uftns += row.balance_uftns.0;
+        money.held_uftns += row.held_uftns.0;
         if account == RECIPIENT {
             money.received_uftns = row.balance_uftns.0;
         }

@@ -90,7 +90,7 @@ impl Tool for Resources {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Balance {
-    /// Show the balance of this account (`ftns1...`) instead.
+    /// Show the balance of this account (`ftns1...`) instead, and its earnings that the ledger still holds.
     #[schemars(with = "Option<String>")]
     account: Option<AccountId>,
 }
@@ -101,7 +101,7 @@ impl Tool for Balance {
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
         let Some(account) = self.account else { return node.get("/v1/budget".to_owned()).await };
         let row: AccountRow = node.get(format!("/v1/accounts/{account}")).await?;
-        Ok(json!({ "account": account, "balance_uftns": row.balance_uftns }))
+        Ok(json!({ "account": account, "balance_uftns": row.balance_uftns, "held_earnings_uftns": row.held_uftns }))
     }
 }
 

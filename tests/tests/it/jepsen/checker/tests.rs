@@ -38,7 +38,7 @@ impl Run {
             blocks: (1..=3).map(|height| (Height(height), [Hash::ZERO].into())).collect(),
             payments: vec![PAYMENT],
             tasks: vec![account],
-            money: Money { totals, balances_uftns: supply.0, received_uftns: 1_000 },
+            money: Money { totals, balances_uftns: supply.0, received_uftns: 1_000, ..Money::default() },
             ..Observations::default()
         };
         let mut run = Self { history: History { requests: Vec::new(), injections: vec![kill] }, observed };
@@ -115,6 +115,7 @@ fn money_is_conserved_and_jobs_are_paid_once() {
     finds(&[Anomaly::Money], |run| run.observed.money.balances_uftns += 1);
     finds(&[Anomaly::Money], |run| run.observed.money.totals.treasury = Uftns(1));
     finds(&[Anomaly::Money], |run| run.observed.money.received_uftns = 2_000);
+    finds(&[Anomaly::Money], |run| run.observed.money.earned_uftns = 1);
     finds(&[Anomaly::FalseAccusation], |run| run.observed.tasks[0].accused_hosts = 1);
 }
 
