@@ -29,6 +29,7 @@ mod export;
 mod false_receipts;
 mod fees;
 mod flows;
+mod golden;
 mod governance;
 mod grants;
 mod held_payments;

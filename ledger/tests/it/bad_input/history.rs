@@ -28,7 +28,9 @@ use mesh30k_ledger::types::*;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-static HISTORY: LazyLock<History> = LazyLock::new(|| {
+static HISTORY: LazyLock<History> = LazyLock::new(history);
+
+pub(super) fn history() -> History {
     let mut history = History { scene: scene(), rejections: Vec::new(), commitments: Vec::new() };
     let chapters = [invalid_blocks, envelopes, escrows, receipts, market, accounts, hosts, proposals, after_the_vote];
     chapters.iter().for_each(|chapter| chapter(&mut history));
@@ -38,7 +40,7 @@ static HISTORY: LazyLock<History> = LazyLock::new(|| {
     super::private_history::members(&mut history);
     history.scene.world = public;
     history
-});
+}
 
 pub(super) struct History {
     pub(super) scene: Scene,

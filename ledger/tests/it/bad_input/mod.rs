@@ -22,8 +22,13 @@ use mesh30k_ledger::operation::Operation;
 use scene::{examples, scene, unchanged};
 use std::collections::BTreeSet;
 
+/// Executes the blocks that trigger every rejection.
+pub fn run_history() {
+    history::history();
+}
+
 /// Calls `each` with a valid example of every operation, its sender, and the ledger on which it succeeds.
-fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
+pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     let scene = scene();
     let mut private = mesh::mesh(3);
     examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));

@@ -3,6 +3,7 @@
 
 pub mod economy;
 pub mod mesh;
+pub mod recording;
 pub mod tasks;
 
 use std::collections::BTreeMap;
@@ -158,6 +159,7 @@ impl World {
     }
 
     pub fn of(genesis: Genesis) -> Self {
+        recording::on_genesis(&genesis);
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes().unwrap());
         Self { context: genesis.context(), genesis, state }
@@ -207,8 +209,9 @@ impl World {
         transactions: Vec<SignedTransaction>,
     ) -> Result<(Block, Execution), BlockError> {
         let block = self.block(after_ms, transactions);
-        let execution = execute(&self.state, &block)?;
-        Ok((block, execution))
+        let executed = execute(&self.state, &block);
+        recording::on_block(&block, true, executed.as_ref().ok());
+        Ok((block, executed?))
     }
 
     /// Executes a block and commits its changes.

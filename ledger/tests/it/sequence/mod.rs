@@ -6,7 +6,7 @@
 mod driver;
 mod hledger;
 
-use self::driver::Driver;
+pub use self::driver::{Driver, Trusting};
 use std::collections::BTreeMap;
 
 #[test]

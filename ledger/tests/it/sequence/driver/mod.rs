@@ -12,7 +12,7 @@ mod keys;
 mod market;
 mod round_trips;
 
-use crate::common::{FOREVER, id_of, key, operator};
+use crate::common::{FOREVER, id_of, key, operator, recording};
 use audit::Auditor;
 use client::Client;
 use coverage::{COMPLETE_AFTER, Coverage};
@@ -44,7 +44,7 @@ pub const PEOPLE: usize = 1_000;
 const RICH_EVERY: usize = 10;
 
 /// Accepts every signature. Signatures have their own tests, and verifying a million would take minutes.
-struct Trusting;
+pub struct Trusting;
 
 impl SignatureOracle for Trusting {
     fn verify(&self, _: &PublicKey, _: &Hash, _: &Signature) -> bool {
@@ -115,6 +115,7 @@ fn genesis() -> Genesis {
 impl Driver {
     pub fn new(seed: u64) -> Self {
         let genesis = genesis();
+        recording::on_genesis(&genesis);
         let mut state = MemoryState::new();
         state.apply(genesis.initial_changes().unwrap());
         let people: Vec<SecretKey> = (0..PEOPLE).map(person).collect();
@@ -172,6 +173,7 @@ impl Driver {
         }
         let block = self.block(now, signed);
         let execution = execute_with(&self.state, &block, &Trusting).unwrap();
+        recording::on_block(&block, false, Some(&execution));
         invariants::check_step(&self.state, &execution.changes)
             .unwrap_or_else(|breach| panic!("block {}: {breach}", block.header.height));
         self.auditor.begin(now);
