@@ -69,7 +69,8 @@ proptest! {
 
     #[test]
     fn extremes_do_not_overflow(base: u64, carbon_ug: u64, access: bool) {
-        let parameters = Parameters::defaults_with(Parameter::ALL.iter().map(|parameter| (*parameter, parameter.bounds().1)));
+        let highest = Parameter::ALL.iter().map(|parameter| (*parameter, parameter.bounds().1));
+        let parameters = Parameters::defaults_with(highest);
         let base = Uftns(base);
         let max = Uftns(u64::MAX);
         let terms = ChargeTerms::now(&parameters, access, u32::MAX);

@@ -116,7 +116,8 @@ mod tests {
             margin_ms in prop_oneof![0..100_u64, 0..=60_000_u64, Just(0)],
             arrival_ppm in 500_000..=999_999_u64,
         ) {
-            let now = Parameters::defaults_with([(Parameter::HoldMarginMs, margin_ms), (Parameter::ArrivalPpm, arrival_ppm)]);
+            let values = [(Parameter::HoldMarginMs, margin_ms), (Parameter::ArrivalPpm, arrival_ppm)];
+            let now = Parameters::defaults_with(values);
             for ParameterChange { parameter, value } in Metric::ALL.iter().filter_map(|metric| remedy(*metric, &now)) {
                 prop_assert!(parameter.is_tunable() && parameter.allows(value) && value != now.get(parameter));
             }
