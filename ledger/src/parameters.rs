@@ -172,6 +172,9 @@ impl FromStr for Parameter {
 serde_as_text!(Parameter, "enum": Self::ALL);
 
 impl Parameter {
+    /// The last parameter of release 0.1. Every chain stores the parameters up to this one.
+    pub const LAST_REQUIRED: Self = Self::SectorLostAfterMs;
+
     /// Returns whether `value` is within the parameter's bounds.
     #[must_use]
     pub const fn allows(self, value: u64) -> bool {
@@ -180,8 +183,11 @@ impl Parameter {
     }
 }
 
-/// A value for every parameter. Decoding fails if one is missing, so a release that changes a default cannot change an
+/// The parameter values of a chain. Decoding supplies no default, so a release that changes one cannot change an
 /// existing chain.
+///
+/// A chain lacks the parameters that were added after its genesis. They read as 0, which must mean the earlier rule. They
+/// are not encoded until a vote sets them, so the genesis hash and the state root stay the same.
 ///
 /// The binary encoding lists the values in declaration order. The JSON encoding maps names to values.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, serde::Serialize, serde::Deserialize, JsonSchema)]
@@ -212,8 +218,9 @@ impl TryFrom<BTreeMap<Parameter, u64>> for Parameters {
     type Error = MissingParameter;
 
     fn try_from(values: BTreeMap<Parameter, u64>) -> Result<Self, MissingParameter> {
-        let value_of = |parameter: &Parameter| values.get(parameter).copied().ok_or(MissingParameter(*parameter));
-        Parameter::ALL.iter().map(value_of).collect::<Result<Vec<u64>, _>>().map(Self)
+        let listed = Parameter::ALL.iter().map_while(|parameter| values.get(parameter).copied()).collect();
+        let last = values.keys().copied().fold(Parameter::LAST_REQUIRED, Ord::max);
+        Self::complete_up_to(last, listed)
     }
 }
 
@@ -226,15 +233,25 @@ impl From<Parameters> for BTreeMap<Parameter, u64> {
 impl BorshDeserialize for Parameters {
     fn deserialize_reader<R: io::Read>(reader: &mut R) -> io::Result<Self> {
         let values = Vec::<u64>::deserialize_reader(reader)?;
-        if values.len() != Parameter::ALL.len() {
-            let reason = format!("found {} parameter values, expected {}", values.len(), Parameter::ALL.len());
+        let known = Parameter::ALL.len();
+        if values.len() > known {
+            let reason = format!("found {} parameters, but this release knows {known}; update it", values.len());
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
-        Ok(Self(values))
+        Self::complete_up_to(Parameter::LAST_REQUIRED, values)
+            .map_err(|missing| io::Error::new(io::ErrorKind::InvalidData, missing))
     }
 }
 
 impl Parameters {
+    /// Takes values in declaration order. They must include that of `last`.
+    fn complete_up_to(last: Parameter, values: Vec<u64>) -> Result<Self, MissingParameter> {
+        match Parameter::ALL.get(values.len()) {
+            Some(&missing) if missing <= last => Err(MissingParameter(missing)),
+            _ => Ok(Self(values)),
+        }
+    }
+
     /// Returns the default values with these changes. A later change of a parameter replaces an earlier one.
     #[must_use]
     pub fn defaults_with(changes: impl IntoIterator<Item = (Parameter, u64)>) -> Self {
@@ -243,17 +260,21 @@ impl Parameters {
         parameters
     }
 
-    /// Returns the current value of a parameter.
+    /// Returns the current value of a parameter, or 0 if the chain is older than the parameter.
     #[must_use]
-    #[allow(clippy::indexing_slicing, reason = "every constructor stores one value per parameter")]
     pub fn get(&self, parameter: Parameter) -> u64 {
-        self.0[parameter as usize]
+        self.0.get(parameter as usize).copied().unwrap_or(0)
     }
 
     /// Changes a parameter. It does not check the bounds.
-    #[allow(clippy::indexing_slicing, reason = "every constructor stores one value per parameter")]
     pub fn set(&mut self, parameter: Parameter, value: u64) {
-        self.0[parameter as usize] = value;
+        let index = parameter as usize;
+        if let Some(stored) = self.0.get_mut(index) {
+            *stored = value;
+        } else {
+            self.0.resize(index, 0);
+            self.0.push(value);
+        }
     }
 
     /// Returns the amount of one faucet claim, or `None` if the faucet is off or its daily cap is below that amount.
@@ -266,5 +287,33 @@ impl Parameters {
     /// Iterates over all parameters and their current values.
     pub fn all(&self) -> impl Iterator<Item = (Parameter, u64)> + '_ {
         Parameter::ALL.iter().map(|parameter| (*parameter, self.get(*parameter)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::encode;
+
+    /// Treats the first two parameters as those of an old release.
+    #[test]
+    fn older_chain_keeps_its_encoding_until_a_vote_sets_a_later_parameter() {
+        let stored = vec![7_u64, 8];
+        let too_old = Parameters::complete_up_to(Parameter::CarbonPrice, stored.clone());
+        assert_eq!(too_old, Err(MissingParameter(Parameter::CarbonPrice)));
+
+        let mut old = Parameters::complete_up_to(Parameter::TaskUnitPrice, stored.clone()).unwrap();
+        assert_eq!(old.get(Parameter::CarbonPrice), 0);
+        assert_eq!(encode(&old), encode(&stored));
+        assert_eq!(serde_json::to_string(&old).unwrap(), r#"{"base_fee_uftns":7,"task_unit_price_uftns":8}"#);
+        old.set(Parameter::SectorCapacity, 10);
+        assert_eq!(encode(&old), encode(&vec![7_u64, 8, 0, 10]));
+    }
+
+    #[test]
+    fn later_parameters_allow_zero() {
+        for &parameter in Parameter::ALL {
+            assert!(parameter <= Parameter::LAST_REQUIRED || parameter.allows(0), "{parameter} is 0 on older chains");
+        }
     }
 }

@@ -111,14 +111,18 @@ fn replay_detects_another_result() {
 fn genesis_that_omits_a_value_is_refused() {
     let complete = serde_json::to_value(genesis()).unwrap();
     assert_eq!(serde_json::from_value::<Genesis>(complete.clone()).unwrap(), genesis());
+    let is_later = |field: &str| field.parse::<Parameter>().is_ok_and(|parameter| parameter > Parameter::LAST_REQUIRED);
     for object in ["", "/parameters", "/constitution", "/regions", "/pools", "/nodes/0"] {
-        for field in complete.pointer(object).unwrap().as_object().unwrap().keys() {
+        let fields = complete.pointer(object).unwrap().as_object().unwrap().keys();
+        for field in fields.filter(|field| !is_later(field.as_str())) {
             let mut partial = complete.clone();
             partial.pointer_mut(object).unwrap().as_object_mut().unwrap().remove(field);
             let error = serde_json::from_value::<Genesis>(partial).unwrap_err().to_string();
             assert!(error.contains(field.as_str()), "{object}/{field}: {error}");
         }
     }
-    let short = encode(&vec![1_u64; Parameter::ALL.len() - 1]);
-    assert!(decode::<Parameters>(&short, short.len()).is_err());
+    for count in [Parameter::LAST_REQUIRED as usize, Parameter::ALL.len() + 1] {
+        let bytes = encode(&vec![1_u64; count]);
+        assert!(decode::<Parameters>(&bytes, bytes.len()).is_err(), "{count} values");
+    }
 }
