@@ -301,6 +301,9 @@ rejections! {
         /// A private mesh chooses its validators itself, so a proposal cannot change them.
         87 "validators_automatic" ValidatorsAutomatic
             => "a private mesh chooses its validators automatically; to unseat one, run `mesh30k mesh member remove`";
+        /// In a private mesh, an account's key identifies its member and cannot be rotated.
+        170 "member_key_fixed" MemberKeyFixed
+            => "a member's account key cannot be rotated; remove the member and let it join again";
         /// Only an operator may manage invitations or remove another member.
         88 "not_operator" NotOperator(node: NodeId)
             => "node {node} is not an operator; run this on an operator, which `mesh30k mesh member list` shows";

@@ -39,7 +39,7 @@ fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Resul
     working.chain.validators = validators.clone();
     topology::follow_validators(working, validators)?;
     for seat in &validators.0 {
-        // A retained block may have rotated the survivor's account key, so read the current record.
+        // A retained block may have changed the survivor's record, so read the current one.
         let mut survivor: MemberRecord = working.must_read(&MemberRecord::key(seat.node))?;
         survivor.validator_key = seat.key;
         working.write(MemberRecord::key(seat.node), &survivor);

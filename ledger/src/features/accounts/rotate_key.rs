@@ -18,7 +18,8 @@ use crate::working::{Call, ExecError, WorkingState};
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RotateKey {
-    /// The account's new key policy. The account id does not change.
+    /// The account's new key policy. The account id does not change. A private mesh rejects this, because its operators
+    /// are named by their keys.
     Account(KeyPolicy),
     /// A new host key for the account's node. It signs heartbeat batches and receipts. False receipts signed by the
     /// old key remain slashable for the unbonding period.
@@ -99,6 +100,9 @@ fn rotate_account(
     call: &Call<'_>,
     policy: &KeyPolicy,
 ) -> Result<AccountKeysRotated, ExecError> {
+    if working.kind().is_private() {
+        return Err(Rejection::MemberKeyFixed.into());
+    }
     within(Field::Keys, policy.keys.len() as u64, 1, MAX_KEYS as u64)?;
     within(Field::Threshold, u64::from(policy.threshold), 1, policy.keys.len() as u64)?;
     for key in &policy.keys {
@@ -112,9 +116,6 @@ fn rotate_account(
         return Err(in_force());
     }
     account.policy = Some(policy.clone());
-    if working.kind().is_private() {
-        members::rotate_key(working, &call.account, policy)?;
-    }
     Ok(AccountKeysRotated {
         account: call.account,
         threshold: policy.threshold,

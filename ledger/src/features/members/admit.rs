@@ -73,9 +73,6 @@ impl Application {
         if let Some(key) = [self.account_key, self.validator_key].into_iter().find(|key| !key.is_valid()) {
             return Err(Rejection::BadKey(key));
         }
-        if members.iter().any(|member| member.account_key == self.account_key) {
-            return Err(Rejection::AlreadyDone(Done::KeysInUse));
-        }
         if members.iter().any(|member| member.validator_key == self.validator_key) {
             return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(self.validator_key)));
         }

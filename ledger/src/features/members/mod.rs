@@ -8,6 +8,7 @@
 //!
 //! - The members are exactly the registered nodes, and only their accounts can send transactions.
 //! - Every validator is a member, and the validators are the voters of every sector.
+//! - A member's account key never changes, and no other member ever has it.
 //! - At least one member is an operator.
 //! - A temporary member is never a validator or an operator, and has no vote.
 //!
@@ -27,7 +28,7 @@ mod usage;
 pub use admit::Application;
 pub use invitation_record::{InvitationRecord, InvitedRole, MAX_INVITATIONS};
 pub use invite::MAX_INVITATION_MS;
-pub(crate) use operators::{add_operator, check_operator_keys, revoke_invitations_except, rotate_key};
+pub(crate) use operators::{add_operator, check_operator_keys, revoke_invitations_except};
 pub use record::{MAX_MEMBERS, MemberRecord};
 pub(crate) use remove::complete_removals;
 pub use seat::PRIVATE_VALIDATORS;

@@ -3,13 +3,12 @@
 //! A block caches the operator keys, and a rollback does not restore that cache. An operation must therefore call these
 //! functions last, when it can no longer be rejected.
 
-use super::{InvitationRecord, InvitedRole, MemberRecord};
-use crate::key_policy::KeyPolicy;
+use super::{InvitationRecord, InvitedRole};
 use crate::keys::PublicKey;
 use crate::operators::MAX_OPERATORS;
-use crate::rejection::{Done, Field, Limit, Missing, Rejection, within};
+use crate::rejection::{Limit, Missing, Rejection};
 use crate::state::{StateError, keyspace};
-use crate::types::{AccountId, NodeId};
+use crate::types::NodeId;
 use crate::working::{ExecError, WorkingState};
 
 /// Makes `key` an operator key, unless it already is one.
@@ -33,26 +32,6 @@ pub(super) fn remove_operator(working: &mut WorkingState<'_>, key: &PublicKey) {
         working.chain.operators.keys.retain(|other| other != key);
         store(working);
     }
-}
-
-/// Replaces a member's key when its account's key is rotated. An operator remains an operator, with the new key.
-pub(crate) fn rotate_key(
-    working: &mut WorkingState<'_>,
-    account: &AccountId,
-    policy: &KeyPolicy,
-) -> Result<(), ExecError> {
-    within(Field::Keys, policy.keys.len() as u64, 1, 1)?;
-    let Some(&key) = policy.keys.first() else { return Ok(()) };
-    if working.members()?.iter().any(|other| other.account_key == key) {
-        return Err(Rejection::AlreadyDone(Done::KeysInUse).into());
-    }
-    let member = working.must_be_member(account)?;
-    working.write(MemberRecord::key(member.node), &MemberRecord { account_key: key, ..member.clone() });
-    if working.is_operator(&member) {
-        remove_operator(working, &member.account_key);
-        add_operator(working, key)?;
-    }
-    Ok(())
 }
 
 /// Rejects a key that is not the account key of a member, or whose member is leaving or temporary.

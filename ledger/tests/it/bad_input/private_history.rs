@@ -5,8 +5,9 @@ use crate::common::mesh::{admit, application, claim, free_work, genesis, invite,
 use crate::common::{World, key};
 use mesh30k_ledger::features::governance::{ProposalKind, SeatChange};
 use mesh30k_ledger::features::members::InvitedRole;
+use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::Signature;
-use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose, Volunteer};
+use mesh30k_ledger::operation::{AdmitMember, DelegateVotes, Operation, Propose, RotateKey, Volunteer};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{NodeId, PERIOD_MS, Uftns};
 
@@ -34,6 +35,8 @@ pub(super) fn members(h: &mut History) {
     h.reject("bad_seating", &key(1), seat(&[1, 2]));
     let kind = ProposalKind::Seat(SeatChange { node: NodeId(1), key: None });
     h.reject("validators_automatic", &key(1), Operation::Propose(Propose::new("a", kind)));
+    let rotation = RotateKey::Account(KeyPolicy::single(key(9).public()));
+    h.reject("member_key_fixed", &key(1), Operation::RotateKey(rotation));
     h.reject("no_delegation", &key(1), Operation::DelegateVotes(DelegateVotes { to: None, topic: None }));
     h.reject("no_hubs", &key(1), Operation::Volunteer(Volunteer { is_volunteer: true }));
 

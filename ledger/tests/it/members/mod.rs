@@ -151,12 +151,17 @@ fn applicant_cannot_reuse_keys_of_member() {
     let copy = Application { validator_key: taken, ..application(&world, 3, 3).application };
     let op = Operation::AdmitMember(copy.sign(&world.context, &token(3)));
     assert_eq!(rejection(&mut world, &key(1), op), Rejection::AlreadyDone(Done::ValidatorKeyInUse(taken)));
+}
+
+/// A member could otherwise take a key that its owner gives up during a vote to make it an operator key, or the key of a
+/// pending application.
+#[test]
+fn member_cannot_take_another_account_key() {
+    let mut world = mesh(3);
     let rotate = |to: u8| Operation::RotateKey(RotateKey::Account(KeyPolicy::single(key(to).public())));
-    assert_eq!(rejection(&mut world, &key(2), rotate(1)), Rejection::AlreadyDone(Done::KeysInUse));
-    world.must(&key(1), rotate(3));
-    assert_eq!(query::operators(&world.state).unwrap().keys, [key(3).public()]);
-    let op = admit(&world, 3, 3);
-    assert_eq!(rejection(&mut world, &key(2), op), Rejection::AlreadyDone(Done::KeysInUse));
+    for (from, to) in [(2, 99), (3, 2), (3, 4)] {
+        assert_eq!(rejection(&mut world, &key(from), rotate(to)), Rejection::MemberKeyFixed);
+    }
 }
 
 #[test]
