@@ -304,6 +304,9 @@ rejections! {
         /// In a private mesh, an account's key identifies its member and cannot be rotated.
         170 "member_key_fixed" MemberKeyFixed
             => "a member's account key cannot be rotated; remove the member and let it join again";
+        /// An application or a rotation does not prove possession of a member's key.
+        171 "key_unproven" KeyUnproven(key: PublicKey)
+            => "the proof that you hold key {key} is invalid; sign the request with that key, for this mesh";
         /// Only an operator may manage invitations or remove another member.
         88 "not_operator" NotOperator(node: NodeId)
             => "node {node} is not an operator; run this on an operator, which `mesh30k mesh member list` shows";

@@ -57,6 +57,7 @@ pub enum Domain {
     Complaint,
     RaftVote,
     Seating,
+    ValidatorKey,
 }
 
 impl Domain {
@@ -87,6 +88,7 @@ impl Domain {
             Self::Complaint => "mesh30k complaint v1",
             Self::RaftVote => "mesh30k raft vote v1",
             Self::Seating => "mesh30k seating v1",
+            Self::ValidatorKey => "mesh30k validator key v1",
         }
     }
 }

@@ -122,7 +122,7 @@ pub(crate) async fn lift(
 
 fn renew_key(ledger: &LedgerHandle, dir: &Path, key: &mut SecretKey) -> Result<(), LiftError> {
     *key = renew_validator_key(&keys_of(dir))?;
-    ledger.set_validator_key(key.public());
+    ledger.set_validator_key(key.clone());
     Ok(ledger.store().set_fence(None)?)
 }
 

@@ -31,7 +31,7 @@ use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
 use mesh30k_ledger::genesis::Genesis;
-use mesh30k_ledger::keys::{PublicKey, SecretKey};
+use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{ChangeSet, StateError, StateRead};
@@ -157,7 +157,7 @@ pub(crate) struct HandleParts {
     pub(crate) supported_version: u64,
     /// The key of the node's account.
     pub(crate) account_key: SecretKey,
-    pub(crate) validator_key: PublicKey,
+    pub(crate) validator_key: SecretKey,
 }
 
 impl LedgerHandle {

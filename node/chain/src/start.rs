@@ -168,7 +168,7 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         disk,
         supported_version: settings.supported_version(),
         account_key: identity.account(),
-        validator_key: identity.validator().public(),
+        validator_key: identity.validator(),
     });
     handle.refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);

@@ -120,7 +120,7 @@ rules! {
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
     /// An application to join a private mesh, or a check whether the sender is a member.
-    ADMISSION = on_lane(lanes::ADMISSION, "admission", Unregistered, (120, 4), "checking two signatures; with a valid invitation, one transaction");
+    ADMISSION = on_lane(lanes::ADMISSION, "admission", Unregistered, (120, 4), "checking one signature; with a valid invitation, three more and one transaction");
     /// Certified blocks.
     TOPIC_BLOCK = on_topic("gossip: block", Unregistered, 6_000, "one certificate check");
     /// Evidence against validators.

@@ -160,7 +160,7 @@ fn apply_once(launch: &Launch<'_>, folder: &NodeDir, token: &InvitationToken) ->
     let node = registration.clone().sign(&token.context, &account, &identity.transport_key());
     let application =
         Application { name: launch.name.clone(), account_key, validator_key: identity.validator().public(), node };
-    let admit = application.sign(&token.context, &token.secret_key());
+    let admit = application.sign(&token.context, &token.secret_key(), &identity.account(), &identity.validator());
     Applicant { token, transport: identity.transport()?, admit }.apply().context("contacting the mesh")
 }
 

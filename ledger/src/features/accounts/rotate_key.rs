@@ -8,10 +8,11 @@ use thiserror::Error;
 use crate::features::members;
 use crate::features::topology::{AgentRecord, NodeRecord, RetiredHostKeys, index};
 use crate::key_policy::{KeyPolicy, MAX_KEYS};
-use crate::keys::PublicKey;
+use crate::keys::{PublicKey, SecretKey};
 use crate::parameters::Parameter;
 use crate::rejection::{Done, Field, Owned, Rejection, within};
-use crate::types::{AccountId, AgentId, NodeId};
+use crate::signing::{ChainContext, Domain, KeyedSignature, signing_hash};
+use crate::types::{AccountId, AgentId, Hash, NodeId};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Replaces keys, effective from the next transaction. Must be signed by the account's current keys.
@@ -31,8 +32,8 @@ pub enum RotateKey {
         key: PublicKey,
     },
     /// A new validator key for the sending member of a private mesh. A seat keeps its key, so the new key is used only
-    /// when the member is next seated.
-    Validator(PublicKey),
+    /// when the member is next seated. The new key signs the member's account id, as proof of possession.
+    Validator(KeyedSignature),
 }
 
 /// An account's keys were rotated.
@@ -85,12 +86,19 @@ pub(crate) enum KeysRotated {
 }
 
 impl RotateKey {
+    /// Returns the rotation that gives the member with `account` this validator key.
+    #[must_use]
+    pub fn for_validator_key(context: &ChainContext, account: &AccountId, key: &SecretKey) -> Self {
+        let signature = key.sign(possession_hash(context, account).as_bytes());
+        Self::Validator(KeyedSignature { key: key.public(), signature })
+    }
+
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<KeysRotated, ExecError> {
         match self {
             Self::Account(policy) => rotate_account(working, call, policy).map(KeysRotated::Account),
             Self::Host(key) => rotate_host(working, call, *key).map(KeysRotated::Host),
             Self::Agent { agent, key } => rotate_agent(working, call, *agent, *key).map(KeysRotated::Agent),
-            Self::Validator(key) => rotate_validator(working, call, *key).map(KeysRotated::Validator),
+            Self::Validator(proof) => rotate_validator(working, call, proof).map(KeysRotated::Validator),
         }
     }
 }
@@ -162,10 +170,12 @@ fn rotate_agent(
 fn rotate_validator(
     working: &mut WorkingState<'_>,
     call: &Call<'_>,
-    key: PublicKey,
+    proof: &KeyedSignature,
 ) -> Result<ValidatorKeyRotated, ExecError> {
     let member = working.must_be_member(&call.account)?;
+    let key = proof.key;
     check_key(&key)?;
+    members::check_possession(&key, &possession_hash(&working.chain.context, &call.account), &proof.signature)?;
     let is_seated = working.chain.validators.0.iter().any(|validator| validator.key == key);
     if is_seated || working.members()?.iter().any(|other| other.validator_key == key) {
         return Err(Rejection::AlreadyDone(Done::ValidatorKeyInUse(key)).into());
@@ -173,6 +183,10 @@ fn rotate_validator(
     let node = member.node;
     working.write(members::MemberRecord::key(node), &members::MemberRecord { validator_key: key, ..member });
     Ok(ValidatorKeyRotated { node, key })
+}
+
+fn possession_hash(context: &ChainContext, account: &AccountId) -> Hash {
+    signing_hash(Domain::ValidatorKey, context, &account.0)
 }
 
 /// Rejects an invalid public key, because a typo here would lock the owner out permanently.

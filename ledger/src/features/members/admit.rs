@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::invite::latest_plausible_expiry;
-use super::{InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator};
+use super::{InvitationRecord, InvitedRole, MAX_MEMBERS, MemberRecord, add_operator, check_possession};
 use crate::codec::encode;
 use crate::features::topology::register_host::create_node;
 use crate::features::topology::{NodeRecord, SignedRegistration};
@@ -40,6 +40,10 @@ pub struct AdmitMember {
     pub invitation: PublicKey,
     /// The signature of that key over the application.
     pub signature: Signature,
+    /// The signature of the account key over the application, as proof of possession.
+    pub account_signature: Signature,
+    /// The signature of the validator key over the application, as proof of possession.
+    pub validator_signature: Signature,
 }
 
 /// A member was admitted.
@@ -52,11 +56,23 @@ pub struct MemberAdmitted {
 }
 
 impl Application {
-    /// Signs the application with the secret key from an invitation token.
+    /// Signs the application with the secret key from an invitation token, and with the two keys that it names.
     #[must_use]
-    pub fn sign(self, context: &ChainContext, invitation: &SecretKey) -> AdmitMember {
-        let signature = invitation.sign(self.message(context).as_bytes());
-        AdmitMember { application: self, invitation: invitation.public(), signature }
+    pub fn sign(
+        self,
+        context: &ChainContext,
+        invitation: &SecretKey,
+        account: &SecretKey,
+        validator: &SecretKey,
+    ) -> AdmitMember {
+        let message = self.message(context);
+        AdmitMember {
+            application: self,
+            invitation: invitation.public(),
+            signature: invitation.sign(message.as_bytes()),
+            account_signature: account.sign(message.as_bytes()),
+            validator_signature: validator.sign(message.as_bytes()),
+        }
     }
 
     /// Returns the applicant's account id.
@@ -117,9 +133,11 @@ impl AdmitMember {
         }
         application.check_keys(&members)?;
         let Application { account_key, validator_key, .. } = *application;
+        let message = application.message(&working.chain.context);
+        check_possession(&account_key, &message, &self.account_signature)?;
+        check_possession(&validator_key, &message, &self.validator_signature)?;
         let policy = KeyPolicy::single(account_key);
-        // Only a former member's account has a policy. The applicant does not prove that it holds the account's key,
-        // so it must not get the access that hosts have granted to that account.
+        // Only a former member's account has a policy. It must not regain the access that hosts have granted to it.
         if working.account_mut(&account)?.policy.replace(policy).is_some() {
             return Err(Rejection::AlreadyDone(Done::KeyRetired(account_key)).into());
         }

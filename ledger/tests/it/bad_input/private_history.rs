@@ -27,6 +27,8 @@ pub(super) fn members(h: &mut History) {
     h.accept(&key(1), invite(h.world(), 2, 1, false));
     let forged = AdmitMember { signature: Signature([7; 64]), ..application(h.world(), 2, 2) };
     h.reject("bad_application", &key(1), Operation::AdmitMember(forged));
+    let unproven = AdmitMember { account_signature: Signature([7; 64]), ..application(h.world(), 2, 2) };
+    h.reject("key_unproven", &key(1), Operation::AdmitMember(unproven));
     h.accept(&key(1), admit(h.world(), 2, 2));
     h.reject("already_member", &key(1), admit(h.world(), 2, 2));
     h.reject("invitation_used_up", &key(1), admit(h.world(), 3, 2));

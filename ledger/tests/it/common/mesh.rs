@@ -57,12 +57,17 @@ pub fn application(world: &World, n: u8, invitation: u16) -> AdmitMember {
     let node = node_registration(n).sign(&world.context, &id_of(&key(n)), &transport_key(n));
     let account_key = key(n).public();
     let validator_key = key(n + 50).public();
-    Application { name: "pc".parse().unwrap(), account_key, validator_key, node }
-        .sign(&world.context, &token(invitation))
+    let application = Application { name: "pc".parse().unwrap(), account_key, validator_key, node };
+    application.sign(&world.context, &token(invitation), &key(n), &key(n + 50))
 }
 
 pub fn admit(world: &World, n: u8, invitation: u16) -> Operation {
     Operation::AdmitMember(application(world, n, invitation))
+}
+
+/// Returns the operation with which machine `n` takes `key(new_key)` as its validator key.
+pub fn rotate_validator(world: &World, n: u8, new_key: u8) -> Operation {
+    Operation::RotateKey(RotateKey::for_validator_key(&world.context, &id_of(&key(n)), &key(new_key)))
 }
 
 pub fn remove(node: u64) -> Operation {
@@ -109,5 +114,14 @@ pub fn members(world: &World) -> Vec<u64> {
 /// Returns a valid example of each operation that the public test scene cannot execute. The founder of `mesh(3)` may
 /// send any one of them after creating invitation 9.
 pub fn examples(world: &World) -> Vec<Operation> {
-    vec![invite(world, 10, 2, true), revoke(9), admit(world, 4, 9), remove(2), seat(&[1, 2, 3]), claim(), free_work()]
+    vec![
+        invite(world, 10, 2, true),
+        revoke(9),
+        admit(world, 4, 9),
+        remove(2),
+        seat(&[1, 2, 3]),
+        claim(),
+        free_work(),
+        rotate_validator(world, 1, 99),
+    ]
 }

@@ -7,7 +7,9 @@ mod temporary;
 mod usage;
 mod votes;
 
-use crate::common::mesh::{self, admit, application, invite, members, mesh, remove, revoke, seat, token};
+use crate::common::mesh::{
+    self, admit, application, invite, members, mesh, remove, revoke, rotate_validator, seat, token,
+};
 use crate::common::{World, agents, id_of, key, node_registration, register, transport_key};
 use mesh30k_ledger::export;
 use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS, MAX_INVITATIONS, MAX_MEMBERS};
@@ -133,11 +135,11 @@ fn plain_validator_cannot_move_the_seats_alone() {
 #[test]
 fn new_validator_key_is_used_from_next_seating() {
     let mut world = mesh(2);
-    let rotate = |to: u8| Operation::RotateKey(RotateKey::Validator(key(to).public()));
+    let [to_used_key, to_new_key] = [52, 99].map(|new_key| rotate_validator(&world, 1, new_key));
     let taken = Rejection::AlreadyDone(Done::ValidatorKeyInUse(key(52).public()));
-    assert_eq!(rejection(&mut world, &key(1), rotate(52)), taken);
+    assert_eq!(rejection(&mut world, &key(1), to_used_key), taken);
     let seated = query::validator_set(&world.state).unwrap();
-    world.must(&key(1), rotate(99));
+    world.must(&key(1), to_new_key);
     assert_eq!(query::validator_set(&world.state).unwrap(), seated);
     world.must(&key(1), seat(&[1]));
     assert_eq!(query::next_validator_set(&world.state).unwrap().0[0].key, key(99).public());
@@ -149,7 +151,7 @@ fn applicant_cannot_reuse_keys_of_member() {
     world.must(&key(1), invite(&world, 3, 1, true));
     let taken = key(52).public();
     let copy = Application { validator_key: taken, ..application(&world, 3, 3).application };
-    let op = Operation::AdmitMember(copy.sign(&world.context, &token(3)));
+    let op = Operation::AdmitMember(copy.sign(&world.context, &token(3), &key(3), &key(52)));
     assert_eq!(rejection(&mut world, &key(1), op), Rejection::AlreadyDone(Done::ValidatorKeyInUse(taken)));
 }
 
@@ -165,6 +167,37 @@ fn member_cannot_take_another_account_key() {
 }
 
 #[test]
+fn member_cannot_claim_a_pending_validator_key() {
+    let mut world = mesh(3);
+    let pending = rotate_validator(&world, 2, 99);
+    assert_eq!(rejection(&mut world, &key(3), pending.clone()), Rejection::KeyUnproven(key(99).public()));
+    world.must(&key(2), pending);
+}
+
+/// Machine 3 has an invitation of its own, and copies a key and its proof from the application of machine 2.
+#[test]
+fn applicant_cannot_claim_the_keys_of_a_pending_application() {
+    let mut world = mesh(1);
+    world.must(&key(1), invite(&world, 2, 1, true));
+    world.must(&key(1), invite(&world, 3, 1, false));
+    let pending = application(&world, 2, 2);
+    let own = application(&world, 3, 3).application;
+    let account_key = key(2).public();
+    let validator_key = key(52).public();
+    let node = node_registration(3).sign(&world.context, &id_of(&key(2)), &transport_key(3));
+    let sign = |claim: Application| claim.sign(&world.context, &token(3), &key(3), &key(53));
+    let with_account_key = sign(Application { account_key, node, ..own.clone() });
+    let with_validator_key = sign(Application { validator_key, ..own });
+    for (copied, claim) in [
+        (account_key, AdmitMember { account_signature: pending.account_signature, ..with_account_key }),
+        (validator_key, AdmitMember { validator_signature: pending.validator_signature, ..with_validator_key }),
+    ] {
+        assert_eq!(rejection(&mut world, &key(1), Operation::AdmitMember(claim)), Rejection::KeyUnproven(copied));
+    }
+    world.must(&key(1), Operation::AdmitMember(pending));
+}
+
+#[test]
 fn applicant_cannot_claim_account_of_former_member() {
     let mut world = mesh(2);
     world.must(&key(1), remove(2));
@@ -172,7 +205,7 @@ fn applicant_cannot_claim_account_of_former_member() {
     let account_key = key(2).public();
     let node = node_registration(3).sign(&world.context, &id_of(&key(2)), &transport_key(3));
     let claim = Application { account_key, node, ..application(&world, 3, 3).application };
-    let op = Operation::AdmitMember(claim.sign(&world.context, &token(3)));
+    let op = Operation::AdmitMember(claim.sign(&world.context, &token(3), &key(2), &key(53)));
     assert_eq!(rejection(&mut world, &key(1), op), Rejection::AlreadyDone(Done::KeyRetired(account_key)));
 }
 

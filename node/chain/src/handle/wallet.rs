@@ -27,7 +27,7 @@ use std::time::Duration;
 use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
-use mesh30k_ledger::operation::{Operation, SeatValidators, Transfer};
+use mesh30k_ledger::operation::{Operation, RotateKey, SeatValidators, Transfer};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
@@ -60,7 +60,7 @@ pub struct NodeWallet(pub(super) Arc<Inner>);
 pub(super) struct WalletState {
     key: SecretKey,
     account: AccountId,
-    validator_key: Mutex<PublicKey>,
+    validator_key: Mutex<SecretKey>,
     nonces: Mutex<NonceAllocator>,
     in_flight: Semaphore,
 }
@@ -75,7 +75,7 @@ pub struct Executed {
 }
 
 impl WalletState {
-    pub(super) fn new(key: SecretKey, validator_key: PublicKey) -> Self {
+    pub(super) fn new(key: SecretKey, validator_key: SecretKey) -> Self {
         let account = KeyPolicy::single(key.public()).account();
         let validator_key = Mutex::new(validator_key);
         Self { key, account, validator_key, nonces: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
@@ -86,11 +86,21 @@ impl LedgerHandle {
     /// Returns the public validator key that this node holds. The ledger may know an older one.
     #[must_use]
     pub fn validator_key(&self) -> PublicKey {
-        *self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner)
+        self.validator_secret().public()
     }
 
-    pub(crate) fn set_validator_key(&self, key: PublicKey) {
-        *self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner) = key;
+    /// Returns the rotation that publishes the validator key that this node holds.
+    #[must_use]
+    pub fn validator_key_rotation(&self) -> RotateKey {
+        RotateKey::for_validator_key(&self.context(), &self.wallet().account(), &self.validator_secret())
+    }
+
+    pub(crate) fn set_validator_key(&self, key: SecretKey) {
+        *self.validator_secret() = key;
+    }
+
+    fn validator_secret(&self) -> MutexGuard<'_, SecretKey> {
+        self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

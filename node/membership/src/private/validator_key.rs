@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::operation::{Operation, RotateKey};
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_runtime::shared_tick;
@@ -30,7 +30,7 @@ pub(super) async fn publish(ledger: &LedgerHandle) {
             |error| tracing::warn!(rate_limited = true, %error, "cannot read this member's validator key"),
         );
         if is_outdated == Ok(true) {
-            let op = Operation::RotateKey(RotateKey::Validator(ledger.validator_key()));
+            let op = Operation::RotateKey(ledger.validator_key_rotation());
             if let Err(error) = ledger.wallet().execute(op, |_| {}).await {
                 tracing::warn!(%error, "cannot publish the new validator key; will retry");
             }

@@ -194,7 +194,9 @@ mod tests {
     #[test]
     fn recovery_leaves_out_the_last_block_of_an_epoch() {
         let store = new_mesh();
-        let rotate = Operation::RotateKey(RotateKey::Validator(key(3).public()));
+        let context = query::context(&store).unwrap();
+        let account = KeyPolicy::single(key(1).public()).account();
+        let rotate = Operation::RotateKey(RotateKey::for_validator_key(&context, &account, &key(3)));
         let seat = Operation::SeatValidators(SeatValidators { validators: vec![NodeId(1)], approval: None });
         let mut ahead = Overlay::new(store.clone());
         let ordered = Vec::from([Some(rotate), Some(seat), None].map(|op| order(&mut ahead, op)));

@@ -176,7 +176,8 @@ fn admit(store: &LedgerStore, genesis: &Genesis, seed: u8) {
     registration.transport_key = public.0.to_vec();
     let node = registration.sign(&genesis.context(), &KeyPolicy::single(public).account(), &key(seed));
     let application = Application { name: "new".parse().unwrap(), account_key: public, validator_key: public, node };
-    finalise(store, genesis, &key(9), 1, Operation::AdmitMember(application.sign(&genesis.context(), &key(6))));
+    let signed = application.sign(&genesis.context(), &key(6), &key(seed), &key(seed));
+    finalise(store, genesis, &key(9), 1, Operation::AdmitMember(signed));
 }
 
 /// Returns the digest that a joining machine with these key numbers computes.

@@ -82,7 +82,8 @@ impl Mesh {
                 validator_key: validator_key(member).public(),
                 node: registration(member).sign(&context, &account_of(&account_key), &key("transport", member)),
             };
-            mesh.execute(1, Operation::AdmitMember(application.sign(&context, &invitation))).await;
+            let admit = application.sign(&context, &invitation, &account_key, &validator_key(member));
+            mesh.execute(1, Operation::AdmitMember(admit)).await;
         }
         mesh
     }
