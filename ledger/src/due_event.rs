@@ -54,7 +54,8 @@ pub enum DueEvent {
     Failed { due: Due, rejection: Rejection },
     /// A host received a held payment, because it revealed the key and nobody proved the receipt false.
     HoldPaid { payment: Hash, to: AccountId, amount: Uftns },
-    /// A held payment from this escrow was refunded with its charges, because the host did not reveal the key.
+    /// A held payment from this escrow was refunded with its charges, because the host did not reveal the key or the
+    /// payout failed.
     HoldRefunded { payment: Hash, escrow: EscrowId, amount: Uftns },
 }
 

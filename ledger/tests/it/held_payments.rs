@@ -111,6 +111,28 @@ fn undelivered_part_costs_nothing_and_earns_nothing() {
 }
 
 #[test]
+fn hold_is_paid_although_its_listing_is_closed() {
+    let mut world = world();
+    let (program, payment) = hold_with_royalty(&mut world);
+    world.must(&key(1), reveal(&[(payment, KEY)]));
+    world.must(&key(4), Operation::Unlist(Unlist { listing: program }));
+    assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [PRICE, 0]);
+}
+
+/// No transaction deletes a listing, so the test corrupts the state.
+#[test]
+fn failed_payout_is_refunded() {
+    let mut world = world();
+    let (program, payment) = hold_with_royalty(&mut world);
+    world.must(&key(1), reveal(&[(payment, KEY)]));
+    let before = proceeds(&world);
+    let listing_key = [b"cL".as_slice(), program.0.as_slice()].concat();
+    world.state.apply([(listing_key, None)].into());
+    assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [0, TOTAL + 500]);
+    assert_eq!((status(&world, &payment), proceeds(&world)), (Some(HoldStatus::Refunded), before));
+}
+
+#[test]
 fn refund_returns_retired_credits() {
     let mut world = world();
     task(&mut world, &bob(), PART, report(0));

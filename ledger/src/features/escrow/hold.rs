@@ -68,19 +68,39 @@ pub(super) fn reveal(working: &mut WorkingState<'_>, id: &Hash, output_key: Hash
 /// Deletes the record of an old refund.
 pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec<DueEvent>) -> Result<(), ExecError> {
     let Some(payment) = working.read::<HeldPayment>(&HeldPayment::key(id))? else { return Ok(()) };
-    if !working.has_passed(payment.deadline, &Due::HoldEnds(*id)) {
+    let due = Due::HoldEnds(*id);
+    if !working.has_passed(payment.deadline, &due) {
         return Ok(());
     }
     let price = payment.price;
-    if payment.status == HoldStatus::Locked {
-        refund(working, id)?;
-        events.push(DueEvent::HoldRefunded { payment: *id, escrow: payment.escrow, amount: price.total });
-        return Ok(());
+    match payment.status {
+        HoldStatus::Locked => {}
+        HoldStatus::Refunded => {
+            working.remove(HeldPayment::key(id));
+            return Ok(());
+        }
+        HoldStatus::Revealed(_) => match pay(working, id, &payment) {
+            Ok(()) => {
+                events.push(DueEvent::HoldPaid { payment: *id, to: payment.worker, amount: price.base });
+                return Ok(());
+            }
+            // No known state gets here. A failed action is not retried, so the funds would stay locked without a refund.
+            Err(ExecError::Rejected(rejection)) => {
+                working.abort();
+                events.push(DueEvent::Failed { due, rejection });
+            }
+            Err(ExecError::State(error)) => return Err(error.into()),
+        },
     }
+    refund(working, id)?;
+    events.push(DueEvent::HoldRefunded { payment: *id, escrow: payment.escrow, amount: price.total });
+    Ok(())
+}
+
+/// Pays out a held payment, and deletes its record.
+fn pay(working: &mut WorkingState<'_>, id: &Hash, payment: &HeldPayment) -> Result<(), ExecError> {
+    let price = payment.price;
     working.remove(HeldPayment::key(id));
-    if payment.status == HoldStatus::Refunded {
-        return Ok(());
-    }
     change_total(working, &payment.worker, |total| total.checked_sub(price.base))?;
     let totals = &mut working.globals_mut().totals;
     totals.unpaid_carbon = totals.unpaid_carbon.saturating_sub(price.carbon);
@@ -89,7 +109,6 @@ pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash, events: &mut Vec
     if let Some(listing) = &escrow.listing {
         reweigh(working, listing, &escrow.opener)?;
     }
-    events.push(DueEvent::HoldPaid { payment: *id, to: payment.worker, amount: price.base });
     Ok(())
 }
 
