@@ -184,6 +184,7 @@ mod tests {
             chain: String::new(),
             genesis: Hash::ZERO,
             kind: Default::default(),
+            one_party: Vec::new(),
             name: None,
             must_stay: Vec::new(),
             addresses: Vec::new(),

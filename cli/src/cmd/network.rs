@@ -265,7 +265,11 @@ fn check(path: &Path, has: &[PathBuf], after: Option<&Path>, now: TimeMs) -> Res
         file.check_successor_of(&NetworkFile::read(known)?)?;
     }
     let mut out = show::progress(&file, path);
-    out.line("No single founder can freeze the network, pass a vote or stop the chain.");
+    out.line(if power::is_exempt(file.description()) {
+        "One party founded this test network. `mesh30k status` shows what it controls now."
+    } else {
+        "No single founder can freeze the network, pass a vote or stop the chain."
+    });
     Ok(out)
 }
 

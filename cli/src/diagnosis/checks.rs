@@ -96,9 +96,10 @@ pub(crate) fn network(file: &NetworkFile, is_known: bool, now: TimeMs) -> Findin
             let signers = file.signers().len();
             let operators = file.operators().keys.len();
             let edition = file.description().edition;
+            let label = if file.is_run_by_one_party() { "; run by one party" } else { "" };
             Severity::Ok.of(
                 Kind::Network,
-                format!("edition {edition}, signed by {signers} of {}", count(operators, "operator")),
+                format!("edition {edition}, signed by {signers} of {}{label}", count(operators, "operator")),
             )
         }
         Err(error @ (NetworkFileError::NotStarted { .. } | NetworkFileError::Expired { .. })) if is_known => {

@@ -89,7 +89,13 @@ pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line
         (None, Some(node)) => format!("node {node}"),
         (None, None) => "a new node".to_owned(),
     };
-    let kind = if status.kind.is_private() { "private mesh" } else { "public network" };
+    let kind = if status.kind.is_private() {
+        "private mesh"
+    } else if status.one_party.is_empty() {
+        "public network"
+    } else {
+        "run by one party"
+    };
     verdict
         .and(Tone::Dim, " · ")
         .and(Tone::Plain, format!("{node} of {}", status.chain))

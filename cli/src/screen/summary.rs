@@ -33,6 +33,7 @@ pub(crate) enum Topic {
     Ledger,
     Mesh,
     Members,
+    Control,
     Health,
     Event,
     Targets,
@@ -57,7 +58,7 @@ impl Summary<'_> {
     /// Renders the mesh-wide topics, then those about this node.
     pub(crate) fn lines(&self, columns: usize) -> Vec<Line> {
         use Topic::{Changes, Duties, Earned, Event, Health, Ledger, Members, Mesh, Node, Note, Targets, Votes};
-        let topics = self.of(&[Members, Health, Event, Targets, Ledger, Votes, Changes], columns);
+        let topics = self.of(&[Members, Topic::Control, Health, Event, Targets, Ledger, Votes, Changes], columns);
         let whole = match self.private_pool(columns) {
             Some(pool) => [pool, topics].join(&Line::default()),
             None => [self.of(&[Mesh], columns), topics].concat(),
@@ -137,6 +138,7 @@ impl Summary<'_> {
                 ],
             ),
             Topic::Members => ("members", self.must_stay().into_iter().collect()),
+            Topic::Control => ("control", status.one_party_label().into_iter().collect()),
             Topic::Health if pause(status).is_some() => ("health", vec!["paused".to_owned()]),
             Topic::Health => ("health", vec![self.health()]),
             Topic::Event => ("event", self.last_event().map(|event| self.event(event)).into_iter().collect()),

@@ -21,6 +21,16 @@ pub struct ChainId {
 pub struct ChainIdError(pub String);
 
 impl ChainId {
+    /// The last word in the name of a public test network.
+    pub const TEST_WORD: &'static str = "testnet";
+
+    /// Returns whether the chain calls itself a test network, as `harbour-testnet` does. One party may run such a
+    /// network. No rule of the ledger depends on this.
+    #[must_use]
+    pub fn is_test_network(&self) -> bool {
+        self.as_str().rsplit('-').next() == Some(Self::TEST_WORD)
+    }
+
     /// Validates a chain name.
     ///
     /// # Errors

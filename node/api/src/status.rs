@@ -23,6 +23,9 @@ pub struct Status {
     /// Whether the network is public or a private mesh.
     #[serde(default)]
     pub kind: NetworkKind,
+    /// What one party can do alone on a public test network. Empty after the handover, and on any other network.
+    #[serde(default)]
+    pub one_party: Vec<SolePower>,
     /// This node's name in a private mesh.
     pub name: Option<MemberName>,
     /// The members of a private mesh that must stay online now, or the mesh stops.
@@ -117,6 +120,37 @@ pub struct VersionRow {
     pub count: usize,
     /// The first 8 of them.
     pub nodes: Vec<NodeId>,
+}
+
+impl Status {
+    /// Says that one party runs the network, and what that means. Returns `None` if [`Self::one_party`] is empty.
+    #[must_use]
+    pub fn one_party_label(&self) -> Option<String> {
+        let powers: Vec<&str> = self.one_party.iter().map(|power| power.describe()).collect();
+        (!powers.is_empty()).then(|| format!("run by one party: {}", powers.join(", ")))
+    }
+}
+
+/// A power that the ledger gives to a single key, account or node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum SolePower {
+    /// One operator's signature is enough.
+    Operator,
+    /// The account of a genesis operator reaches the quorum, or has half of the voting power.
+    Votes,
+    /// There is only one validator.
+    Validator,
+}
+
+impl SolePower {
+    const fn describe(self) -> &'static str {
+        match self {
+            Self::Operator => "one key can freeze the network",
+            Self::Votes => "the founder alone can pass a vote",
+            Self::Validator => "one node makes all blocks",
+        }
+    }
 }
 
 /// A node's use of the network and the disk, projected to 30 days from its last hour in sync.

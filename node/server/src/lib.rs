@@ -55,6 +55,7 @@ mod market;
 mod members;
 mod mesh;
 mod offenders;
+mod one_party;
 mod openai;
 mod openapi;
 mod plans;

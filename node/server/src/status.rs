@@ -20,6 +20,7 @@ use mesh30k_runtime::telemetry::CONTENT_TYPE;
 
 use super::alerts::{ReportedProblem, alerts};
 use super::offenders::offenders;
+use super::one_party::sole_powers;
 use super::problem::ApiError;
 use super::safety::in_force;
 use super::state::ApiState;
@@ -68,6 +69,8 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         chain: context.chain.to_string(),
         genesis: context.genesis,
         kind: ledger.genesis().kind(),
+        // Other fields report an unreadable ledger.
+        one_party: ledger.read(|view| sole_powers(view, ledger.genesis())).unwrap_or_default(),
         name: members.iter().find(|member| member.is_self).map(|member| member.name.clone()),
         must_stay: members.iter().filter(|member| member.must_stay).map(|member| member.name.clone()).collect(),
         node,

@@ -73,8 +73,16 @@ pub(super) fn by_founder(network: &NetworkDescription) -> BTreeMap<&str, Power> 
     powers
 }
 
-/// Checks that no single person can control or block the network.
+/// Returns whether the genesis is that of a test network with a sole operator, which is labelled as run by one party.
+pub(super) fn is_exempt(network: &NetworkDescription) -> bool {
+    network.genesis.chain.is_test_network() && network.genesis.operators.threshold == 1
+}
+
+/// Checks that no single person can control or block the network, unless it [`is_exempt`].
 pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
+    if is_exempt(network) {
+        return Ok(());
+    }
     let genesis = &network.genesis;
     let operators = genesis.operators.keys.len();
     let validators = genesis.validators.len();

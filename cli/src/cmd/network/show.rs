@@ -5,6 +5,7 @@ use std::path::Path;
 
 use mesh30k_config::NetworkFile;
 use mesh30k_ledger::keys::PublicKey;
+use mesh30k_terminal::count;
 use serde_json::json;
 
 use super::power;
@@ -66,11 +67,12 @@ fn heading(out: &mut Output, file: &NetworkFile) {
     let signers = signers(file);
     out.line(format!("{}, edition {}", genesis.chain, network.edition));
     field(out, "fingerprint", file.fingerprint());
-    field(
-        out,
-        "founders",
-        format!("{} operators, {} validators", genesis.operators.keys.len(), genesis.validators.len()),
-    );
+    let operators = count(genesis.operators.keys.len(), "operator");
+    let validators = count(genesis.validators.len(), "validator");
+    field(out, "founders", format!("{operators}, {validators}"));
+    if file.is_run_by_one_party() {
+        field(out, "control", "run by one party");
+    }
     field(
         out,
         "checkpoint",
@@ -97,5 +99,10 @@ fn signers(file: &NetworkFile) -> Vec<String> {
 }
 
 fn summary(file: &NetworkFile) -> serde_json::Value {
-    json!({"fingerprint": file.fingerprint(), "signed_by": signers(file), "network": file.description()})
+    json!({
+        "fingerprint": file.fingerprint(),
+        "signed_by": signers(file),
+        "run_by_one_party": file.is_run_by_one_party(),
+        "network": file.description(),
+    })
 }

@@ -111,7 +111,18 @@ impl NetworkFile {
     /// Serialises the file, preserving unknown keys.
     #[must_use]
     pub fn to_json(&self) -> String {
-        format!("{:#}\n", serde_json::json!(self.envelope))
+        let mut json = serde_json::json!(self.envelope);
+        // This key is for people. Programs derive the label from the operators, so deleting it hides nothing.
+        if self.is_run_by_one_party() {
+            json["run_by_one_party"] = Json::Bool(true);
+        }
+        format!("{json:#}\n")
+    }
+
+    /// Returns whether this is a public network on which one of the proven operators can act alone.
+    #[must_use]
+    pub fn is_run_by_one_party(&self) -> bool {
+        self.operators.threshold <= 1 && !self.genesis().kind().is_private()
     }
 
     #[must_use]
