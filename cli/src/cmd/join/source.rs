@@ -1,12 +1,14 @@
 //! Resolves and loads a network file from a path, a URL or a built-in name.
+//!
+//! A URL may end in `#FINGERPRINT`. That pins the genesis, and with it the signers, so plain HTTP is safe.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_config::NetworkFile;
 use mesh30k_tasks_core::json::count_values;
 
-use crate::exit::UsageError;
+use crate::exit::{RefusedError, UsageError};
 use crate::fetch::fetch_text;
 use crate::files::read_text;
 
@@ -46,16 +48,34 @@ impl Source {
         )))
     }
 
-    /// Returns whether the file is fetched without TLS. An on-path attacker could replace such a file.
+    /// Returns whether the file is fetched without TLS and without a fingerprint. An on-path attacker could replace such a file.
     pub(super) fn is_unprotected(&self) -> bool {
-        matches!(self, Self::Url(url) if !url.starts_with("https://"))
+        matches!(self, Self::Url(url) if !url.starts_with("https://") && !url.contains('#'))
     }
 
-    /// Reads and parses the network file without verifying it.
+    /// Fails if the URL has a fingerprint, and the file has another.
+    fn check_fingerprint(&self, file: &NetworkFile) -> Result<()> {
+        let Self::Url(url) = self else { return Ok(()) };
+        let Some((_, pinned)) = url.split_once('#') else { return Ok(()) };
+        let found = file.fingerprint_fragment();
+        ensure!(
+            pinned.eq_ignore_ascii_case(&found),
+            RefusedError(format!(
+                "the URL names the fingerprint {pinned}, but the server sent a network with {found}, so the network \
+                 was reset or the file was replaced in transit; ask its operators for the current URL"
+            ))
+        );
+        Ok(())
+    }
+
+    /// Reads and parses the network file without verifying its signatures.
     pub(super) fn read(&self) -> Result<NetworkFile> {
         let (text, place) = match self {
             Self::File(path) => (read_text(path, NetworkFile::BYTES_MAX)?, path.display().to_string()),
-            Self::Url(url) => (fetch_text(url, NetworkFile::BYTES_MAX)?, url.clone()),
+            Self::Url(url) => {
+                let place = url.split_once('#').map_or(url.as_str(), |(place, _)| place);
+                (fetch_text(place, NetworkFile::BYTES_MAX)?, place.to_owned())
+            }
         };
         if text.trim_start().starts_with('<') {
             bail!(
@@ -65,7 +85,9 @@ impl Source {
         }
         // Counting refuses the reserved key, which could overflow the stack of the parser.
         count_values(text.as_bytes()).with_context(|| format!("{place} is not a network file"))?;
-        Ok(NetworkFile::parse(&text)?)
+        let file = NetworkFile::parse(&text)?;
+        self.check_fingerprint(&file)?;
+        Ok(file)
     }
 }
 

@@ -168,6 +168,12 @@ impl NetworkFile {
         self.envelope.genesis_hash.0.chunks(2).take(10).map(hex::encode).collect::<Vec<_>>().join(" ")
     }
 
+    /// Returns the fingerprint as it appears in the fragment of a URL.
+    #[must_use]
+    pub fn fingerprint_fragment(&self) -> String {
+        self.fingerprint().replace(' ', "")
+    }
+
     /// Adds an operator's signature and drops any invalid signatures.
     ///
     /// # Errors
