@@ -333,8 +333,8 @@ impl Session {
             .with_context(|| format!("the key of {name} is not known yet"))
     }
 
-    /// Opens a wallet for a command that only operators may give. In a private mesh, the default [`OPERATOR_KEY`]
-    /// stands for the node's key.
+    /// Opens a wallet for a command that only operators may give. The default [`OPERATOR_KEY`] stands for the node's key
+    /// in a private mesh, and wherever no such key is stored and the node's key is an operator's.
     pub(crate) fn operator_wallet(&self, name: &str) -> Result<Wallet> {
         self.wallet(self.operator_key(name, "")?)
     }
@@ -355,6 +355,11 @@ impl Session {
         if self.try_members()?.is_empty() {
             if self.is_stored(name) {
                 return Ok(name);
+            }
+            if let Ok(own) = self.public(NODE_KEY)
+                && self.client()?.operators()?.keys.contains(&own)
+            {
+                return Ok(NODE_KEY);
             }
             let reason = format!(
                 "only an operator may do this, and there is no key named {name}; select your operator key with --key, \

@@ -41,7 +41,7 @@ struct FreezeArgs {
     /// Reason, recorded permanently on the ledger.
     #[arg(long)]
     reason: String,
-    /// Operator key to sign with [default: node in a private mesh, else operator]
+    /// Operator key to sign with [default: operator if you have that key on a public network, else node]
     #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
     key: String,
 }
