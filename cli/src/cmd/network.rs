@@ -7,6 +7,8 @@ mod founding;
 mod introduction;
 mod page;
 mod power;
+pub(crate) mod publisher;
+pub(crate) mod seat_token;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -189,7 +191,8 @@ impl Renew {
             let newest = checkpoint::newest(session, &network.genesis).map(|(checkpoint, _)| checkpoint);
             network.checkpoint =
                 Some(newest.context("cannot fetch a new trusted checkpoint (use --no-node to keep the old one)")?);
-            network.operators_proof = Some(Box::new(checkpoint::operators_proof(session, &network.genesis)?));
+            network.operators_proof =
+                Some(Box::new(checkpoint::operators_proof(&session.client()?, &network.genesis)?));
         }
         self.terms.apply(network, now)
     }

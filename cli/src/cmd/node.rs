@@ -369,6 +369,7 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
     damage::repair(&NodeDir::at(&config.node.data_dir)?)?;
     telemetry::init(&config.log, std::env::var("RUST_LOG").ok().as_deref())?;
     timekeeping::start()?;
+    super::network::publisher::start(config)?;
     let emulation = emulation(&config.agents)?;
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()

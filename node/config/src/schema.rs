@@ -41,6 +41,8 @@ pub(super) enum Kind {
     Region,
     /// `127.0.0.1:PORT` or `[::1]:PORT`.
     Loopback,
+    /// An IP address with a port. Empty means "not set".
+    Socket,
     /// A list of libp2p multiaddresses.
     Addresses,
     /// A list of host names without ports.
@@ -111,6 +113,7 @@ impl Key {
             Kind::Choice(choices) => format!("one of {}", choices.join(", ")),
             Kind::Region => "a country code of two capital letters".to_owned(),
             Kind::Loopback => "a loopback address with a port".to_owned(),
+            Kind::Socket => "an IP address with a port, like 0.0.0.0:7480".to_owned(),
             Kind::Addresses => "a list of addresses like /ip4/192.0.2.1/tcp/7430".to_owned(),
             Kind::Hosts => "a list of host names like mesh.example.org".to_owned(),
             Kind::Origins => "a list of origins like https://mesh.example.org".to_owned(),
@@ -205,6 +208,7 @@ impl Key {
             }
             Kind::Region => text.parse::<Region>().map(drop).map_err(InvalidText::from),
             Kind::Loopback => check_loopback(text),
+            Kind::Socket if !text.is_empty() && text.parse::<std::net::SocketAddr>().is_err() => Err(unexpected()),
             Kind::Source if text.split_once("://").is_some_and(|(scheme, _)| !matches!(scheme, "https" | "http")) => {
                 Err(unexpected())
             }

@@ -68,6 +68,8 @@ pub struct NetworkSettings {
     checkpoint: String,
     /// Time at which the network shuts down, in Unix milliseconds, or 0 for never.
     ends_ms: u64,
+    /// The address of the public HTTP port as text, or empty.
+    publish: String,
 }
 
 impl NetworkSettings {
@@ -75,6 +77,12 @@ impl NetworkSettings {
     #[must_use]
     pub fn checkpoint(&self) -> Option<Checkpoint> {
         self.checkpoint.parse().ok()
+    }
+
+    /// Returns the address on which the node serves the network file and a status page, if it does.
+    #[must_use]
+    pub fn publish(&self) -> Option<SocketAddr> {
+        self.publish.parse().ok()
     }
 
     /// Returns the time at which the network shuts down, if any.

@@ -17,6 +17,8 @@
 //! [`serve`] runs the server. Until the node is initialised, [`Starting`] answers on the same listener. Routes that
 //! need the mesh return 503 until the node is registered and its [`Member`] components are running.
 //!
+//! [`serve_public`] is a separate server for a public port. It shares only the accept loop with the API.
+//!
 //! The router and the OpenAPI [`description`] are built from the same route table, so they cannot diverge. Clients
 //! sign transactions, events and operator commands themselves. The one exception is `signer`: in a private mesh, it signs
 //! the dashboard's commands with the member's key.
@@ -61,6 +63,7 @@ mod openapi;
 mod plans;
 mod problem;
 mod proofs;
+mod public;
 mod readiness;
 mod report;
 mod reserve;
@@ -92,6 +95,7 @@ pub use hosts::AllowedHosts;
 pub use live::{LiveHub, compose_live};
 pub use openapi::description;
 pub use problem::{PROBLEM_TYPES, ProblemType};
+pub use public::{PublicFiles, serve_public};
 pub use sampler::sample_trends;
 pub use server::{ServeError, serve, serve_dashboard};
 pub use starting::Starting;

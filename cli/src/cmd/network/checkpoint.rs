@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result};
 use mesh30k_chain::member_recovery::Branch;
+use mesh30k_client::ApiClient;
 use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::genesis::Genesis;
@@ -12,16 +13,21 @@ use crate::session::Session;
 
 /// Returns a trusted checkpoint for the node's latest final block, and the branch that contains it.
 pub(crate) fn newest(session: &Session, genesis: &Genesis) -> Result<(Checkpoint, Branch)> {
-    let FinalityProof { header, validator_set_changes, .. } = operators_proof(session, genesis)?.finality;
-    let changes = up_to(&validator_set_changes, header.epoch, header.round);
+    Ok(of(&operators_proof(&session.client()?, genesis)?.finality, genesis))
+}
+
+/// Returns a trusted checkpoint for the block that a verified proof certifies, and the branch that contains it.
+pub(super) fn of(proof: &FinalityProof, genesis: &Genesis) -> (Checkpoint, Branch) {
+    let FinalityProof { header, validator_set_changes, .. } = proof;
+    let changes = up_to(validator_set_changes, header.epoch, header.round);
     let validators = changes.last().map_or(&genesis.validators, ValidatorSetChange::validators).hash();
     let checkpoint = Checkpoint { height: header.height, block: header.id(), epoch: header.epoch, validators };
-    Ok((checkpoint, Branch::of(changes)))
+    (checkpoint, Branch::of(changes))
 }
 
 /// Checks that the node's chain contains a checkpoint chosen by another operator.
 pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpoint) -> Result<()> {
-    let FinalityProof { header, validator_set_changes, .. } = operators_proof(session, genesis)?.finality;
+    let FinalityProof { header, validator_set_changes, .. } = operators_proof(&session.client()?, genesis)?.finality;
     let before = validator_set_changes.iter().take_while(|handover| handover.last().height < checkpoint.height).last();
     let epoch = before.map(|handover| handover.leads_to().0).unwrap_or_default();
     checkpoint.check_header(&header)?;
@@ -30,8 +36,8 @@ pub(super) fn confirm(session: &Session, genesis: &Genesis, checkpoint: &Checkpo
 }
 
 /// Returns a verified proof of the operators after the latest final block.
-pub(super) fn operators_proof(session: &Session, genesis: &Genesis) -> Result<StateReceipt> {
-    let receipt: StateReceipt = session.client()?.get(&format!("/v1/proofs/keys/{}", hex::encode(OPERATORS_KEY)))?;
+pub(super) fn operators_proof(client: &ApiClient, genesis: &Genesis) -> Result<StateReceipt> {
+    let receipt: StateReceipt = client.get(&format!("/v1/proofs/keys/{}", hex::encode(OPERATORS_KEY)))?;
     receipt
         .verify_operators(genesis)
         .context("the node belongs to a different network; select one of this network's nodes with --api")?;

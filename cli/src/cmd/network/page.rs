@@ -9,8 +9,9 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use mesh30k_api::proposals::{ProposalPage, ProposalsQuery};
+use mesh30k_api::status::Status;
 use mesh30k_client::ApiClient;
-use mesh30k_config::{NetworkDescription, NetworkFile};
+use mesh30k_config::NetworkFile;
 use mesh30k_ledger::types::Hash;
 
 use self::snapshot::Snapshot;
@@ -50,33 +51,22 @@ impl Page {
         );
         let client = session.client()?;
         let status = client.status()?;
-        let snapshot = Snapshot {
-            network: self.description(status.genesis)?,
-            status,
-            nodes: client.nodes()?,
-            validators: client.validators()?.validators.iter().map(|seat| seat.node).collect(),
-            report: client.get("/v1/report")?,
-            proposals: proposals(&client)?,
-        };
-        let style =
-            [NODE_STYLE.split_inclusive('}').next().unwrap_or_default(), include_str!("page/network.css")].join("\n");
+        let network = self.network_file(status.genesis)?;
+        let page = files(&client, status, network)?;
         std::fs::create_dir_all(&self.out).with_context(|| format!("creating {}", self.out.display()))?;
-        for (name, text) in
-            [("network.css", style.as_str()), ("network.js", include_str!("page/network.js")), ("network.svg", ICON)]
-        {
-            replace(&self.out.join(name), text)?;
+        for (name, text) in page {
+            replace(&self.out.join(name), &text)?;
         }
-        replace(&index, &snapshot.render())?;
         let mut out = Output::new(&serde_json::json!({ "page": index.to_string_lossy() }));
         out.line(format!("wrote {}; regenerate it every few minutes to keep it current", index.display()));
         Ok(out)
     }
 
-    fn description(&self, genesis: Hash) -> Result<Option<NetworkDescription>> {
+    fn network_file(&self, genesis: Hash) -> Result<Option<NetworkFile>> {
         let is_ours = |file: &NetworkFile| file.genesis().hash() == genesis;
         let Some(path) = &self.network else {
             let joined = JoinedNode::find().map(|joined| joined.folder.network()).transpose()?.flatten();
-            return Ok(joined.filter(is_ours).map(|file| file.description().clone()));
+            return Ok(joined.filter(is_ours));
         };
         let file = NetworkFile::read(path)?;
         file.verify_signatures()?;
@@ -87,8 +77,32 @@ impl Page {
                 path.display()
             ))
         );
-        Ok(Some(file.description().clone()))
+        Ok(Some(file))
     }
+}
+
+/// Returns the names and contents of the page's files. The index comes last, because it needs the others.
+pub(super) fn files(
+    client: &ApiClient,
+    status: Status,
+    network: Option<NetworkFile>,
+) -> Result<[(&'static str, String); 4]> {
+    let snapshot = Snapshot {
+        network,
+        status,
+        nodes: client.nodes()?,
+        validators: client.validators()?.validators.iter().map(|seat| seat.node).collect(),
+        report: client.get("/v1/report")?,
+        proposals: proposals(client)?,
+    };
+    let style =
+        [NODE_STYLE.split_inclusive('}').next().unwrap_or_default(), include_str!("page/network.css")].join("\n");
+    Ok([
+        ("network.css", style),
+        ("network.js", include_str!("page/network.js").to_owned()),
+        ("network.svg", ICON.to_owned()),
+        ("index.html", snapshot.render()),
+    ])
 }
 
 /// Fetches the best supported unsettled proposals, or the newest ones if all are settled.

@@ -54,6 +54,8 @@ struct AnyFormat {
 impl NetworkFile {
     /// Maximum size of a network file.
     pub const BYTES_MAX: u64 = 16 << 20;
+    /// The entry of [`NetworkDescription::pages`] that holds the URL of the file itself.
+    pub const JOIN_PAGE: &'static str = "join";
 
     /// Creates an unsigned file.
     ///
@@ -172,6 +174,12 @@ impl NetworkFile {
     #[must_use]
     pub fn fingerprint_fragment(&self) -> String {
         self.fingerprint().replace(' ', "")
+    }
+
+    /// Returns the URL at which this file is published, with its fingerprint, if the file names one.
+    #[must_use]
+    pub fn join_url(&self) -> Option<String> {
+        Some(format!("{}#{}", self.description.pages.get(Self::JOIN_PAGE)?, self.fingerprint_fragment()))
     }
 
     /// Adds an operator's signature and drops any invalid signatures.

@@ -54,6 +54,13 @@ pub(crate) const KEYS: &[Key] = &[
         "Unix time at which the network shuts down, from the network file; 0 for never.",
     ),
     key(
+        "network.publish",
+        Kind::Socket,
+        r#""""#,
+        "",
+        "Public address on which to serve the network file and a status page over HTTP. Empty to serve neither.",
+    ),
+    key(
         "node.data_dir",
         Kind::Text,
         r#""""#,

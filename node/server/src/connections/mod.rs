@@ -11,6 +11,7 @@ mod stall;
 mod tests;
 
 use std::convert::Infallible;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -37,6 +38,8 @@ use self::stall::StallTimeout;
 
 /// Maximum number of connections. It exceeds the sum of the limits on requests and streams.
 const CONNECTIONS_MAX: u32 = 4_096;
+/// Maximum number of connections to a public port.
+const PUBLIC_CONNECTIONS_MAX: u32 = 256;
 /// Maximum size of a connection's read buffer, and therefore of a request's headers.
 const BUFFER_BYTES_MAX: usize = 128 << 10;
 /// Pause after a failed `accept`, which usually means that the process has no free file descriptor.
@@ -68,6 +71,13 @@ impl Limits {
         }
     }
 
+    /// Returns the limits of a port that is open to the internet, and serves only small files.
+    pub(super) fn of_public_port() -> Self {
+        let patience = Duration::from_secs(20);
+        let connections_max = (Self::of_process().connections_max / 4).clamp(1, PUBLIC_CONNECTIONS_MAX);
+        Self { connections_max, idle: patience, stall: patience, transfer_stall: patience }
+    }
+
     fn stall_of(&self, path: &str) -> Duration {
         if path.starts_with("/v1/blobs") || path.ends_with("/output") { self.transfer_stall } else { self.stall }
     }
@@ -81,6 +91,18 @@ pub(super) async fn serve(
     metrics: Option<Metrics>,
     stop: CancellationToken,
 ) {
+    serve_admitted(listener, app, limits, metrics, stop, |_| true).await;
+}
+
+/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address.
+pub(super) async fn serve_admitted(
+    listener: TcpListener,
+    app: Router,
+    limits: Limits,
+    metrics: Option<Metrics>,
+    stop: CancellationToken,
+    mut admit: impl FnMut(IpAddr) -> bool,
+) {
     // The connections also stop if this future is dropped.
     let stop = stop.child_token();
     let _stops_on_drop = stop.clone().drop_guard();
@@ -88,11 +110,14 @@ pub(super) async fn serve(
     let idle = Arc::new(IdleQueue::default());
     let accept = async {
         loop {
-            let Ok((stream, _)) = listener.accept().await else {
+            let Ok((stream, client)) = listener.accept().await else {
                 idle.evict_oldest();
                 sleep(ACCEPT_RETRY).await;
                 continue;
             };
+            if !admit(client.ip()) {
+                continue;
+            }
             if slots.available_permits() == 0 {
                 if let Some(metrics) = &metrics {
                     metrics.count_drops("api_connections", 1);

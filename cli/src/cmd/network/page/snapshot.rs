@@ -7,7 +7,7 @@ use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::proposals::{ProposalPage, ProposalRow};
 use mesh30k_api::report::SliReport;
 use mesh30k_api::status::Status;
-use mesh30k_config::NetworkDescription;
+use mesh30k_config::NetworkFile;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::health::Mode;
 use mesh30k_terminal::{grouped, percent};
@@ -25,7 +25,7 @@ const GROUPS_SHOWN: usize = 6;
 
 pub(super) struct Snapshot {
     pub(super) status: Status,
-    pub(super) network: Option<NetworkDescription>,
+    pub(super) network: Option<NetworkFile>,
     pub(super) nodes: Vec<NodeRow>,
     pub(super) validators: BTreeSet<NodeId>,
     pub(super) report: SliReport,
@@ -54,12 +54,28 @@ impl Snapshot {
             status.clock.0,
             utc(status.clock),
             self.tiles(),
-            Html::from_iter(wide),
+            self.introduction().into_iter().chain(wide).collect::<Html>(),
             Html::from_iter(narrow),
             status.genesis,
             status.replay,
         );
         page.0
+    }
+
+    /// Says who runs the network and how to join it. Returns `None` if there is nothing to say.
+    fn introduction(&self) -> Option<Html> {
+        let label = self.status.one_party_label().map(|label| {
+            html!(r#"<p class="warn">This test network is {}. It may be reset, and its FTNS has no value.</p>"#, label)
+        });
+        let joining = self.network.as_ref().and_then(|file| {
+            Some(html!(
+                r#"<p><code>mesh30k join {}</code></p><p class="hint">The network file is valid until {}.</p>"#,
+                file.join_url()?,
+                or_dash(file.description().expiry().map(utc)),
+            ))
+        });
+        let body: Html = label.into_iter().chain(joining).collect();
+        (!body.0.is_empty()).then(|| panel("Join", &body))
     }
 
     fn verdict(&self) -> Html {
@@ -96,7 +112,8 @@ impl Snapshot {
             ),
             None => ("None scheduled".to_owned(), format!("protocol {} is in force", status.protocol.version)),
         };
-        let end = match self.network.as_ref().map(|network| (network.ends, &network.successor)) {
+        let description = self.network.as_ref().map(NetworkFile::description);
+        let end = match description.map(|network| (network.ends, &network.successor)) {
             Some((Some(ends), Some(next))) => (ends.date(), format!("successor: {next}")),
             Some((Some(ends), None)) => (ends.date(), from_now(status.clock, ends)),
             Some((None, _)) => ("None set".to_owned(), "in the network file".to_owned()),
