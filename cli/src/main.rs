@@ -188,13 +188,14 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-/// Returns a filter that takes the arguments in order, and selects invitations and the values of `--env`.
+/// Returns a filter that takes the arguments in order, and selects invitations and the values of `--env` and
+/// `--validator`.
 fn secret_filter() -> impl FnMut(&OsStr) -> bool {
-    let mut follows_env = false;
+    let mut follows_option = false;
     move |argument: &OsStr| {
         let text = argument.to_string_lossy();
-        let is_value = std::mem::replace(&mut follows_env, text == "--env");
-        is_value || text.starts_with("--env=") || InvitationToken::is_meant(&text)
+        let is_value = std::mem::replace(&mut follows_option, text == "--env" || text == "--validator");
+        is_value || text.starts_with("--env=") || text.starts_with("--validator=") || InvitationToken::is_meant(&text)
     }
 }
 
@@ -284,6 +285,10 @@ mod tests {
     fn invitations_and_variables_are_secret() {
         let arguments = ["join", "mesh30k_abc", "--env", "A=1", "--env=B=2", "--environment", "file"];
         assert_eq!(arguments.map(OsStr::new).map(secret_filter()), [false, true, false, true, true, false, false]);
+        assert_eq!(
+            ["--validator", "1-ab", "--validator=1-ab"].map(OsStr::new).map(secret_filter()),
+            [false, true, true]
+        );
     }
 
     #[test]

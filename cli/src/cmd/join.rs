@@ -9,6 +9,7 @@ mod reporter;
 mod scratch;
 mod screen;
 mod source;
+mod test_network;
 
 use std::path::Path;
 
@@ -22,6 +23,7 @@ use mesh30k_runtime::clock::wall_ms;
 
 pub(crate) use self::launch::Launch;
 use self::source::Source;
+use super::network::seat_token::SeatToken;
 use super::node::NodeArgs;
 use super::node::timekeeping::dir_before_restart;
 use crate::claim;
@@ -41,6 +43,7 @@ const HELP: &str = "Examples:
 
 An operator of a private mesh prints a TOKEN with the `invite` command.
 To keep it out of the process list, put it in MESH30K_INVITATION instead.
+A URL that ends in #FINGERPRINT must serve the network with that fingerprint.
 Flags are saved in the node's configuration file. Without --agents, the node
 hosts one agent per CPU core, up to 4.";
 
@@ -59,6 +62,9 @@ pub(crate) struct Join {
     /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
     #[arg(long, conflicts_with = "agents")]
     bootstrap_node: bool,
+    /// Apply to be a validator of a public test network, with the token that `network launch` printed.
+    #[arg(long, value_name = "TOKEN", conflicts_with = "bootstrap_node")]
+    validator: Option<String>,
     /// Do nothing unless the node in --dir is this machine's.
     #[arg(long, hide = true, requires = "dir")]
     if_own: bool,
@@ -82,7 +88,8 @@ impl Join {
             note(format_args!("This machine has no node in {}, so nothing was started.", dir.display()));
             return Ok(Output::empty());
         }
-        let launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
+        let mut launch = Launch::new(session, &self.node, self.name.clone(), self.bootstrap_node)?;
+        launch.seat_token = self.validator.as_deref().map(str::parse::<SeatToken>).transpose()?;
         let (folder, network) = match self.network.as_deref() {
             // The name of a network file may start like a token.
             Some(token) if InvitationToken::is_meant(token) && !Path::new(token).exists() => {

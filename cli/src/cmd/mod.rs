@@ -23,6 +23,7 @@ pub(crate) mod gov;
 pub(crate) mod init;
 pub(crate) mod invite;
 pub(crate) mod join;
+pub(crate) mod launch;
 pub(crate) mod market;
 pub(crate) mod mesh;
 pub(crate) mod model;

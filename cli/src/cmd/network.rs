@@ -1,6 +1,7 @@
 //! `mesh30k network`: creates and renews the signed network file of a public network.
 //!
 //! The founders do not need to meet or share secrets: they exchange only files with public keys and signatures.
+//! A test network needs only one founder; `test_network` builds its genesis, and `publisher` serves its file.
 
 pub(crate) mod checkpoint;
 mod founding;
@@ -10,6 +11,7 @@ mod power;
 pub(crate) mod publisher;
 pub(crate) mod seat_token;
 mod show;
+pub(crate) mod test_network;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +25,7 @@ use mesh30k_ledger::types::{ChainId, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 
 use self::introduction::{Introduce, Introduction};
+use super::launch::LaunchTestNetwork;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::{create, replace};
 use crate::output::note;
@@ -34,6 +37,8 @@ use crate::when::When;
 /// Create a public network and renew its network file.
 #[derive(Subcommand)]
 pub(crate) enum Network {
+    /// Create a public test network that you run alone, and run its first node.
+    Launch(Box<LaunchTestNetwork>),
     /// Create an introduction file with your public keys, to send to the other founders.
     Introduce(Introduce),
     /// Create the network file of a new network; add the founders afterwards with `network add`.
@@ -148,6 +153,7 @@ impl Network {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let now = TimeMs(wall_ms());
         match self {
+            Self::Launch(launch) => launch.run(session),
             Self::Introduce(introduce) => introduce.run(session),
             Self::Page(page) => page.run(session),
             Self::Init(init) => init.run(now),

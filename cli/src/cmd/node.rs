@@ -310,6 +310,13 @@ impl NodeArgs {
         folder.with_free_ports(settings, network)
     }
 
+    /// Returns these flags with a further `--set` for each key and value.
+    pub(crate) fn with_settings(&self, more: impl Iterator<Item = (&'static str, String)>) -> Self {
+        let mut args = self.clone();
+        args.settings.extend(more.map(|(key, value)| format!("{key}={value}")));
+        args
+    }
+
     /// Applies the flags on top of `layers`.
     pub(crate) fn over(&self, mut layers: Layers) -> Result<Layers> {
         for (flag, key, value) in [

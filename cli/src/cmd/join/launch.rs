@@ -21,7 +21,9 @@ use super::consent;
 use super::region::RegionChoice;
 use super::reporter::ProgressReporter;
 use super::screen::Screen;
+use super::test_network::apply_for_seat;
 use crate::claim;
+use crate::cmd::network::seat_token::SeatToken;
 use crate::cmd::node::{self, NodeArgs};
 use crate::diagnosis::checks;
 use crate::diagnosis::facts::{Disk, Keys, Port};
@@ -51,6 +53,10 @@ pub(crate) struct Launch<'a> {
     is_bootstrap_node: bool,
     /// Whether the node joins as a temporary member.
     pub(super) is_temporary: bool,
+    /// The token with which the node applies to be a validator.
+    pub(super) seat_token: Option<SeatToken>,
+    /// Text to print once the node is ready, instead of the usual suggestions.
+    pub(crate) instructions: Option<String>,
     pub(crate) screen: Screen,
 }
 
@@ -71,7 +77,16 @@ impl<'a> Launch<'a> {
     ) -> Result<Self> {
         let name = name.unwrap_or_else(|| Machine::this().name.clone());
         let screen = Screen::open()?;
-        Ok(Self { session, node, name, is_bootstrap_node, is_temporary: false, screen })
+        Ok(Self {
+            session,
+            node,
+            name,
+            is_bootstrap_node,
+            is_temporary: false,
+            seat_token: None,
+            instructions: None,
+            screen,
+        })
     }
 
     /// Returns the directory in which this machine joins a network: --dir, or else one of its own.
@@ -142,6 +157,7 @@ impl<'a> Launch<'a> {
                 Severity::Ok.of(Kind::Node, format!("{running}, so nothing was changed"))
             };
             screen.finding(&outcome);
+            self.finish_for_running_node(&folder, network)?;
             return Ok(Output::empty());
         }
         let settings = self.settings(&folder, network)?;
@@ -171,6 +187,9 @@ impl<'a> Launch<'a> {
             account,
             is_default_node,
             is_temporary: self.is_temporary,
+            is_test_network: network.genesis().chain.is_test_network() && !network.genesis().kind().is_private(),
+            seat_token: self.seat_token.clone(),
+            instructions: self.instructions.clone(),
         };
         // The thread is detached, so that Ctrl-C does not wait for a running diagnosis.
         thread::Builder::new().name("reporter".into()).spawn(move || reporter.run()).context("starting a thread")?;
@@ -178,6 +197,17 @@ impl<'a> Launch<'a> {
         let next = if self.is_temporary { "`mesh30k join TOKEN` to join again" } else { "`mesh30k join` to resume" };
         screen.text(&format!("\nStopped. Run {next}."));
         Ok(Output::empty())
+    }
+
+    /// Does what the command would have done once its node was ready.
+    fn finish_for_running_node(&self, folder: &NodeDir, network: &NetworkFile) -> Result<()> {
+        if let Some(token) = &self.seat_token {
+            self.screen.finding(&apply_for_seat(&self.config(folder, folder.settings(network)?)?, token));
+        }
+        if let Some(instructions) = &self.instructions {
+            self.screen.text(instructions);
+        }
+        Ok(())
     }
 
     /// Records the node for other commands, and returns whether they use it by default.

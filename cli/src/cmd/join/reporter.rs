@@ -15,6 +15,8 @@ use mesh30k_runtime::clock::monotonic;
 
 use super::progress::{Progress, ProgressAction};
 use super::screen::Screen;
+use super::test_network;
+use crate::cmd::network::seat_token::SeatToken;
 use crate::diagnosis::checks;
 use crate::diagnosis::facts::{self, Facts};
 use crate::node_dir::NodeDir;
@@ -35,6 +37,11 @@ pub(super) struct ProgressReporter {
     /// Whether other commands use this node by default, without `--api`.
     pub(super) is_default_node: bool,
     pub(super) is_temporary: bool,
+    /// Whether the network is a public test network.
+    pub(super) is_test_network: bool,
+    pub(super) seat_token: Option<SeatToken>,
+    /// Text that replaces the suggested commands.
+    pub(super) instructions: Option<String>,
 }
 
 impl ProgressReporter {
@@ -98,6 +105,19 @@ impl ProgressReporter {
         if let Some(finding) = self.hub_finding(client) {
             self.screen.finding(&finding);
         }
+        if let Some(label) = status.one_party_label() {
+            let remedy = "it may be reset, and its FTNS has no value";
+            let cause = format!("this test network is {label}");
+            self.screen.finding(&Severity::Warn.of(Kind::Network, cause).with_remedy(remedy));
+        }
+        if self.is_test_network
+            && let Some(unpaid) = test_network::fund(&self.config)
+        {
+            self.screen.finding(&unpaid);
+        }
+        if let Some(token) = &self.seat_token {
+            self.screen.finding(&test_network::apply_for_seat(&self.config, token));
+        }
         self.screen.finding(&match client.account(&self.account) {
             Ok(row) if row.grant_uftns.is_zero() => Severity::Ok.of(Kind::Balance, row.balance_uftns.to_string()),
             Ok(row) => {
@@ -124,6 +144,10 @@ impl ProgressReporter {
     }
 
     fn suggest(&self, client: &ApiClient, status: &Status, took_ms: u64) {
+        if let Some(instructions) = &self.instructions {
+            self.screen.text(&format!("{instructions}\nCtrl-C stops the node."));
+            return;
+        }
         let (api, dir) = if self.is_default_node {
             (String::new(), String::new())
         } else {
@@ -139,10 +163,14 @@ impl ProgressReporter {
                 let commands = [format!("{first}{api}"), format!("dashboard{api}"), last];
                 (format!("{name} is ready after"), commands)
             }
-            None => (
-                "Joined in".to_owned(),
-                [format!("wallet faucet{api}"), format!("wallet balance {NODE_KEY}{api}"), format!("doctor{dir}")],
-            ),
+            None => {
+                let first = if self.is_test_network {
+                    format!("run builtin:toolbox --remote --text hello{api} -- upper")
+                } else {
+                    format!("wallet faucet{api}")
+                };
+                ("Joined in".to_owned(), [first, format!("wallet balance {NODE_KEY}{api}"), format!("doctor{dir}")])
+            }
         };
         self.screen
             .text(&format!("\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"));

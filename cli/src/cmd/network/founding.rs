@@ -88,7 +88,7 @@ pub(super) fn begin(
     let set = set.iter().map(|change| (change.parameter, change.value));
     let parameters = Parameters::defaults_with(PARAMETERS.into_iter().chain(set));
     let constitution = limits.constitution(&parameters);
-    parameters.check(&constitution).map_err(|reason| UsageError(format!("{reason}; change the value with --set")))?;
+    parameters.check(&constitution).map_err(|reason| UsageError(format!("{reason}; choose another value")))?;
     let genesis = Genesis {
         chain,
         time,

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::founding::Limits;
 use super::introduction::Role;
 use super::power::PowerError;
+use super::test_network::{Host, SoleFounder, chain_of};
 use super::*;
 use crate::diagnosis::checks;
 
@@ -175,9 +176,16 @@ fn successor_needs_later_edition_and_known_operators() {
 /// `validators` validators certify that block.
 fn after_replacement(validators: u8) -> NetworkDescription {
     let network = seven();
+    let proof = operators_on_day_100(&network, 2, &[8, 9], validators);
+    NetworkDescription { edition: 2, operators_proof: Some(Box::new(proof)), ..network }
+}
+
+/// Returns a proof that the keys with these seeds are the operators after block 5 on day 100.
+fn operators_on_day_100(network: &NetworkDescription, threshold: u8, seeds: &[u8], validators: u8) -> StateReceipt {
     let context = network.genesis.context();
     let mut replaced = network.genesis.clone();
-    replaced.operators.keys = vec![key(8).public(), key(9).public()];
+    replaced.operators.threshold = threshold;
+    replaced.operators.keys = seeds.iter().map(|seed| key(*seed).public()).collect();
     let mut state = MemoryState::new();
     state.apply(replaced.initial_changes().unwrap());
     let state_root = query::tip(&state).unwrap().state_root;
@@ -215,13 +223,12 @@ fn after_replacement(validators: u8) -> NetworkDescription {
     };
     let votes: Vec<_> = (120..120 + validators).map(vote).collect();
     let certificate = Certificate::assemble(&votes).unwrap();
-    let proof = StateReceipt {
+    StateReceipt {
         key: OPERATORS_KEY.to_vec(),
         value: Some(encode(&replaced.operators)),
         state_proof: smt::prove(&state, OPERATORS_KEY).unwrap(),
         finality: FinalityProof { header, commitment, certificate, validator_set_changes: Vec::new() },
-    };
-    NetworkDescription { edition: 2, operators_proof: Some(Box::new(proof)), ..network }
+    }
 }
 
 #[test]
@@ -280,4 +287,70 @@ fn slow_clock_stops_only_a_node_that_has_not_joined_yet() {
     let file = signed(seven(), &[1, 2]);
     let severity = |is_known| checks::network(&file, is_known, TimeMs(0)).severity;
     assert_eq!([false, true].map(severity), [Severity::Fail, Severity::Warn]);
+}
+
+/// Creates a network whose only founder has the account key 20.
+fn founded_alone(chain: &str) -> NetworkDescription {
+    let Role::Validator { account_key, validator_key, node } = validator('a', 20).role else { panic!() };
+    SoleFounder { account_key, validator_key, node }.found(chain.parse().unwrap(), START, &[]).unwrap()
+}
+
+#[test]
+fn only_a_test_network_may_have_one_founder() {
+    for name in ["harbour", "harbour-testnet"] {
+        assert_eq!(chain_of(name.parse().unwrap()).unwrap().as_str(), "harbour-testnet");
+    }
+    check_genesis(&signed(founded_alone("harbour-testnet"), &[20])).unwrap();
+    for name in ["harbour", "testnet-harbour", "contestnet"] {
+        assert!(power::check(&founded_alone(name)).is_err(), "{name}");
+    }
+    let mut unlabelled = founded(2, "aaa", "aaaa");
+    unlabelled.genesis.chain = "harbour-testnet".parse().unwrap();
+    assert!(power::check(&unlabelled).is_err());
+}
+
+#[test]
+fn label_follows_the_proven_operators_and_cannot_be_deleted() {
+    let network = founded_alone("harbour-testnet");
+    let file = signed(network.clone(), &[20]);
+    assert!(file.to_json().contains(r#""run_by_one_party": true"#));
+    assert!(changed(&file, |file| file["run_by_one_party"] = json!(false)).unwrap().is_run_by_one_party());
+    let proof = operators_on_day_100(&network, 2, &[8, 9], 1);
+    let handed_over = signed(NetworkDescription { operators_proof: Some(Box::new(proof)), ..network }, &[8, 9]);
+    assert!(!handed_over.to_json().contains("run_by_one_party"));
+}
+
+#[test]
+fn sybil_nodes_with_all_pools_miss_the_lowest_quorum() {
+    let genesis = founded_alone("harbour-testnet").genesis;
+    let sybil = u128::from(genesis.pools.treasury.0 + genesis.pools.carbon_pool.0);
+    let total = sybil + u128::from(genesis.accounts[0].balance.0);
+    let (lowest_quorum_ppm, _) = Parameter::QuorumPpm.bounds();
+    assert!(sybil * 1_000_000 < total * u128::from(lowest_quorum_ppm));
+}
+
+#[test]
+fn sole_operator_renews_the_file_daily_until_it_is_replaced() {
+    let network = founded_alone("harbour-testnet");
+    let day = |day: u64| START.plus_ms(day * DAY_MS);
+    let renewed = |threshold, seeds: &[u8]| {
+        publisher::next_edition(&network, operators_on_day_100(&network, threshold, seeds, 1), 1, &key(20)).unwrap()
+    };
+    let first = signed(network.clone(), &[20]);
+    assert!(first.verify(day(100)).is_err() && publisher::is_due(&network, START));
+    let next = renewed(1, &[20]).unwrap();
+    next.check_successor_of(&first).unwrap();
+    next.verify(day(189)).unwrap();
+    assert_eq!([100, 101].map(|at| publisher::is_due(next.description(), day(at))), [false, true]);
+    assert_eq!([renewed(1, &[8]), renewed(2, &[8, 20])], [None, None]);
+}
+
+#[test]
+fn host_is_a_name_or_an_address_that_others_can_dial() {
+    let url = |text: &str| text.parse::<Host>().ok().map(|host| host.url(80));
+    assert_eq!(url("2001:db8::1").unwrap(), "http://[2001:db8::1]:80/");
+    assert_eq!(url("a.example").unwrap(), "http://a.example:80/");
+    for text in ["", "0.0.0.0", "::", "192.0.2", "a.example:80", "http://a.example"] {
+        assert_eq!(url(text), None, "{text}");
+    }
 }

@@ -1,0 +1,67 @@
+//! The transactions that `join` sends on a public test network: a claim from the faucet, and a validator's application.
+
+use anyhow::{Context as _, Result, bail, ensure};
+use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
+use mesh30k_api::proposals::ProposalSimulation;
+use mesh30k_client::ApiClient;
+use mesh30k_client::wallet::Wallet;
+use mesh30k_config::{Config, datadir};
+use mesh30k_keys::identity::NodeIdentity;
+use mesh30k_ledger::operation::{ClaimFaucet, Operation};
+use mesh30k_ledger::types::SpanMs;
+
+use crate::cmd::network::seat_token::SeatToken;
+use crate::output::sentence;
+use crate::session::FINAL_TIMEOUT;
+
+fn open(config: &Config) -> Result<(NodeIdentity, Wallet)> {
+    let identity = NodeIdentity::load(&datadir::keys_of(&config.node.data_dir))?;
+    let wallet = Wallet::open(ApiClient::new(&config.api.listen.to_string()), identity.account())?;
+    Ok((identity, wallet))
+}
+
+/// Claims from the faucet if the node's account is empty. Returns a warning if that fails.
+pub(super) fn fund(config: &Config) -> Option<Finding> {
+    let error = claim(config).err()?;
+    let cause = format!("the faucet has not paid ({})", sentence(&error));
+    Some(Severity::Warn.of(Kind::Balance, cause).with_remedy("later, run `mesh30k wallet faucet`"))
+}
+
+fn claim(config: &Config) -> Result<()> {
+    let (_, wallet) = open(config)?;
+    if wallet.row()?.balance_uftns.is_zero() {
+        wallet.execute(Operation::ClaimFaucet(ClaimFaucet {}), FINAL_TIMEOUT)?;
+    }
+    Ok(())
+}
+
+/// Proposes the node as a validator, unless it is one.
+pub(super) fn apply_for_seat(config: &Config, token: &SeatToken) -> Finding {
+    match propose(config, token) {
+        Ok(outcome) => Severity::Ok.of(Kind::Validator, outcome),
+        Err(error) => Severity::Warn
+            .of(Kind::Validator, format!("this node has not applied for a seat ({})", sentence(&error)))
+            .with_remedy("correct that, and run the same command in another terminal"),
+    }
+}
+
+fn propose(config: &Config, token: &SeatToken) -> Result<String> {
+    let (identity, wallet) = open(config)?;
+    let client = wallet.client();
+    let node = client.status()?.node.context("it is not registered yet")?;
+    if client.validators()?.validators.iter().any(|seat| seat.node == node) {
+        return Ok("this node is a validator".to_owned());
+    }
+    let expires = token.expires;
+    ensure!(wallet.now() < expires, "the token expired at {expires}, so the founder must print a new one");
+    let proposal = token.proposal(node, identity.validator().public());
+    let rules = match client.simulate_proposal(proposal.kind.clone())? {
+        ProposalSimulation::Succeeds(effects) => effects.rules,
+        ProposalSimulation::Fails { reason, .. } => bail!(reason),
+    };
+    let id = wallet.execute(Operation::Propose(proposal), FINAL_TIMEOUT)?.created.concat();
+    let wait = SpanMs(rules.voting_ms.saturating_add(rules.timelock_ms));
+    Ok(format!(
+        "applied for a seat, which takes {wait} if the founder's node accepts the token; see `mesh30k gov show {id}`"
+    ))
+}
