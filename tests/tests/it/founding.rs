@@ -144,6 +144,7 @@ fn trade(buyer: &Person, seller: &Person) {
 }
 
 #[test]
+#[ignore = "starts seven nodes, and `test_network` covers the usual way: make soak"]
 fn founded_network_can_freeze_thaw_renew_and_trade() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();

@@ -40,5 +40,6 @@ mod scale;
 mod signing;
 mod tasks;
 mod terminal;
+mod test_network;
 mod timing;
 mod tuning;
