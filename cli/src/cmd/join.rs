@@ -62,7 +62,7 @@ pub(crate) struct Join {
     /// Run as a bootstrap node, the first contact of new nodes, without hosting agents.
     #[arg(long, conflicts_with = "agents")]
     bootstrap_node: bool,
-    /// Apply to be a validator of a public test network, with the token that `network launch` printed.
+    /// Apply to be a validator of a public test network, with a token that `network launch` printed.
     #[arg(long, value_name = "TOKEN", conflicts_with = "bootstrap_node")]
     validator: Option<String>,
     /// Do nothing unless the node in --dir is this machine's.

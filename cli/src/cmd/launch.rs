@@ -41,7 +41,7 @@ const HELP: &str = "Examples:
 
 Runs until Ctrl-C. Open TCP port 7430 for nodes, and 7480 for the network file
 and the status page. If the network already exists here, its node starts again,
-and a new validator token is printed.";
+and new validator tokens are printed. That revokes the unused ones.";
 
 #[derive(Args)]
 #[command(after_help = HELP)]
@@ -148,15 +148,19 @@ impl LaunchTestNetwork {
 fn run_node(mut launch: Launch<'_>, folder: NodeDir, network: &NetworkFile) -> Result<Output> {
     let url = network.join_url().context("the network file names no URL; start the node with `mesh30k join`")?;
     let founder = read_account_key(&folder.account_key())?;
-    let token = SeatToken::new(&founder, &network.genesis().hash(), TimeMs(wall_ms()).plus_ms(TOKEN_MS));
+    let expires = TimeMs(wall_ms()).plus_ms(TOKEN_MS);
+    claim::check(&folder)?;
+    let tokens = SeatToken::issue(folder.path(), &founder, &network.genesis().hash(), expires)
+        .with_context(|| format!("cannot record the validator tokens in {}", folder.path().display()))?;
     let mut lines = vec![
         "\nAnyone can join with:".to_owned(),
         format!("  mesh30k join {url}"),
-        format!("To add a validator, run this on its server before {}. Keep it secret:", token.expires),
-        format!("  mesh30k join {url} --validator {token}"),
-        "To keep this node running after logout and reboot:".to_owned(),
-        format!("  mesh30k node service install --dir {}", folder.path().display()),
+        "To add a validator, run one of these secret commands on its server.".to_owned(),
+        format!("Each works once, until {expires} or the next launch:"),
     ];
+    lines.extend(tokens.iter().map(|token| format!("  mesh30k join {url} --validator {token}")));
+    lines.push("To keep this node running after logout and reboot:".to_owned());
+    lines.push(format!("  mesh30k node service install --dir {}", folder.path().display()));
     lines.extend(network.description().pages.get(STATUS_PAGE).map(|page| format!("The status page is at {page}")));
     launch.instructions = Some(lines.join("\n"));
     launch.run(folder, network)

@@ -88,13 +88,13 @@ fn check_public_port(address: &str, join: &str) {
 fn hand_over(founder: &Person, successors: [&Person; 2]) {
     let [first, second] = successors.map(Person::key_file);
     founder.shell.run_ok(&format!("gov propose operators --remove node --add {first} --add {second} --threshold 2"));
-    // Proposal 1 seated the validator.
-    founder.shell.run_ok("gov vote 2 yes");
+    // Proposals 1 and 2 were applications for a seat.
+    founder.shell.run_ok("gov vote 3 yes");
     let newcomer = successors[1];
     wait_until("the newcomer sees the proposal", OUTCOME_TIMEOUT, || {
-        newcomer.client.text("/v1/proposals/2").map_err(|error| error.to_string())
+        newcomer.client.text("/v1/proposals/3").map_err(|error| error.to_string())
     });
-    assert!(newcomer.shell.run_ok("gov vote 2 no").contains("voted no"));
+    assert!(newcomer.shell.run_ok("gov vote 3 no").contains("voted no"));
     newcomer.sees_powers(&[SolePower::Votes]);
     for node in [2, 3] {
         founder.shell.run_ok(&format!("wallet send 70000000 node:{node}"));
@@ -116,7 +116,7 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     server.wait_for(READY);
     let said = server.said();
     let printed: Vec<&str> = said.lines().map(str::trim).filter(|line| line.starts_with("mesh30k join http")).collect();
-    let [join, join_as_validator] = printed[..] else { panic!("{said}") };
+    let [join, join_as_validator, _, _] = printed[..] else { panic!("{said}") };
     founder.sees_powers(&[SolePower::Operator, SolePower::Votes, SolePower::Validator]);
     check_public_port(&public, join);
     let replaced = newcomer.shell.run(&["join", &format!("http://{public}/network.json#{}", "0".repeat(40))]);
@@ -128,6 +128,12 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
         assert!(unwrapped(&node.said()).contains(LABEL) && !node.said().contains("without TLS"), "{}", node.said());
     }
     nodes[0].wait_for("applied for a seat");
+    // The newcomer has stolen the validator's token.
+    newcomer.shell.run_ok(join_as_validator.strip_prefix("mesh30k ").unwrap());
+    wait_until("the founder refuses the used token", OUTCOME_TIMEOUT, || {
+        let said = unwrapped(&server.said());
+        if said.contains("Skipped proposal 2") { Ok(()) } else { Err(said) }
+    });
     assert!(unwrapped(&newcomer.shell.run_ok("status")).contains(LABEL));
     assert_eq!(newcomer.shell.run_ok("run builtin:toolbox --remote --text hello -- upper"), "HELLO");
     let host = newcomer.client.status().unwrap().node.unwrap();

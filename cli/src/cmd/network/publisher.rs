@@ -50,6 +50,8 @@ struct Publisher {
     network: NetworkFile,
     /// The first proposal that has not been examined, once the node has answered.
     next_proposal: Option<u64>,
+    /// The latest proposal whose token was redeemed, so that its vote can be retried.
+    admitted: Option<u64>,
 }
 
 /// Starts publishing if the configuration asks for it. The threads end with the process.
@@ -63,7 +65,7 @@ pub(crate) fn start(config: &Config) -> Result<()> {
     files.insert(NETWORK_FILE, network.to_json());
     serve(bind(PUBLISH_KEY, address)?, files.clone())?;
     let client = ApiClient::new(&config.api.listen.to_string());
-    let publisher = Publisher { client, folder, files, network, next_proposal: None };
+    let publisher = Publisher { client, folder, files, network, next_proposal: None, admitted: None };
     thread::Builder::new().name("publisher".into()).spawn(move || publisher.run()).context("starting a thread")?;
     Ok(())
 }
@@ -154,8 +156,8 @@ impl Publisher {
         Ok(())
     }
 
-    /// Votes yes if the proposal is an open application with one of this node's validator tokens.
-    fn approve(&self, detail: ProposalDetail) -> Result<()> {
+    /// Votes yes if the proposal is an open application with one of this node's unused validator tokens.
+    fn approve(&mut self, detail: ProposalDetail) -> Result<()> {
         let ProposalDetail { row, description, kind, not_before, opened_at, .. } = detail;
         if row.status != ProposalStatus::Active {
             return Ok(());
@@ -163,12 +165,18 @@ impl Publisher {
         let key = self.key()?;
         let proposal = Propose { title: row.title, description, kind, not_before };
         let genesis = self.network.genesis().hash();
-        let Some(node) = SeatToken::candidate(&key, &genesis, &proposal, opened_at) else { return Ok(()) };
+        let Some((node, token)) = SeatToken::candidate(&key, &genesis, &proposal, opened_at) else { return Ok(()) };
         // Otherwise a token could replace the key of another validator.
         if row.proposer != Some(self.client.node_account(node)?) {
             return Ok(());
         }
         let id = row.proposal;
+        // Redeem the token first. A restart then cannot vote again, and overwrite a later vote of the founder.
+        if self.admitted != Some(id) && !token.redeem(self.folder.path())? {
+            note(format_args!("Skipped proposal {id}, because its validator token was already used or revoked."));
+            return Ok(());
+        }
+        self.admitted = Some(id);
         let vote = Operation::Vote(Vote::new(ProposalId(id), Choice::Yes));
         match Wallet::open(self.client.clone(), key)?.execute(vote, FINAL_TIMEOUT) {
             Ok(_) => {
@@ -176,7 +184,9 @@ impl Publisher {
             }
             Err(WalletError::Client(error)) => return Err(error.into()),
             // The vote was sent, so another attempt would only cost another fee.
-            Err(error) => note(format_args!("Warning: the vote on proposal {id} failed: {error}")),
+            Err(error) => note(format_args!(
+                "Warning: the vote on proposal {id} failed ({error}); run `mesh30k gov vote {id} yes`."
+            )),
         }
         Ok(())
     }

@@ -15,6 +15,7 @@ use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
 
 use super::archive::ArchiveWriter;
+use crate::cmd::network::seat_token::UNUSED_TOKENS_DIR;
 use crate::output::note;
 
 const LEFT_OUT: &[&str] = &[
@@ -41,6 +42,7 @@ const LEFT_OUT: &[&str] = &[
     "attached/logins.json",
     "attached/owner.token",
     "tasks/secrets",
+    UNUSED_TOKENS_DIR,
 ];
 
 /// Users choose the file names in these directories, so no suffix has a meaning there.
