@@ -276,6 +276,18 @@ fn single_voter_is_joined_by_two_trusted_voters_in_a_new_generation() {
 }
 
 #[test]
+fn unattested_volunteers_get_no_seat_below_three_validators() {
+    for (validators, attested, expected) in [(1, &[][..], &[1][..]), (2, &[], &[1, 2]), (1, &[5], &[5, 1])] {
+        let mut genesis = with_volunteers(&[attested, &[9, 10][..]].concat());
+        genesis.validators.0.truncate(validators);
+        let mut world = world_of(genesis, &[12]);
+        assert_eq!(voters(&world, 0), expected);
+        day_without(&mut world, &[]);
+        assert_eq!(voters(&world, 0), expected);
+    }
+}
+
+#[test]
 fn hub_that_never_attests_loses_its_seat_until_its_demotion_ends() {
     let mut world = world(&[5, 6, 7], &[12]);
     for expected in [[5, 6, 7], [5, 6, 7], [6, 7, 1]] {

@@ -255,6 +255,9 @@ fn drop_open_attestations(working: &mut WorkingState<'_>, sector: SectorId, gone
 /// Returns the best reachable candidates from `own` and the stored nodes other than `but`. Prefers, in order: online
 /// nodes, the better [`Tier`], `own`, nodes that vote in fewer sectors, and lower ids.
 ///
+/// With fewer validators than seats, new volunteers are left out. They would otherwise get the other seats at once, and
+/// two Sybil nodes could outvote the only validator.
+///
 /// It reads only the validators and the first few entries of the index of volunteers.
 fn candidates(
     working: &WorkingState<'_>,
@@ -272,7 +275,9 @@ fn candidates(
     for node in nodes {
         ranked.push((Tier::of_candidate(working, &node)?, node));
     }
-    ranked.retain(|(tier, node)| node.service.is_reachable && *tier != Tier::Unwilling);
+    let weakest =
+        if working.chain.validators.len() < SECTOR_VOTERS { Tier::Demoted } else { Tier::DemotedNewVolunteer };
+    ranked.retain(|(tier, node)| node.service.is_reachable && *tier <= weakest);
     ranked
         .sort_by_key(|(tier, node)| (node.service.is_away(), *tier, Some(node.id) != first, node.voter_seats, node.id));
     Ok(ranked.into_iter().map(|(_, node)| node).collect())

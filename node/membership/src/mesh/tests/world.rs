@@ -257,7 +257,8 @@ fn genesis(nodes: u64) -> Genesis {
     let account = |key: &SecretKey| GenesisAccount {
         policy: KeyPolicy::single(key.public()),
         balance: Uftns::ftns(1_000),
-        region: None,
+        // With one validator, only attested volunteers become voters.
+        region: Some(Region::new(*b"KE").unwrap()),
     };
     Genesis {
         chain: ChainId::new("test").unwrap(),
