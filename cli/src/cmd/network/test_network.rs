@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use anyhow::{Context as _, Result};
 use mesh30k_config::NetworkDescription;
-use mesh30k_ledger::features::governance::ParameterChange;
+use mesh30k_ledger::features::governance::{ElectedRole, ParameterChange};
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::parameters::Parameter;
@@ -83,7 +83,7 @@ pub(crate) fn chain_of(name: ChainId) -> Result<ChainId, UsageError> {
     ChainId::new(&format!("{name}-{}", ChainId::TEST_WORD)).map_err(|error| UsageError(error.to_string()))
 }
 
-/// The node that founds a test network. Its account is the only operator, and holds every role.
+/// The node that founds a test network. Its account is the only operator, oracle and reviewer.
 pub(crate) struct SoleFounder {
     pub(crate) account_key: PublicKey,
     pub(crate) validator_key: PublicKey,
@@ -98,6 +98,8 @@ impl SoleFounder {
         let role = Role::Validator { account_key, validator_key, node };
         founding::add(&mut network, &Introduction { name: "founder".to_owned(), role })?;
         network.genesis.operators.keys.push(account_key);
+        // A sole guardian could still cancel proposals and freeze the network after the handover.
+        network.genesis.roles.retain(|held| held.role != ElectedRole::Guardian);
         for account in &mut network.genesis.accounts {
             account.balance = FOUNDER_BALANCE;
         }

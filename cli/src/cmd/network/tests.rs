@@ -321,6 +321,11 @@ fn label_follows_the_proven_operators_and_cannot_be_deleted() {
 }
 
 #[test]
+fn sole_founder_keeps_no_veto_after_the_handover() {
+    assert_eq!(power::by_founder(&founded_alone("harbour-testnet"))["founder"].guardians, 0);
+}
+
+#[test]
 fn sybil_nodes_with_all_pools_miss_the_lowest_quorum() {
     let genesis = founded_alone("harbour-testnet").genesis;
     let sybil = u128::from(genesis.pools.treasury.0 + genesis.pools.carbon_pool.0);
