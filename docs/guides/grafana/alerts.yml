@@ -132,3 +132,17 @@ groups:
         annotations:
           summary: An urgent conflict needs a decision from an operator.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshconflicturgent"
+      - alert: MeshPublicPortDropping
+        expr: increase(mesh30k_public_connections_dropped_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The public port keeps dropping connections.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshpublicportdropping"
+      - alert: MeshNetworkFileExpiring
+        expr: (mesh30k_public_file_expiry_timestamp_seconds > 0) - time() < 14 * 86400
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: The published network file expires within 14 days.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshnetworkfileexpiring"

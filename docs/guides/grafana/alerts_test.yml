@@ -218,3 +218,27 @@ tests:
             exp_annotations:
               summary: Many agents report false processing times, so their calibration is locked.
               runbook_url: /guides/monitoring.html#meshtimingattack
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_public_connections_dropped_total', values: 0x59 100+100x59 }
+    alert_rule_test:
+      - { alertname: MeshPublicPortDropping, eval_time: 59m }
+      - alertname: MeshPublicPortDropping
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The public port keeps dropping connections.
+              runbook_url: /guides/monitoring.html#meshpublicportdropping
+  - interval: 1m
+    input_series:
+      - { series: 'mesh30k_public_file_expiry_timestamp_seconds', values: 0x29 1213200x89 }
+    alert_rule_test:
+      - { alertname: MeshNetworkFileExpiring, eval_time: 59m }
+      - alertname: MeshNetworkFileExpiring
+        eval_time: 100m
+        exp_alerts:
+          - exp_labels: { severity: warning }
+            exp_annotations:
+              summary: The published network file expires within 14 days.
+              runbook_url: /guides/monitoring.html#meshnetworkfileexpiring

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{AddressPrefix, Multiaddr};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::telemetry::public_port;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -49,10 +50,12 @@ pub async fn serve_public(listener: TcpListener, files: PublicFiles) {
     let app = Router::new().fallback(answer).with_state(files);
     let mut rate_limit = PrefixRateLimit::starting_at(monotonic());
     let admit = move |client: IpAddr| rate_limit.admit(monotonic(), client);
-    serve_admitted(listener, app, Limits::of_public_port(), None, CancellationToken::new(), admit).await;
+    let count_drop = || public_port::DROPPED.inc();
+    serve_admitted(listener, app, Limits::of_public_port(), CancellationToken::new(), admit, count_drop).await;
 }
 
 async fn answer(State(files): State<PublicFiles>, method: Method, uri: Uri) -> Response {
+    public_port::REQUESTS.inc();
     let name = match uri.path().trim_start_matches('/') {
         "" => INDEX,
         name => name,

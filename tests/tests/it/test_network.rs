@@ -119,6 +119,11 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let [join, join_as_validator, _, _] = printed[..] else { panic!("{said}") };
     founder.sees_powers(&[SolePower::Operator, SolePower::Votes, SolePower::Validator]);
     check_public_port(&public, join);
+    let metrics = founder.client.text("/metrics").unwrap();
+    for name in ["mesh30k_public_requests_total", "mesh30k_public_file_expiry_timestamp_seconds"] {
+        let value = metrics.lines().find_map(|line| line.strip_prefix(name));
+        assert!(value.is_some_and(|value| value != " 0"), "{name}: {metrics}");
+    }
     let replaced = newcomer.shell.run(&["join", &format!("http://{public}/network.json#{}", "0".repeat(40))]);
     assert!(replaced.code == Some(4) && unwrapped(&replaced.stderr).contains("was reset"), "{replaced:?}");
 

@@ -20,6 +20,7 @@ use mesh30k_ledger::operation::{Operation, Propose, Vote};
 use mesh30k_ledger::state_receipt::StateReceipt;
 use mesh30k_ledger::types::{ProposalId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::telemetry::public_port;
 use mesh30k_server::{PublicFiles, serve_public};
 
 use super::seat_token::SeatToken;
@@ -29,7 +30,7 @@ use crate::files::replace;
 use crate::node_dir::{NETWORK_FILE, NodeDir};
 use crate::output::{note, sentence};
 use crate::session::FINAL_TIMEOUT;
-use crate::when::{DAY_MS, MINUTE_MS};
+use crate::when::{DAY_MS, MINUTE_MS, SECOND_MS};
 
 /// The configuration key of the public port.
 pub(crate) const PUBLISH_KEY: &str = "network.publish";
@@ -62,12 +63,19 @@ pub(crate) fn start(config: &Config) -> Result<()> {
         UsageError(format!("{PUBLISH_KEY} is set, but this node has no network file of a public network; unset it"))
     })?;
     let files = PublicFiles::default();
-    files.insert(NETWORK_FILE, network.to_json());
+    expose(&files, &network);
     serve(bind(PUBLISH_KEY, address)?, files.clone())?;
     let client = ApiClient::new(&config.api.listen.to_string());
     let publisher = Publisher { client, folder, files, network, next_proposal: None, admitted: None };
     thread::Builder::new().name("publisher".into()).spawn(move || publisher.run()).context("starting a thread")?;
     Ok(())
+}
+
+/// Puts an edition on the public port, and its expiry time into the metrics.
+fn expose(files: &PublicFiles, network: &NetworkFile) {
+    files.insert(NETWORK_FILE, network.to_json());
+    let expiry_s = network.description().expiry().map_or(0, |expiry| expiry.0 / SECOND_MS);
+    public_port::FILE_EXPIRY_S.set(i64::try_from(expiry_s).unwrap_or(i64::MAX));
 }
 
 /// Serves `files` on a thread of their own, so that a flood of requests cannot take the node's threads.
@@ -132,7 +140,7 @@ impl Publisher {
     }
 
     fn publish(&mut self, network: NetworkFile) {
-        self.files.insert(NETWORK_FILE, network.to_json());
+        expose(&self.files, &network);
         self.network = network;
     }
 

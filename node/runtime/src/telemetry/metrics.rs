@@ -11,6 +11,7 @@ use super::duties::BackgroundJobMetrics;
 use super::feeds::FeedMetrics;
 use super::health::HealthMetrics;
 use super::misbehaviour::MisbehaviourMetrics;
+use super::public_port;
 use super::resources::ResourceMetrics;
 use crate::{output, supervise};
 
@@ -311,6 +312,9 @@ fn registry_of_process() -> Result<Registry, MetricError> {
     let registry = Registry::new();
     registry.register(Box::new(supervise::PANICS.clone()))?;
     registry.register(Box::new(output::LOST.clone()))?;
+    registry.register(Box::new(public_port::REQUESTS.clone()))?;
+    registry.register(Box::new(public_port::DROPPED.clone()))?;
+    registry.register(Box::new(public_port::FILE_EXPIRY_S.clone()))?;
     Ok(registry)
 }
 

@@ -9,6 +9,7 @@ mod log_throttle;
 mod logs;
 mod metrics;
 mod misbehaviour;
+pub mod public_port;
 mod resources;
 
 pub use actions::ActionMetrics;

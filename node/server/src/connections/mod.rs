@@ -91,17 +91,23 @@ pub(super) async fn serve(
     metrics: Option<Metrics>,
     stop: CancellationToken,
 ) {
-    serve_admitted(listener, app, limits, metrics, stop, |_| true).await;
+    let count_drop = move || {
+        if let Some(metrics) = &metrics {
+            metrics.count_drops("api_connections", 1);
+        }
+    };
+    serve_admitted(listener, app, limits, stop, |_| true, count_drop).await;
 }
 
-/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address.
+/// Like [`serve`], but closes a new connection at once unless `admit` accepts the client's address. Calls
+/// `count_drop` for each connection that it refuses or evicts.
 pub(super) async fn serve_admitted(
     listener: TcpListener,
     app: Router,
     limits: Limits,
-    metrics: Option<Metrics>,
     stop: CancellationToken,
     mut admit: impl FnMut(IpAddr) -> bool,
+    count_drop: impl Fn(),
 ) {
     // The connections also stop if this future is dropped.
     let stop = stop.child_token();
@@ -116,12 +122,11 @@ pub(super) async fn serve_admitted(
                 continue;
             };
             if !admit(client.ip()) {
+                count_drop();
                 continue;
             }
             if slots.available_permits() == 0 {
-                if let Some(metrics) = &metrics {
-                    metrics.count_drops("api_connections", 1);
-                }
+                count_drop();
                 if !idle.evict_oldest() {
                     continue;
                 }
