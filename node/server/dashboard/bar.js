@@ -26,8 +26,9 @@ let isStill = false;
 export function show(news) {
   [state, heard, lost] = [news, performance.now(), undefined];
   say(at('chain'), news.status.chain);
-  const { node, name, replay } = news.status;
-  say(at('who'), `${node === null ? 'not registered yet' : name ?? `node ${node}`}${replay ? ' · replayed latencies' : ''}`);
+  const { node, name, replay, one_party: solePowers } = news.status;
+  const labels = `${solePowers?.length ? ' · run by one party' : ''}${replay ? ' · replayed latencies' : ''}`;
+  say(at('who'), `${node === null ? 'not registered yet' : name ?? `node ${node}`}${labels}`);
   tick();
 }
 
