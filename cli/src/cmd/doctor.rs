@@ -16,7 +16,7 @@ use mesh30k_runtime::clock::wall_ms;
 
 use super::node::layers;
 use crate::diagnosis::facts::{self, Facts, Process};
-use crate::diagnosis::{checklist, checks};
+use crate::diagnosis::{checklist, checks, reset};
 use crate::joined::{JoinedNode, NodePlace};
 use crate::node_dir::NodeDir;
 use crate::render::Output;
@@ -126,11 +126,14 @@ fn examine(folder: &NodeDir) -> Result<Diagnosis> {
     }
     let mut source = config.genesis()?.chain.to_string();
     let mut findings = Vec::new();
+    let facts = Facts { start_command: folder.start_command(), ..Facts::gather(&config)? };
     if let Some(network) = folder.network()? {
         source += &format!(", fingerprint {}", network.fingerprint());
         findings.push(checks::network(&network, true, TimeMs(wall_ms())));
+        if !matches!(&facts.process, Process::Running(status) if reset::is_live(status)) {
+            findings.extend(reset::check(&network));
+        }
     }
-    let facts = Facts { start_command: folder.start_command(), ..Facts::gather(&config)? };
     findings.extend(checks::diagnose(&facts));
     if matches!(facts.process, Process::Running(_)) {
         findings.extend(native(&facts::client(&config)));

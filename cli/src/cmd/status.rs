@@ -19,6 +19,7 @@ use mesh30k_ledger::types::AccountId;
 use mesh30k_terminal::{Line, Tone, count};
 use serde::Serialize;
 
+use crate::diagnosis::reset;
 use crate::render::Output;
 use crate::screen::pool::PoolAnswer;
 use crate::screen::{self, AgentCounts, Summary, governance};
@@ -60,8 +61,10 @@ impl Status {
             return watch::run(session);
         }
         let client = session.client()?;
+        let json_session = session.clone();
         let mut out = Output::lazy(move || {
-            let status = client.status()?;
+            let mut status = client.status()?;
+            add_reset_alert(&json_session, &mut status);
             // A node that is still starting has no live state.
             let hub = client.get::<LiveState>("/v1/live/state").ok().and_then(|state| state.hub);
             let pool = client.get("/v1/pool");
@@ -74,9 +77,22 @@ impl Status {
     }
 }
 
+/// Puts an alert first if the node's test network was reset. The node cannot know this, because it only sees a stall.
+fn add_reset_alert(session: &Session, status: &mut mesh30k_api::status::Status) {
+    if status.kind.is_private() || reset::is_live(status) {
+        return;
+    }
+    // `doctor` reports an unreadable network file.
+    let known = session.local_node().and_then(|folder| folder.network().ok().flatten());
+    if let Some(alert) = known.as_ref().filter(|file| file.genesis().hash() == status.genesis).and_then(reset::check) {
+        status.alerts.insert(0, alert);
+    }
+}
+
 /// Adds the headline and the alerts. They are printed before the slower requests of the summary start.
 fn write_status(out: &mut Output, session: Session) -> Result<()> {
-    let state: LiveState = session.client()?.get("/v1/live/state")?;
+    let mut state: LiveState = session.client()?.get("/v1/live/state")?;
+    add_reset_alert(&session, &mut state.status);
     let columns = screen::columns();
     // Without alerts, the headline depends on the other machines.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);

@@ -77,7 +77,7 @@ fn freeze(row: &FreezeRow) -> Finding {
 }
 
 /// Returns whether the node has the peers that it needs. The only validator of a mesh needs none.
-fn is_connected(status: &Status) -> bool {
+pub(super) fn is_connected(status: &Status) -> bool {
     status.peers > 0 || (status.not_ready.is_empty() && status.leader.is_some() && status.leader == status.node)
 }
 

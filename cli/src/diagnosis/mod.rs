@@ -7,11 +7,14 @@
 //! 1. `facts` inspects the machine, probes the bootstrap nodes and queries the local API. It changes nothing.
 //! 2. `checks` turns those facts into a list of `Finding`s. It performs no I/O, so tests can supply any fault.
 //!
+//! `reset` asks the server of a stalled test network whether that network still exists.
+//!
 //! `checklist` formats the findings. Causes are listed before their consequences, so the user can
 //! start with the first failure.
 
 pub(crate) mod checklist;
 pub(crate) mod checks;
 pub(crate) mod facts;
+pub(crate) mod reset;
 #[cfg(test)]
 mod tests;

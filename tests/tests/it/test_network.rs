@@ -53,6 +53,14 @@ impl Person {
     }
 
     #[track_caller]
+    fn sees_reset(&self, command: &str) {
+        wait_until("status reports the reset", OUTCOME_TIMEOUT, || {
+            let said = unwrapped(&self.shell.run_ok("status"));
+            if said.contains("This network was reset") && said.contains(command) { Ok(()) } else { Err(said) }
+        });
+    }
+
+    #[track_caller]
     fn sees_earnings(&self) {
         wait_until("the ledger holds the price for the host", OUTCOME_TIMEOUT, || {
             let row = self.account();
@@ -152,4 +160,9 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     hand_over(&founder, [&validator, &newcomer]);
     let again = founder.shell.run_ok("network launch harbour");
     assert!(again.contains("already running") && again.contains(join), "{again}");
+
+    let [validator_node, _newcomer_node] = nodes;
+    drop((server, validator_node));
+    let _server = founder.starts(&format!("mesh30k network launch harbour-2 --address 127.0.0.1 {quick}"));
+    newcomer.sees_reset(&format!("mesh30k join http://{public}/network.json"));
 }
