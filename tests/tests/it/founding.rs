@@ -45,15 +45,19 @@ impl Person {
         fs::copy(self.shell.home().join(file), to.shell.home().join(file)).unwrap();
     }
 
-    fn starts_node(&self) -> NodeProcess {
+    fn creates_node(&self) {
         let Self { name, address, api, .. } = self;
         self.run_ok(&format!("network show network.json --check --has {name}.json"));
         self.run_ok(&format!(
             "node init --network network.json --dir node --agents 1 --listen {address} --api-listen {api}"
         ));
+    }
+
+    fn starts_node(&self) -> NodeProcess {
+        self.creates_node();
         let config = self.shell.home().join("node/node.toml");
         let arguments = ["node", "run", "--config", config.to_str().unwrap()].map(str::to_owned);
-        NodeProcess::start(name, &program(), &arguments, &self.shell.home().join("log")).unwrap()
+        NodeProcess::start(self.name, &program(), &arguments, &self.shell.home().join("log")).unwrap()
     }
 
     /// Starts `join` as a newcomer, who has only the published network file.
@@ -144,7 +148,18 @@ fn trade(buyer: &Person, seller: &Person) {
 }
 
 #[test]
-#[ignore = "starts seven nodes, and `test_network` covers the usual way: make soak"]
+fn seven_founders_sign_a_file_that_each_validator_accepts() {
+    let root = tempfile::tempdir().unwrap();
+    let mut ports = Ports::default();
+    let mut person = |name| Person::new(root.path(), name, &mut ports);
+    let operators = ["ana", "ben", "cem"].map(&mut person);
+    let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
+    found(&operators, &validators);
+    validators.iter().for_each(Person::creates_node);
+}
+
+#[test]
+#[ignore = "starts seven nodes; `signing` and `test_network` cover the freeze and the renewal: make soak"]
 fn founded_network_can_freeze_thaw_renew_and_trade() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();

@@ -9,10 +9,15 @@ use std::path::Path;
 use mesh30k_api::accounts::AccountRow;
 use mesh30k_api::status::SolePower;
 use mesh30k_client::ApiClient;
+use mesh30k_ledger::features::governance::ProposalStatus;
+use mesh30k_ledger::types::ProposalId;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
+use mesh30k_tests::guide;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use serde_json::Value;
 
+const PAGE: &str = include_str!("../../../docs/guides/founding.md");
 const LABEL: &str = "run by one party";
 const READY: &str = "Ctrl-C stops the node.";
 
@@ -29,7 +34,8 @@ impl Person {
         fs::create_dir(home).unwrap();
         let api = format!("127.0.0.1:{}", ports.free().unwrap());
         let flags = format!("--agents 1 --listen /ip4/127.0.0.1/tcp/{} --api-listen {api}", ports.free().unwrap());
-        Self { shell: Shell::new(home), client: ApiClient::new(&api), flags }
+        let shell = Shell::new(home).with("MESH30K_PASSPHRASE", "only this person knows it");
+        Self { shell, client: ApiClient::new(&api), flags }
     }
 
     fn starts(&self, command: &str) -> Background {
@@ -40,8 +46,21 @@ impl Person {
         serde_json::from_str(&self.shell.run_ok("wallet balance --json")).unwrap()
     }
 
-    fn key_file(&self) -> String {
-        self.shell.home().join("data/mesh30k/harbour-testnet/keys/account.key").display().to_string()
+    /// Runs the guide's first block that contains `words`, with `values` for its placeholders. Returns the last proposal
+    /// that it opened, which also replaces the placeholder `ID`.
+    #[track_caller]
+    fn follows(&self, words: &str, values: &[(String, String)]) -> Option<ProposalId> {
+        let mut proposal: Option<ProposalId> = None;
+        for line in guide::block(PAGE, words).lines() {
+            let line = proposal.map_or_else(|| line.to_owned(), |id| line.replace("ID", &id.to_string()));
+            let command = values.iter().fold(line, |line, (name, value)| line.replace(name.as_str(), value));
+            let answer = self.shell.paste("guide", &command).ended();
+            assert_eq!(answer.code, Some(0), "{command}: {answer:?}");
+            if let Some((id, _)) = answer.stdout.strip_prefix("proposed ").and_then(|rest| rest.split_once(':')) {
+                proposal = Some(id.parse().unwrap());
+            }
+        }
+        proposal
     }
 
     #[track_caller]
@@ -92,32 +111,57 @@ fn check_public_port(address: &str, join: &str) {
     assert!(http(address, "POST /v1/transactions").starts_with("HTTP/1.1 405"));
 }
 
-/// The founder gives up the operator key by a vote, and then its majority.
-fn hand_over(founder: &Person, successors: [&Person; 2]) {
-    let [first, second] = successors.map(Person::key_file);
-    founder.shell.run_ok(&format!("gov propose operators --remove node --add {first} --add {second} --threshold 2"));
-    // Proposals 1 and 2 were applications for a seat.
-    founder.shell.run_ok("gov vote 3 yes");
-    let newcomer = successors[1];
+/// Runs the guide's steps 3 and 4 of the handover. `keys` maps its placeholders to the successors' keys and accounts.
+fn hand_over(founder: &Person, newcomer: &Person, keys: &[(String, String)]) {
+    let id = founder.follows("gov propose operators", keys).unwrap();
     wait_until("the newcomer sees the proposal", OUTCOME_TIMEOUT, || {
-        newcomer.client.text("/v1/proposals/3").map_err(|error| error.to_string())
+        newcomer.client.proposal(id).map_err(|error| error.to_string())
     });
-    assert!(newcomer.shell.run_ok("gov vote 3 no").contains("voted no"));
+    assert!(newcomer.shell.run_ok(&format!("gov vote {id} no")).contains("voted no"));
+    wait_until("the last proposal is executed", OUTCOME_TIMEOUT, || match founder.client.proposal(id) {
+        Ok(detail) if detail.row.status == ProposalStatus::Executed => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     newcomer.sees_powers(&[SolePower::Votes]);
-    for node in [2, 3] {
-        founder.shell.run_ok(&format!("wallet send 70000000 node:{node}"));
-    }
+    founder.follows("wallet send 50000000", keys);
     newcomer.sees_powers(&[]);
     assert!(!unwrapped(&newcomer.shell.run_ok("status")).contains(LABEL));
     assert_eq!(founder.shell.run(&["freeze", "--reason", "again"]).code, Some(4));
+}
+
+/// Runs the guide's step 2 of the handover, and returns the values of its placeholders.
+fn operator_keys(successors: [&Person; 3]) -> Vec<(String, String)> {
+    let mut values = Vec::new();
+    for (number, successor) in (1..).zip(successors) {
+        successor.follows("wallet key add operator", &[]);
+        let key: Value = serde_json::from_str(&successor.shell.run_ok("wallet key show operator --json")).unwrap();
+        for (placeholder, field) in [("KEY", "public_key"), ("ACCOUNT", "account")] {
+            values.push((format!("{placeholder}{number}"), key[field].as_str().unwrap().to_owned()));
+        }
+    }
+    values
+}
+
+/// Two of the new operators sign the edition that follows the founder's last one.
+fn renew(founder: &Person, [first, second]: [&Person; 2]) {
+    let file = |person: &Person| person.shell.home().join("network.json");
+    let published = founder.shell.home().join("data/mesh30k/harbour-testnet/network.json");
+    let api = format!("--api {}", founder.client.base());
+    fs::copy(&published, file(first)).unwrap();
+    first.shell.run_ok(&format!("network renew network.json {api}"));
+    first.shell.run_ok(&format!("network sign network.json {api}"));
+    fs::copy(file(first), file(second)).unwrap();
+    second.shell.run_ok(&format!("network sign network.json {api}"));
+    let checked = second.shell.run_ok(&format!("network show network.json --check --after {}", published.display()));
+    assert!(checked.contains("edition 3") && !unwrapped(&checked).contains(LABEL), "{checked}");
 }
 
 #[test]
 fn one_person_launches_a_test_network_and_hands_it_over() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
-    let [founder, validator, newcomer] =
-        ["ana", "ben", "cem"].map(|name| Person::new(&root.path().join(name), &mut ports));
+    let [founder, validator, newcomer, latecomer] =
+        ["ana", "ben", "cem", "dan"].map(|name| Person::new(&root.path().join(name), &mut ports));
     let public = format!("127.0.0.1:{}", ports.free().unwrap());
     let quick = format!("--parameter voting_ms=10s --parameter timelock_ms=0s --set network.publish={public}");
     let server = founder.starts(&format!("mesh30k network launch harbour --address 127.0.0.1 {quick}"));
@@ -157,7 +201,9 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     assert_eq!(newcomer.shell.run(&["freeze", "--reason", "prank"]).code, Some(4));
     assert!(founder.shell.run_ok("freeze --reason drill").contains("global frozen"));
     assert!(founder.shell.run_ok("thaw --reason over").contains("global thawed"));
-    hand_over(&founder, [&validator, &newcomer]);
+    let keys = operator_keys([&validator, &newcomer, &latecomer]);
+    hand_over(&founder, &newcomer, &keys);
+    renew(&founder, [&validator, &newcomer]);
     let again = founder.shell.run_ok("network launch harbour");
     assert!(again.contains("already running") && again.contains(join), "{again}");
 
