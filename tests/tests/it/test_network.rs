@@ -19,6 +19,9 @@ use serde_json::Value;
 
 const PAGE: &str = include_str!("../../../docs/guides/founding.md");
 const LABEL: &str = "run by one party";
+/// Short votes, and a faucet for two nodes a day.
+const PARAMETERS: &str =
+    "--parameter voting_ms=10s --parameter timelock_ms=0s --parameter faucet_per_period_uftns=20FTNS";
 const READY: &str = "Ctrl-C stops the node.";
 
 /// A person with a home directory and free ports.
@@ -156,6 +159,18 @@ fn renew(founder: &Person, [first, second]: [&Person; 2]) {
     assert!(checked.contains("edition 3") && !unwrapped(&checked).contains(LABEL), "{checked}");
 }
 
+fn help_after_the_faucet_ran_out(founder: &Person, latecomer: &Person, node: Background) {
+    node.wait_for(READY);
+    let account = latecomer.account().account.to_string();
+    let said = unwrapped(&node.said());
+    assert!(said.contains("today's cap") && said.contains(&format!("mesh30k wallet send 10 {account}")), "{said}");
+    founder.follows("larger faucet", &[("ACCOUNT".to_owned(), account)]);
+    wait_until("the latecomer has FTNS", OUTCOME_TIMEOUT, || {
+        let row = latecomer.account();
+        if row.balance_uftns.is_zero() { Err(format!("{row:?}")) } else { Ok(()) }
+    });
+}
+
 #[test]
 fn one_person_launches_a_test_network_and_hands_it_over() {
     let root = tempfile::tempdir().unwrap();
@@ -163,7 +178,7 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let [founder, validator, newcomer, latecomer] =
         ["ana", "ben", "cem", "dan"].map(|name| Person::new(&root.path().join(name), &mut ports));
     let public = format!("127.0.0.1:{}", ports.free().unwrap());
-    let quick = format!("--parameter voting_ms=10s --parameter timelock_ms=0s --set network.publish={public}");
+    let quick = format!("{PARAMETERS} --set network.publish={public}");
     let server = founder.starts(&format!("mesh30k network launch harbour --address 127.0.0.1 {quick}"));
     server.wait_for(READY);
     let said = server.said();
@@ -202,7 +217,10 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     assert!(founder.shell.run_ok("freeze --reason drill").contains("global frozen"));
     assert!(founder.shell.run_ok("thaw --reason over").contains("global thawed"));
     let keys = operator_keys([&validator, &newcomer, &latecomer]);
+    // The third node joins while the vote runs.
+    let late_node = latecomer.starts(join);
     hand_over(&founder, &newcomer, &keys);
+    help_after_the_faucet_ran_out(&founder, &latecomer, late_node);
     renew(&founder, [&validator, &newcomer]);
     let again = founder.shell.run_ok("network launch harbour");
     assert!(again.contains("already running") && again.contains(join), "{again}");

@@ -111,7 +111,7 @@ impl ProgressReporter {
             self.screen.finding(&Severity::Warn.of(Kind::Network, cause).with_remedy(remedy));
         }
         if self.is_test_network
-            && let Some(unpaid) = test_network::fund(&self.config)
+            && let Some(unpaid) = test_network::fund(&self.config, self.account)
         {
             self.screen.finding(&unpaid);
         }

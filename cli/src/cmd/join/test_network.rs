@@ -8,7 +8,7 @@ use mesh30k_client::wallet::Wallet;
 use mesh30k_config::{Config, datadir};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::operation::{ClaimFaucet, Operation};
-use mesh30k_ledger::types::SpanMs;
+use mesh30k_ledger::types::{AccountId, SpanMs};
 
 use crate::cmd::network::seat_token::SeatToken;
 use crate::output::sentence;
@@ -21,10 +21,14 @@ fn open(config: &Config) -> Result<(NodeIdentity, Wallet)> {
 }
 
 /// Claims from the faucet if the node's account is empty. Returns a warning if that fails.
-pub(super) fn fund(config: &Config) -> Option<Finding> {
+pub(super) fn fund(config: &Config, account: AccountId) -> Option<Finding> {
     let error = claim(config).err()?;
     let cause = format!("the faucet has not paid ({})", sentence(&error));
-    Some(Severity::Warn.of(Kind::Balance, cause).with_remedy("later, run `mesh30k wallet faucet`"))
+    let remedy = format!(
+        "ask an operator to run `mesh30k wallet send 10 {account}`, or run `mesh30k wallet faucet` later. Until then, \
+         your node can earn as a host, and tasks with --local are free"
+    );
+    Some(Severity::Warn.of(Kind::Balance, cause).with_remedy(remedy))
 }
 
 fn claim(config: &Config) -> Result<()> {
