@@ -21,7 +21,7 @@ use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::members_only::MembersOnly;
 use crate::spawner::{Spawner, TaskKind};
-use crate::{inbound_limits, relays, transport};
+use crate::{inbound_limits, relays, streams, transport};
 
 /// Maximum connections per peer: the active one, plus a duplicate and a relayed connection that are still being closed.
 const MAX_CONNECTIONS_PER_PEER: u32 = 3;
@@ -54,7 +54,7 @@ pub(crate) struct Behaviour {
     memory: memory_connection_limits::Behaviour,
     pub(crate) services: MembersOnly<Services>,
     pub(crate) lan: Toggle<mdns::tokio::Behaviour>,
-    pub(crate) streams: libp2p_stream::Behaviour,
+    pub(crate) streams: streams::Behaviour,
 }
 
 /// The protocols that a private mesh does not offer to guests.
@@ -88,7 +88,7 @@ impl Behaviour {
             memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
             services: MembersOnly::new(services, config.is_private.then(|| config.classifier.clone())),
             lan: (config.is_private && config.discovers_lan).then(|| lan_discovery(local)).flatten().into(),
-            streams: libp2p_stream::Behaviour::new(),
+            streams: streams::Behaviour::default(),
         })
     }
 }

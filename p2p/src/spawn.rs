@@ -20,6 +20,7 @@ use crate::events::{EVENT_QUEUE, Events};
 use crate::lane::hub::Hub;
 use crate::metrics::CounterCollector;
 use crate::spawner::{Spawner, TaskKind};
+use crate::streams::Streams;
 use crate::task::{Task, Wiring};
 use crate::task_members::MemberAddresses;
 use crate::transport;
@@ -53,7 +54,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     let ended = CancellationToken::new();
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
-        streams: swarm.behaviour().streams.new_control(),
+        streams: Streams::new(&swarm.behaviour().streams),
         directory: Arc::new(Directory::default()),
         counters,
         commands: commands_in,

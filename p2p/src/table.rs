@@ -27,6 +27,12 @@ pub(crate) struct Connection {
     pub(crate) ping_failures: u32,
 }
 
+impl Connection {
+    fn is_relayed(&self) -> bool {
+        is_relayed(&self.address)
+    }
+}
+
 #[derive(Clone, Debug, Default)]
 struct Entry {
     connections: Vec<Connection>,
@@ -56,22 +62,21 @@ impl Table {
         Self { local, simultaneous: handshake, identify, peers: BTreeMap::new(), unverified: BTreeSet::new() }
     }
 
-    /// Records a connection. If it is a duplicate, returns the connection to close. The first matching rule applies:
+    /// Records a connection. If it duplicates one on the same path, direct or relayed, returns the connection to close.
+    /// The first matching rule applies:
     ///
     /// - If the dials were not simultaneous, the newer connection is kept, because a peer redials only after losing the
     ///   old one.
-    /// - A direct connection is preferred to a relayed one.
     /// - If the same node dialled both connections, that node closes the newer one and the other node does nothing.
     /// - Otherwise the connection dialled by the node with the smaller peer id is kept, which both ends can determine.
     pub(crate) fn established(&mut self, peer: PeerId, new: Connection) -> Option<ConnectionId> {
         let smaller = if self.local < peer { Direction::Outbound } else { Direction::Inbound };
         let simultaneous = self.simultaneous;
         let entry = self.peers.entry(peer).or_default();
-        let closed = entry.connections.first().and_then(|old| {
+        let same_path = entry.connections.iter().find(|old| old.is_relayed() == new.is_relayed());
+        let closed = same_path.and_then(|old| {
             if new.since.saturating_duration_since(old.since) > simultaneous {
                 Some(old.id)
-            } else if is_relayed(&old.address) != is_relayed(&new.address) {
-                Some(if is_relayed(&old.address) { old.id } else { new.id })
             } else if old.direction == new.direction {
                 (new.direction == Direction::Outbound).then_some(new.id)
             } else if new.direction == smaller {
@@ -136,6 +141,22 @@ impl Table {
         connections.any(|connection| connection.id == id && !is_relayed(&connection.address))
     }
 
+    /// Returns whether the peer has a relayed connection.
+    pub(crate) fn has_circuit(&self, peer: &PeerId) -> bool {
+        self.peers.get(peer).is_some_and(|entry| entry.connections.iter().any(Connection::is_relayed))
+    }
+
+    /// Returns each relayed connection whose peer also has a direct one, and the time at which that was established.
+    pub(crate) fn replaced_circuits(&self) -> Vec<(PeerId, ConnectionId, Instant)> {
+        let mut replaced = Vec::new();
+        for (peer, entry) in &self.peers {
+            let Some(direct) = entry.active().filter(|active| !active.is_relayed()) else { continue };
+            let circuits = entry.connections.iter().filter(|connection| connection.is_relayed());
+            replaced.extend(circuits.map(|circuit| (*peer, circuit.id, direct.since)));
+        }
+        replaced
+    }
+
     pub(crate) fn verified_count(&self) -> usize {
         self.peers.len().saturating_sub(self.unverified.len())
     }
@@ -143,7 +164,7 @@ impl Table {
     /// Records a ping result. Returns `true` if the connection should be closed.
     pub(crate) fn pinged(&mut self, peer: &PeerId, id: ConnectionId, rtt: Option<Duration>) -> bool {
         let Some(entry) = self.peers.get_mut(peer) else { return false };
-        if rtt.is_some() {
+        if rtt.is_some() && entry.active().is_some_and(|active| active.id == id) {
             entry.rtt = rtt;
         }
         let Some(connection) = entry.connections.iter_mut().find(|c| c.id == id) else { return false };
@@ -151,14 +172,14 @@ impl Table {
         connection.ping_failures >= MAX_PING_FAILURES
     }
 
-    /// Returns information about an identified peer. The first connection is the active one.
+    /// Returns information about an identified peer.
     pub(crate) fn info(&self, peer: &PeerId, reserved: bool) -> Option<PeerInfo> {
         let entry = self.peers.get(peer).filter(|e| e.verified)?;
-        let first = entry.connections.first()?;
+        let active = entry.active()?;
         Some(PeerInfo {
             peer: *peer,
-            direction: first.direction,
-            address: first.address.clone(),
+            direction: active.direction,
+            address: active.address.clone(),
             version: entry.version,
             rtt: entry.rtt,
             reserved,
@@ -191,6 +212,11 @@ impl Table {
 }
 
 impl Entry {
+    /// Returns the first direct connection, or else the first relayed one.
+    fn active(&self) -> Option<&Connection> {
+        self.connections.iter().min_by_key(|connection| connection.is_relayed())
+    }
+
     /// Returns the peer's identify deadline, if it is still pending.
     fn identify_by(&self, time_limit: Duration) -> Option<Instant> {
         let waiting = !self.verified && !self.overdue;
@@ -215,6 +241,7 @@ pub(crate) enum Closed {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::address::through_any_relay;
     use crate::clock;
     use proptest::prelude::*;
 
@@ -263,6 +290,24 @@ mod tests {
             let later = t + WINDOW + Duration::from_millis(1);
             let closed = table.established(peer, connection(2, direction, later));
             assert_eq!(closed, Some(ConnectionId::new_unchecked(1)));
+        }
+    }
+
+    #[test]
+    fn direct_connection_is_active_and_neither_path_evicts_the_other() {
+        let peer = PeerId::random();
+        let t = clock::now();
+        for (direct_at, circuit_at) in [(t, t), (t, t + 2 * WINDOW), (t + 2 * WINDOW, t)] {
+            let direct = connection(1, Direction::Outbound, direct_at);
+            let circuit = Connection { address: through_any_relay(), ..connection(2, Direction::Inbound, circuit_at) };
+            let replaced = [(peer, circuit.id, direct_at)];
+            let mut arrivals = [direct, circuit];
+            arrivals.sort_by_key(|connection| connection.since);
+            let mut table = Table::new(PeerId::random(), WINDOW, WINDOW);
+            assert_eq!(arrivals.map(|connection| table.established(peer, connection)), [None, None]);
+            table.verify(&peer);
+            assert!(!table.info(&peer, false).unwrap().is_relayed());
+            assert_eq!(table.replaced_circuits(), replaced);
         }
     }
 

@@ -89,6 +89,8 @@ pub(crate) struct Task {
     pub(crate) rng: SplitMix,
     wanted_peers: usize,
     next_discovery: Instant,
+    /// `None` while no direct connection has replaced a circuit.
+    pub(crate) next_drain_check: Option<Instant>,
     shutdown: CancellationToken,
     _ended: DropGuard,
 }
@@ -130,6 +132,7 @@ impl Task {
             // The members of a private mesh know each other from the ledger.
             wanted_peers: if config.is_private { 0 } else { config.wanted_peers },
             next_discovery: now + timing.discovery,
+            next_drain_check: None,
             shutdown: wiring.hub.shutdown.clone(),
             _ended: wiring.ended.drop_guard(),
             timing,
@@ -239,6 +242,7 @@ impl Task {
             self.strikes.next_wakeup(),
             self.validations.next_wakeup(),
             self.table.next_wakeup(),
+            self.next_drain_check,
             discovery,
         ];
         due.into_iter().flatten().fold(self.planned.next_sweep, Ord::min)
@@ -269,6 +273,10 @@ impl Task {
         }
         if self.next_discovery <= now {
             self.discover(now);
+        }
+        // The regular sweep also forgets the streams of circuits that have closed.
+        if self.planned.next_sweep <= now || self.next_drain_check.is_some_and(|at| at <= now) {
+            self.close_drained_circuits(now);
         }
         if self.planned.next_sweep <= now {
             self.close_idle(now);

@@ -92,6 +92,7 @@ impl Task {
             self.redial.connected(peer, purpose.target.as_ref());
         }
         self.hub.activity.touch(peer);
+        self.choose_path(clock::now(), peer);
         self.classify_link(peer);
         if self.hub.is_private {
             self.on_private_connection(peer, id, direction);
@@ -105,6 +106,7 @@ impl Task {
     fn on_closed(&mut self, peer: PeerId, id: ConnectionId) {
         let closed = self.table.closed(&peer, id);
         let was_idle = self.planned.closed(&peer, id, closed != Closed::OthersRemain);
+        self.choose_path(clock::now(), peer);
         self.classify_link(peer);
         if self.table.direct_address(&peer).is_none() {
             self.relays.disconnected(&peer);

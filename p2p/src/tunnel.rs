@@ -3,20 +3,21 @@
 //! The application must check each sender with [`Control::admit`]. A healthy peer may lose a new stream, so the opener
 //! should wait for a first byte and otherwise try again.
 
-use futures::StreamExt as _;
-use libp2p::{PeerId, Stream};
-use libp2p_stream::{AlreadyRegistered, IncomingStreams, OpenStreamError};
+use libp2p::PeerId;
+use libp2p_stream::{AlreadyRegistered, OpenStreamError};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt as _};
 
 use crate::control::Control;
 use crate::error::{AcceptError, RequestError};
 use crate::lane::Lane;
+use crate::streams::{Incoming, PeerStream};
 
-/// An encrypted stream to an authenticated peer. It fails when the connection closes.
-pub type Tunnel = Compat<Stream>;
+/// An encrypted stream to an authenticated peer. It stays on the connection that it was opened on, and fails when that
+/// closes.
+pub type Tunnel = Compat<PeerStream>;
 
 /// The tunnels that peers open on one lane.
-pub struct TunnelListener(IncomingStreams);
+pub struct TunnelListener(Incoming);
 
 impl TunnelListener {
     /// Waits for a tunnel. Call it again at once, because streams that arrive in between may be dropped.
@@ -31,7 +32,7 @@ impl Control {
     /// # Errors
     /// Returns [`AcceptError::Taken`] if the lane is already being served.
     pub fn accept_tunnels(&self, lane: Lane) -> Result<TunnelListener, AcceptError> {
-        let incoming = self.0.hub.streams.clone().accept(lane.protocol());
+        let incoming = self.0.hub.streams.accept(lane.protocol());
         incoming.map(TunnelListener).map_err(|_: AlreadyRegistered| AcceptError::Taken { lane: lane.name() })
     }
 
@@ -44,8 +45,7 @@ impl Control {
         if !self.is_connected(&peer) {
             return Err(RequestError::Unreachable { peer });
         }
-        let mut streams = self.0.hub.streams.clone();
-        match streams.open_stream(peer, lane.protocol()).await {
+        match self.0.hub.streams.open(peer, lane.protocol()).await {
             Ok(stream) => Ok(stream.compat()),
             Err(OpenStreamError::UnsupportedProtocol(_)) => Err(RequestError::NotServed { peer, lane: lane.name() }),
             Err(_) => Err(RequestError::Lost),

@@ -25,7 +25,8 @@ pub(crate) enum Kind {
     Busy,
     /// An error response whose body is a human-readable reason.
     Refused,
-    /// The first frame from the accepting side. It confirms that the stream is being served.
+    /// The first frame from the accepting side. It confirms that the stream is being served. The accepting side also
+    /// echoes this frame, which tells the opener that all earlier frames have been read.
     Ready,
     /// An error response: the receiver does not know the request.
     Unsupported,

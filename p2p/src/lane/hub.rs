@@ -23,6 +23,7 @@ use crate::lane::inbox::{self, Inbox};
 use crate::rate_limit::RateLimits;
 use crate::remote::{PeerClass, PeerClassifier};
 use crate::spawner::{Spawner, TaskKind};
+use crate::streams::Streams;
 use crate::version::Version;
 
 /// Maximum number of concurrent workers, one per (peer, lane).
@@ -37,7 +38,7 @@ enum Refused {
 /// The state shared by all handles and lane tasks.
 pub(crate) struct Hub {
     pub(crate) spawner: Spawner,
-    pub(crate) streams: libp2p_stream::Control,
+    pub(crate) streams: Streams,
     pub(crate) directory: Arc<Directory>,
     pub(crate) counters: Arc<Live>,
     pub(crate) commands: mpsc::Sender<Command>,
@@ -143,7 +144,6 @@ impl Hub {
         }
         let incoming = self
             .streams
-            .clone()
             .accept(lane.protocol())
             .map_err(|_: libp2p_stream::AlreadyRegistered| AcceptError::Taken { lane: lane.name() })?;
         let (inbox, feeder) = inbox::inbox(lane);

@@ -9,8 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use libp2p::{PeerId, Stream};
+use libp2p::PeerId;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -28,6 +27,7 @@ use crate::directory::Reach;
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
+use crate::streams::{Incoming, PeerStream};
 
 /// Maximum number of open streams per (peer, lane). Only one is needed. The extra slots allow for dead streams that
 /// have not been detected yet.
@@ -234,12 +234,7 @@ impl Drop for Slot {
 
 /// Accepts streams and spawns a task for each. It must do no other work, because `libp2p_stream` drops streams that
 /// arrive while the acceptor is busy.
-pub(crate) async fn acceptor(
-    hub: Arc<Hub>,
-    lane: Lane,
-    mut incoming: libp2p_stream::IncomingStreams,
-    feeder: InboxSender,
-) {
+pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, feeder: InboxSender) {
     let open = Open::default();
     let counters = hub.counters.lane(lane.name());
     let source = Arc::new(Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters) });
@@ -290,7 +285,7 @@ struct Answers {
 }
 
 impl Server {
-    async fn run(self, stream: Stream) {
+    async fn run(self, stream: PeerStream) {
         let Source { hub, lane, counters } = &*self.source;
         let mut reach = hub.directory.watch(self.peer);
         let up = |reach: &Reach| matches!(reach, Reach::Up | Reach::Closed);
@@ -326,7 +321,7 @@ impl Server {
 
     /// Serves the stream until it ends. Returns `None` if the inbox was dropped or a violation has already been
     /// reported.
-    async fn serve(&self, mut link: Link<Stream>, prefix: AddressPrefix) -> Option<LinkError> {
+    async fn serve(&self, mut link: Link<PeerStream>, prefix: AddressPrefix) -> Option<LinkError> {
         let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
         let mut answers = Answers { responses, batch: Vec::new(), waiting: VecDeque::new(), last: None, in_flight: 0 };
         let mut steps = 0_u32;
@@ -359,7 +354,7 @@ impl Server {
 
     /// Writes pending data, then waits for a response or an incoming frame. While the write buffer is full, neither is
     /// processed, which applies backpressure to the peer.
-    async fn step(&self, link: &mut Link<Stream>, answers: &mut Answers) -> Step {
+    async fn step(&self, link: &mut Link<PeerStream>, answers: &mut Answers) -> Step {
         poll_fn(|cx| {
             match link.poll_drain(cx) {
                 Poll::Ready(Err(error)) => return Poll::Ready(Step::Ended(error)),
@@ -385,7 +380,7 @@ impl Server {
         .await
     }
 
-    fn write(&self, link: &mut Link<Stream>, id: u64, response: Response) -> Option<BufferReservation> {
+    fn write(&self, link: &mut Link<PeerStream>, id: u64, response: Response) -> Option<BufferReservation> {
         let (kind, body, hold) = match response {
             Response::Body(body, hold) => (Kind::Response, body, Some(hold)),
             Response::Refused(reason) => {
@@ -405,7 +400,7 @@ impl Server {
     /// Delivers a frame to the inbox. Returns `false` if the frame kind is unexpected.
     fn take_in(
         &self,
-        link: &mut Link<Stream>,
+        link: &mut Link<PeerStream>,
         frame: Frame,
         remote: Remote,
         in_flight: &mut usize,
@@ -417,7 +412,11 @@ impl Server {
         let is_request = match frame.kind {
             Kind::Notice => false,
             Kind::Request => true,
-            Kind::Response | Kind::Busy | Kind::Refused | Kind::Ready | Kind::Unsupported => return false,
+            Kind::Ready => {
+                link.push(Kind::Ready, 0, Bytes::new());
+                return true;
+            }
+            Kind::Response | Kind::Busy | Kind::Refused | Kind::Unsupported => return false,
         };
         let is_guest = hub.is_private && remote.class == PeerClass::Unregistered;
         if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {

@@ -78,6 +78,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         Self { room: Some((held, remote)), ..self }
     }
 
+    pub(crate) fn stream(&self) -> &S {
+        &self.stream
+    }
+
     pub(crate) fn push(&mut self, kind: Kind, id: u64, body: Bytes) {
         self.encoder.push(kind, id, body);
     }

@@ -13,6 +13,8 @@
 //! # Invariants
 //!
 //! - Order is preserved only within one stream. Responses may arrive in any order.
+//! - When a direct connection replaces a relayed one, the worker moves to a new stream. The old one stays open for its
+//!   responses, and the worker waits up to 5 s for the peer to read it, so nothing is lost or reordered.
 //! - Queues are bounded in frames and in bytes. When an inbox is full, requests receive `Busy` and notices are dropped.
 //! - Messages are never resent automatically.
 //! - A server reads each message with [`Inbound::decode`], so every lane answers an unknown request in the same way.

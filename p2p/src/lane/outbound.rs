@@ -4,26 +4,28 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use libp2p::{PeerId, Stream, StreamProtocol};
+use libp2p::{PeerId, StreamProtocol};
 use libp2p_stream::OpenStreamError;
 use mesh30k_backoff::{Backoff, JitteredBackoff};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
 use super::frame::{Frame, Kind};
 use super::hub::Hub;
 use super::link::{Link, LinkError};
-use super::queue::{Answer, Outgoing, QueueReceiver};
+use super::queue::{Answer, Outgoing, QueueReceiver, queue};
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES};
 use crate::clock;
 use crate::command::{Command, Violation};
 use crate::counters::LiveLane;
 use crate::directory::Reach;
 use crate::error::RequestError;
+use crate::spawner::TaskKind;
+use crate::streams::PeerStream;
 
 /// Time to wait for a connection before failing the queued requests.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -50,6 +52,8 @@ enum End {
     Broken,
     /// The queue is closed because the node is shutting down.
     Closed,
+    /// The stream goes through a relay, and the peer's path has changed. New work needs a new stream.
+    Moved,
 }
 
 enum Step {
@@ -78,6 +82,15 @@ impl Pending {
         self.last_id = self.last_id.wrapping_add(1);
         self.answers.insert(self.last_id, answer);
         self.last_id
+    }
+
+    /// Completes when no caller waits for a response.
+    fn poll_settled(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.answers.values_mut().all(|answer| answer.poll_closed(cx).is_ready()) {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 }
 
@@ -119,8 +132,10 @@ impl Worker {
                 Ok(link) => {
                     let opened = clock::now();
                     self.counters.streams_opened.one();
-                    if matches!(self.serve(link, first).await, End::Closed) {
-                        break;
+                    match self.serve(link, first).await {
+                        End::Closed => break,
+                        End::Moved => continue,
+                        End::Broken => {}
                     }
                     self.counters.streams_lost.one();
                     if clock::now().saturating_duration_since(opened) < SHORT_LIFE {
@@ -151,7 +166,7 @@ impl Worker {
         }
     }
 
-    async fn open(&mut self) -> Result<Link<Stream>, RequestError> {
+    async fn open(&mut self) -> Result<Link<PeerStream>, RequestError> {
         let unreachable = RequestError::Unreachable { peer: self.peer };
         timeout(CONNECT_TIMEOUT, self.connected()).await.map_err(|_| unreachable.clone())??;
         // A healthy peer loses a new stream if another one arrives at the same moment, or if it closes a duplicate
@@ -173,9 +188,8 @@ impl Worker {
     }
 
     /// Opens a stream and waits for its `Ready` frame. Returns `None` if the stream was lost.
-    async fn try_open(&self) -> Result<Option<Link<Stream>>, RequestError> {
-        let mut streams = self.hub.streams.clone();
-        let stream = match streams.open_stream(self.peer, self.protocol.clone()).await {
+    async fn try_open(&self) -> Result<Option<Link<PeerStream>>, RequestError> {
+        let stream = match self.hub.streams.open(self.peer, self.protocol.clone()).await {
             Ok(stream) => stream,
             Err(OpenStreamError::UnsupportedProtocol(_)) => {
                 return Err(RequestError::NotServed { peer: self.peer, lane: self.lane.name() });
@@ -263,15 +277,24 @@ impl Worker {
         }
     }
 
-    async fn serve(&mut self, mut link: Link<Stream>, first: Outgoing) -> End {
+    async fn serve(&mut self, mut link: Link<PeerStream>, first: Outgoing) -> End {
         let mut pending = Pending::default();
         let mut batch = vec![first];
         let mut steps = 0_u32;
+        let is_relayed = link.stream().is_relayed();
+        let hub = Arc::clone(&self.hub);
+        let moved = hub.streams.path_changed(self.peer, is_relayed);
+        tokio::pin!(moved);
         let end = loop {
             for work in batch.drain(..) {
                 self.write(&mut link, &mut pending, work);
             }
-            match poll_step(&mut link, &mut self.queue, &mut batch).await {
+            let step = tokio::select! {
+                biased;
+                () = &mut moved, if is_relayed => return self.hand_over(link, pending).await,
+                step = poll_step(&mut link, &mut self.queue, &mut batch) => step,
+            };
+            match step {
                 Step::Work(0) => break End::Closed,
                 Step::Work(_) => {}
                 Step::Frame(frame) => {
@@ -290,14 +313,62 @@ impl Worker {
                 tokio::task::yield_now().await;
             }
         };
-        for (_, answer) in pending.answers.drain() {
-            self.counters.requests_failed.one();
-            let _ = answer.send(Err(RequestError::Lost));
-        }
+        self.lose(pending);
         end
     }
 
-    fn write(&self, link: &mut Link<Stream>, pending: &mut Pending, work: Outgoing) {
+    fn lose(&self, pending: Pending) {
+        for answer in pending.answers.into_values() {
+            self.counters.requests_failed.one();
+            let _ = answer.send(Err(RequestError::Lost));
+        }
+    }
+
+    /// Leaves a relayed stream to a second worker, which takes no new work. Waits until the peer has read everything
+    /// that was sent on it, so that the next stream cannot overtake it.
+    async fn hand_over(&mut self, mut link: Link<PeerStream>, pending: Pending) -> End {
+        link.push(Kind::Ready, 0, Bytes::new());
+        let (_, no_work) = queue(self.lane);
+        let drainer = Self::new(Arc::clone(&self.hub), self.peer, self.lane, no_work);
+        let (is_read, was_read) = oneshot::channel();
+        self.hub.spawner.spawn("lane-drain", TaskKind::Stream, drainer.drain(link, pending, is_read));
+        // A dead circuit must not hold up the direct connection for long.
+        let _ = timeout(OPEN_TIMEOUT, was_read).await;
+        End::Moved
+    }
+
+    /// Delivers the outstanding responses of a stream. Signals `is_read` when the peer echoes the `Ready` frame.
+    async fn drain(self, mut link: Link<PeerStream>, mut pending: Pending, is_read: oneshot::Sender<()>) {
+        let mut is_read = Some(is_read);
+        loop {
+            let next = poll_fn(|cx| match link.poll_drain(cx) {
+                Poll::Ready(Err(error)) => Poll::Ready(Some(Err(error))),
+                _ if is_read.is_none() && pending.poll_settled(cx).is_ready() => Poll::Ready(None),
+                _ => link.poll_frame(cx).map(Some),
+            });
+            match next.await {
+                None => break,
+                Some(Ok(Frame { kind: Kind::Ready, .. })) if let Some(is_read) = is_read.take() => {
+                    let _ = is_read.send(());
+                }
+                Some(Ok(frame)) => {
+                    if !self.answered(&mut pending, frame) {
+                        self.hub.report(self.peer, Violation::Unexpected);
+                        break;
+                    }
+                }
+                Some(Err(error)) => {
+                    self.complain(&error);
+                    break;
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        self.lose(pending);
+        self.hub.directory.release(self.peer, self.reach);
+    }
+
+    fn write(&self, link: &mut Link<PeerStream>, pending: &mut Pending, work: Outgoing) {
         let (kind, id) = match work.answer {
             None => (Kind::Notice, 0),
             // Skip requests that the caller has cancelled.
@@ -349,7 +420,7 @@ impl Worker {
 }
 
 /// Writes pending data, then waits for a frame or for new work. Work is taken only while the write buffer has capacity.
-async fn poll_step(link: &mut Link<Stream>, queue: &mut QueueReceiver, batch: &mut Vec<Outgoing>) -> Step {
+async fn poll_step(link: &mut Link<PeerStream>, queue: &mut QueueReceiver, batch: &mut Vec<Outgoing>) -> Step {
     poll_fn(|cx| {
         if let Poll::Ready(Err(error)) = link.poll_drain(cx) {
             return Poll::Ready(Step::Broken(error));

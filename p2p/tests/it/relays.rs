@@ -1,9 +1,12 @@
 //! Tests of circuit relays and dial-back checks for nodes behind NAT.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use mesh30k_p2p::{
     Control, Events, Lane, PeerClass, PeerClassifier, TransportKind, dial_back, spawn, through_any_relay,
 };
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::support::{Node, TIMEOUT, config, eventually, pair, start};
 
@@ -71,6 +74,58 @@ async fn direct_connection_replaces_relayed_one() {
         let is_direct = || one.peer(&other.local_peer_id()).is_some_and(|it| !it.is_relayed() && it.connections == 1);
         eventually("only the direct connection is left", is_direct).await;
     }
+}
+
+#[tokio::test]
+async fn switch_to_direct_connection_loses_and_reorders_nothing() {
+    const TUNNELS: Lane = Lane::new("tunnels");
+    const NOTICES_AFTER_SWITCH: u32 = 500;
+    let relay = relay().await;
+    let ((client, _c), (server, _s)) = tokio::join!(behind_nat(2, &relay), behind_nat(3, &relay));
+    let to = server.local_peer_id();
+    let mut inbox = server.accept(Lane::TASK).unwrap();
+    let mut tunnels = server.accept_tunnels(TUNNELS).unwrap();
+    client.add_address(to, through_any_relay()).unwrap();
+    let asker = client.clone();
+    let slow = tokio::spawn(async move { asker.request(to, Lane::TASK, "slow".into(), TIMEOUT).await });
+    let unanswered = inbox.recv().await.unwrap().reply.unwrap();
+    let confirm = async { tunnels.accept().await.unwrap().1.confirm().await };
+    let (near, far) = tokio::join!(client.open_tunnel(to, TUNNELS), confirm);
+    server.listen("/ip4/127.0.0.1/tcp/0".parse().unwrap()).await.unwrap();
+    eventually("the server listens", || !server.listen_addresses().is_empty()).await;
+
+    // A window of numbered notices is always under way while the path changes.
+    let mut numbers = 0_u32..;
+    let mut send = || client.notify(to, Lane::TASK, numbers.next().unwrap().to_be_bytes().repeat(1_024).into());
+    (0..100).for_each(|_| send().unwrap());
+    client.reserve(to, server.listen_addresses()).unwrap();
+    let mut after_switch = 0;
+    for expected in 0_u32.. {
+        let notice = tokio::time::timeout(TIMEOUT, inbox.recv()).await.unwrap().unwrap();
+        assert_eq!(notice.body[..4], expected.to_be_bytes());
+        after_switch += u32::from(!client.peer(&to).unwrap().is_relayed());
+        if after_switch == NOTICES_AFTER_SWITCH {
+            break;
+        }
+        send().unwrap();
+    }
+    let relayed_bytes = relay.control.counters().node.wire_bytes_in;
+    let direct_bytes = client.counters().node.wire_bytes_out - relayed_bytes;
+    assert!(direct_bytes > 300 * 4_096, "the lane stayed on the circuit: {direct_bytes} bytes went directly");
+
+    // Each of the two older streams must keep the circuit open for several of the node's checks.
+    let connections = || client.peer(&to).unwrap().connections;
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    unanswered.send("late".into());
+    assert_eq!(slow.await.unwrap().unwrap(), "late");
+    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    let mut ends = [near.unwrap(), far.unwrap()];
+    ends[0].write_u8(7).await.unwrap();
+    ends[0].flush().await.unwrap();
+    assert_eq!((ends[1].read_u8().await.unwrap(), connections()), (7, 2));
+    drop(ends);
+    eventually("the circuit is closed", || connections() == 1).await;
+    assert_eq!(client.counters().lanes["task"].streams_lost, 0);
 }
 
 #[tokio::test]
