@@ -29,6 +29,11 @@ impl Activity {
         InFlight(self.clone(), peer)
     }
 
+    /// Returns whether a peer has a request in flight.
+    pub(crate) fn is_busy(&self, peer: &PeerId) -> bool {
+        locked(&self.0).get(peer).is_some_and(|requests| *requests > 0)
+    }
+
     /// Returns the peers that have been active since the previous call.
     pub(crate) fn take(&self) -> HashSet<PeerId> {
         let mut peers = locked(&self.0);

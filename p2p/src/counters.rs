@@ -119,6 +119,12 @@ counters! {
         guests_closed,
         /// Number of failed dials.
         dial_failures,
+        /// Number of dials for hole punching.
+        hole_punches,
+        /// Number of those dials that failed. They do not count as `dial_failures`.
+        hole_punches_failed,
+        /// Number of hole punching attempts that exceeded a rate limit or involved an unregistered peer.
+        hole_punches_refused,
         /// Number of inbound connections that failed or were denied.
         inbound_failures,
         /// Number of gossip messages delivered to the application.

@@ -35,7 +35,8 @@ pub struct PeerInfo {
     pub rtt: Option<Duration>,
     /// Whether the peer is reserved, which means that the node keeps it connected.
     pub reserved: bool,
-    /// Number of connections to the peer. It exceeds 1 only while a duplicate or a replaced circuit is being closed.
+    /// Number of connections to the peer. It exceeds 1 only while a duplicate is being closed, or while a circuit that
+    /// is no longer needed still has streams.
     pub connections: usize,
 }
 

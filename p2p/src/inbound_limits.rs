@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
-use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, ListenFailure};
+use libp2p::swarm::behaviour::{ConnectionClosed, ConnectionEstablished, DialFailure, ListenFailure};
 use libp2p::swarm::{
     CloseConnection, ConnectionDenied, ConnectionId, FromSwarm, NetworkBehaviour, THandler, THandlerInEvent,
     THandlerOutEvent, ToSwarm, dummy,
@@ -310,12 +310,16 @@ impl NetworkBehaviour for Behaviour {
 
     fn handle_established_outbound_connection(
         &mut self,
-        _: ConnectionId,
+        id: ConnectionId,
         peer: PeerId,
-        _: &Multiaddr,
-        _: Endpoint,
+        remote: &Multiaddr,
+        role: Endpoint,
         _: PortUse,
     ) -> Result<THandler<Self>, ConnectionDenied> {
+        // A hole punch replaces an inbound circuit, so it must not escape the inbound limits.
+        if role == Endpoint::Listener {
+            return self.handle_established_inbound_connection(id, peer, remote, remote);
+        }
         if !self.topology.is_assigned(&peer) {
             self.check_total(&peer)?;
         }
@@ -336,6 +340,7 @@ impl NetworkBehaviour for Behaviour {
                 self.counted.insert(connection_id, peer_id);
             }
             FromSwarm::ConnectionClosed(ConnectionClosed { connection_id, .. })
+            | FromSwarm::DialFailure(DialFailure { connection_id, .. })
             | FromSwarm::ListenFailure(ListenFailure { connection_id, .. }) => {
                 self.counted.remove(&connection_id);
                 self.inbound_slots.on_end(&connection_id);

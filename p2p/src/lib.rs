@@ -26,6 +26,12 @@
 //! - Peers that belong to another chain, stall or repeatedly violate the protocol are disconnected and temporarily
 //!   banned.
 //!
+//! # NAT traversal
+//!
+//! Two registered nodes that meet through a relay try TCP hole punching (DCUtR), and retry with backoff. If they get a
+//! direct connection, lanes move to it without loss, and the circuit closes after its last stream. Otherwise they keep
+//! using the relay. [`PeerInfo::is_relayed`] tells which path is in use.
+//!
 //! # Public networks
 //!
 //! A [`ConnectionPlan`] names the peers that a node keeps connected, and the application's [`Topology`] supplies
@@ -101,6 +107,7 @@ mod connection_plan;
 mod control;
 mod counted_socket;
 mod counters;
+mod dcutr;
 mod deadlines;
 mod dial_back;
 mod directory;
@@ -108,6 +115,7 @@ mod error;
 mod events;
 mod gossip;
 mod guest_eviction;
+mod hole_punches;
 mod identity;
 mod inbound_limits;
 mod known_hosts;

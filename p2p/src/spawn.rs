@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::connection_plan::ConnectionPlan;
 use crate::control::{Control, Owner};
 use crate::counters::Live;
+use crate::dcutr;
 use crate::directory::Directory;
 use crate::error::SpawnError;
 use crate::events::{EVENT_QUEUE, Events};
@@ -52,9 +53,11 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
     let (members, member_updates) = watch::channel(MemberAddresses::new());
     let (plan, plan_updates) = watch::channel(ConnectionPlan::default());
     let ended = CancellationToken::new();
+    let streams = Streams::new(&swarm.behaviour().streams);
+    let punch_offers = streams.accept(dcutr::PROTOCOL).map_err(|taken| SpawnError::Transport(taken.into()))?;
     let hub = Arc::new(Hub {
         spawner: spawner.clone(),
-        streams: Streams::new(&swarm.behaviour().streams),
+        streams,
         directory: Arc::new(Directory::default()),
         counters,
         commands: commands_in,
@@ -79,6 +82,7 @@ pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
         member_updates,
         plan_updates,
         events: events_in,
+        punch_offers,
         metrics,
         ended: ended.clone(),
     };

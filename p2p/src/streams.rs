@@ -111,6 +111,11 @@ impl Streams {
         let _ = self.relayed_peers.subscribe().wait_for(|peers| peers.contains(&peer) != was_relayed).await;
     }
 
+    /// Returns whether a peer has a stream on a relayed connection.
+    pub(crate) fn uses_circuit(&self, peer: &PeerId) -> bool {
+        self.on_circuits.is_busy(peer)
+    }
+
     /// Returns the peers that have had a stream on a relayed connection since the previous call.
     pub(crate) fn take_circuit_users(&self) -> HashSet<PeerId> {
         self.on_circuits.take()

@@ -146,6 +146,20 @@ impl Table {
         self.peers.get(peer).is_some_and(|entry| entry.connections.iter().any(Connection::is_relayed))
     }
 
+    /// Returns whether the peer dialled this node. If both have dialled, the dial of the smaller peer id counts.
+    pub(crate) fn was_dialled_by(&self, peer: &PeerId) -> bool {
+        let mut connections = self.peers.get(peer).into_iter().flat_map(|entry| &entry.connections);
+        let is_inbound = |connection: &Connection| connection.direction == Direction::Inbound;
+        connections.clone().any(is_inbound) && (*peer < self.local || connections.all(is_inbound))
+    }
+
+    /// Returns whether the peer's only connections are two circuits that the two nodes dialled simultaneously.
+    pub(crate) fn has_crossed_circuits(&self, peer: &PeerId) -> bool {
+        let Some([old, new]) = self.peers.get(peer).map(|entry| &entry.connections[..]) else { return false };
+        let is_simultaneous = new.since.saturating_duration_since(old.since) <= self.simultaneous;
+        old.is_relayed() && new.is_relayed() && old.direction != new.direction && is_simultaneous
+    }
+
     /// Returns each relayed connection whose peer also has a direct one, and the time at which that was established.
     pub(crate) fn replaced_circuits(&self) -> Vec<(PeerId, ConnectionId, Instant)> {
         let mut replaced = Vec::new();
@@ -309,6 +323,22 @@ mod tests {
             assert!(!table.info(&peer, false).unwrap().is_relayed());
             assert_eq!(table.replaced_circuits(), replaced);
         }
+    }
+
+    #[test]
+    fn one_end_of_crossed_circuits_counts_as_dialled() {
+        let ends = [PeerId::random(), PeerId::random()];
+        let t = clock::now();
+        let is_dialled = [(ends[0], ends[1]), (ends[1], ends[0])].map(|(local, remote)| {
+            let mut table = Table::new(local, WINDOW, WINDOW);
+            for (id, direction) in [(1, Direction::Outbound), (2, Direction::Inbound)] {
+                assert!(!table.has_crossed_circuits(&remote) && !table.was_dialled_by(&remote));
+                table.established(remote, Connection { address: through_any_relay(), ..connection(id, direction, t) });
+            }
+            assert!(table.has_crossed_circuits(&remote));
+            table.was_dialled_by(&remote)
+        });
+        assert_ne!(is_dialled[0], is_dialled[1]);
     }
 
     #[test]

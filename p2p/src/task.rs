@@ -7,6 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use libp2p::metrics::{Metrics, Recorder};
 use libp2p::swarm::dial_opts::DialOpts;
 use libp2p::swarm::{ConnectionId, DialError, SwarmEvent};
@@ -26,12 +28,15 @@ use crate::counters::LiveNode;
 use crate::error::CommandError;
 use crate::events::{Event, Refusal};
 use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
+use crate::hole_punches::{HolePunches, Permits};
 use crate::lane::hub::Hub;
 use crate::redial::{Redial, Target};
 use crate::relays::Relays;
+use crate::streams::Incoming;
 use crate::strikes::Strikes;
 use crate::table::Table;
 use crate::task_members::{MemberAddresses, Members, Route};
+use crate::task_paths::Exchanged;
 use crate::task_plan::Planned;
 use crate::topology::Topology;
 
@@ -57,6 +62,8 @@ pub(crate) struct Purpose {
     pub(crate) outcome: Option<DialOutcome>,
     /// The peer and the route, for a dial in a private mesh.
     pub(crate) route: Option<(PeerId, Route)>,
+    /// The permits, if the dial is an attempt at hole punching.
+    pub(crate) hole_punch: Option<Permits>,
 }
 
 /// The state of the swarm task.
@@ -73,6 +80,10 @@ pub(crate) struct Task {
     pub(crate) planned: Planned,
     pub(crate) plan_updates: watch::Receiver<ConnectionPlan>,
     pub(crate) relays: Relays,
+    pub(crate) hole_punches: HolePunches,
+    /// The address exchanges of hole punching. Their permits limit their number.
+    pub(crate) exchanges: FuturesUnordered<BoxFuture<'static, Exchanged>>,
+    punch_offers: Incoming,
     pub(crate) members: Members,
     pub(crate) strikes: Strikes,
     pub(crate) validations: PendingValidations,
@@ -103,6 +114,7 @@ pub(crate) struct Wiring {
     pub(crate) member_updates: watch::Receiver<MemberAddresses>,
     pub(crate) plan_updates: watch::Receiver<ConnectionPlan>,
     pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) punch_offers: Incoming,
     pub(crate) metrics: Metrics,
     pub(crate) ended: CancellationToken,
 }
@@ -121,6 +133,9 @@ impl Task {
             planned: Planned::new(config, now),
             plan_updates: wiring.plan_updates,
             relays: Relays::new(config),
+            hole_punches: HolePunches::default(),
+            exchanges: FuturesUnordered::new(),
+            punch_offers: wiring.punch_offers,
             members: Members::new(config, time_limit),
             strikes: Strikes::new(timing.refusal),
             validations: PendingValidations::new(timing.validation),
@@ -193,6 +208,8 @@ impl Task {
                 event = self.swarm.select_next_some() => self.on_event(event),
                 Some(command) = self.commands.recv() => self.on_command(command),
                 Some(report) = self.reports.recv() => self.on_report(report),
+                Some((peer, stream)) = self.punch_offers.next() => self.on_punch_offer(peer, stream),
+                Some(exchanged) = self.exchanges.next() => self.on_exchanged(exchanged),
                 Ok(()) = self.member_updates.changed() => {
                     let members = self.member_updates.borrow_and_update().clone();
                     self.set_members(members);
@@ -243,6 +260,7 @@ impl Task {
             self.validations.next_wakeup(),
             self.table.next_wakeup(),
             self.next_drain_check,
+            self.hole_punches.next_wakeup(),
             discovery,
         ];
         due.into_iter().flatten().fold(self.planned.next_sweep, Ord::min)
@@ -253,6 +271,7 @@ impl Task {
             self.dial_target(target);
         }
         self.on_members_time(now);
+        self.initiate_punches(now);
         self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
         for pending in self.validations.overdue(now) {
             self.count().validations_missing.one();
@@ -350,8 +369,12 @@ impl Task {
 
     pub(crate) fn dial_failed(&mut self, peer: Option<PeerId>, purpose: Purpose, error: &DialError) {
         tracing::debug!(?peer, %error, "dial failed");
-        self.count().dial_failures.one();
         let now = clock::now();
+        if let Some(peer) = peer.filter(|_| purpose.hole_punch.is_some()) {
+            self.count().hole_punches_failed.one();
+            return self.choose_path(now, peer);
+        }
+        self.count().dial_failures.one();
         if let Some(address) = purpose.target {
             self.redial.failed(now, &Target::Address(address));
         }

@@ -1,5 +1,6 @@
 //! Network event handling in the swarm task.
 
+use libp2p::core::{ConnectedPoint, Endpoint};
 use libp2p::gossipsub::{self, MessageId};
 use libp2p::swarm::{ConnectionId, SwarmEvent};
 use libp2p::{Multiaddr, PeerId, identify, relay};
@@ -26,7 +27,8 @@ impl Task {
     pub(crate) fn on_connection(&mut self, event: SwarmEvent<BehaviourEvent>) {
         match event {
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
-                let direction = if endpoint.is_dialer() { Direction::Outbound } else { Direction::Inbound };
+                let is_dialer = matches!(endpoint, ConnectedPoint::Dialer { role_override: Endpoint::Dialer, .. });
+                let direction = if is_dialer { Direction::Outbound } else { Direction::Inbound };
                 let (address, _) = split_peer(endpoint.get_remote_address().clone());
                 let address = if endpoint.is_relayed() { through_any_relay() } else { address };
                 self.planned.established(connection_id, &endpoint);
@@ -80,11 +82,15 @@ impl Task {
 
     fn on_established(&mut self, peer: PeerId, id: ConnectionId, direction: Direction, address: Multiaddr) {
         let purpose = self.dials.remove(&id).unwrap_or_default();
-        if direction == Direction::Outbound {
+        // An ordinary dial cannot use a NAT's temporary mapping, and would collide with the next hole punch.
+        if direction == Direction::Outbound && purpose.hole_punch.is_none() {
             self.book.add(peer, address.clone());
         }
         let connection = Connection { id, direction, address, since: clock::now(), ping_failures: 0 };
-        if let Some(duplicate) = self.table.established(peer, connection) {
+        let duplicate = self.table.established(peer, connection);
+        // Closing either of two crossed circuits could break a transfer that has just begun.
+        let keeps_both = self.table.has_crossed_circuits(&peer) && self.hub.streams.uses_circuit(&peer);
+        if let Some(duplicate) = duplicate.filter(|_| !keeps_both) {
             self.count().duplicates_closed.one();
             self.swarm.close_connection(duplicate);
         }
@@ -105,6 +111,7 @@ impl Task {
 
     fn on_closed(&mut self, peer: PeerId, id: ConnectionId) {
         let closed = self.table.closed(&peer, id);
+        self.hole_punches.connection_closed(id);
         let was_idle = self.planned.closed(&peer, id, closed != Closed::OthersRemain);
         self.choose_path(clock::now(), peer);
         self.classify_link(peer);
@@ -136,7 +143,8 @@ impl Task {
 
     pub(crate) fn on_service(&mut self, event: ServicesEvent) {
         match event {
-            ServicesEvent::Identify(identify::Event::Received { peer_id, info, .. }) => {
+            ServicesEvent::Identify(identify::Event::Received { peer_id, connection_id, info }) => {
+                self.on_observed(peer_id, connection_id, &info.observed_addr);
                 self.on_identified(peer_id, info);
             }
             ServicesEvent::Ping(ping) => {
