@@ -198,6 +198,7 @@ mod tests {
             peers: 0,
             reachability: Default::default(),
             nat: None,
+            paths: Default::default(),
             final_height: Height(0),
             final_time: TimeMs(0),
             clock: TimeMs(0),

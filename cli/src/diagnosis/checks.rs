@@ -4,11 +4,11 @@ use std::io::ErrorKind;
 
 use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_api::freezes::FreezeRow;
-use mesh30k_api::status::{NatKind, ProtocolRow, Reachability, Status};
+use mesh30k_api::status::{NatKind, Paths, ProtocolRow, Reachability, Status};
 use mesh30k_config::{NetworkFile, NetworkFileError};
 use mesh30k_keys::identity::IdentityError;
 use mesh30k_ledger::features::upgrades::Outdated;
-use mesh30k_ledger::types::{Scope, SpanMs, TimeMs};
+use mesh30k_ledger::types::{MemberName, Scope, SpanMs, TimeMs};
 use mesh30k_membership::probe::{Probe, ProbeFailure};
 use mesh30k_runtime::disk::DiskState;
 use mesh30k_terminal::{count, grouped};
@@ -53,6 +53,7 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
     let mut findings: Vec<_> = steps(status, ahead_ms).into_iter().take(reached).collect();
     findings.extend(status.nat.map(nat));
     findings.extend((status.peers > 0).then(|| reachability(status.reachability)));
+    findings.extend(paths(&status.paths));
     findings.extend(status.warnings.iter().map(|warning| Severity::Warn.of_error(Kind::Mesh, warning)));
     // These are faults of the mesh, so they do not fail this node's check.
     let of_mesh =
@@ -350,6 +351,22 @@ fn nat(kind: NatKind) -> Finding {
         NatKind::Symmetric => "symmetric: each peer sees a different external port",
     };
     Severity::Ok.of(Kind::Nat, reason)
+}
+
+/// Says which peers are connected directly, and which through a relay. A public network has this finding only while a
+/// peer is relayed.
+pub(crate) fn paths(paths: &Paths) -> Option<Finding> {
+    let list = |names: &[MemberName]| names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+    let mut parts = Vec::new();
+    if !paths.direct_members.is_empty() {
+        parts.push(format!("direct to {}", list(&paths.direct_members)));
+    }
+    if !paths.relayed_members.is_empty() {
+        parts.push(format!("by relay to {}", list(&paths.relayed_members)));
+    } else if paths.relayed_peers > 0 {
+        parts.push(format!("by relay to {}", count(paths.relayed_peers, "peer")));
+    }
+    (!parts.is_empty()).then(|| Severity::Ok.of(Kind::Paths, parts.join("; ")))
 }
 
 pub(crate) fn reachability(reachability: Reachability) -> Finding {

@@ -15,7 +15,7 @@ use super::governance::proposal_sentence;
 use super::node_role::{hub_sentence, usage_sentences};
 use super::pool::{self, PoolAnswer};
 use super::{AgentCounts, label};
-use crate::diagnosis::checks::pause;
+use crate::diagnosis::checks::{paths, pause};
 use crate::output::{from_now, or_dash};
 use crate::units::{carbon, energy};
 
@@ -189,6 +189,7 @@ impl Summary<'_> {
             ),
         ];
         sentences.extend(super::versions::sentence(&status.version, &status.peer_versions, self.members));
+        sentences.extend(paths(&status.paths).map(|finding| format!("paths: {}", finding.cause)));
         if let Some(Ok(own)) = self.pool.filter(|_| !status.kind.is_private()) {
             sentences.push(pool::load(own));
         }

@@ -110,6 +110,7 @@ pub enum FindingKind {
     Service,
     Nat,
     Reachability,
+    Paths,
     Agents,
     Hub,
     Balance,

@@ -60,6 +60,9 @@ pub struct Status {
     pub addresses: Vec<AddressRow>,
     /// NAT type, once detected.
     pub nat: Option<NatKind>,
+    /// The paths of this node's current connections.
+    #[serde(default)]
+    pub paths: Paths,
     /// Height of the last certified block that this node has executed.
     pub final_height: Height,
     /// Block time of the block at `final_height`.
@@ -151,6 +154,17 @@ impl SolePower {
             Self::Validator => "one node makes all blocks",
         }
     }
+}
+
+/// Which peers a node is connected to directly, and which through a relay.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Paths {
+    /// Number of peers that are connected only through a relay.
+    pub relayed_peers: usize,
+    /// The members of a private mesh that have a direct connection.
+    pub direct_members: Vec<MemberName>,
+    /// The members of a private mesh that are connected only through a relay.
+    pub relayed_members: Vec<MemberName>,
 }
 
 /// A node's use of the network and the disk, projected to 30 days from its last hour in sync.

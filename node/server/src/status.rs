@@ -7,7 +7,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use mesh30k_api::status::{AddressRow, DiskRow, ProtocolRow, Reachability, Status};
+use mesh30k_api::members::MemberRow;
+use mesh30k_api::status::{AddressRow, DiskRow, Paths, ProtocolRow, Reachability, Status};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::TimeMs;
@@ -85,6 +86,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         reachability: reachability(state),
         addresses: addresses(state),
         nat: state.finding().and_then(|finding| finding.nat),
+        paths: paths(state, &members),
         final_height: chain.tip.height,
         final_time: chain.tip.time,
         clock: TimeMs(clock::wall_ms()),
@@ -129,6 +131,20 @@ fn sentences(complaints: &[ReportedProblem]) -> Vec<String> {
 fn addresses(state: &ApiState) -> Vec<AddressRow> {
     let listening: Vec<String> = state.control().listen_addresses().iter().map(ToString::to_string).collect();
     address_rows(&state.finding().map(|finding| finding.addresses).unwrap_or_default(), &local_addresses(&listening))
+}
+
+fn paths(state: &ApiState, members: &[MemberRow]) -> Paths {
+    let peers = state.control().peers();
+    let roster = state.ledger().roster();
+    let mut paths = Paths { relayed_peers: peers.iter().filter(|it| it.is_relayed()).count(), ..Paths::default() };
+    for member in members {
+        match peers.iter().find(|it| Some(it.peer) == roster.peer_of(member.node)) {
+            Some(peer) if peer.is_relayed() => paths.relayed_members.push(member.name.clone()),
+            Some(_) => paths.direct_members.push(member.name.clone()),
+            None => {}
+        }
+    }
+    paths
 }
 
 fn reachability(state: &ApiState) -> Reachability {
