@@ -14,7 +14,7 @@ use libp2p::{
 };
 use prometheus_client::registry::Registry;
 
-use crate::address::tcp_address;
+use crate::address::{ip_of, tcp_address};
 use crate::config::Config;
 use crate::counters::Live;
 use crate::error::SpawnError;
@@ -53,7 +53,8 @@ pub(crate) struct Behaviour {
     pub(crate) limits: connection_limits::Behaviour,
     memory: memory_connection_limits::Behaviour,
     pub(crate) services: MembersOnly<Services>,
-    pub(crate) lan: Toggle<mdns::tokio::Behaviour>,
+    pub(crate) lan_ipv4: Toggle<mdns::tokio::Behaviour>,
+    pub(crate) lan_ipv6: Toggle<mdns::tokio::Behaviour>,
     pub(crate) streams: streams::Behaviour,
 }
 
@@ -87,15 +88,21 @@ impl Behaviour {
             limits: connection_limits::Behaviour::new(connection_limits(config)),
             memory: memory_connection_limits::Behaviour::with_max_percentage(MEMORY_SHARE_MAX),
             services: MembersOnly::new(services, config.is_private.then(|| config.classifier.clone())),
-            lan: (config.is_private && config.discovers_lan).then(|| lan_discovery(local)).flatten().into(),
+            lan_ipv4: lan_discovery(config, false).into(),
+            lan_ipv6: lan_discovery(config, true).into(),
             streams: streams::Behaviour::default(),
         })
     }
 }
 
-fn lan_discovery(local: PeerId) -> Option<mdns::tokio::Behaviour> {
-    let config = mdns::Config { ttl: LAN_RECORD_LIFETIME, query_interval: LAN_QUERY_EVERY, enable_ipv6: false };
-    let started = mdns::tokio::Behaviour::new(config, local);
+/// Starts mDNS for one address family. IPv6 is used only by a node that listens on it.
+fn lan_discovery(config: &Config, enable_ipv6: bool) -> Option<mdns::tokio::Behaviour> {
+    let has_family = !enable_ipv6 || config.listen.iter().filter_map(ip_of).any(|ip| ip.is_ipv6());
+    if !(config.is_private && config.discovers_lan && has_family) {
+        return None;
+    }
+    let settings = mdns::Config { ttl: LAN_RECORD_LIFETIME, query_interval: LAN_QUERY_EVERY, enable_ipv6 };
+    let started = mdns::tokio::Behaviour::new(settings, config.keypair.public().to_peer_id());
     started.inspect_err(|error| tracing::warn!(%error, "LAN discovery is unavailable")).ok()
 }
 

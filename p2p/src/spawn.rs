@@ -34,8 +34,9 @@ const REPORT_QUEUE: usize = 256;
 ///
 /// # Errors
 /// See [`SpawnError`]. A port that is in use causes [`SpawnError::Listen`].
-pub fn spawn(config: Config) -> Result<(Control, Events), SpawnError> {
+pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     config.check()?;
+    transport::drop_unsupported(&mut config.listen);
     let runtime = Handle::try_current().map_err(|_| SpawnError::NoRuntime)?;
     let mut registry = Registry::default();
     let metrics = Metrics::new(&mut registry);

@@ -451,7 +451,9 @@ impl Task {
                 }
                 self.on_service(event);
             }
-            SwarmEvent::Behaviour(BehaviourEvent::Lan(event)) => self.on_lan(event),
+            SwarmEvent::Behaviour(BehaviourEvent::LanIpv4(event) | BehaviourEvent::LanIpv6(event)) => {
+                self.on_lan(event)
+            }
             other => self.on_connection(other),
         }
     }

@@ -13,6 +13,7 @@ use libp2p::{Multiaddr, PeerId, mdns};
 
 use crate::address::is_relayed;
 use crate::address_book::{AddressBook, split_peer};
+use crate::behaviour::Behaviour;
 use crate::clock::{self, Instant};
 use crate::config::Config;
 use crate::deadlines::{Deadlines, Expiry};
@@ -207,13 +208,15 @@ impl Task {
                 lost.into_iter().for_each(|(peer, address)| self.members.on_lan.remove(&peer, &split_peer(address).0));
             }
         }
-        let lan = &mut self.swarm.behaviour_mut().lan;
-        if lan.as_ref().is_some_and(|mdns| mdns.discovered_nodes().len() > LAN_RECORDS_MAX) {
-            tracing::warn!(
-                limit = LAN_RECORDS_MAX,
-                "too many mDNS records; LAN discovery is off until the node restarts"
-            );
-            *lan = None.into();
+        let Behaviour { lan_ipv4, lan_ipv6, .. } = self.swarm.behaviour_mut();
+        for lan in [lan_ipv4, lan_ipv6] {
+            if lan.as_ref().is_some_and(|mdns| mdns.discovered_nodes().len() > LAN_RECORDS_MAX) {
+                tracing::warn!(
+                    limit = LAN_RECORDS_MAX,
+                    "too many mDNS records; LAN discovery is off until the node restarts"
+                );
+                *lan = None.into();
+            }
         }
     }
 }

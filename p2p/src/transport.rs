@@ -1,7 +1,7 @@
 //! The transport stack: TCP or in-memory sockets, always with Noise encryption and Yamux multiplexing.
 
 use std::io;
-use std::net::TcpListener;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use libp2p::core::upgrade::Version;
 use libp2p::identity::Keypair;
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::{Multiaddr, PeerId, Swarm, Transport, dns, noise, relay, tcp, yamux};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::address::{ip_of, port_of};
 use crate::config::{Config, TransportKind};
@@ -125,7 +125,30 @@ pub(crate) fn listen<B: NetworkBehaviour>(
     address: Multiaddr,
 ) -> Result<(), TransportError<io::Error>> {
     if let Some(socket) = ip_of(&address).zip(port_of(&address).filter(|port| *port != 0)) {
-        TcpListener::bind(socket).map_err(TransportError::Other)?;
+        check_free(socket.into()).map_err(TransportError::Other)?;
     }
     swarm.listen_on(address).map(|_| ())
+}
+
+fn check_free(address: SocketAddr) -> io::Result<()> {
+    let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
+    // Like libp2p's listener, this must not conflict with the IPv4 listener on the same port.
+    if address.is_ipv6() {
+        socket.set_only_v6(true)?;
+    }
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(1)
+}
+
+/// Removes `[::]` from several listen addresses if the kernel has no IPv6, so that one default suits all machines.
+pub(crate) fn drop_unsupported(listen: &mut Vec<Multiaddr>) {
+    let is_ipv6_wildcard = |address: &Multiaddr| ip_of(address).is_some_and(|ip| ip.is_ipv6() && ip.is_unspecified());
+    if !listen.iter().all(is_ipv6_wildcard)
+        && listen.iter().any(is_ipv6_wildcard)
+        && let Err(error) = Socket::new(Domain::IPV6, Type::STREAM, None)
+    {
+        tracing::info!(%error, "IPv6 is unavailable");
+        listen.retain(|address| !is_ipv6_wildcard(address));
+    }
 }
