@@ -140,15 +140,18 @@ impl NodeDir {
             Origin::File(_) => network.genesis().kind().is_private(),
             _ => false,
         };
-        let only_socket = |listen: &[String]| socket_of(listen.first().filter(|_| listen.len() == 1)?);
+        let first_socket = |listen: &[String]| socket_of(listen.first()?);
+        let wildcards = |port: u16| [format!("/ip4/0.0.0.0/tcp/{port}"), format!("/ip6/::/tcp/{port}")];
         let mut moved = Vec::new();
         // An announced address leads to the saved port, for example through a router's port forwarding.
         if may_move("p2p.listen")
             && (own.p2p.announce.is_empty() || !file.exists())
-            && let (Some(usual), Some(own)) = (only_socket(&usual.p2p.listen), only_socket(&own.p2p.listen))
-            && let Some(free) = other_port(usual, own)
+            && let (Some(usual), Some(first)) = (first_socket(&usual.p2p.listen), first_socket(&own.p2p.listen))
+            && wildcards(first.port()).starts_with(&own.p2p.listen)
+            && let Some(free) = other_port(usual, first)
         {
-            moved.push(("p2p.listen", Value::List(vec![format!("/ip4/0.0.0.0/tcp/{}", free.port())])));
+            let listen = wildcards(free.port()).into_iter().take(own.p2p.listen.len()).collect();
+            moved.push(("p2p.listen", Value::List(listen)));
         }
         if may_move("api.listen")
             && let Some(free) = other_port(usual.api.listen, own.api.listen)

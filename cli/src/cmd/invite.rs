@@ -3,12 +3,13 @@
 use anyhow::{Context as _, Result, anyhow, bail};
 use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
-use mesh30k_api::status::{AddressScope, Status};
+use mesh30k_api::status::Status;
 use mesh30k_ledger::features::members::{InvitedRole, MAX_INVITATION_MS};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RevokeInvitation};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_membership::private::{Contact, InvitationToken};
+use mesh30k_membership::reachability::best_addresses;
 use mesh30k_terminal::count;
 
 use super::mesh::member::{list_of, must_make_blocks};
@@ -109,9 +110,7 @@ impl Invite {
 
 /// Returns this node and other permanent members that are online, with the addresses that a new machine may reach.
 fn contacts(status: &Status, members: &[MemberRow]) -> Vec<Contact> {
-    let is_alone = status.addresses.iter().all(|row| row.scope == AddressScope::Machine);
-    let own = status.addresses.iter().filter(|row| is_alone || row.scope != AddressScope::Machine);
-    let own: Vec<String> = own.map(|row| row.address.clone()).collect();
+    let own = best_addresses(status.addresses.clone(), InvitationToken::ADDRESSES_MAX);
     let mut online: Vec<&MemberRow> = members.iter().filter(|it| it.is_online && !it.is_temporary).collect();
     online.sort_by_key(|member| (!member.is_self, !member.is_validator));
     let contact = |member: &MemberRow| {

@@ -123,7 +123,10 @@ impl Port {
     /// Tests each configured port by binding it. Skips the test if the node is running, because the node then holds the
     /// ports.
     pub(crate) fn inspect(config: &Config, is_running: bool) -> Vec<Self> {
-        let for_peers = config.p2p.listen.iter().filter_map(|address| Some(("--listen", socket_of(address)?)));
+        let mut sockets: Vec<SocketAddr> = config.p2p.listen.iter().filter_map(|address| socket_of(address)).collect();
+        // The IPv6 half of the default is optional, because a kernel may have no IPv6.
+        sockets.dedup_by(|next, first| next.ip().is_unspecified() && next.port() == first.port());
+        let for_peers = sockets.into_iter().map(|socket| ("--listen", socket));
         let inspect = |(flag, socket)| {
             let refusal = if is_running { None } else { TcpListener::bind(socket).err().map(|error| error.kind()) };
             Self { flag, socket, refusal }

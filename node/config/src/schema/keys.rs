@@ -92,7 +92,7 @@ pub(crate) const KEYS: &[Key] = &[
     key(
         "p2p.listen",
         Kind::Addresses,
-        r#"["/ip4/0.0.0.0/tcp/7430"]"#,
+        r#"["/ip4/0.0.0.0/tcp/7430", "/ip6/::/tcp/7430"]"#,
         "",
         "Multiaddresses to listen on; tcp/0 picks a free port.",
     ),

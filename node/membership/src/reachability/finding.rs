@@ -20,7 +20,9 @@ impl Reachability {
     /// Evaluates the dial-back responses. `own` lists the node's interface addresses. Returns `None` if there are no
     /// responses.
     pub(super) fn of(question: &DialBackRequest, answers: &[DialBackResponse], own: &[IpAddr]) -> Option<Self> {
-        let reached = answers.iter().find(|answer| answer.is_reached);
+        // An IPv4 address is preferred, because more nodes can dial it.
+        let is_ipv6 = |answer: &&DialBackResponse| answer.observed.is_some_and(|seen| seen.is_ipv6());
+        let reached = answers.iter().filter(|answer| answer.is_reached).min_by_key(is_ipv6);
         let addresses = reached.map(|answer| question.addresses(answer.observed)).unwrap_or_default();
         (!answers.is_empty()).then(|| Self { addresses, nat: nat(answers, own) })
     }
@@ -62,6 +64,7 @@ mod tests {
         assert_eq!(found(&[(one, false)]), Some((vec![], None)));
         assert_eq!(found(&[(one, false), (one, false)]), Some((vec![], Some(NatKind::Cone))));
         assert_eq!(found(&[(one, false), (other, true)]), Some((at("203.0.113.9"), Some(NatKind::Symmetric))));
+        assert_eq!(found(&[("[2001:db8::7]:7430", true), (one, true)]).unwrap().0, at("203.0.113.9"));
         let server = found(&[("198.51.100.7:7430", false), ("198.51.100.7:40000", true)]);
         assert_eq!(server, Some((at("198.51.100.7"), Some(NatKind::None))));
     }

@@ -1,7 +1,8 @@
 //! The addresses of this machine's network interfaces, and from where each can be reached.
 
 use std::cmp::Reverse;
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv6Addr};
 
 use mesh30k_api::status::{AddressRow, AddressScope};
 use mesh30k_p2p::{Multiaddr, ip_of, port_of, tcp_address};
@@ -22,7 +23,8 @@ pub struct LocalAddress {
 
 /// Expands listen multiaddresses to the addresses of this machine's interfaces, widest scope first.
 ///
-/// Link-local addresses are left out. So are the bridges of containers, unless the machine has no other network.
+/// Link-local addresses are left out. So are the bridges of containers, unless the machine has no other network. An
+/// interface often has many temporary IPv6 addresses, so only the lowest of each /64 is listed.
 #[must_use]
 pub fn local_addresses(listen: &[String]) -> Vec<LocalAddress> {
     let interfaces = if_addrs::get_if_addrs().unwrap_or_default();
@@ -49,13 +51,15 @@ fn expand(listen: &[String], interfaces: &[(&str, IpAddr)]) -> Vec<LocalAddress>
     if found.iter().any(|(name, ip, _)| !ip.is_loopback() && !is_bridge(name)) {
         found.retain(|(name, ..)| !is_bridge(name));
     }
+    found.sort_by_key(|(_, ip, _)| *ip);
+    let mut listed = BTreeSet::new();
+    found.retain(|(_, ip, port)| listed.insert((without_interface_id(*ip), *port)));
     let local = |(name, ip, port)| {
         let scope = if is_vpn(name) { AddressScope::Vpn } else { scope_of(ip) };
         LocalAddress { multiaddr: tcp_address(ip, port).to_string(), ip, scope }
     };
     let mut addresses: Vec<LocalAddress> = found.into_iter().map(local).collect();
     addresses.sort_by_key(|address| (Reverse(address.scope), address.ip, address.multiaddr.clone()));
-    addresses.dedup();
     addresses
 }
 
@@ -72,6 +76,27 @@ pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow
     }
     rows.sort_by_key(|row| Reverse(row.scope));
     rows
+}
+
+/// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the LAN. A loopback
+/// address is used only if there is no other.
+#[must_use]
+pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
+    if rows.iter().any(|row| row.scope != AddressScope::Machine) {
+        rows.retain(|row| row.scope != AddressScope::Machine);
+    }
+    if let Some(lan) = rows.iter().position(|row| row.scope == AddressScope::Lan).filter(|at| *at >= max) {
+        rows.swap(lan, max.saturating_sub(1));
+    }
+    rows.into_iter().take(max).map(|row| row.address).collect()
+}
+
+/// Clears the lower 64 bits of an IPv6 address.
+fn without_interface_id(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(_) => ip,
+        IpAddr::V6(ip) => IpAddr::V6(ip & Ipv6Addr::from_bits(u128::MAX << 64)),
+    }
 }
 
 pub(crate) fn scope_of_text(address: &str) -> AddressScope {
@@ -128,10 +153,13 @@ mod tests {
             ("docker0", "172.17.0.1"),
             ("wlan0", "192.168.1.5"),
             ("wlan0", "2001:db8::5"),
+            ("wlan0", "2001:db8::9c41:7e02:55aa:1"),
+            ("wlan0", "fe80::5"),
             ("eth0", "169.254.3.3"),
             ("wg0", "10.9.0.2"),
         ];
         assert_eq!(found(any, &laptop), [at("10.9.0.2", Vpn), at("192.168.1.5", Lan), at("127.0.0.1", Machine)]);
+        assert_eq!(found("/ip6/::/tcp/7430", &laptop), [at("2001:db8::5", Internet)]);
         assert_eq!(found("/ip4/127.0.0.3/tcp/1", &laptop), [at("127.0.0.3", Machine)]);
         let namespace = [("lo", "127.0.0.1"), ("veth1", "198.51.100.7")];
         assert_eq!(found(any, &namespace), [at("198.51.100.7", Internet), at("127.0.0.1", Machine)]);

@@ -41,7 +41,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::finding::Reachability;
-pub use self::interfaces::{LocalAddress, address_rows, local_addresses};
+pub use self::interfaces::{LocalAddress, address_rows, best_addresses, local_addresses};
 pub(crate) use self::interfaces::{scope_of_address, scope_of_text};
 use self::port_mapping::PortMapping;
 pub use self::wire::DialBackRequest;

@@ -14,13 +14,25 @@ use mesh30k_p2p::{PeerId, PeerInfo, ip_of, port_of, tcp_address};
 use mesh30k_runtime::shared_tick;
 use tokio::time::Instant;
 
-use super::interfaces::{LocalAddress, address_rows, local_addresses, scope_of, scope_of_address, scope_of_text};
+use super::interfaces::{
+    LocalAddress, address_rows, best_addresses, local_addresses, scope_of, scope_of_address, scope_of_text,
+};
 use super::port_mapping::{PortMapping, external_ip};
 use super::wire::{DialBackRequest, DialBackResponse};
 use super::{ASK_AGAIN, ASK_EVERY, ASK_SOON, DialBackClient, Reachability, WITNESSES};
 
-/// Directly connected members, by the scope of their addresses.
-type Witnesses = BTreeMap<AddressScope, Vec<PeerId>>;
+/// The network from which a witness dials. An IPv6 witness says nothing about a NAT or its port mapping, even if its
+/// address is a public one, as those of neighbours on the LAN often are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Network {
+    is_ipv4: bool,
+    scope: AddressScope,
+}
+
+const IPV4_INTERNET: Network = Network { is_ipv4: true, scope: AddressScope::Internet };
+
+/// Directly connected members, by their networks.
+type Witnesses = BTreeMap<Network, Vec<PeerId>>;
 
 /// A port that the router forwards, and the resulting address if it is a public one.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +49,7 @@ impl DialBackClient {
         let mut due = Instant::now();
         for turn in 0_usize.. {
             let listening: Vec<String> = self.control.listen_addresses().iter().map(ToString::to_string).collect();
-            let witnesses = by_scope(self.control.peers(), turn);
+            let witnesses = by_network(self.control.peers(), turn);
             let situation = Some((listening.clone(), witnesses.keys().copied().collect::<Vec<_>>()));
             if checked != situation || due <= Instant::now() {
                 let local = local_addresses(&listening);
@@ -74,22 +86,26 @@ impl DialBackClient {
             return None;
         }
         let own = &self.control.listen_addresses().iter().filter_map(ip_of).collect::<Vec<_>>();
-        let findings = join_all(witnesses.iter().map(|(&scope, peers)| {
-            let mapped = forwarded.filter(|_| scope == AddressScope::Internet).map(|it| vec![it.mapping.external]);
+        let findings = join_all(witnesses.iter().map(|(&network, peers)| {
+            let mapped = forwarded.filter(|_| network == IPV4_INTERNET).map(|it| vec![it.mapping.external]);
             let question = DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
             async move {
                 let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &question))).await;
                 let answers: Vec<DialBackResponse> = answers.into_iter().flatten().collect();
-                Some((scope, Reachability::of(&question, &answers, own)?))
+                Some((network, Reachability::of(&question, &answers, own)?))
             }
         }));
-        let findings: BTreeMap<AddressScope, Reachability> = findings.await.into_iter().flatten().collect();
+        let findings: BTreeMap<Network, Reachability> = findings.await.into_iter().flatten().collect();
         if findings.is_empty() && !(witnesses.is_empty() && self.is_only_validator()) {
             return None;
         }
         let unconfirmed = match forwarded.and_then(|it| it.address.clone()) {
             Some(mapped) => Some(mapped),
-            None => self.published().into_iter().find(|address| scope_of_text(address) == AddressScope::Internet),
+            // An IPv6 address is not translated, so a current one is among the local addresses.
+            None => self
+                .published()
+                .into_iter()
+                .find(|it| scope_of_text(it) == AddressScope::Internet && !it.starts_with("/ip6/")),
         };
         Some(conclude(findings, unconfirmed, local))
     }
@@ -101,7 +117,7 @@ impl DialBackClient {
         local: &[LocalAddress],
         kept: Option<&Forwarded>,
     ) -> Option<Forwarded> {
-        let is_wanted = self.ledger.chain_status().is_validator || witnesses.contains_key(&AddressScope::Internet);
+        let is_wanted = self.ledger.chain_status().is_validator || witnesses.contains_key(&IPV4_INTERNET);
         let is_public = local.iter().any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
         let on_lan = local.iter().find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
         if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
@@ -126,11 +142,12 @@ impl DialBackClient {
     }
 }
 
-/// Picks a few witnesses from each scope. `turn` rotates among them.
-fn by_scope(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
+/// Picks a few witnesses from each network. `turn` rotates among them.
+fn by_network(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     let mut witnesses = Witnesses::new();
     for peer in peers.into_iter().filter(|peer| !peer.is_relayed()) {
-        witnesses.entry(scope_of_address(&peer.address)).or_default().push(peer.peer);
+        let is_ipv4 = ip_of(&peer.address).is_none_or(|ip| ip.is_ipv4());
+        witnesses.entry(Network { is_ipv4, scope: scope_of_address(&peer.address) }).or_default().push(peer.peer);
     }
     for peers in witnesses.values_mut() {
         let first = turn.checked_rem(peers.len()).unwrap_or(0);
@@ -140,31 +157,23 @@ fn by_scope(peers: Vec<PeerInfo>, turn: usize) -> Witnesses {
     witnesses
 }
 
-/// Combines the findings of all scopes. `unconfirmed` is a public address, which is kept unless a witness on the
+/// Combines the findings of all networks. `unconfirmed` is a public address, which is kept unless a witness on the
 /// internet could test it.
 fn conclude(
-    findings: BTreeMap<AddressScope, Reachability>,
+    findings: BTreeMap<Network, Reachability>,
     unconfirmed: Option<String>,
     local: &[LocalAddress],
 ) -> Reachability {
     let nat = findings.last_key_value().and_then(|(_, widest)| widest.nat);
     let is_reached = findings.is_empty() || findings.values().any(|finding| !finding.addresses.is_empty());
-    let unconfirmed = unconfirmed.filter(|_| !findings.contains_key(&AddressScope::Internet));
+    let unconfirmed = unconfirmed.filter(|_| !findings.contains_key(&IPV4_INTERNET));
     let others: Vec<String> = findings.into_values().flat_map(|finding| finding.addresses).chain(unconfirmed).collect();
     Reachability { addresses: if is_reached { publishable(&others, local) } else { Vec::new() }, nat }
 }
 
-/// Selects the addresses for the ledger: the widest ones, but always one on the LAN. A loopback address is used only if
-/// there is no other.
+/// Selects the addresses for the ledger.
 fn publishable(others: &[String], local: &[LocalAddress]) -> Vec<String> {
-    let mut rows = address_rows(others, local);
-    if rows.iter().any(|row| row.scope != AddressScope::Machine) {
-        rows.retain(|row| row.scope != AddressScope::Machine);
-    }
-    if let Some(lan) = rows.iter().position(|row| row.scope == AddressScope::Lan).filter(|at| *at >= MAX_ADDRESSES) {
-        rows.swap(lan, MAX_ADDRESSES - 1);
-    }
-    rows.into_iter().take(MAX_ADDRESSES).map(|row| row.address).collect()
+    best_addresses(address_rows(others, local), MAX_ADDRESSES)
 }
 
 #[cfg(test)]
@@ -181,7 +190,9 @@ mod tests {
     }
 
     fn published(findings: &[(AddressScope, &[&str])], unconfirmed: &[&str], interfaces: &[&str]) -> Vec<String> {
-        let findings = findings.iter().map(|(scope, ips)| (*scope, Reachability { addresses: at(ips), nat: None }));
+        let findings = findings.iter().map(|(scope, ips)| {
+            (Network { is_ipv4: true, scope: *scope }, Reachability { addresses: at(ips), nat: None })
+        });
         let local = |ip: &&str| {
             let ip = ip.parse().unwrap();
             LocalAddress { multiaddr: tcp_address(ip, 7430).to_string(), ip, scope: scope_of(ip) }
@@ -201,5 +212,12 @@ mod tests {
         assert_eq!(published(&[(Machine, &[LOOPBACK])], &[], &[LOOPBACK]), at(&[LOOPBACK]));
         let server = ["203.0.113.1", "203.0.113.2", "203.0.113.3", "203.0.113.4", HOME];
         assert_eq!(published(&[], &[], &server), at(&[server[0], server[1], server[2], HOME]));
+    }
+
+    #[test]
+    fn ipv6_witness_does_not_displace_the_mapped_address() {
+        let reached = Reachability { addresses: vec!["/ip6/2001:db8::5/tcp/7430".to_owned()], nat: None };
+        let findings = BTreeMap::from([(Network { is_ipv4: false, scope: Internet }, reached.clone())]);
+        assert_eq!(conclude(findings, at(&[PUBLIC]).pop(), &[]).addresses, [reached.addresses, at(&[PUBLIC])].concat());
     }
 }
