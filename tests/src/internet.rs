@@ -20,6 +20,8 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 pub enum Router {
     /// Preserves source ports and admits only replies.
     PortRestricted,
+    /// Like `PortRestricted`, but always maps the default port, 7430, to 17430.
+    ChangedPort,
     /// Uses a different external port for each connection.
     Symmetric,
     /// Admits all inbound connections, like a router with port forwarding.
@@ -42,9 +44,10 @@ impl Namespace {
     }
 
     #[track_caller]
-    fn sh(&self, script: &str) {
+    fn sh(&self, script: &str) -> String {
         let run = Command::new("ip").args(["netns", "exec", &self.0, "sh", "-ec", script]).output().unwrap();
         assert!(run.status.success(), "{script}: {run:?}");
+        String::from_utf8_lossy(&run.stdout).into_owned()
     }
 
     /// Creates a namespace with the address `net`.2 and links it to this one by a veth pair. This namespace becomes its
@@ -144,12 +147,14 @@ impl Internet {
         let edge = self.backbone.attach(&format!("site{}", self.sites), &net);
         let behind = router.map(|router| {
             let ports = if router == Router::Symmetric { "random,fully-random" } else { "" };
+            let changed = if router == Router::ChangedPort { "tcp sport 7430 masquerade to :17430;" } else { "" };
             let open = if router == Router::FullCone { "iifname uplink dnat to 192.168.1.2" } else { "" };
             // Drop unsolicited packets silently, as consumer routers do. Rejecting them would make dials fail at once
             // instead of timing out.
             edge.sh(&format!(
                 "nft 'table ip router {{
-                    chain leaving {{ type nat hook postrouting priority 100; oifname uplink masquerade {ports}; }}
+                    chain outward {{ {changed} masquerade {ports}; }}
+                    chain leaving {{ type nat hook postrouting priority 100; oifname uplink jump outward; }}
                     chain coming {{ type nat hook prerouting priority -100; {open}; }}
                     chain own {{ type filter hook input priority 0; iifname uplink drop; }}
                 }}'"
@@ -205,6 +210,20 @@ impl Machine {
         ));
         let words = ["netns", "exec", &self.edge.0, "miniupnpd", "-d", "-f", "miniupnpd.conf", "-P", "miniupnpd.pid"];
         Some(Daemon(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
+    }
+
+    /// Returns the number of bytes that the machine's link has received, according to the kernel.
+    #[must_use]
+    pub fn received_bytes(&self) -> u64 {
+        self.edge.sh("cat /sys/class/net/uplink/statistics/rx_bytes").trim().parse().unwrap()
+    }
+
+    /// Replaces all addresses of a machine on a LAN by one in `2001:db8:network::/64`.
+    pub fn use_only_ipv6(&self, network: u8) {
+        self.edge.sh(&format!(
+            "ip address flush dev uplink scope global; ip address add 2001:db8:{network}::{}/64 dev uplink nodad",
+            self.host
+        ));
     }
 
     /// Disconnects the machine from the network.

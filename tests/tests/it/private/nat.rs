@@ -2,12 +2,16 @@
 
 use std::time::Duration;
 
+use mesh30k_api::status::Paths;
+use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::internet::{Internet, Machine, Router};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 
 use super::{MESH, Member};
 
 const DEFAULT_API_PORT: u16 = 7_400;
+/// Timeout for storing or fetching a large file.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(900);
 
 struct Site {
     member: Member,
@@ -27,6 +31,22 @@ impl Site {
         let member = Member { node, api_port: DEFAULT_API_PORT, ..member };
         member.wait_ready();
         Self { member, machine }
+    }
+
+    /// Invites a new machine, and waits until it has joined.
+    fn add(&self, name: &'static str, machine: Machine) -> Self {
+        Self::start(machine, Member::new(name), ["join", &self.enter().invite("")])
+    }
+
+    /// Runs a shell script that may take long, and returns its standard output.
+    fn script(&self, lines: &str) -> String {
+        let output = self.enter().shell.paste("script", lines).ended_within(TRANSFER_TIMEOUT);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout
+    }
+
+    fn paths(&self) -> Paths {
+        self.enter().api().status().unwrap().paths
     }
 
     /// Waits until a task on another machine succeeds.
@@ -69,6 +89,65 @@ fn members_behind_nat_work_through_a_reachable_one() {
     ben.enter().wait_members("only the relay must stay", |members| {
         members.iter().all(|it| it.must_stay == (it.name.as_str() == "ana") && it.is_reachable == it.must_stay)
     });
+
+    // Hole punching works between two port-restricted NATs, but not with a symmetric one.
+    let _dora = ana.add("dora", internet.machine(Some(Router::ChangedPort)));
+    let paths = "direct to ana, dora; by relay to cleo";
+    ben.enter().prints("status", paths);
+    assert!(unwrapped(&ben.enter().shell.run(&["doctor"]).stdout).contains(paths));
+}
+
+/// Moves a file between two members behind separate routers, as soon as they have met. Returns the receiver's paths and
+/// the share of the file's size that the relay's network interface received meanwhile.
+fn move_file_between_homes(router: Router, bytes: u64) -> (Paths, f64) {
+    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
+    let ben = ana.add("ben", internet.machine(Some(router)));
+    let hash = ben.script(&format!("head -c {bytes} /dev/urandom >file && mesh30k node blob put file --public"));
+    let sender = ben.enter().api().status().unwrap().node.unwrap();
+    let original = ben.member.shell.home().join("file");
+
+    let before = ana.machine.received_bytes();
+    let cleo = ana.add("cleo", internet.machine(Some(router)));
+    for site in [&ben, &cleo] {
+        site.enter().wait_members("all have met", |members| members.iter().filter(|it| it.is_online).count() == 3);
+    }
+    let began = Stopwatch::start();
+    cleo.script(&format!("mesh30k node blob get {} --from {sender} --out file", hash.trim()));
+    let relayed_bytes = ana.machine.received_bytes() - before;
+    eprintln!("{router:?}: {bytes} bytes took {:.1?}; the relay received {relayed_bytes}", began.elapsed());
+    cleo.script(&format!("cmp file {}", original.display()));
+    (cleo.paths(), relayed_bytes as f64 / bytes as f64)
+}
+
+#[test]
+#[ignore = "moves 1 GB: make soak"]
+fn gigabyte_between_port_restricted_nats_bypasses_the_relay() {
+    let (paths, relayed_share) = move_file_between_homes(Router::PortRestricted, 1_000_000_000);
+    assert_eq!((paths.direct_members.len(), paths.relayed_peers), (2, 0));
+    assert!(relayed_share < 0.01, "{relayed_share}");
+}
+
+#[test]
+#[ignore = "moves 200 MB: make soak"]
+fn file_between_symmetric_nats_falls_back_to_the_relay() {
+    let (paths, relayed_share) = move_file_between_homes(Router::Symmetric, 200_000_000);
+    assert_eq!(paths.relayed_members.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["ben"]);
+    assert!(relayed_share >= 1.0, "{relayed_share}");
+}
+
+#[test]
+#[ignore = "starts another mesh: make soak"]
+fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
+    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let machines: [Machine; 3] = internet.lan();
+    machines.iter().for_each(|machine| machine.use_only_ipv6(1));
+    let (sites, _) = set_up(machines);
+    sites.iter().for_each(|site| site.enter().wait_validators(3));
+
+    // Only multicast DNS can tell the members the new addresses.
+    sites.iter().for_each(|site| site.machine.use_only_ipv6(2));
+    sites[0].works_again("all addresses changed");
 }
 
 #[test]
