@@ -16,7 +16,7 @@ pub const ROWS_MAX: usize = 500;
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ListingsQuery {
-    /// Up to 8 words, separated by spaces. The title, description or agent name must contain each, ignoring case.
+    /// Up to 8 words and 256 bytes. The title, description or agent name must contain each word, ignoring case.
     #[serde(default)]
     pub words: String,
     /// `model`, `data`, `program`, `agent` or `credits`.

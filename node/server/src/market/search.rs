@@ -14,6 +14,8 @@ use super::records::{read, visit};
 use crate::problem::ApiError;
 
 const WORDS_MAX: usize = 8;
+/// Maximum length of the search text. A search reads it once for each listing.
+const TEXT_BYTES_MAX: usize = 256;
 
 /// The advertised price of each active attached agent in uFTNS, by owner and name.
 pub(super) type AgentPrices = BTreeMap<(AccountId, String), u64>;
@@ -23,6 +25,10 @@ pub(super) struct Search(ListingsQuery);
 
 impl Search {
     pub(super) fn new(query: ListingsQuery) -> Result<Self, ApiError> {
+        let bytes = query.words.len();
+        if bytes > TEXT_BYTES_MAX {
+            return Err(ApiError::bad_request(format!("the search has {bytes} bytes; use at most {TEXT_BYTES_MAX}")));
+        }
         let words = query.words.split_whitespace().count();
         if words > WORDS_MAX {
             return Err(ApiError::bad_request(format!("the search has {words} words; use at most {WORDS_MAX}")));
@@ -86,4 +92,18 @@ pub(super) fn row(
     };
     let available = supply.filter(|_| record.is_open).unwrap_or(0).min(record.terms.stock.max(1));
     Ok(ListingRow { id, record, available, agent_price_uftns, purchase: None })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_search_is_refused_even_with_few_words() {
+        let is_valid = |words: String| Search::new(ListingsQuery { words, ..ListingsQuery::default() }).is_ok();
+        for letter in ["a", " "] {
+            assert!(is_valid(letter.repeat(TEXT_BYTES_MAX)));
+            assert!(!is_valid(letter.repeat(TEXT_BYTES_MAX + 1)));
+        }
+    }
 }
