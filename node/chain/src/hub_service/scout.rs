@@ -2,7 +2,8 @@
 //!
 //! A node that is behind *visits* one other source at a time. It cannot tell bad hubs from a stalled chain, in which
 //! all nodes search at once. Visits therefore back off, and those to the few validators and bootstrap nodes are spread
-//! over a time that grows with the network.
+//! over a time that grows with the network. Only a source that kept the node up to date for a whole visit is visited
+//! again at once.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -20,7 +21,7 @@ const CENTRAL_PAUSE_MS: u64 = 60_000;
 const PAUSE_GROWTH_MAX: u64 = 16;
 /// Spread of the visits to validators and bootstrap nodes, in ms per registered node. It allows five visits a second.
 const SPREAD_PER_NODE_MS: u64 = 200;
-/// A visit ends after this many ms without a block.
+/// A visit ends once the node has fallen this many ms further behind, so a trickle of old blocks cannot prolong it.
 const VISIT_MS: u64 = 15_000;
 /// Maximum length of a visit, in ms. The node then tries its regular hubs alone again.
 const VISIT_MAX_MS: u64 = 600_000;
@@ -62,33 +63,49 @@ struct Timer {
     due_at: TimeMs,
 }
 
+#[derive(Clone, Copy, Debug)]
+struct OpenVisit {
+    source: Source,
+    since: TimeMs,
+    /// The lowest age of the last block during the visit, in ms.
+    least_age_ms: u64,
+}
+
 /// Schedules the visits. All times are monotonic.
 #[derive(Debug)]
 pub(super) struct Scout {
     seed: u64,
     /// The timers for stand-ins and for the central nodes, while this node is behind.
     timers: Option<(Timer, Timer)>,
-    open: Option<(Source, TimeMs)>,
+    open: Option<OpenVisit>,
+    /// The source of the last visit, if the node was up to date at its end.
+    proven: Option<Source>,
 }
 
 impl Scout {
     /// Creates a scout whose jitter and choices follow from `node`, which must differ between nodes.
     pub(super) fn new(node: impl Hash) -> Self {
-        Self { seed: hash(node), timers: None, open: None }
+        Self { seed: hash(node), timers: None, open: None, proven: None }
     }
 
     /// Returns the visit that is open now.
     pub(super) fn step(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Visit> {
-        self.open = self.open.filter(|(_, since)| {
-            let open_ms = now.since_ms(*since);
-            open_ms.min(outlook.still_ms) < VISIT_MS && open_ms < VISIT_MAX_MS
-        });
-        if outlook.age_ms < BEHIND_MS {
+        let is_current = outlook.age_ms < BEHIND_MS;
+        if let Some(open) = &mut self.open {
+            open.least_age_ms = open.least_age_ms.min(outlook.age_ms);
+            let lost_ms = outlook.age_ms.saturating_sub(open.least_age_ms);
+            if lost_ms >= VISIT_MS || now.since_ms(open.since) >= VISIT_MAX_MS {
+                self.proven = is_current.then_some(open.source);
+                self.open = None;
+            }
+        }
+        if is_current {
             self.timers = None;
         } else if self.open.is_none() {
-            self.open = self.due(now, outlook).map(|source| (source, now));
+            let source = self.proven.take().or_else(|| self.due(now, outlook));
+            self.open = source.map(|source| OpenVisit { source, since: now, least_age_ms: outlook.age_ms });
         }
-        self.open.map(|(source, since)| Visit { source, has_blocks: outlook.still_ms < now.since_ms(since) })
+        self.open.map(|open| Visit { source: open.source, has_blocks: outlook.still_ms < now.since_ms(open.since) })
     }
 
     fn due(&mut self, now: TimeMs, outlook: &Outlook<'_>) -> Option<Source> {
@@ -192,5 +209,27 @@ mod tests {
             }
         }
         assert!(by_minute[0] == 0 && by_minute.iter().all(|visits| *visits <= 10 * 60), "{by_minute:?}");
+    }
+
+    #[test]
+    fn node_returns_at_once_to_the_only_source_that_delivers() {
+        let all = hubs();
+        let honest = Source::Node(all[1]);
+        let visits = run(1, 30_000, &all, |source| source == Some(honest));
+        let later: Vec<_> = visits.iter().skip_while(|visit| visit.1 != honest).collect();
+        assert!(later.len() >= 5, "{visits:?}");
+        assert!(later.windows(2).all(|pair| *pair[1] == (pair[0].0 + 610, honest)), "{visits:?}");
+    }
+
+    #[test]
+    fn trickle_of_old_blocks_does_not_prolong_a_visit() {
+        let all = hubs();
+        let (stand_ins, validators) = all.split_at(3);
+        let mut scout = Scout::new(1_u64);
+        let open_seconds = (0..60_000).step_by(1_000).filter(|ms| {
+            let outlook = Outlook { age_ms: BEHIND_MS + *ms, still_ms: 0, nodes: 10, stand_ins, validators };
+            scout.step(TimeMs(*ms), &outlook).is_some()
+        });
+        assert_eq!(open_seconds.count(), 15);
     }
 }
