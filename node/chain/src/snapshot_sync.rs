@@ -39,6 +39,8 @@ const MANIFEST_TIMEOUT: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_millis(100);
 /// Time that an ordinary node waits for a connection to one of its hubs before it asks other peers, in ms.
 const HUBS_WAIT_MS: u64 = 2_000;
+/// Time after which it also asks validators, in ms. The only hubs that offer a snapshot may be dishonest.
+const HUBS_ONLY_MS: u64 = 300_000;
 /// Time that a download with an untrusted chunk list gets for each MiB of decoded entries, in ms.
 const UNTRUSTED_MS_PER_MIB: u64 = 1_000;
 
@@ -169,7 +171,7 @@ impl<'a> SnapshotSync<'a> {
                 NextStep::Take(content) => match self.take(content).await {
                     Ok(tip) => return Some(tip),
                     Err(SnapshotSyncError::Stalled) => {
-                        tracing::warn!(%content, "snapshot download stalled; trying another offer");
+                        tracing::warn!(%content, "snapshot is too slow or too large; trying another offer");
                     }
                     Err(error) => {
                         tracing::warn!(%error, %content, "snapshot sync failed; discarding this snapshot");
@@ -201,9 +203,12 @@ impl<'a> SnapshotSync<'a> {
                 return Err(SnapshotSyncError::NoSourceLeft { missing: download.plan.missing(), chunks });
             }
             let idle_ms = download.plan.idle_ms(monotonic());
-            let lag_ms =
-                if is_trusted { 0 } else { untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes) };
-            if self.offers.abandon_if_stalled(content, idle_ms.max(lag_ms)) {
+            let lag_ms = match (self.control.is_private(), is_trusted) {
+                (false, _) => download.plan.lag_ms(monotonic()),
+                (true, false) => untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes),
+                (true, true) => 0,
+            };
+            if self.offers.is_oversized(chunks) || self.offers.abandon_if_stalled(content, idle_ms.max(lag_ms)) {
                 return Err(SnapshotSyncError::Stalled);
             }
             let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
@@ -239,14 +244,15 @@ impl<'a> SnapshotSync<'a> {
     /// waiting instead of falling back to block sync.
     fn ask_for_offers(&mut self) -> bool {
         let is_connected = self.peers.connected().next().is_some();
-        // Thousands of ordinary nodes start every day, so they use validators only if no hub is left.
+        // Thousands of ordinary nodes start every day, so they prefer their hubs to the validators.
         let hubs = self.peers.hubs().connected().into_iter().map(|hub| hub.peer);
         let mut connected: Vec<PeerId> = hubs.filter(|hub| !self.offers.is_spent(hub)).collect();
-        if connected.is_empty() {
-            if self.peers.own_role() == Some(Role::Ordinary) && monotonic().since_ms(self.started) < HUBS_WAIT_MS {
+        let elapsed_ms = monotonic().since_ms(self.started);
+        if connected.is_empty() || elapsed_ms >= HUBS_ONLY_MS {
+            if self.peers.own_role() == Some(Role::Ordinary) && elapsed_ms < HUBS_WAIT_MS {
                 return false;
             }
-            connected = self.peers.for_snapshots(|peer| self.offers.is_spent(peer));
+            connected.extend(self.peers.for_snapshots(|peer| self.offers.is_spent(peer)));
         }
         let own = self.ledger.chain_status().tip.height;
         for peer in self.offers.to_ask(monotonic(), connected) {

@@ -25,6 +25,8 @@ const PER_SOURCE_START: usize = 2;
 /// Number of consecutive late chunks after which a source counts as slow. A slow source is used only if all sources are
 /// slow.
 const LATE_MAX: usize = 3;
+/// Time that a download gets for each chunk before it lags, in ms. For full chunks, this is about 2 Mbit/s.
+const CHUNK_TIME_MS: u64 = 4_000;
 
 /// The result of a chunk request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,13 +161,21 @@ pub struct ChunkPlan<P> {
     banned: BTreeSet<P>,
     /// The time of the first poll after the start or after the last kept chunk.
     idle_since: Option<TimeMs>,
+    /// The time of the first poll, plus [`CHUNK_TIME_MS`] for each kept chunk.
+    lags_from: Option<TimeMs>,
 }
 
 impl<P: Copy + Ord> ChunkPlan<P> {
     /// Creates a plan with all chunks missing and no sources.
     #[must_use]
     pub fn new(chunks: usize) -> Self {
-        Self { missing: (0..chunks).collect(), sources: BTreeMap::new(), banned: BTreeSet::new(), idle_since: None }
+        Self {
+            missing: (0..chunks).collect(),
+            sources: BTreeMap::new(),
+            banned: BTreeSet::new(),
+            idle_since: None,
+            lags_from: None,
+        }
     }
 
     /// Adds a peer that offers the snapshot. Returns `false` if the peer is banned or the source limit is reached.
@@ -216,9 +226,17 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         self.idle_since.map_or(0, |since| now.since_ms(since))
     }
 
+    /// Returns how far the download is behind its minimum rate, in ms. Unlike [`Self::idle_ms`], this also grows if a
+    /// source sends one chunk before each stall timeout.
+    #[must_use]
+    pub fn lag_ms(&self, now: TimeMs) -> u64 {
+        self.lags_from.map_or(0, |from| now.0.saturating_sub(from.0))
+    }
+
     /// Returns the requests to send now.
     pub fn due(&mut self, now: TimeMs) -> DueRequests<P> {
         self.idle_since.get_or_insert(now);
+        self.lags_from.get_or_insert(now);
         let late = self.sources.values_mut().map(|source| source.note_late(now)).sum();
         let on_time: BTreeSet<usize> = self.on_time().map(|(chunk, _)| chunk).collect();
         let asked: BTreeSet<usize> = self.sources.values().flat_map(|source| source.requests.keys().copied()).collect();
@@ -263,6 +281,7 @@ impl<P: Copy + Ord> ChunkPlan<P> {
             ChunkOutcome::Kept => {
                 self.missing.remove(&chunk);
                 self.idle_since = None;
+                self.lags_from = self.lags_from.map(|from| from.plus_ms(CHUNK_TIME_MS));
             }
             ChunkOutcome::Wrong => {
                 self.banned.insert(peer);

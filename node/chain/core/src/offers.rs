@@ -29,6 +29,9 @@ pub const GATHER_MS: u64 = 1_000;
 /// Time without a new chunk after which a download is abandoned for another offer, in ms. It doubles each time the same
 /// peers stall, so that a node does not restart its download forever when all peers are overloaded.
 const STALL_MS: u64 = 30_000;
+/// A snapshot may have at most this many times the chunks of the smallest recent offer. No certificate covers a chunk
+/// list, but recent states have similar sizes, so a forged list cannot be much longer than an honest one.
+const SIZE_RATIO_MAX: usize = 2;
 
 /// A snapshot offered by a peer, with a verified certificate.
 #[derive(Clone, Debug)]
@@ -47,6 +50,10 @@ impl Offer {
 
     fn height(&self) -> Height {
         self.manifest.manifest().height()
+    }
+
+    fn chunks(&self) -> usize {
+        self.manifest.manifest().chunks.len()
     }
 
     fn place(&self) -> (Epoch, Round) {
@@ -93,8 +100,8 @@ struct PeerState {
 /// Peers create their snapshots at different heights. Only the latest epoch and round among the offers is considered,
 /// because earlier validator sets have been replaced. Of those, only the least recently stalled peers count.
 /// Offers much older than the newest are also ignored, so that colluding peers cannot force an old snapshot on the
-/// node. Among the rest, the snapshot offered by the most peers wins. Ties are broken at random, so that nodes that
-/// start together do not all download from the same peer.
+/// node, and so are those much larger than the smallest. Among the rest, the snapshot offered by the most peers wins.
+/// Ties are broken at random, so that nodes that start together do not all download from the same peer.
 #[derive(Clone, Debug)]
 pub struct Offers<P> {
     window_blocks: u64,
@@ -183,6 +190,13 @@ impl<P: Copy + Ord> Offers<P> {
         true
     }
 
+    /// Returns whether to abandon a download of this many chunks, because a much smaller snapshot is offered now.
+    /// [`Self::next_step`] then selects another one.
+    #[must_use]
+    pub fn is_oversized(&self, chunks: usize) -> bool {
+        chunks > chunks_max(&self.recent())
+    }
+
     /// Bans a peer that offered an uncertified snapshot or sent an invalid chunk.
     pub fn exclude(&mut self, peer: P) {
         if let Some(one) = self.asked.get_mut(&peer) {
@@ -236,7 +250,7 @@ impl<P: Copy + Ord> Offers<P> {
         let is_gathered = self.first_at.is_some_and(|first| now >= first.plus_ms(GATHER_MS));
         if let Some((content, offer)) = self.best() {
             // One source can send all chunks of a small snapshot concurrently, so more sources would not help.
-            let is_small = offer.manifest.manifest().chunks.len() <= PER_SOURCE_MAX;
+            let is_small = offer.chunks() <= PER_SOURCE_MAX;
             let is_full = self.offers().count() >= SOURCES_MAX;
             return if is_small || is_full || is_gathered { NextStep::Take(content) } else { NextStep::Wait };
         }
@@ -270,19 +284,31 @@ impl<P: Copy + Ord> Offers<P> {
         self.offers().filter(|one| Some(rank(one)) == best).collect()
     }
 
+    /// Returns the candidates that are not much older than the newest.
+    fn recent(&self) -> Vec<(P, Hash, &Offer)> {
+        let mut candidates = self.candidates();
+        let newest = candidates.iter().map(|(.., offer)| offer.height().0).max().unwrap_or(0);
+        candidates.retain(|(.., offer)| offer.height().0 >= newest.saturating_sub(self.window_blocks));
+        candidates
+    }
+
     fn best(&self) -> Option<(Hash, &Offer)> {
-        let candidates = self.candidates();
-        let newest = candidates.iter().map(|(.., offer)| offer.height()).max()?;
-        let oldest = Height(newest.0.saturating_sub(self.window_blocks));
+        let mut candidates = self.recent();
+        let limit = chunks_max(&candidates);
+        candidates.retain(|(.., offer)| offer.chunks() <= limit);
         let contents: BTreeSet<Hash> = candidates.iter().map(|(_, content, _)| *content).collect();
         let worth = |content: &Hash| {
-            let sources =
-                candidates.iter().filter(|(_, offered, offer)| offered == content && offer.height() >= oldest);
+            let sources = candidates.iter().filter(|(_, offered, _)| offered == content);
             (sources.count(), Hash::derive("mesh30k snapshot choice v1", &[&self.seed.to_be_bytes(), &content.0]))
         };
         let best = contents.into_iter().max_by_key(worth)?;
         Some((best, candidates.iter().find(|(_, content, _)| *content == best)?.2))
     }
+}
+
+/// Returns the number of chunks above which a snapshot is implausible, given the `recent` offers.
+fn chunks_max<P>(recent: &[(P, Hash, &Offer)]) -> usize {
+    recent.iter().map(|(.., offer)| offer.chunks().saturating_mul(SIZE_RATIO_MAX)).min().unwrap_or(usize::MAX)
 }
 
 impl PeerState {

@@ -274,3 +274,20 @@ fn only_kept_chunks_count_as_progress() {
     plan.due(TimeMs(7_000));
     assert_eq!(plan.idle_ms(TimeMs(9_000)), 2_000);
 }
+
+#[test]
+fn trickled_download_lags_although_it_is_never_idle_for_long() {
+    let lag_after_ten_chunks = |interval_ms: u64| {
+        let mut plan = ChunkPlan::new(100);
+        plan.add_source('a');
+        let mut now = TimeMs(0);
+        for chunk in 0..10 {
+            plan.due(now);
+            now = now.plus_ms(interval_ms);
+            assert_eq!(plan.idle_ms(now), interval_ms);
+            plan.on_outcome('a', chunk, ChunkOutcome::Kept);
+        }
+        plan.lag_ms(now)
+    };
+    assert_eq!([100, 4_000, 29_000].map(lag_after_ten_chunks), [0, 0, 250_000]);
+}

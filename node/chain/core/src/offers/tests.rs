@@ -248,3 +248,26 @@ fn stalled_download_continues_without_other_offer_from_latest_validator_set() {
     let mut offers = gathered([offer(99, 1, 0), offer(99, 1, 0), offer(95, 0, 0)]);
     assert!(!offers.abandon_if_stalled(offer(99, 1, 0).content(), u64::MAX));
 }
+
+fn sized(height: u64, chunks: usize) -> Offer {
+    offer_of(manifest(height, 0, chunks, 0, &[1, 2, 3]))
+}
+
+#[test]
+fn long_forged_chunk_list_loses_to_one_honest_offer_even_after_its_download_began() {
+    let mut offers = gathered([sized(99, 200), sized(99, 200), sized(99, 200)]);
+    assert!(taken(&offers) == Some(Height(99)) && !offers.is_oversized(200));
+    assert_eq!(offers.to_ask(TimeMs(0), [3]), [3]);
+    offers.on_offer(TimeMs(0), 3, sized(95, 10));
+    assert!(offers.is_oversized(200) && !offers.is_oversized(20));
+    assert_eq!(taken(&offers), Some(Height(95)));
+}
+
+#[test]
+fn short_forged_chunk_list_interrupts_a_download_only_once() {
+    let mut offers = gathered([sized(95, 10), sized(99, 1)]);
+    assert_eq!(taken(&offers), Some(Height(99)));
+    assert!(offers.abandon_if_stalled(sized(99, 1).content(), STALL_MS));
+    assert!(taken(&offers) == Some(Height(95)) && !offers.is_oversized(10));
+    assert!(!gathered([sized(95, 10), sized(20, 1)]).is_oversized(10), "an old state may be much smaller");
+}
