@@ -51,7 +51,7 @@ impl MeshView for MeshHandle {
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
-        self.sectors().check_tenure(cluster, node, tenure, now)
+        self.sectors().check_tenure(cluster, node, tenure, now).inspect_err(|_| self.sectors().dispute(cluster.sector))
     }
 }
 

@@ -101,11 +101,23 @@ impl SectorHandle {
         }
         let is_hosting = self.roster().hosted_by(self.me()).any(|agent| agent.cluster.sector == sector);
         let progress = FeedProgress { lease: feed.newest_lease(), committed: is_hosting.then_some(feed.committed) };
+        if self.copies().disputed.remove(&sector) {
+            rotation.on_dispute();
+        }
         if let Some(behind) = rotation.on_answer(monotonic(), progress) {
             tracing::info!(%sector, hub = %behind, "hub is behind the sector's other hubs; using it last");
             hubs.deprioritise(behind);
         }
         is_verified
+    }
+
+    /// Records that a peer has claimed a tenure in `sector` that contradicts the known leases. If they come from a feed,
+    /// this node soon asks another hub.
+    pub(crate) fn dispute(&self, sector: SectorId) {
+        let mut copies = self.copies();
+        if copies.feeds.contains_key(&sector) {
+            copies.disputed.insert(sector);
+        }
     }
 
     fn apply_news(&self, sector: SectorId, feed: &mut SectorFeed, news: SectorNews) {

@@ -25,6 +25,8 @@ pub(super) enum FetchKind {
 pub(super) struct Replicas {
     pub(super) replicas: BTreeMap<SectorId, Replica>,
     pub(super) feeds: BTreeMap<SectorId, SectorFeed>,
+    /// Sectors in which a peer has claimed a tenure that contradicts the feed.
+    pub(super) disputed: BTreeSet<SectorId>,
     /// Sectors in which this node is placed, hosts agents or votes.
     pub(super) own: BTreeSet<SectorId>,
     /// Own sectors that are continuously replicated. The other own sectors have a feed.

@@ -2,8 +2,8 @@
 //!
 //! Leases and quarantines are not signed. An ordinary node therefore accepts a new cluster lead, deputy or quarantine
 //! only if two voters report it. This does not protect against two colluding voters, or a malicious coordinator,
-//! whose log entries the other voters accept. Only the lease's deputy confirms a renewal, so other idle nodes send no
-//! extra requests.
+//! whose log entries the other voters accept. Only the lease's lead and deputy confirm a renewal, so other idle nodes
+//! send no extra requests.
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::time::MeshTimeUs;
@@ -32,7 +32,8 @@ impl ConfirmedFeed {
     }
 
     /// Accepts the renewals in `polled`, and the changes that `witness` also reports. Returns `false` if a change
-    /// remains unconfirmed. A renewal counts as a change if this node is the lease's deputy.
+    /// remains unconfirmed. A renewal counts as a change if this node is the lease's deputy. The lease's lead accepts a
+    /// renewal's duration at once, but keeps its previous fencing token until the new one is confirmed.
     ///
     /// `witness` must come from another voter, unless the sector has only one.
     pub fn accept(&mut self, now: MeshTimeUs, polled: &SectorFeed, witness: Option<&SectorFeed>) -> bool {
@@ -48,10 +49,16 @@ impl ConfirmedFeed {
             let witnessed = witness.and_then(|witness| witness.leases.get(lease.cluster)).copied();
             // A deputy takes over with the lease's token. Every node would accept a false, higher one.
             let is_deputy = lease.deputy == Some(self.me);
-            let is_backed_by = |base: Lease| *lease == base || !is_deputy && is_renewal(now, lease, &base);
-            if known.into_iter().chain(witnessed).any(is_backed_by) {
+            let renewed = known.into_iter().chain(witnessed).find(|base| !is_deputy && is_renewal(now, lease, base));
+            if [known, witnessed].contains(&Some(*lease)) {
                 // A lease beyond the table's limit is ignored.
                 self.leases.insert(*lease).ok();
+            } else if let Some(base) = renewed {
+                // With a false, higher token, a replaced lead would override its successor.
+                let is_lead = lease.lead == self.me;
+                let fencing = if is_lead { base.fencing } else { lease.fencing };
+                self.leases.insert(Lease { fencing, ..*lease }).ok();
+                is_confirmed &= !is_lead;
             } else {
                 // A hub may be one renewal behind the previous hub.
                 is_confirmed &= known.is_some_and(|known| is_renewal(now, &known, lease));
@@ -260,5 +267,23 @@ mod tests {
             assert!(confirmed.accept(at(3), &report(at(3), lease(granted, 1), &[7]), None));
             assert_eq!(confirmed.leases.get(CLUSTER), Some(&lease(3, 1)));
         }
+    }
+
+    #[test]
+    fn lead_keeps_its_lease_without_a_witness_but_uses_only_confirmed_tokens() {
+        let mut lead = ConfirmedFeed { me: NodeId(1), ..confirmed_at_start() };
+        for second in [3, 6, 9] {
+            let now = at(second);
+            let forged = Lease { fencing: FencingToken::new(1, u64::MAX), ..lease(second, 1) };
+            assert!(!lead.accept(now, &report(now, forged, &[7]), None));
+            let (holder, tenure) = lead.leases.holder(CLUSTER, now).unwrap();
+            let renewed = report(now, lease(second, 1), &[7]);
+            let replaced = report(now, lease(second, 5), &[7]);
+            assert_eq!(renewed.leases.check(CLUSTER, holder, tenure, now), Ok(()));
+            assert!(replaced.leases.check(CLUSTER, holder, tenure, at(second + 7)).is_err(), "the successor must win");
+        }
+        let honest = report(at(12), lease(12, 1), &[7]);
+        assert!(!lead.accept(at(12), &honest, None) && lead.accept(at(12), &honest, Some(&honest)));
+        assert_eq!(lead.leases, honest.leases);
     }
 }

@@ -8,6 +8,8 @@ use crate::fencing::FencingToken;
 
 /// The node changes hub this often even without a fault. This bounds the effect of a hub that hides a change.
 const TURN_MS: u64 = 60_000;
+/// The length of a turn in which a peer contradicts the hub's leases. Any peer can do so, hence the minimum.
+const DISPUTED_TURN_MS: u64 = 6_000;
 /// Leases are renewed every 3 s and last 6 s. After this time without a renewal, another hub can still supply it in
 /// time.
 const LEASE_OVERDUE_MS: u64 = 3_400;
@@ -29,6 +31,7 @@ pub struct FeedProgress {
 struct Turn {
     hub: NodeId,
     since: TimeMs,
+    length_ms: u64,
     /// `None` before the hub's first answer.
     progress: Option<FeedProgress>,
     leased_at: TimeMs,
@@ -51,7 +54,14 @@ impl HubRotation {
         self.left.retain(|hub, _| hubs.contains(hub));
         if !self.turn.is_some_and(|turn| hubs.contains(&turn.hub)) {
             let hub = hubs.iter().copied().min_by_key(|hub| (!reaches(*hub), self.left.get(hub).copied()));
-            self.turn = hub.map(|hub| Turn { hub, since: now, progress: None, leased_at: now, committed_at: now });
+            self.turn = hub.map(|hub| Turn {
+                hub,
+                since: now,
+                length_ms: TURN_MS,
+                progress: None,
+                leased_at: now,
+                committed_at: now,
+            });
         }
         self.turn.map(|turn| (turn.hub, turn.progress.is_none()))
     }
@@ -59,6 +69,13 @@ impl HubRotation {
     /// Ends the turn of a hub that gave no usable answer. `is_silent` is set if the poll timed out.
     pub fn on_failure(&mut self, now: TimeMs, is_silent: bool) {
         self.end_turn(if is_silent { now.plus_ms(PENALTY_MS) } else { now });
+    }
+
+    /// Shortens the turn, because a peer has claimed a lease that the hub does not report. The hub may be hiding it.
+    pub const fn on_dispute(&mut self) {
+        if let Some(turn) = &mut self.turn {
+            turn.length_ms = DISPUTED_TURN_MS;
+        }
     }
 
     /// Records an answer. Returns the previous hub if this answer proves that it was behind.
@@ -74,7 +91,7 @@ impl HubRotation {
         }
         let is_lease_overdue = now.since_ms(turn.leased_at) >= LEASE_OVERDUE_MS;
         let is_commit_overdue = now.since_ms(turn.committed_at) >= COMMIT_OVERDUE_MS;
-        let is_over = now.since_ms(turn.since) >= TURN_MS;
+        let is_over = now.since_ms(turn.since) >= turn.length_ms;
         let is_behind = |(_, then): &(NodeId, FeedProgress)| {
             progress.lease > then.lease || then.committed.is_some() && progress.committed > then.committed
         };
@@ -143,5 +160,19 @@ mod tests {
     fn no_hub_is_blamed_for_a_sector_without_progress() {
         assert_eq!(run(120, |_, _| Some((7, 7))).1, Vec::<u64>::new());
         assert_eq!(run(120, |_, second| Some((second, 7))).1, Vec::<u64>::new());
+    }
+
+    #[test]
+    fn disputed_hub_is_left_early_but_not_at_once() {
+        let mut rotation = HubRotation::default();
+        let polled = [0, 3_000, 6_000, 9_000, 12_000, 15_000, 18_000].map(|ms| {
+            let (hub, _) = rotation.pick(TimeMs(ms), &HUBS, |_| true).unwrap();
+            if ms == 0 {
+                rotation.on_dispute();
+            }
+            rotation.on_answer(TimeMs(ms), FeedProgress { lease: FencingToken::new(1, ms), committed: None });
+            hub.0
+        });
+        assert_eq!(polled, [1, 1, 1, 2, 2, 2, 2]);
     }
 }
