@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::address::is_relayed;
+use crate::address_prefix::AddressPrefix;
 use crate::command::{COMMAND_QUEUE, Command, Violation};
 use crate::connection_plan::ConnectionPlan;
 use crate::counters::Counters;
@@ -19,7 +20,7 @@ use crate::gossip::{Token, ValidationResult};
 use crate::lane::hub::Hub;
 use crate::lane::{Inbox, Lane};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
-use crate::remote::Remote;
+use crate::remote::{PeerClass, Remote};
 use crate::task_members::MemberAddresses;
 use crate::version::Incompatible;
 
@@ -217,6 +218,18 @@ impl Control {
     /// Fails if the command queue is full or the node has shut down.
     pub fn validate(&self, token: Token, validation: ValidationResult) -> Result<(), CommandError> {
         self.tell(Command::Validate { token, validation })
+    }
+
+    /// Returns a peer's address prefix, or [`AddressPrefix::Other`] if it is relayed or not connected.
+    #[must_use]
+    pub fn prefix_of(&self, peer: &PeerId) -> AddressPrefix {
+        self.0.hub.directory.prefix(peer)
+    }
+
+    /// Returns whether the classifier names a peer as a validator.
+    #[must_use]
+    pub fn is_validator(&self, peer: &PeerId) -> bool {
+        self.0.hub.classifier.of(peer) == PeerClass::Validator
     }
 
     /// Applies a rate limit to a gossip message, as [`crate::Inbound::admit`] does for lane messages.

@@ -1,16 +1,16 @@
 //! The hub's side of long polling for blocks. It reads and encodes each answer once, however many nodes wait for it.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use mesh30k_chain_core::POLL_HOLD_MS;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
-use mesh30k_p2p::PeerId;
+use mesh30k_p2p::{AddressPrefix, PeerId};
+use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::supervise;
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 
 use super::handle::LedgerHandle;
 use super::snapshot_server::PendingRequest;
@@ -18,9 +18,11 @@ use super::wire::{SyncAnswer, SyncRequest};
 
 /// A poll that is at most this many blocks behind shares its answer. Also the capacity of the cache.
 const RECENT_BLOCKS: u64 = 8;
-/// Maximum total size of the large answers that are being sent, in bytes. The network charges each copy to a budget of
-/// 64 MiB, which all lanes share.
-const SENDING_BYTES_MAX: usize = 24 << 20;
+/// Maximum total size of the large answers that are being sent, in bytes. The network charges each copy to a budget
+/// that all lanes share.
+const SENDING_BYTES_MAX: u32 = 24 << 20;
+/// The same for one address prefix, so that its slow readers delay only each other. A larger answer is sent alone.
+const PREFIX_SENDING_BYTES_MAX: u32 = 2 << 20;
 /// An answer of up to this many bytes is sent at once, so that slow readers of a large block cannot delay it.
 const SMALL_ANSWER_BYTES: usize = 16 << 10;
 /// Maximum wait of a large answer for its turn. Together with [`POLL_HOLD_MS`], it is below the requester's timeout.
@@ -43,12 +45,12 @@ impl<P> AsRef<[u8]> for Sending<P> {
 }
 
 /// Waits until `body` may be sent. Returns `None` after [`TURN_WAIT`].
-async fn await_turn(sending: &Arc<Semaphore>, body: Bytes) -> Option<Bytes> {
+async fn await_turn(sending: &FairQueue, peer: PeerId, prefix: AddressPrefix, body: Bytes) -> Option<Bytes> {
     if body.len() <= SMALL_ANSWER_BYTES {
         return Some(body);
     }
-    let turn = Arc::clone(sending).acquire_many_owned(u32::try_from(body.len()).ok()?);
-    let permit = tokio::time::timeout(TURN_WAIT, turn).await.ok()?.ok()?;
+    let turn = sending.acquire(peer, prefix, u32::try_from(body.len()).ok()?);
+    let permit = tokio::time::timeout(TURN_WAIT, turn).await.ok()?;
     Some(with_permit(body, permit))
 }
 
@@ -63,13 +65,13 @@ struct Answers {
 pub(super) struct PollServer {
     ledger: LedgerHandle,
     answers: Mutex<Answers>,
-    /// Has one permit per byte.
-    sending: Arc<Semaphore>,
+    /// Counts bytes.
+    sending: FairQueue,
 }
 
 impl PollServer {
     pub(super) fn new(ledger: LedgerHandle) -> Self {
-        Self { ledger, answers: Mutex::default(), sending: Arc::new(Semaphore::new(SENDING_BYTES_MAX)) }
+        Self { ledger, answers: Mutex::default(), sending: FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX) }
     }
 
     /// Turns a poll from far behind or from an unregistered peer into a request for a range, so that the limits for
@@ -119,7 +121,8 @@ impl PollServer {
             body
         };
         drop(answers);
-        match await_turn(&self.sending, body).await {
+        let prefix = self.ledger.control().prefix_of(&asked.peer);
+        match await_turn(&self.sending, asked.peer, prefix, body).await {
             Some(body) => asked.reply.send(body),
             None => asked.reply.busy(),
         }
@@ -132,15 +135,27 @@ mod tests {
 
     use super::*;
 
+    fn at_once(sending: &FairQueue, network: u8, body: &Bytes) -> Option<Bytes> {
+        await_turn(sending, PeerId::random(), AddressPrefix::V4([network; 3]), body.clone()).now_or_never().flatten()
+    }
+
     #[tokio::test]
     async fn large_answers_wait_until_earlier_ones_are_sent() {
-        let sending = Arc::new(Semaphore::new(SENDING_BYTES_MAX));
+        let sending = FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX);
         let large = Bytes::from(vec![7; 4 << 20]);
-        let at_once = |body: &Bytes| await_turn(&sending, body.clone()).now_or_never().flatten();
-        let mut unsent: Vec<Bytes> = (0..20).filter_map(|_| at_once(&large)).collect();
+        let mut unsent: Vec<Bytes> = (0..20).filter_map(|network| at_once(&sending, network, &large)).collect();
         assert_eq!(unsent.len(), 6);
-        assert!(at_once(&large.slice(..SMALL_ANSWER_BYTES)).is_some());
+        assert!(at_once(&sending, 0, &large.slice(..SMALL_ANSWER_BYTES)).is_some());
         unsent.pop();
-        assert!(at_once(&large).is_some_and(|body| body == large));
+        assert!(at_once(&sending, 99, &large).is_some_and(|body| body == large));
+    }
+
+    #[tokio::test]
+    async fn slow_readers_of_one_prefix_do_not_delay_another_prefix() {
+        let sending = FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX);
+        let large = Bytes::from(vec![7; 1 << 20]);
+        let unsent: Vec<Bytes> = (0..24).filter_map(|_| at_once(&sending, 1, &large)).collect();
+        assert_eq!(unsent.len(), 2);
+        assert!(at_once(&sending, 2, &large).is_some());
     }
 }

@@ -270,7 +270,7 @@ fn send_chunk(
 ) {
     // Check before reading, so that a request that cannot be served costs no disk read.
     let bytes = view.manifest.chunks.get(index).map_or(0, |chunk| chunk.bytes as usize);
-    let prefix = ledger.control().peer(&asked.peer).map_or(AddressPrefix::Other, |it| AddressPrefix::of(&it.address));
+    let prefix = ledger.control().prefix_of(&asked.peer);
     let Some(permit) = sending.reserve(asked.peer, prefix, bytes) else { return asked.reply.busy() };
     match view.chunk(index) {
         Ok(Some(bytes)) => {

@@ -7,9 +7,9 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Height, Round};
 use mesh30k_p2p::Inbox;
 use mesh30k_runtime::access::{self, Rule};
+use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::supervise;
-use tokio::sync::Semaphore;
 
 use super::driver::votes_answer;
 use super::handle::LedgerHandle;
@@ -18,7 +18,9 @@ use super::snapshot_server::{PendingRequest, SnapshotServer};
 use super::wire::{ANSWER_BYTES_MAX, BLOCKS_PER_ANSWER, SyncAnswer, SyncRequest};
 
 /// Maximum number of read-heavy requests served concurrently. Further requests are queued, up to a few per peer.
-const READ_AT_ONCE: usize = 4;
+const READ_AT_ONCE: u32 = 4;
+/// The same for one address prefix.
+const PREFIX_READ_AT_ONCE: u32 = 2;
 
 /// Handles requests on the sync lane.
 pub(crate) struct SyncServer {
@@ -52,7 +54,7 @@ impl SyncServer {
 
     /// Serves requests until the network shuts down.
     pub(crate) async fn run(self: &Arc<Self>, inbox: &mut Inbox) {
-        let places = Arc::new(Semaphore::new(READ_AT_ONCE));
+        let places = Arc::new(FairQueue::new(READ_AT_ONCE, PREFIX_READ_AT_ONCE));
         while let Some(mut inbound) = inbox.recv().await {
             let Some(request) = decode::<SyncRequest>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
@@ -64,7 +66,7 @@ impl SyncServer {
         }
     }
 
-    fn begin(self: &Arc<Self>, request: SyncRequest, asked: PendingRequest, places: &Arc<Semaphore>) {
+    fn begin(self: &Arc<Self>, request: SyncRequest, asked: PendingRequest, places: &Arc<FairQueue>) {
         let server = Arc::clone(self);
         let places = Arc::clone(places);
         match request {
@@ -79,13 +81,14 @@ impl SyncServer {
                 };
                 supervise::spawn("sync-poll", async move { server.polls.serve(after, asked, read).await });
             }
-            // Even a short disk read must not run on the threads that handle votes.
-            SyncRequest::Votes { .. } => {
+            // Validators do not queue. Even a short disk read must not run on the threads that handle votes.
+            SyncRequest::Votes { .. } if self.ledger.control().is_validator(&asked.peer) => {
                 supervise::spawn_blocking("sync-answer", move || server.answer(&request, asked));
             }
             _ => {
                 supervise::spawn("sync-request", async move {
-                    let Ok(place) = places.acquire_owned().await else { return };
+                    let prefix = server.ledger.control().prefix_of(&asked.peer);
+                    let place = places.acquire(asked.peer, prefix, 1).await;
                     let answer = move || {
                         server.answer(&request, asked);
                         drop(place);

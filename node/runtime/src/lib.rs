@@ -11,7 +11,7 @@
 //! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
 //! | [`inbound`] | decoding of peers' messages, with tolerance for later versions |
-//! | [`peer_budget`] | backpressure on the work that one peer causes |
+//! | [`peer_budget`], [`fair_queue`] | backpressure on the work that one peer or address prefix causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
 //! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so that its logic can
@@ -22,6 +22,7 @@
 pub mod access;
 pub mod clock;
 pub mod disk;
+pub mod fair_queue;
 pub mod hubs;
 pub mod inbound;
 pub mod lanes;

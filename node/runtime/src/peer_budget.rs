@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use mesh30k_ledger::types::NodeId;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Limits how much of a resource each peer holds at a time. The caller chooses the unit.
+/// Limits how much of a resource each peer holds at a time. The caller chooses the unit. `K` identifies a peer,
+/// or a group of peers.
 #[derive(Debug)]
-pub struct PeerBudget {
+pub struct PeerBudget<K = NodeId> {
     limit: u32,
-    peers: Mutex<BTreeMap<NodeId, Weak<Semaphore>>>,
+    peers: Mutex<BTreeMap<K, Weak<Semaphore>>>,
 }
 
 /// A part of a peer's budget. Dropping it gives the part back.
@@ -22,7 +23,7 @@ pub struct BudgetPermit {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl PeerBudget {
+impl<K: Ord> PeerBudget<K> {
     /// Creates a budget of `limit` units for each peer.
     #[must_use]
     pub const fn new(limit: u32) -> Self {
@@ -30,13 +31,13 @@ impl PeerBudget {
     }
 
     /// Waits until `peer` may hold `amount` more. An amount above the limit takes the whole budget.
-    pub async fn acquire(&self, peer: NodeId, amount: u64) -> BudgetPermit {
+    pub async fn acquire(&self, peer: K, amount: u64) -> BudgetPermit {
         let amount = amount.min(u64::from(self.limit)) as u32;
         // Only a closed semaphore fails, and none is ever closed.
         BudgetPermit { _permit: self.semaphore(peer).acquire_many_owned(amount).await.ok() }
     }
 
-    fn semaphore(&self, peer: NodeId) -> Arc<Semaphore> {
+    fn semaphore(&self, peer: K) -> Arc<Semaphore> {
         let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(semaphore) = peers.get(&peer).and_then(Weak::upgrade) {
             return semaphore;

@@ -7,12 +7,13 @@ use mesh30k_consensus::raft::GroupSet;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{AcceptError, Control, PeerId, Token, ValidationResult};
+use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
 use mesh30k_runtime::telemetry::Metrics;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -90,7 +91,7 @@ impl MeshService {
             ledger: Arc::clone(&ledger),
             lead_relays: lead_relays.clone(),
             host: host_signals,
-            readers: Arc::new(Semaphore::new(Dispatcher::READERS_MAX)),
+            readers: Arc::new(FairQueue::new(Dispatcher::READERS_MAX, Dispatcher::READERS_MAX)),
         };
         spawn_restarted("heartbeats", (dispatcher, inbox, local, stop.clone()), |(dispatcher, inbox, local, stop)| {
             Box::pin(serve(dispatcher, inbox, local, stop))

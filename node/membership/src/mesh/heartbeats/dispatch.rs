@@ -8,10 +8,11 @@ use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plau
 use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
+use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::supervise;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::WireError;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use super::{HeartbeatRelays, HostSignal};
@@ -35,7 +36,7 @@ pub(in crate::mesh) struct Dispatcher {
     pub(in crate::mesh) lead_relays: HeartbeatRelays,
     pub(in crate::mesh) host: mpsc::Sender<HostSignal>,
     /// Limits the requests for registry data that are served concurrently, over all peers.
-    pub(in crate::mesh) readers: Arc<Semaphore>,
+    pub(in crate::mesh) readers: Arc<FairQueue>,
 }
 
 /// Serves the lane and this node's loopback notices until cancelled or until the network shuts down.
@@ -82,7 +83,7 @@ const fn is_garbage(error: &DecodeError) -> bool {
 
 impl Dispatcher {
     /// Number of permits of [`Self::readers`].
-    pub(in crate::mesh) const READERS_MAX: usize = 2;
+    pub(in crate::mesh) const READERS_MAX: u32 = 2;
 
     fn on_inbound(&self, mut inbound: Inbound) {
         let received_us = wall_us();
@@ -140,10 +141,10 @@ impl Dispatcher {
             ControlRequest::Clock => self.clock(TimeUs(received_us)),
             ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
             ControlRequest::Delta { sector, after } => {
-                return self.read_later(pending, move || sectors.answer_delta_request(sector, after));
+                return self.read_later(*peer, pending, move || sectors.answer_delta_request(sector, after));
             }
             ControlRequest::Search(request) => {
-                return self.read_later(pending, move || sectors.answer_search(*request));
+                return self.read_later(*peer, pending, move || sectors.answer_search(*request));
             }
             ControlRequest::BreakerOrders(theirs) => {
                 ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
@@ -185,11 +186,17 @@ impl Dispatcher {
     }
 
     /// Replies with an answer whose cost grows with the registry, without delaying heartbeats and clock requests.
-    fn read_later(&self, pending: (Reply, Permit), read: impl FnOnce() -> ControlAnswer + Send + 'static) {
+    fn read_later(
+        &self,
+        peer: PeerId,
+        pending: (Reply, Permit),
+        read: impl FnOnce() -> ControlAnswer + Send + 'static,
+    ) {
         let readers = Arc::clone(&self.readers);
         let post = self.post.clone();
+        let prefix = post.control().prefix_of(&peer);
         self.reply_later(pending, async move {
-            let Ok(Ok(_turn)) = tokio::time::timeout(READ_WAIT, readers.acquire()).await else {
+            let Ok(_turn) = tokio::time::timeout(READ_WAIT, readers.acquire(peer, prefix, 1)).await else {
                 post.metrics().count_drops("control-reads", 1);
                 return ControlAnswer::Refused(format!("this node was busy for {READ_WAIT:?}; ask another hub"));
             };
