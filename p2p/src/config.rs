@@ -63,8 +63,8 @@ pub struct Timing {
     pub handshake: Duration,
     /// Timeout for a new peer to report its chain through the identify protocol.
     pub identify: Duration,
-    /// Read and write stall timeout. A peer is disconnected if it reads nothing for this long, or needs this long to
-    /// send a frame of up to 64 KiB.
+    /// Read and write stall timeout. A peer is disconnected if it needs this long to read 64 KiB, or to send a
+    /// frame of up to 64 KiB.
     pub stall_timeout: Duration,
     /// Initial backoff delay for redialling bootstrap and reserved peers.
     pub redial_first: Duration,

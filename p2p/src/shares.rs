@@ -12,6 +12,8 @@ use crate::remote::{PeerClass, Remote};
 /// Limit multiplier for trusted classes. It scales the per-prefix limit of registered nodes and the per-peer limit of
 /// validators.
 const CLASS_MULTIPLIER: usize = 4;
+/// A shared total is scarce once more than `1 / SCARCE_DIVISOR` of it is taken.
+const SCARCE_DIVISOR: usize = 3;
 
 /// The limits on one resource. Validators have only a per-peer limit, which is four times the normal one. They are
 /// exempt from the shared limits, so other peers cannot starve them.
@@ -58,6 +60,19 @@ impl Pool {
             self.add(remote, amount);
         }
         has_capacity
+    }
+
+    /// Like [`Self::take`], but while a shared total is scarce, serves only the address prefixes that hold nothing.
+    pub(crate) fn take_sparingly(&mut self, remote: &Remote, amount: usize) -> bool {
+        let is_scarce = self.scopes(remote).into_iter().flatten().any(|(scope, limit)| {
+            let taken = self.taken.get(&scope).copied().unwrap_or_default();
+            matches!(scope, Scope::AllUnregistered | Scope::All)
+                && taken.saturating_add(amount) > limit / SCARCE_DIVISOR
+        });
+        let holds_some = [PeerClass::Unregistered, PeerClass::Member]
+            .into_iter()
+            .any(|class| self.taken.contains_key(&Scope::Range(remote.prefix, class)));
+        !(is_scarce && holds_some) && self.take(remote, amount)
     }
 
     /// Resets all usage to zero.

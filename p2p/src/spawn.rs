@@ -18,6 +18,7 @@ use crate::dcutr;
 use crate::directory::Directory;
 use crate::error::SpawnError;
 use crate::events::{EVENT_QUEUE, Events};
+use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::hub::Hub;
 use crate::metrics::CounterCollector;
 use crate::spawner::{Spawner, TaskKind};
@@ -72,7 +73,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         version: config.version,
         activity: Default::default(),
         rate_limits: Default::default(),
-        held: Default::default(),
+        held: BufferBudget::new(config.is_private),
         workers: Default::default(),
     });
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));

@@ -1,4 +1,7 @@
 //! Memory budget for per-peer buffers. It covers unread responses and partially received frames.
+//!
+//! Slow peers hold their buffers for a long time. Each peer therefore has a small budget that no other peer can use, and
+//! on a public network, most of the shared budget is kept for address prefixes that hold none of it.
 
 use std::sync::{Arc, Mutex};
 
@@ -8,36 +11,89 @@ use crate::shares::{Pool, Shares};
 
 const MIB: usize = 1 << 20;
 /// Buffer limits. The per-peer limit is twice the largest response.
-const SHARES: Shares = Shares { of_peer: 12 * MIB, of_prefix: 16 * MIB, of_unregistered: 24 * MIB, of_all: 64 * MIB };
+const SHARES: Shares = Shares { of_peer: 12 * MIB, of_prefix: 16 * MIB, of_unregistered: 24 * MIB, of_all: 96 * MIB };
+/// Each peer's own budget, which fits clock readings, leases and small blocks. The connection limits bound its total.
+const OWN_SHARES: Shares =
+    Shares { of_peer: 32 << 10, of_prefix: usize::MAX, of_unregistered: usize::MAX, of_all: usize::MAX };
 
 /// The buffer budget for all peers. Clones share the budget.
 #[derive(Clone, Debug)]
-pub(crate) struct BufferBudget(Arc<Mutex<Pool>>);
-
-impl Default for BufferBudget {
-    fn default() -> Self {
-        Self(Arc::new(Mutex::new(Pool::new(SHARES))))
-    }
+pub(crate) struct BufferBudget {
+    own: Arc<Mutex<Pool>>,
+    shared: Arc<Mutex<Pool>>,
+    /// The members of a private mesh are trusted, and often share one prefix.
+    is_private: bool,
 }
 
 impl BufferBudget {
+    pub(crate) fn new(is_private: bool) -> Self {
+        let pool = |shares| Arc::new(Mutex::new(Pool::new(shares)));
+        Self { own: pool(OWN_SHARES), shared: pool(SHARES), is_private }
+    }
+
     /// Reserves `bytes` for this peer, or returns `None` if that would exceed a limit.
     pub(crate) fn hold(&self, remote: &Remote, bytes: usize) -> Option<BufferReservation> {
-        let has_capacity = locked(&self.0).take(remote, bytes);
-        has_capacity.then(|| BufferReservation { held: self.clone(), remote: *remote, bytes })
+        let reservation =
+            |pool: &Arc<Mutex<Pool>>| BufferReservation { pool: Arc::clone(pool), remote: *remote, bytes };
+        if locked(&self.own).take(remote, bytes) {
+            return Some(reservation(&self.own));
+        }
+        let mut shared = locked(&self.shared);
+        let has_capacity =
+            if self.is_private { shared.take(remote, bytes) } else { shared.take_sparingly(remote, bytes) };
+        has_capacity.then(|| reservation(&self.shared))
     }
 }
 
 /// A reservation of buffer space, released on drop.
 #[derive(Debug)]
 pub(crate) struct BufferReservation {
-    held: BufferBudget,
+    pool: Arc<Mutex<Pool>>,
     remote: Remote,
     bytes: usize,
 }
 
 impl Drop for BufferReservation {
     fn drop(&mut self) {
-        locked(&self.held.0).give_back(&self.remote, self.bytes);
+        locked(&self.pool).give_back(&self.remote, self.bytes);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use libp2p::PeerId;
+
+    use super::*;
+    use crate::address_prefix::AddressPrefix;
+    use crate::remote::PeerClass;
+
+    /// Lets new peers of one network reserve `bytes` each, until one is refused.
+    fn fill(budget: &BufferBudget, network: u8, class: PeerClass, bytes: usize) -> Vec<BufferReservation> {
+        std::iter::from_fn(|| budget.hold(&remote(network, class), bytes)).collect()
+    }
+
+    fn remote(network: u8, class: PeerClass) -> Remote {
+        Remote { peer: PeerId::random(), prefix: AddressPrefix::V4([network; 3]), class }
+    }
+
+    #[test]
+    fn slow_readers_of_a_few_prefixes_leave_room_for_others() {
+        for (class, first_mib) in [(PeerClass::Unregistered, 8), (PeerClass::Member, 32)] {
+            let budget = BufferBudget::new(false);
+            let held = [1, 2, 3].map(|network| fill(&budget, network, class, MIB));
+            assert_eq!(held.each_ref().map(Vec::len), [first_mib, 1, 1]);
+            assert!(budget.hold(&remote(4, class), 5 * MIB).is_some());
+        }
+        assert_eq!(fill(&BufferBudget::new(true), 1, PeerClass::Member, MIB).len(), 64, "a private mesh");
+    }
+
+    #[test]
+    fn small_response_fits_when_the_shared_budget_is_exhausted() {
+        let budget = BufferBudget::new(false);
+        let held: Vec<_> = (0..200).flat_map(|network| fill(&budget, network, PeerClass::Member, MIB)).collect();
+        assert_eq!(held.len(), 96);
+        let honest = remote(1, PeerClass::Member);
+        let small: Vec<_> = std::iter::from_fn(|| budget.hold(&honest, 16 << 10)).collect();
+        assert_eq!(small.len(), 2);
     }
 }

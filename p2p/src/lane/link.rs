@@ -24,6 +24,9 @@ const READ_BYTES_MAX: usize = 16 << 10;
 const SMALL_FRAME_BYTES: usize = 64 << 10;
 /// Minimum assumed bandwidth. The frame timeout is extended by the frame's transfer time at this rate.
 const SLOWEST_BYTES_PER_S: usize = 64 << 10;
+/// A peer must read this much, or all that is queued, within each stall timeout. Otherwise it could hold its buffers
+/// forever by reading single bytes.
+const PROGRESS_BYTES: usize = 64 << 10;
 
 /// The reason why a stream ended.
 #[derive(Debug, thiserror::Error)]
@@ -54,6 +57,8 @@ pub(crate) struct Link<S> {
     hold: Option<BufferReservation>,
     stall_timeout: Duration,
     until_written: StallTimer,
+    /// The bytes written since `until_written` was last renewed.
+    progress_bytes: usize,
     until_framed: StallTimer,
 }
 
@@ -69,6 +74,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             hold: None,
             stall_timeout,
             until_written: StallTimer::default(),
+            progress_bytes: 0,
             until_framed: StallTimer::default(),
         }
     }
@@ -96,6 +102,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         match self.poll_write_all(cx) {
             Poll::Ready(written) => {
                 self.until_written.renew();
+                self.progress_bytes = 0;
                 Poll::Ready(written.map_err(LinkError::Io))
             }
             Poll::Pending if self.until_written.poll_is_over(cx, self.stall_timeout) => {
@@ -112,7 +119,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.encoder.advance(written);
-            self.until_written.renew();
+            self.progress_bytes = self.progress_bytes.saturating_add(written);
+            if self.progress_bytes >= PROGRESS_BYTES {
+                self.until_written.renew();
+                self.progress_bytes = 0;
+            }
             self.unflushed = true;
         }
         if self.unflushed {
@@ -232,5 +243,22 @@ mod tests {
         tokio::io::AsyncWriteExt::write_all(&mut slow, &[0, 0, 0, 20, 1]).await.unwrap();
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));
         assert!(matches!(poll_fn(|cx| link.poll_frame(cx)).await, Err(LinkError::Stalled)));
+    }
+
+    #[tokio::test]
+    async fn reader_of_single_bytes_times_out() {
+        let (mut slow, right) = tokio::io::duplex(1);
+        let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(50));
+        link.push(Kind::Response, 1, Bytes::from(vec![1; 1 << 20]));
+        let trickle = async {
+            for _ in 0..10_000 {
+                tokio::io::AsyncReadExt::read_u8(&mut slow).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! {
+            drained = poll_fn(|cx| link.poll_drain(cx)) => assert!(matches!(drained, Err(LinkError::Stalled))),
+            () = trickle => panic!("the reader kept its buffer"),
+        }
     }
 }
