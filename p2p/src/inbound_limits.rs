@@ -23,6 +23,7 @@ use crate::clock::{self, Instant};
 use crate::config::{Config, Limits};
 use crate::guest_eviction::{self, Guest};
 use crate::known_hosts::KnownHosts;
+use crate::prefix_eviction::replace_crowded;
 use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
 use crate::topology::Topology;
@@ -67,7 +68,7 @@ struct InboundSlots {
     connections: HashMap<ConnectionId, (PeerId, AddressPrefix)>,
     /// When each of `connections` was established. Only a private mesh records this.
     established: HashMap<ConnectionId, Instant>,
-    /// The guests' connections that have lost their place, and must be closed.
+    /// The connections that have lost their place, and must be closed.
     evicted: Vec<(PeerId, ConnectionId)>,
     /// The connections of assigned ordinary nodes, and their pool.
     assigned: HashMap<ConnectionId, Remote>,
@@ -156,6 +157,30 @@ impl InboundSlots {
         Ok(())
     }
 
+    /// Admits an established connection on a public network. If there is no room, it may evict one of a crowded prefix.
+    fn on_public_connection(
+        &mut self,
+        id: ConnectionId,
+        peer: PeerId,
+        prefix: AddressPrefix,
+        classifier: &PeerClassifier,
+    ) -> Result<(), NoSlot> {
+        if self.on_connection(id, peer, prefix, classifier).is_ok() {
+            return Ok(());
+        }
+        let remote = |peer, prefix| Remote { peer, prefix, class: classifier.of(&peer) };
+        let mut held: HashMap<ConnectionId, Remote> =
+            self.connections.iter().map(|(&id, &(peer, prefix))| (id, remote(peer, prefix))).collect();
+        let mut pool = Pool::new(self.shares);
+        held.values().for_each(|other| pool.add(other, 1));
+        let (evicted, victim) =
+            replace_crowded(&mut pool, &mut held, &remote(peer, prefix)).ok_or(NoSlot::Connections)?;
+        self.connections.remove(&victim);
+        self.evicted.push((evicted, victim));
+        self.connections.insert(id, (peer, prefix));
+        Ok(())
+    }
+
     /// Admits an established connection in a private mesh. If there is no room, it may evict a guest.
     fn on_private_connection(
         &mut self,
@@ -178,7 +203,8 @@ impl InboundSlots {
         Ok(())
     }
 
-    /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary and its pool is full.
+    /// Moves an assigned peer's connection out of the general pool. Fails if it is ordinary, its pool is full, and no
+    /// other prefix is more crowded.
     fn on_assigned(
         &mut self,
         id: ConnectionId,
@@ -188,7 +214,8 @@ impl InboundSlots {
     ) -> Result<(), NoSlot> {
         let remote = Remote { peer, prefix, class: PeerClass::Member };
         if is_ordinary && !self.assigned_pool.take(&remote, 1) {
-            return Err(NoSlot::Connections);
+            let evicted = replace_crowded(&mut self.assigned_pool, &mut self.assigned, &remote);
+            self.evicted.push(evicted.ok_or(NoSlot::Connections)?);
         }
         self.on_end(&id);
         self.assigned.extend(is_ordinary.then_some((id, remote)));
@@ -302,7 +329,7 @@ impl NetworkBehaviour for Behaviour {
         let admitted = if self.is_private {
             self.inbound_slots.on_private_connection(clock::now(), id, peer, prefix, &self.classifier)
         } else {
-            self.inbound_slots.on_connection(id, peer, prefix, &self.classifier)
+            self.inbound_slots.on_public_connection(id, peer, prefix, &self.classifier)
         };
         admitted.map_err(ConnectionDenied::new)?;
         Ok(dummy::ConnectionHandler)
@@ -361,117 +388,4 @@ impl NetworkBehaviour for Behaviour {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::sync::{Arc, Mutex};
-
-    use super::*;
-
-    /// Returns a mutable set of registered peers and a classifier that reads it.
-    fn registered() -> (Arc<Mutex<BTreeSet<PeerId>>>, PeerClassifier) {
-        let members: Arc<Mutex<BTreeSet<PeerId>>> = Arc::default();
-        let known = Arc::clone(&members);
-        let is_known = move |peer: &PeerId| known.lock().unwrap().contains(peer);
-        (
-            members,
-            PeerClassifier::new(move |peer| if is_known(peer) { PeerClass::Member } else { PeerClass::Unregistered }),
-        )
-    }
-
-    #[test]
-    fn unregistered_peers_are_limited_per_prefix_and_overall() {
-        let (members, classifier) = registered();
-        let mut inbound_slots =
-            InboundSlots::new(&Limits { inbound_max: 48, pending_inbound_max: 64, ..Limits::default() });
-        let mut ids = (0..).map(ConnectionId::new_unchecked);
-        let mut connect = |peer, range| {
-            let id = ids.next().unwrap();
-            inbound_slots.on_handshake(clock::now(), id, AddressPrefix::V4([range; 3]), PeerClass::default).unwrap();
-            inbound_slots.on_connection(id, peer, AddressPrefix::V4([range; 3]), &classifier).is_ok()
-        };
-        assert_eq!((0..99).filter(|_| connect(PeerId::random(), 1)).count(), 6);
-        assert_eq!((2..99).filter(|range| connect(PeerId::random(), *range)).count(), 30);
-        let member = PeerId::random();
-        members.lock().unwrap().insert(member);
-        assert!(connect(member, 1), "a place was kept");
-        // When a connected peer registers, it no longer counts towards the limit for unregistered peers.
-        let late = PeerId::random();
-        assert!(!connect(late, 200));
-        let unregistered = inbound_slots.connections.values().find(|connection| connection.0 != member).unwrap().0;
-        members.lock().unwrap().insert(unregistered);
-        let id = ConnectionId::new_unchecked(10_000);
-        assert!(inbound_slots.on_connection(id, late, AddressPrefix::V4([200; 3]), &classifier).is_ok());
-    }
-
-    #[test]
-    fn assigned_nodes_of_one_prefix_cannot_take_all_connections() {
-        let mut slots = InboundSlots::new(&Limits::default());
-        let mut connect = |id, range, is_ordinary| {
-            let id = ConnectionId::new_unchecked(id);
-            slots.on_end(&id);
-            slots.on_assigned(id, PeerId::random(), AddressPrefix::V4([range; 3]), is_ordinary).is_ok()
-        };
-        assert_eq!((0..4_096).filter(|id| connect(*id, 1, true)).count(), 256);
-        assert!(connect(5_000, 2, true), "another prefix");
-        assert!(connect(5_001, 1, false), "a hub");
-        assert!(connect(0, 1, true), "a closed connection frees its place");
-    }
-
-    #[test]
-    fn limits_handshake_concurrency_and_rate_per_prefix() {
-        let mut inbound_slots = InboundSlots::new(&Limits { pending_inbound_max: 32, ..Limits::default() });
-        let t = clock::now();
-        let one = AddressPrefix::V4([1; 3]);
-        let other = AddressPrefix::V4([2; 3]);
-        let mut begin = |id, at, prefix| {
-            inbound_slots.on_handshake(at, ConnectionId::new_unchecked(id), prefix, PeerClass::default).is_ok()
-        };
-        assert_eq!((0..32).filter(|id| begin(*id, t, one)).count(), 4);
-        assert!(begin(40, t, other));
-        assert!((50..70).all(|id| begin(id, t, AddressPrefix::Other)), "this machine is no range");
-        let mut quick = |at| {
-            let mut begun = 0;
-            while inbound_slots.on_handshake(at, ConnectionId::new_unchecked(1_000), other, PeerClass::default).is_ok()
-            {
-                inbound_slots.on_end(&ConnectionId::new_unchecked(1_000));
-                begun += 1;
-            }
-            begun
-        };
-        assert_eq!((quick(t), quick(t + MINUTE)), (HANDSHAKES_PER_MINUTE - 1, HANDSHAKES_PER_MINUTE));
-    }
-
-    #[test]
-    fn handshake_flood_cannot_block_members_or_validators() {
-        let mut inbound_slots = InboundSlots::new(&Limits { pending_inbound_max: 64, ..Limits::default() });
-        let mut ids = (0..).map(ConnectionId::new_unchecked);
-        let mut flood = |ranges: std::ops::Range<u8>, class| {
-            let tries = ranges.flat_map(|range| [AddressPrefix::V4([10, 0, range]); 20]);
-            tries
-                .filter(|from| inbound_slots.on_handshake(clock::now(), ids.next().unwrap(), *from, || class).is_ok())
-                .count()
-        };
-        assert_eq!((flood(0..8, PeerClass::Unregistered), flood(8..200, PeerClass::Unregistered)), (64, 0));
-        assert_eq!((flood(0..8, PeerClass::Member), flood(8..200, PeerClass::Member)), (8, 56));
-        assert_eq!(flood(0..1, PeerClass::Validator), 8, "even from the attackers' range");
-    }
-
-    #[test]
-    fn guests_cannot_lock_an_applicant_out() {
-        let (_, classifier) = registered();
-        let mut slots = InboundSlots { shares: PRIVATE_SHARES, ..InboundSlots::new(&Limits::default()) };
-        let start = clock::now();
-        let mut connect = |id, network: u8, at_s| {
-            let now = start + Duration::from_secs(at_s);
-            let id = ConnectionId::new_unchecked(id);
-            slots.on_private_connection(now, id, PeerId::random(), AddressPrefix::V4([network; 3]), &classifier).is_ok()
-        };
-        assert!((0..16).all(|id| connect(id, 1, 0)) && (16..32).all(|id| connect(id, 2, 0)));
-        assert!(!connect(32, 1, 4), "a neighbour has time to apply");
-        assert!(connect(33, 1, 5), "but cannot stay");
-        assert!(connect(34, 3, 5), "another network never waits");
-        assert!((35..99).all(|id| connect(id, 1, 10 * id as u64)));
-        assert!(slots.connections.contains_key(&ConnectionId::new_unchecked(34)), "a flood evicts itself");
-        assert_eq!((slots.connections.len(), slots.evicted.len()), (32, 66));
-    }
-}
+mod tests;

@@ -123,6 +123,7 @@ mod lane;
 mod members_only;
 mod metrics;
 mod muxer;
+mod prefix_eviction;
 mod rate_limit;
 mod redial;
 mod relays;
