@@ -20,6 +20,7 @@ use crate::counters::Live;
 use crate::error::SpawnError;
 use crate::gossip::{self, Gossipsub};
 use crate::members_only::MembersOnly;
+use crate::message_ids::MessageIds;
 use crate::spawner::{Spawner, TaskKind};
 use crate::{inbound_limits, relays, streams, transport};
 
@@ -70,7 +71,12 @@ pub(crate) struct Services {
 }
 
 impl Behaviour {
-    fn new(config: &Config, relayed: relay::client::Behaviour, registry: &mut Registry) -> Result<Self, SpawnError> {
+    fn new(
+        config: &Config,
+        ids: MessageIds,
+        relayed: relay::client::Behaviour,
+        registry: &mut Registry,
+    ) -> Result<Self, SpawnError> {
         let local = config.keypair.public().to_peer_id();
         let interval = config.timing.ping_interval;
         let ping_timeout = if config.is_private { NEVER } else { interval };
@@ -80,7 +86,7 @@ impl Behaviour {
             relay: relays::server(config),
             relayed,
             kad: kademlia(local, &config.chain),
-            gossip: gossip::build(config, registry)?,
+            gossip: gossip::build(config, ids, registry)?,
         };
         Ok(Self {
             refused: allow_block_list::Behaviour::default(),
@@ -162,13 +168,14 @@ pub(crate) fn kad_protocol(chain: &str) -> StreamProtocol {
 /// Builds the swarm, without dialling or listening yet.
 pub(crate) fn swarm(
     config: &Config,
+    ids: MessageIds,
     spawner: &Spawner,
     registry: &mut Registry,
     counters: Arc<Live>,
 ) -> Result<Swarm<Behaviour>, SpawnError> {
     let (circuits, relayed) = relay::client::new(config.keypair.public().to_peer_id());
     let transport = transport::build(config, circuits, counters)?;
-    let behaviour = Behaviour::new(config, relayed, registry)?;
+    let behaviour = Behaviour::new(config, ids, relayed, registry)?;
     let spawner = spawner.clone();
     let run = move |task| spawner.spawn("connection", TaskKind::Stream, task);
     let swarm_config = libp2p::swarm::Config::with_executor(run)

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use libp2p::PeerId;
 use libp2p::gossipsub::{
-    self, ConfigBuilder, IdentTopic, MaxCountSubscriptionFilter, Message, MessageAcceptance, MessageAuthenticity,
-    MessageId, PeerScoreParams, PeerScoreThresholds, TopicHash, TopicScoreParams, TopicSubscriptionFilter,
-    ValidationMode,
+    self, ConfigBuilder, IdentTopic, MaxCountSubscriptionFilter, MessageAcceptance, MessageAuthenticity, MessageId,
+    PeerScoreParams, PeerScoreThresholds, TopicHash, TopicScoreParams, TopicSubscriptionFilter, ValidationMode,
 };
 use prometheus_client::registry::Registry;
 
-use crate::clock::Instant;
+use crate::clock::{self, Instant};
 use crate::config::Config;
 use crate::error::SpawnError;
+use crate::message_ids::{DUPLICATE_CACHE_TIME, MessageIds};
+use crate::remote::Remote;
+use crate::shares::{Pool, Shares};
 
 /// Maximum size of a gossip message on the wire, including the protocol envelope, in bytes.
 pub(crate) const MAX_TRANSMIT_BYTES: usize = 64 << 10;
@@ -21,8 +22,12 @@ pub(crate) const MAX_TRANSMIT_BYTES: usize = 64 << 10;
 pub const MAX_GOSSIP_BYTES: usize = MAX_TRANSMIT_BYTES - 1024;
 /// Maximum number of topics per peer. It allows one topic per sector; a network has on the order of a hundred sectors.
 pub const MAX_TOPICS: usize = 512;
-/// Maximum number of messages awaiting validation. Further messages are dropped.
+/// Maximum number of messages awaiting validation. Further messages are dropped. Validators and reserved peers have
+/// their own limits instead.
 pub const MAX_PENDING_VALIDATIONS: usize = 1024;
+/// The shares of the messages awaiting validation.
+const PENDING_SHARES: Shares =
+    Shares { of_peer: 64, of_prefix: 128, of_unregistered: 256, of_all: MAX_PENDING_VALIDATIONS };
 /// Maximum length of a topic name without the chain prefix, in bytes.
 pub const MAX_TOPIC_BYTES: usize = 64;
 
@@ -97,19 +102,6 @@ impl TopicSubscriptionFilter for ChainTopics {
     }
 }
 
-/// Returns the message id: the BLAKE3 hash of the topic and payload.
-///
-/// Gossipsub's default id is built from the author and sequence number. Anonymous messages have neither, so all but the
-/// first would be dropped as duplicates.
-fn message_id(message: &Message) -> MessageId {
-    let topic = message.topic.as_str();
-    let mut hasher = blake3::Hasher::new_derive_key("mesh30k 2026 gossip message id");
-    hasher.update(&u64::try_from(topic.len()).unwrap_or(u64::MAX).to_be_bytes());
-    hasher.update(topic.as_bytes());
-    hasher.update(&message.data);
-    MessageId::new(hasher.finalize().as_bytes())
-}
-
 /// Gossipsub's `D_lazy`: the minimum number of non-mesh peers that receive IHAVE messages per heartbeat. With many
 /// peers, the fraction `GOSSIP_FACTOR` applies instead.
 const GOSSIP_LAZY: usize = 4;
@@ -162,7 +154,7 @@ fn score() -> PeerScoreParams {
 }
 
 /// Builds the gossip behaviour.
-pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsub, SpawnError> {
+pub(crate) fn build(config: &Config, ids: MessageIds, registry: &mut Registry) -> Result<Gossipsub, SpawnError> {
     let refused = |e: &dyn std::fmt::Display| SpawnError::Gossip(e.to_string());
     let mut builder = ConfigBuilder::default();
     if !config.is_private {
@@ -172,7 +164,8 @@ pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsu
         .protocol_id_prefix(format!("/mesh30k/{}/gossip", config.chain))
         .validation_mode(ValidationMode::Anonymous)
         .validate_messages()
-        .message_id_fn(message_id)
+        .message_id_fn(move |message| ids.of(clock::now(), message))
+        .duplicate_cache_time(DUPLICATE_CACHE_TIME)
         .max_transmit_size(MAX_TRANSMIT_BYTES)
         .connection_handler_queue_len(QUEUED_MESSAGES)
         .flood_publish(false)
@@ -205,7 +198,7 @@ pub(crate) fn build(config: &Config, registry: &mut Registry) -> Result<Gossipsu
 #[derive(Clone, Debug)]
 pub(crate) struct PendingValidation {
     pub(crate) message: MessageId,
-    pub(crate) from: PeerId,
+    pub(crate) from: Remote,
     deadline: Instant,
 }
 
@@ -213,18 +206,19 @@ pub(crate) struct PendingValidation {
 #[derive(Debug)]
 pub(crate) struct PendingValidations {
     pending: BTreeMap<Token, PendingValidation>,
+    shares: Pool,
     next: u64,
     time_limit: Duration,
 }
 
 impl PendingValidations {
     pub(crate) fn new(time_limit: Duration) -> Self {
-        Self { pending: BTreeMap::new(), next: 0, time_limit }
+        Self { pending: BTreeMap::new(), shares: Pool::new(PENDING_SHARES), next: 0, time_limit }
     }
 
-    /// Registers a message. Returns `None` if too many are pending.
-    pub(crate) fn add(&mut self, now: Instant, message: MessageId, from: PeerId) -> Option<Token> {
-        if self.pending.len() >= MAX_PENDING_VALIDATIONS {
+    /// Registers a message. Returns `None` if its sender's share is exhausted.
+    pub(crate) fn add(&mut self, now: Instant, message: MessageId, from: Remote) -> Option<Token> {
+        if !self.shares.take(&from, 1) {
             return None;
         }
         let token = Token(self.next);
@@ -234,7 +228,9 @@ impl PendingValidations {
     }
 
     pub(crate) fn take(&mut self, token: Token) -> Option<PendingValidation> {
-        self.pending.remove(&token)
+        let pending = self.pending.remove(&token)?;
+        self.shares.give_back(&pending.from, 1);
+        Some(pending)
     }
 
     /// Removes and returns the messages whose validation has timed out.
@@ -243,7 +239,9 @@ impl PendingValidations {
         while let Some(first) = self.pending.first_entry()
             && first.get().deadline <= now
         {
-            overdue.push(first.remove());
+            let pending = first.remove();
+            self.shares.give_back(&pending.from, 1);
+            overdue.push(pending);
         }
         overdue
     }
@@ -255,19 +253,14 @@ impl PendingValidations {
 
 #[cfg(test)]
 mod tests {
+    use libp2p::PeerId;
+
     use super::*;
-    use crate::clock;
+    use crate::address_prefix::AddressPrefix;
+    use crate::remote::PeerClass;
 
-    fn message(topic: &str, data: &[u8]) -> Message {
-        Message { source: None, data: data.to_vec(), sequence_number: None, topic: TopicHash::from_raw(topic) }
-    }
-
-    #[test]
-    fn message_id_separates_topic_and_data() {
-        let ids = [("a", "b"), ("a", "c"), ("b", "b"), ("ab", ""), ("", "ab")];
-        let ids: std::collections::BTreeSet<_> =
-            ids.iter().map(|(t, d)| message_id(&message(t, d.as_bytes())).0).collect();
-        assert_eq!(ids.len(), 5);
+    fn remote(class: PeerClass) -> Remote {
+        Remote { peer: PeerId::random(), prefix: AddressPrefix::Other, class }
     }
 
     #[test]
@@ -283,16 +276,27 @@ mod tests {
     #[test]
     fn pending_validations_are_bounded_and_expire() {
         let t = clock::now();
-        let from = PeerId::random();
+        let from = || remote(PeerClass::Member);
         let mut validations = PendingValidations::new(Duration::from_secs(3));
         let tokens: Vec<_> =
-            (0..MAX_PENDING_VALIDATIONS).filter_map(|_| validations.add(t, MessageId::new(b"m"), from)).collect();
+            (0..MAX_PENDING_VALIDATIONS).filter_map(|_| validations.add(t, MessageId::new(b"m"), from())).collect();
         assert_eq!(tokens.len(), MAX_PENDING_VALIDATIONS);
-        assert!(validations.add(t, MessageId::new(b"m"), from).is_none());
+        assert!(validations.add(t, MessageId::new(b"m"), from()).is_none());
         assert!(validations.take(tokens[0]).is_some() && validations.take(tokens[0]).is_none());
         assert!(validations.overdue(t).is_empty());
         assert_eq!(validations.overdue(t + Duration::from_secs(3)).len(), MAX_PENDING_VALIDATIONS - 1);
         assert_eq!(validations.next_wakeup(), None);
+        assert!(validations.add(t, MessageId::new(b"m"), from()).is_some(), "the shares were given back");
+    }
+
+    #[test]
+    fn flood_leaves_room_for_other_peers() {
+        let mut validations = PendingValidations::new(Duration::from_secs(3));
+        let mut flood =
+            |from: Remote| std::iter::from_fn(|| validations.add(clock::now(), MessageId::new(b"m"), from)).count();
+        assert_eq!(flood(remote(PeerClass::Member)), 64);
+        assert_eq!((0..99).map(|_| flood(remote(PeerClass::Member))).sum::<usize>(), MAX_PENDING_VALIDATIONS - 64);
+        assert_eq!(flood(remote(PeerClass::Validator)), 256);
     }
 
     #[test]

@@ -121,6 +121,7 @@ mod inbound_limits;
 mod known_hosts;
 mod lane;
 mod members_only;
+mod message_ids;
 mod metrics;
 mod muxer;
 mod prefix_eviction;

@@ -20,6 +20,7 @@ use crate::error::SpawnError;
 use crate::events::{EVENT_QUEUE, Events};
 use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::hub::Hub;
+use crate::message_ids::MessageIds;
 use crate::metrics::CounterCollector;
 use crate::spawner::{Spawner, TaskKind};
 use crate::streams::Streams;
@@ -43,7 +44,8 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     let metrics = Metrics::new(&mut registry);
     let spawner = config.spawner.clone().unwrap_or_else(|| Spawner::on(runtime));
     let counters = Arc::new(Live::default());
-    let mut swarm = behaviour::swarm(&config, &spawner, &mut registry, Arc::clone(&counters))?;
+    let message_ids = MessageIds::new(&config);
+    let mut swarm = behaviour::swarm(&config, message_ids.clone(), &spawner, &mut registry, Arc::clone(&counters))?;
     for address in &config.listen {
         transport::listen(&mut swarm, address.clone())
             .map_err(|source| SpawnError::Listen { address: address.clone(), source })?;
@@ -79,6 +81,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));
     let wiring = Wiring {
         hub: Arc::clone(&hub),
+        message_ids,
         commands,
         reports,
         member_updates,

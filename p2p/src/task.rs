@@ -30,6 +30,7 @@ use crate::events::{Event, Refusal};
 use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
 use crate::hole_punches::{HolePunches, Permits};
 use crate::lane::hub::Hub;
+use crate::message_ids::MessageIds;
 use crate::redial::{Redial, Target};
 use crate::relays::Relays;
 use crate::streams::Incoming;
@@ -87,6 +88,7 @@ pub(crate) struct Task {
     pub(crate) members: Members,
     pub(crate) strikes: Strikes,
     pub(crate) validations: PendingValidations,
+    pub(crate) message_ids: MessageIds,
     pub(crate) topics: ChainTopics,
     pub(crate) protocol_version: String,
     pub(crate) kad_protocol: libp2p::StreamProtocol,
@@ -109,6 +111,7 @@ pub(crate) struct Task {
 /// The channel ends and shared state that are passed to the swarm task.
 pub(crate) struct Wiring {
     pub(crate) hub: Arc<Hub>,
+    pub(crate) message_ids: MessageIds,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) reports: mpsc::Receiver<Report>,
     pub(crate) member_updates: watch::Receiver<MemberAddresses>,
@@ -139,6 +142,7 @@ impl Task {
             members: Members::new(config, time_limit),
             strikes: Strikes::new(timing.refusal),
             validations: PendingValidations::new(timing.validation),
+            message_ids: wiring.message_ids,
             topics: ChainTopics::new(&config.chain),
             protocol_version: config.protocol_version(),
             kad_protocol: crate::behaviour::kad_protocol(&config.chain),
@@ -275,7 +279,7 @@ impl Task {
         self.relays.reserve(now, |circuit| self.swarm.listen_on(circuit).ok());
         for pending in self.validations.overdue(now) {
             self.count().validations_missing.one();
-            self.report_validation(&pending.message, &pending.from, gossip::ValidationResult::Ignore);
+            self.report_validation(&pending.message, &pending.from.peer, gossip::ValidationResult::Ignore);
         }
         for peer in self.strikes.expired_bans(now) {
             self.swarm.behaviour_mut().refused.unblock_peer(peer);

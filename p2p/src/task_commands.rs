@@ -125,6 +125,6 @@ impl Task {
         if validation == ValidationResult::Reject {
             self.count().gossip_rejected.one();
         }
-        self.report_validation(&pending.message, &pending.from, validation);
+        self.report_validation(&pending.message, &pending.from.peer, validation);
     }
 }

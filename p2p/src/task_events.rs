@@ -12,7 +12,7 @@ use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
 use crate::gossip::ValidationResult;
-use crate::remote::PeerClass;
+use crate::remote::{PeerClass, Remote};
 use crate::table::{Closed, Connection};
 use crate::task::Task;
 
@@ -237,8 +237,12 @@ impl Task {
     fn on_gossip(&mut self, from: PeerId, id: &MessageId, message: gossipsub::Message) {
         let room = self.events.capacity() > EVENT_RESERVE;
         let name = self.topics.name(&message.topic).map(str::to_owned);
-        let token = name.as_ref().filter(|_| room).and_then(|_| self.validations.add(clock::now(), id.clone(), from));
+        // Like a validator, a peer that this node chose has a share that no other peer can use.
+        let class = if self.redial.is_reserved(&from) { PeerClass::Validator } else { self.hub.classifier.of(&from) };
+        let remote = Remote { peer: from, prefix: self.hub.directory.prefix(&from), class };
+        let token = name.as_ref().filter(|_| room).and_then(|_| self.validations.add(clock::now(), id.clone(), remote));
         let (Some(topic), Some(token)) = (name, token) else {
+            self.message_ids.on_dropped(clock::now(), &message);
             self.count().gossip_dropped.one();
             self.report_validation(id, &from, ValidationResult::Ignore);
             return;

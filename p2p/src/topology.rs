@@ -30,6 +30,12 @@ pub trait Topology: Debug + Send + Sync {
         true
     }
 
+    /// Returns whether a flood must not suppress a topic's messages. The application may then get a message more than
+    /// once, and must accept only its first copy.
+    fn is_urgent_topic(&self, _topic: &str) -> bool {
+        false
+    }
+
     /// Returns whether a peer's connections are exempt from [`crate::Limits`].
     fn is_assigned(&self, _peer: &PeerId) -> bool {
         false

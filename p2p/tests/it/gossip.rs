@@ -1,9 +1,12 @@
 //! Gossip tests: messages wait for validation, and only accepted ones are forwarded.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_p2p::{CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, TransportKind, ValidationResult};
+use mesh30k_p2p::{
+    CommandError, Event, MAX_GOSSIP_BYTES, PublishError, Token, Topology, TransportKind, ValidationResult,
+};
 
 use crate::support::{BOTH, Node, TIMEOUT, connect, eventually, pair};
 
@@ -119,4 +122,41 @@ async fn supports_150_topics() {
     b.control.subscribe("block").await.unwrap();
     publish(&a, &Bytes::from_static(b"last")).await;
     assert_eq!(message(&mut b).await.0, Bytes::from_static(b"last"));
+}
+
+#[derive(Debug)]
+struct AllUrgent;
+
+impl Topology for AllUrgent {
+    fn is_urgent_topic(&self, _: &str) -> bool {
+        true
+    }
+}
+
+#[tokio::test]
+async fn flooder_cannot_suppress_an_urgent_message_by_forwarding_it_first() {
+    let mut config = crate::support::config(1, TransportKind::Memory);
+    config.topology = Arc::new(AllUrgent);
+    config.timing.validation = TIMEOUT;
+    let mut victim = crate::support::start(config).await;
+    let mut flooder = Node::new(2, TransportKind::Memory).await;
+    let mut honest = Node::new(3, TransportKind::Memory).await;
+    victim.control.subscribe("block").await.unwrap();
+    for peer in [&mut flooder, &mut honest] {
+        peer.control.subscribe("block").await.unwrap();
+        connect(peer, &mut victim).await;
+    }
+    let urgent = Bytes::from_static(b"urgent");
+    for junk in 0..64_u8 {
+        publish(&flooder, &Bytes::from(vec![junk])).await;
+    }
+    eventually("the flooder's share is full", || victim.control.counters().node.gossip_received == 64).await;
+    publish(&flooder, &urgent).await;
+    eventually("the first copy is dropped", || victim.control.counters().node.gossip_dropped > 0).await;
+    publish(&honest, &urgent).await;
+    let sender = victim.until(|event| match event {
+        Event::Gossip { from, data, .. } if data == urgent => Some(from),
+        _ => None,
+    });
+    assert_eq!(sender.await, honest.id());
 }

@@ -40,15 +40,21 @@ impl LedgerHandle {
             .map_err(|error| if error.is_unknown_variant() { Refusal::Useless } else { Refusal::False });
         let checked = decoded.and_then(|evidence| {
             let is_wanted = self.evidence_store().entries().wants(&evidence);
-            // Rate-limit first, because verifying the signatures of large evidence takes milliseconds.
-            if !is_wanted || self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err() {
+            if !is_wanted {
                 return Err(Refusal::Useless);
             }
-            self.check_evidence(&evidence).map(|()| evidence)
+            // Gossipsub drops later copies, so evidence is checked even over the rate limit. That takes milliseconds, so
+            // the sender is then blamed unless it is new and valid.
+            let is_over = self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err();
+            let is_new = self.check_evidence(&evidence).map(|()| self.file_evidence(&evidence) == InsertResult::New);
+            if is_over && is_new != Ok(true) {
+                self.control().blame(from);
+            }
+            is_new
         });
         match checked {
-            Ok(evidence) if self.file_evidence(&evidence) == InsertResult::New => ValidationResult::Accept,
-            Ok(_) | Err(Refusal::Useless) => ValidationResult::Ignore,
+            Ok(true) => ValidationResult::Accept,
+            Ok(false) | Err(Refusal::Useless) => ValidationResult::Ignore,
             Err(Refusal::False) => {
                 self.metrics().conduct.false_evidence.inc();
                 tracing::warn!(%from, "rejected invalid evidence");

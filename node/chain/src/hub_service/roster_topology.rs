@@ -47,6 +47,10 @@ impl Topology for RosterTopology {
         [lanes::TOPIC_FREEZE, lanes::TOPIC_EVIDENCE].contains(&topic)
     }
 
+    fn is_urgent_topic(&self, topic: &str) -> bool {
+        self.is_edge_topic(topic)
+    }
+
     /// The backbone is small, and any node may need all of it: an event's origin dials every coordinator. The nodes of
     /// one sector are each other's cluster leads.
     fn is_assigned(&self, peer: &PeerId) -> bool {

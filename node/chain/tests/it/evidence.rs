@@ -104,6 +104,21 @@ async fn gossiped_equivocation_reaches_all_nodes_and_is_punished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn peer_cannot_suppress_evidence_by_exhausting_its_rate_limit_first() {
+    let mesh = Mesh::start(4, 0).await;
+    let ledger = &mesh.nodes[0].ledger;
+    let flooder = mesh30k_p2p::PeerId::random();
+    let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys")).unwrap().validator();
+    let forger = SecretKey::from_seed([9; 32]);
+    for _ in 0..mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
+        let _ = ledger.on_evidence(flooder, &two_votes(&mesh, &forger, 1_000).encode());
+    }
+    assert!(ledger.evidence().is_empty());
+    let _ = ledger.on_evidence(flooder, &two_votes(&mesh, &key, 1_000).encode());
+    assert!(ledger.evidence().iter().any(|row| row.kind == EvidenceKind::DoubleVote));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invalid_evidence_is_rejected_and_not_relayed() {
     let mesh = Mesh::start(4, 1).await;
     let liar = bare_peer(&mesh, 61).await;
