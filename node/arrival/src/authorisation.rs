@@ -53,8 +53,8 @@ impl Context {
         self.view.health().route(child, prepare.event.event.id.random_bits()).is_err()
     }
 
-    /// Checks that `from` holds the cluster's lease. If `tenure` is newer than the known lease, `from` must be eligible
-    /// to lead the cluster.
+    /// Checks that `from` holds the cluster's lease. If `tenure` is newer than the known lease, that lease must name
+    /// `from` as the lead or the deputy.
     pub(super) fn check_lead(
         &self,
         from: NodeId,

@@ -103,7 +103,7 @@ impl Topology {
     /// Returns whether the node is eligible to lead the cluster: it belongs to the sector, votes in it, or hosts one of
     /// the cluster's agents. The cluster must be in the roster.
     pub(super) fn may_lead(&self, node: NodeId, cluster: ClusterId) -> bool {
-        // An invented cluster has no lease to check, and hosts and coordinators keep state for each cluster.
+        // Hosts and coordinators keep state for each cluster, so an invented one is refused.
         if !self.roster.clusters.contains_key(&cluster) {
             return false;
         }

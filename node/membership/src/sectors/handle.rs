@@ -259,7 +259,7 @@ impl SectorHandle {
         tenure: Tenure,
         now: TimeUs,
     ) -> Result<(), LeaseError> {
-        self.0.leases.load().get(&cluster.sector).map_or(Ok(()), |leases| leases.check(cluster, node, tenure, now))
+        self.0.leases.load().get(&cluster.sector).unwrap_or(&LeaseTable::new()).check(cluster, node, tenure, now)
     }
 
     /// Subscribes to changes of topology, leases and leadership.

@@ -64,13 +64,14 @@ impl LeaseTable {
     /// Checks that `node` may act for `cluster` under `tenure` at `now`.
     ///
     /// An old fencing token is rejected, unless the newer lease is a renewal for the same node. An unknown newer token
-    /// cannot be verified, but this table may be out of date. It is accepted unless another node's lease is still
-    /// running, because the sector grants no overlapping leases.
+    /// cannot be verified, but this table may be out of date. It is accepted from the lead of the newest known lease,
+    /// and from its deputy once that lease has ended. Any other node must wait until the table has its lease.
     ///
     /// # Errors
     /// Returns [`LeaseError::Stale`] with the newer token, or [`LeaseError::NotHolder`].
     pub fn check(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: MeshTimeUs) -> Result<(), LeaseError> {
-        let Some(lease) = self.leases.get(&cluster) else { return Ok(()) };
+        let not_holder = LeaseError::NotHolder { cluster, node, fencing: tenure.fencing };
+        let lease = self.leases.get(&cluster).ok_or(not_holder)?;
         let holder = lease.holder(now);
         if tenure.fencing < lease.fencing {
             // Other nodes may see a renewal before the holder does, so the holder's messages can still carry the
@@ -81,8 +82,9 @@ impl LeaseTable {
             return if renewed { Ok(()) } else { Err(stale) };
         }
         let is_excluded = holder.is_some_and(|(lead, held)| lead != node && held.rank == Rank::Lead);
-        let holds = (tenure.fencing > lease.fencing && !is_excluded) || holder == Some((node, tenure));
-        if holds { Ok(()) } else { Err(LeaseError::NotHolder { cluster, node, fencing: tenure.fencing }) }
+        let is_named = lease.lead == node || lease.deputy == Some(node);
+        let holds = (tenure.fencing > lease.fencing && is_named && !is_excluded) || holder == Some((node, tenure));
+        if holds { Ok(()) } else { Err(not_holder) }
     }
 
     /// Returns the node that may act for `cluster` at `now`.

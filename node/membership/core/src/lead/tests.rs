@@ -83,10 +83,25 @@ fn unknown_token_cannot_displace_a_running_lease() {
     let lease = table.grant(FencingToken::new(1, 1), grant(1, 2, T0, FencingToken::NONE)).unwrap();
     let claim = Tenure { fencing: FencingToken::new(1, u64::MAX), rank: Rank::Lead };
     assert!(matches!(table.check(CLUSTER, NodeId(9), claim, T0), Err(LeaseError::NotHolder { .. })));
+    assert!(matches!(table.check(CLUSTER, NodeId(2), claim, T0), Err(LeaseError::NotHolder { .. })));
     assert!(table.check(CLUSTER, NodeId(1), claim, T0).is_ok(), "the table may lack a renewal");
     for now in [lease.until, lease.until.plus_us(DEPUTY_MARGIN_US)] {
-        assert!(table.check(CLUSTER, NodeId(9), claim, now).is_ok(), "the table may lack the next lease");
+        assert!(table.check(CLUSTER, NodeId(2), claim, now).is_ok(), "the table may lack the deputy's own lease");
     }
+}
+
+#[test]
+fn member_without_a_lease_cannot_pose_as_lead() {
+    let mut table = LeaseTable::new();
+    let poser = NodeId(9);
+    let claim = Tenure { fencing: FencingToken::new(1, 7), rank: Rank::Lead };
+    assert!(table.check(CLUSTER, poser, claim, T0).is_err(), "no lease is known");
+    let lease = table.grant(FencingToken::new(1, 1), grant(1, 2, T0, FencingToken::NONE)).unwrap();
+    for after_us in [0, DEPUTY_MARGIN_US, 10 * LEASE_US] {
+        assert!(table.check(CLUSTER, poser, claim, lease.until.plus_us(after_us)).is_err(), "{after_us} us");
+    }
+    table.grant(claim.fencing, grant(poser.0, 0, lease.until, lease.fencing)).unwrap();
+    assert!(table.check(CLUSTER, poser, claim, lease.until).is_ok(), "its own lease has arrived");
 }
 
 /// Commits the manager's proposed grants in order.
