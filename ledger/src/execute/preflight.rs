@@ -88,8 +88,10 @@ pub enum Urgency {
     Vote,
     /// Evidence of an offence that has not been punished yet.
     Evidence,
-    /// A freeze or thaw command from the operators, or a guardian's signal.
+    /// A freeze or thaw command from the operators.
     Order,
+    /// A guardian's signal. It has its own class, so that the operators cannot take its place.
+    Signal,
 }
 
 impl Urgency {
@@ -98,7 +100,7 @@ impl Urgency {
     pub const fn claimed_by(op: &Operation) -> Self {
         match op {
             Operation::Freeze(_) | Operation::Thaw(_) => Self::Order,
-            Operation::CancelProposal(_) | Operation::EnactProposal(_) | Operation::CancelAward(_) => Self::Order,
+            Operation::CancelProposal(_) | Operation::EnactProposal(_) | Operation::CancelAward(_) => Self::Signal,
             Operation::ProveEquivocation(_) => Self::Evidence,
             Operation::Vote(_) => Self::Vote,
             _ => Self::None,

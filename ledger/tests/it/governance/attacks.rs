@@ -216,7 +216,7 @@ fn guardian_has_highest_urgency_for_one_transaction_at_a_time() {
         tx.nonce += ahead;
         urgency(&world.state, world.now(), &tx.sign(&[&operator()])).unwrap()
     };
-    assert_eq!([0, 1].map(class), [Urgency::Order, Urgency::Vote]);
+    assert_eq!([0, 1].map(class), [Urgency::Signal, Urgency::Vote]);
 }
 
 #[test]

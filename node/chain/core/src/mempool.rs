@@ -10,8 +10,9 @@ mod refusal;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use mesh30k_ledger::block::MAX_BLOCK_WEIGHT;
 use mesh30k_ledger::execute::{Assessment, Urgency};
-use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, SignedTransaction};
+use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
 
 use account_queue::{AccountQueue, Priority, Waiting};
@@ -30,6 +31,12 @@ const ACCOUNT_URGENT_MAX: usize = 64;
 ///
 /// Any account can create both kinds, so they need a limit. Above it, they compete by fee like ordinary transactions.
 const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
+/// Maximum number of urgent freeze and thaw commands. Further ones compete like ordinary transactions.
+///
+/// A command moves its account to the front of a block, where any earlier transaction of that account goes first. Even
+/// the heaviest transactions of this many accounts fill less than half a block.
+const POOL_ORDERS_MAX: usize = 3;
+const _: () = assert!(POOL_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLOCK_WEIGHT / 2);
 /// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by count and by size.
 /// This stops a few accounts from filling the pool.
 const PAYER_SHARE_DIVISOR: usize = 8;
@@ -147,11 +154,16 @@ impl Mempool {
     }
 
     /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the per-payer or per-kind
-    /// limit is reached. Operator commands are never downgraded.
+    /// limit is reached. The ledger limits guardians' signals, so they are never downgraded.
     fn granted_urgency(&self, Assessment { payer, urgency, .. }: &Assessment) -> Urgency {
-        let has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX)
-            && self.urgencies.get(urgency).is_none_or(|alike| *alike < POOL_URGENT_MAX);
-        if has_place || *urgency == Urgency::Order { *urgency } else { Urgency::None }
+        let is_below = |limit: usize| self.urgencies.get(urgency).is_none_or(|alike| *alike < limit);
+        let payer_has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX);
+        let has_place = match urgency {
+            Urgency::None | Urgency::Signal => true,
+            Urgency::Vote | Urgency::Evidence => payer_has_place && is_below(POOL_URGENT_MAX),
+            Urgency::Order => is_below(POOL_ORDERS_MAX),
+        };
+        if has_place { *urgency } else { Urgency::None }
     }
 
     /// Runs the admission checks: expiry time, per-payer limits, nonce gap and balance.
@@ -418,6 +430,13 @@ impl Mempool {
             if waiting.was_next {
                 Payer::release(&mut self.next_nonce_payers, waiting);
             }
+        }
+        // An account leaves the front with its command. Otherwise one place could move any number of accounts there.
+        if gone.iter().any(|waiting| waiting.urgency == Urgency::Order)
+            && let Some(own) = self.accounts.get(account)
+        {
+            let urgency = own.waiting().values().map(|waiting| waiting.urgency).max().unwrap_or_default();
+            self.give_turn(*account, urgency);
         }
     }
 }

@@ -206,6 +206,50 @@ fn urgent_transactions_enter_full_pool_and_go_first() {
     assert_eq!(pool.candidates(3, |_| 0), [order, evidence, vote]);
 }
 
+fn insert_urgent(pool: &mut Mempool, signed: SignedTransaction, urgency: Urgency) -> Result<bool, MempoolError> {
+    let assessment = Assessment { urgency, ..assessment(&signed) };
+    pool.insert(TimeMs(0), signed.id(), signed, &assessment)
+}
+
+#[test]
+fn flood_of_freezes_delays_neither_guardians_nor_votes_nor_payments() {
+    let mut pool = Mempool::default();
+    let ordinary = payment(0, 0, 150);
+    let vote = payment(1, 0, 150);
+    let signal = payment(2, 0, 150);
+    assert_eq!(insert(&mut pool, TimeMs(0), ordinary.clone()), Ok(true));
+    for owner in 10..2_000 {
+        assert_eq!(insert_urgent(&mut pool, payment(owner, 0, 150), Urgency::Order), Ok(true));
+    }
+    assert_eq!(insert_urgent(&mut pool, vote.clone(), Urgency::Vote), Ok(true));
+    assert_eq!(insert_urgent(&mut pool, signal.clone(), Urgency::Signal), Ok(true));
+    let [first, second, third] = [10, 11, 12].map(|owner| payment(owner, 0, 150));
+    assert_eq!(pool.candidates(6, |_| 0), [signal, first, second, third, vote, ordinary]);
+}
+
+#[test]
+fn flood_of_freezes_cannot_empty_full_pool() {
+    let mut pool = full_pool();
+    let newcomers = (POOL_TRANSACTIONS_MAX as u64..).take(100);
+    let taken = newcomers.filter(|owner| insert_urgent(&mut pool, payment(*owner, 0, 15), Urgency::Order).is_ok());
+    assert_eq!(taken.count(), POOL_ORDERS_MAX);
+}
+
+#[test]
+fn account_loses_priority_with_its_freeze() {
+    let mut pool = Mempool::default();
+    let ordinary = payment(0, 1, 150);
+    assert_eq!(insert(&mut pool, TimeMs(0), ordinary.clone()), Ok(true));
+    for owner in 1..10 {
+        let freeze = payment(owner, 0, 150);
+        let account = freeze.tx.account;
+        assert_eq!(insert_urgent(&mut pool, freeze, Urgency::Order), Ok(true));
+        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 1, 150)), Ok(true));
+        pool.advance(&account, 1);
+    }
+    assert_eq!(pool.candidates(1, |_| 1), [ordinary]);
+}
+
 #[test]
 fn votes_need_funds_and_have_limited_slots() {
     let votes = |pool: &mut Mempool, voter: u64, balance| {
