@@ -25,8 +25,10 @@ const TIMEOUTS_PER_TERM: u32 = 16;
 const LEADERLESS_TIMEOUTS: u32 = 20;
 /// A pre-vote request shows for this many election timeouts that its sender has no leader.
 const PRE_VOTE_TIMEOUTS: u32 = 5;
-/// Minimum interval between two unproven terms that are accepted from one member.
+/// Minimum interval between two unproven terms that are accepted from one member, while the voters stay the same.
 const TRUST_EVERY: Duration = Duration::from_secs(3_600);
+/// Time within which all members learn of a change of voters or keys. Until then, they can make outdated proofs.
+const LEDGER_LAG: Duration = Duration::from_secs(30);
 
 /// The reason for a suspension. The group detects the first three, and the application reports the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -105,12 +107,14 @@ pub(crate) struct Conduct {
     election_timeout: Duration,
     /// The last time at which the group had a leader.
     led_at: Duration,
+    /// The time by which all members know of the last change of voters or keys.
+    settles_at: Duration,
     members: BTreeMap<MemberId, Record>,
 }
 
 impl Conduct {
     pub(crate) const fn new(election_timeout: Duration) -> Self {
-        Self { election_timeout, led_at: Duration::ZERO, members: BTreeMap::new() }
+        Self { election_timeout, led_at: Duration::ZERO, settles_at: Duration::ZERO, members: BTreeMap::new() }
     }
 
     /// Forgets the members that are no longer voters.
@@ -222,10 +226,17 @@ impl Conduct {
         is_allowed
     }
 
+    /// Records a change of voters or keys. It can invalidate any member's proof, so each may soon be trusted once more.
+    pub(crate) fn on_voters_changed(&mut self, now: Duration) {
+        self.settles_at = now + LEDGER_LAG;
+    }
+
     /// Returns whether one unproven term may be accepted from `member` now, and counts it.
     pub(crate) fn trust_once(&mut self, now: Duration, member: MemberId) -> bool {
+        let settles_at = self.settles_at;
+        let is_renewed = |at: Duration| at + TRUST_EVERY <= now || (at < settles_at && settles_at <= now);
         let record = self.members.entry(member).or_default();
-        let is_due = record.suspended_until <= now && record.trusted_at.is_none_or(|at| at + TRUST_EVERY <= now);
+        let is_due = record.suspended_until <= now && record.trusted_at.is_none_or(is_renewed);
         if is_due {
             record.trusted_at = Some(now);
         }

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesh30k_ledger::keys::{Signature, verify};
+use mesh30k_ledger::keys::{PublicKey, Signature, verify};
 
 use crate::group::{GroupId, MemberId};
 use crate::raft::conduct::{Conduct, Offence, OffenceKind};
@@ -24,7 +24,8 @@ use crate::raft::rpc_error::{RpcError, TermClaim};
 use crate::raft::{GroupConfig, LogError, Timing};
 use crate::storage::{KvStore, WriteBatch};
 
-/// Maximum distance between the highest proven term and a term that is accepted without proof.
+/// Maximum distance between the highest proven term and a term that is accepted without proof. It grows by one term
+/// per second, so a member that is further behind does not stay there.
 const UNPROVEN_TERMS_MAX: u64 = 1_024;
 
 const HIGHEST: &[u8] = b"t";
@@ -52,6 +53,8 @@ struct State {
     opened_at: Duration,
     /// The highest term that was accepted without proof.
     trusted_term: u64,
+    /// The voters and their keys when a member last reported a term without proof, or when the group started.
+    voters: BTreeMap<MemberId, PublicKey>,
     /// For each stage, this member's latest candidacy: its term and the signatures of other members.
     received: BTreeMap<Stage, (u64, BTreeMap<MemberId, Signature>)>,
     /// The term and the candidate of this member's latest signed vote.
@@ -93,6 +96,7 @@ impl Elections {
             highest,
             opened_at: Duration::ZERO,
             trusted_term: 0,
+            voters: electorate.voters(),
             received: BTreeMap::new(),
             voted: None,
             pre_voted_at: BTreeMap::new(),
@@ -206,10 +210,8 @@ impl Elections {
         grant: Option<Signature>,
         sent_at: Duration,
     ) -> Result<(), RpcError> {
-        let hash = stage.signing_hash(&self.electorate.context, self.group, term, self.me);
         let voters = self.electorate.voters();
-        let key = voters.get(&from);
-        let Some(grant) = grant.filter(|grant| key.is_some_and(|key| verify(key, &hash.0, grant))) else {
+        let Some(grant) = grant.filter(|grant| self.is_signed(stage, term, from, grant)) else {
             return Err(RpcError::UnsignedVote { from });
         };
         {
@@ -322,16 +324,26 @@ impl Elections {
         Ok(())
     }
 
-    /// Checks a term that a member reports in a response.
+    /// Signs that this member has reached `term`, for a `requester` that may be unable to verify its proof. The
+    /// signature is a pre-vote for a term that has already begun, so it opens no new one.
+    pub(crate) fn attest(&self, term: u64, requester: MemberId) -> Option<Signature> {
+        (!self.electorate.is_fixed).then(|| self.sign(Stage::PreVote, term, requester))
+    }
+
+    /// Checks a term that a member reports in a response. `attestation` is from that member's [`Self::attest`].
     ///
     /// A change of voters or keys can invalidate the proof of an honest member's term, and members in different terms
     /// cannot elect a leader. Where voters can change, an unproven term is therefore accepted at a very low rate.
+    ///
+    /// Among three voters, the attestation and this member's signature are a new proof. The third voter therefore need
+    /// not trust this member in turn, and a liar can use up only its own rate limit.
     pub(crate) fn check_reported(
         &self,
         term: u64,
         from: MemberId,
         own_term: u64,
         proof: Option<&Proof>,
+        attestation: Option<Signature>,
     ) -> Result<(), RpcError> {
         if term <= self.known_term(own_term, proof) {
             return Ok(());
@@ -339,13 +351,37 @@ impl Elections {
         if self.electorate.is_fixed {
             return Err(self.unproven(from, term, proof, TermClaim::Response));
         }
+        let attestation = attestation.filter(|signature| self.is_signed(Stage::PreVote, term, from, signature));
+        let Some(attestation) = attestation.filter(|_| self.trust(term, from)) else {
+            return Err(RpcError::UntrustedTerm { from, term });
+        };
+        let grants = [(from, attestation), (self.me, self.sign(Stage::PreVote, term, self.me))].into();
+        self.learn(&Proof { stage: Stage::PreVote, term, candidate: self.me, grants, resignation: None });
+        Ok(())
+    }
+
+    /// Accepts a term without proof, if it is near and the rate limit of `from` allows it.
+    fn trust(&self, term: u64, from: MemberId) -> bool {
+        let voters = self.electorate.voters();
+        let now = self.now();
         let mut state = self.lock();
-        let is_near = term <= state.proven_term().saturating_add(UNPROVEN_TERMS_MAX);
-        if is_near && state.conduct.trust_once(self.now(), from) {
-            state.trusted_term = state.trusted_term.max(term);
-            return Ok(());
+        if state.voters != voters {
+            state.voters = voters;
+            state.conduct.on_voters_changed(now);
         }
-        Err(RpcError::UntrustedTerm { from, term })
+        let distance_max = UNPROVEN_TERMS_MAX.saturating_add(now.saturating_sub(state.opened_at).as_secs());
+        let is_near = term <= state.proven_term().saturating_add(distance_max);
+        let is_trusted = is_near && state.conduct.trust_once(now, from);
+        if is_trusted {
+            state.trusted_term = state.trusted_term.max(term);
+        }
+        is_trusted
+    }
+
+    /// Returns whether voter `from` has signed for this member's candidacy in `term`.
+    fn is_signed(&self, stage: Stage, term: u64, from: MemberId, signature: &Signature) -> bool {
+        let hash = stage.signing_hash(&self.electorate.context, self.group, term, self.me);
+        self.electorate.voters().get(&from).is_some_and(|key| verify(key, &hash.0, signature))
     }
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
@@ -373,3 +409,6 @@ impl Elections {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -67,6 +67,7 @@ pub(crate) struct Sender {
 /// The body of a request frame: the request, and the proof of the sender's term or election.
 pub(crate) type RequestBody<RT> = (Request<RT>, Option<Proof>);
 /// The body of a response frame: the response, the proof of the responder's term, and its signed vote or pre-vote.
+/// In a rejection, the signature attests the responder's own term.
 pub(crate) type ResponseBody<RT> = (Response<RT>, Option<Proof>, Option<Signature>);
 
 #[derive(Serialize, Deserialize)]

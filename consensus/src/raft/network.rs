@@ -176,7 +176,7 @@ impl<RT: AsyncRuntime> Client<RT> {
                 return invalid("a rejection that has no higher term");
             }
             let own_term = term.saturating_sub(matches!(request, Request::PreVote(_)).into());
-            elections.check_reported(reported, peer, own_term, proof.as_ref())?;
+            elections.check_reported(reported, peer, own_term, proof.as_ref(), grant)?;
             // Only the term is proven. A committed vote would install a leader, and a vote for this member would make
             // it a candidate.
             *vote = Vote::new(reported, if candidate == self.me.member { peer } else { candidate });

@@ -77,8 +77,12 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
             }
             Request::TransferLeader(transfer) => (self.transfer(transfer, proof).await?, None),
         };
-        let proof = response.rejecting_vote(&asked).and_then(|_| self.elections.highest());
-        Ok((response, proof, grant))
+        let own_term = response.rejecting_vote(&asked).map(|vote| vote.leader_id.term);
+        let proof = own_term.and_then(|_| self.elections.highest());
+        // A pre-vote names the term after the requester's, so an equal term can be news too.
+        let new_term = own_term.filter(|term| *term >= asked.leader_id.term);
+        let attestation = new_term.and_then(|term| self.elections.attest(term, from));
+        Ok((response, proof, grant.or(attestation)))
     }
 
     fn admit(&self, from: MemberId, lane: RaftLane, frame: &[u8]) -> Result<RequestBody<RT>, RpcError> {

@@ -137,6 +137,30 @@ fn higher_votes_in_responses_do_not_prevent_election() {
     });
 }
 
+/// The attacker takes one voter to a higher term, with a signature that the other voter's ledger no longer accepts. It
+/// can do that with each rotation of its key.
+#[test]
+fn outdated_proofs_do_not_keep_sector_without_leader() {
+    SimRuntime::with_seed(1).block_on(async {
+        let mut mesh = Mesh::start(SECTOR, 3).await;
+        sleep_ms(32_000).await;
+        let (attacker, behind, mut term) = corrupt_follower(&mut mesh).await;
+        let deceived = 6 - attacker - behind;
+        for successor in [4, 5] {
+            mesh.ledgers.lock().unwrap().insert(behind, [behind, deceived, successor].into());
+            let false_term = term + 5;
+            let vote = |voter| (voter, mesh.sign(Stage::Vote, false_term, attacker, voter));
+            let grants = [attacker, deceived].map(vote).into();
+            let proof = Proof { stage: Stage::Vote, term: false_term, candidate: attacker, grants, resignation: None };
+            let left_out = mesh.groups.remove(&behind).unwrap();
+            mesh.send(attacker, &heartbeat(false_term, attacker), Some(&proof)).await;
+            mesh.groups.insert(behind, left_out);
+            term = mesh.commit().await.1.term;
+            assert!(term > false_term);
+        }
+    });
+}
+
 #[test]
 fn false_conflicts_and_matches_do_not_stop_leader() {
     let lies: [fn(&Request) -> Response; 2] = [
@@ -181,7 +205,8 @@ fn candidate_that_begins_term_after_term_is_rate_limited() {
             let term = held.as_ref().map_or(at.term, |proof| proof.term) + 1;
             let ask = |term| VoteRequest::new(Vote::new(term, attacker), Some(id(at.term, 1_000)));
             let answers = mesh.send(attacker, &Request::PreVote(ask(term)), held.as_ref()).await;
-            let grants = answers.into_iter().filter_map(|(member, (.., grant))| Some((member, grant?)));
+            let granted = answers.into_iter().filter(|(_, (response, ..))| response.rejecting_term().is_none());
+            let grants = granted.filter_map(|(member, (.., grant))| Some((member, grant?)));
             let grants = grants.chain([(attacker, mesh.sign(Stage::PreVote, term, attacker, attacker))]).collect();
             let proof = Proof { stage: Stage::PreVote, term, candidate: attacker, grants, resignation: None };
             if proof.grants.len() > mesh.voters.len() / 2 {
@@ -213,7 +238,8 @@ fn pre_votes_cannot_be_collected_for_later_use() {
         while mesh.leader().is_none() {
             let ask = VoteRequest::new(Vote::new(next.term, attacker), Some(id(at.term, 1_000)));
             let answers = mesh.send(attacker, &Request::PreVote(ask), held.as_ref()).await;
-            next.grants.extend(answers.into_iter().filter_map(|(member, (.., grant))| Some((member, grant?))));
+            let granted = answers.into_iter().filter(|(_, (response, ..))| response.rejecting_term().is_none());
+            next.grants.extend(granted.filter_map(|(member, (.., grant))| Some((member, grant?))));
             if next.grants.len() > mesh.voters.len() / 2 {
                 let after = own(next.term + 1);
                 held = Some(std::mem::replace(&mut next, after));

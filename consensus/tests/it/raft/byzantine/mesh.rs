@@ -49,6 +49,17 @@ pub enum Response {
     Refused(String),
 }
 
+impl Response {
+    /// Returns the responder's term, if it rejects an election request or an append.
+    pub fn rejecting_term(&self) -> Option<u64> {
+        match self {
+            Self::Vote(answer) | Self::PreVote(answer) if !answer.vote_granted => Some(answer.vote.leader_id.term),
+            Self::Append(AppendEntriesResponse::HigherVote(vote)) => Some(vote.leader_id.term),
+            _ => None,
+        }
+    }
+}
+
 type Frame<T> = (u8, MemberId, StoreId, T);
 type Answer = (Response, Option<Proof>, Option<Signature>);
 type Liar = fn(&Request) -> Response;
@@ -82,7 +93,11 @@ impl Transport for Port {
             network.proofs.fetch_add(proof.is_some().into(), Ordering::Relaxed);
             let lie = network.liars.lock().unwrap().get(&target).copied();
             if let Some(lie) = lie {
-                let frame: Frame<Answer> = (1, target, StoreId([0; 32]), (lie(&request), None, None));
+                let response = lie(&request);
+                let hash =
+                    response.rejecting_term().map(|term| Stage::PreVote.signing_hash(&context(), group, term, me));
+                let attestation = hash.map(|hash| key(target).sign(&hash.0));
+                let frame: Frame<Answer> = (1, target, StoreId([0; 32]), (response, None, attestation));
                 return Ok(postcard::to_stdvec(&frame).unwrap().into());
             }
             // Honest members respond later than liars.
