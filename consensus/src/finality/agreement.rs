@@ -14,7 +14,8 @@
 //!    the prevote of the Raft leader or of `f + 1` validators. In a later view, it takes the prevote of that view's
 //!    coordinator. A locked validator prevotes another block only if it has accepted that block in a view after its
 //!    lock. It prevotes only blocks that it holds and has executed.
-//! 2. **Accept** a [`Ballot`] that `q` validators have prevoted, or that `f + 1` have accepted.
+//! 2. **Accept** a [`Ballot`] that `q` validators have prevoted, or that `f + 1` have accepted. In view 0, a validator
+//!    accepts only its own current prevote. It therefore has the block, even if all others lose theirs.
 //! 3. **Lock** a ballot of the current view that `q` validators have accepted. In view 0, accepting it is enough.
 //! 4. **Decide** a ballot that `q` validators have locked, or a block for which `f + 1` have signed a vote.
 //!
@@ -43,9 +44,17 @@
 //!
 //! # Restarts
 //!
-//! The caller stores each [stance](Agreement::stance) before it sends it or votes, and [resumes](Agreement::resume) from
-//! it. It does not wait for an fsync, so a power failure can lose the latest stances. That validator then counts towards
-//! `f` for a disputed height. Beyond `f`, the chain can halt but cannot fork.
+//! Both arguments need a validator never to contradict a [stance](Agreement::stance) that it has sent, even after a power
+//! failure. The caller therefore waits until a stance is on disk before it sends it or votes, and
+//! [resumes](Agreement::resume) from it.
+//!
+//! There is one exception, so that an undisputed height takes one fsync instead of two. The prevote of view 0 may be sent
+//! at once if a stance for the previous height is on disk. A validator that restarts with such a stance, but without that
+//! prevote, [skips view 0](Agreement::skip_view_0). It thus never prevotes twice in a view.
+//!
+//! The fsync of the lock is necessary. Take four validators, one of which may have forgotten a lock, and hears from two
+//! others that they want another block. Either the silent fourth is Byzantine, and the chain needs this validator's
+//! support. Or the fourth is slow and has voted because of that lock, and the support would divide the honest votes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +94,12 @@ pub struct Stance {
 }
 
 impl Stance {
+    /// Returns this stance with nothing but its prevote.
+    #[must_use]
+    pub fn prevote_only(&self) -> Self {
+        Self { accepted: BTreeSet::new(), lock: None, ..*self }
+    }
+
     const fn place(&self) -> (Epoch, Round, Height) {
         (self.epoch, self.round, self.height)
     }
@@ -112,6 +127,8 @@ pub struct Agreement {
     view_began: Option<TimeMs>,
     sent: Option<(TimeMs, Stance)>,
     decided: Option<BlockId>,
+    /// Whether this validator may have sent a prevote of view 0 that a power failure has erased.
+    may_have_prevoted: bool,
 }
 
 impl Agreement {
@@ -128,6 +145,7 @@ impl Agreement {
             view_began: None,
             sent: None,
             decided: None,
+            may_have_prevoted: false,
         }
     }
 
@@ -137,6 +155,12 @@ impl Agreement {
         if stored.place() == self.own.place() {
             self.own = stored;
         }
+    }
+
+    /// Makes this validator go to view 1 instead of casting a new prevote in view 0. After a restart, call it before the
+    /// first [`Self::step`] if a stance for the previous height is stored.
+    pub const fn skip_view_0(&mut self) {
+        self.may_have_prevoted = true;
     }
 
     /// Returns this validator's stance. Only [`Self::step`] advances it.
@@ -164,6 +188,10 @@ impl Agreement {
     /// `held` lists the valid blocks that this validator has for the height, beginning with the one from Raft. `leader`
     /// is the Raft leader. Keep calling this until the height is final, because other validators may not have decided.
     pub fn step(&mut self, now: TimeMs, held: &[BlockId], leader: Option<NodeId>) -> Option<BlockId> {
+        // Without a block it cannot prevote, and an idle height must not begin.
+        if self.may_have_prevoted && self.own.prevote.is_none() && !held.is_empty() {
+            self.enter_view(1);
+        }
         self.change_view(now);
         let proposal = self.proposal(now, held, leader).filter(|block| self.may_prevote(*block));
         if let Some(block) = proposal.filter(|block| held.contains(block)) {
@@ -244,13 +272,18 @@ impl Agreement {
         let is_reached = |view: &u32| self.count(|stance| stance.view >= *view) > self.faulty_max;
         let reached = self.peers.values().map(|stance| stance.view).filter(is_reached).max().unwrap_or(0);
         let view = self.own.view.saturating_add(u32::from(has_expired)).max(reached);
+        self.enter_view(view);
+        if self.view_began.is_none() && self.count(|stance| stance.view >= view) >= self.quorum {
+            self.view_began = Some(now);
+        }
+    }
+
+    /// Moves to `view`, unless this validator has already reached it.
+    fn enter_view(&mut self, view: u32) {
         if view > self.own.view {
             self.own.view = view;
             self.own.prevote = None;
             self.view_began = None;
-        }
-        if self.view_began.is_none() && self.count(|stance| stance.view >= view) >= self.quorum {
-            self.view_began = Some(now);
         }
     }
 
@@ -287,6 +320,7 @@ impl Agreement {
         let named = self.stances().flat_map(|stance| stance.accepted.iter().copied().chain(stance.prevoted()));
         let proven: Vec<Ballot> = named
             .filter(|ballot| !self.own.accepted.contains(ballot))
+            .filter(|ballot| ballot.view > 0 || self.own.prevoted() == Some(*ballot))
             .filter(|ballot| self.prevoters(*ballot) >= self.quorum || self.acceptors(*ballot) > self.faulty_max)
             .collect();
         self.own.accepted.extend(proven);

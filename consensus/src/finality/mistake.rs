@@ -9,4 +9,6 @@ pub enum Mistake {
     EarlyLeader,
     /// Commits a final block non-atomically: the state and the last-final-block record are written separately.
     TornCommit,
+    /// Sends a stance of the agreement without an fsync.
+    UnsyncedStance,
 }

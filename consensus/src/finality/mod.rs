@@ -22,7 +22,7 @@
 //!
 //! - With crash faults only, the chain is safe, and it is live while a quorum is running.
 //! - While fewer than a third of the validators are Byzantine, the chain is safe. They cannot divide the honest
-//!   validators' votes either, unless an honest validator also loses power at the disputed height.
+//!   validators' votes either, even if honest validators lose power.
 //! - A halted chain stays at its last final block and keeps the evidence until operators restart it.
 //! - A misbehaving validator is identified only if the evidence reaches at least one honest node.
 

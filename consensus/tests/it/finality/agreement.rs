@@ -153,3 +153,37 @@ fn stance_fits_in_vote_message_after_any_number_of_views() {
         assert!(encode(&agreement.due_stance(TimeMs(0), false).unwrap()).len() < 1_024);
     }
 }
+
+/// The others' prevotes may not be on disk, so their block could be lost in a power failure.
+#[test]
+fn validator_locks_in_view_0_only_a_block_that_it_has() {
+    let block = Hash([1; 32]);
+    let mut agreement = Agreement::new(&config(4), NodeId(1), Height(1));
+    let prevote = Stance { prevote: Some(block), ..agreement.stance().clone() };
+    for from in 2..=4 {
+        agreement.on_stance(NodeId(from), prevote.clone());
+    }
+    assert_eq!(agreement.step(TimeMs(0), &[], None), Some(block));
+    assert_eq!(agreement.stance().lock, None);
+    agreement.step(TimeMs(0), &[block], None);
+    assert_eq!(agreement.stance().lock, Some(Ballot { view: 0, block }));
+}
+
+/// The fourth validator is down, and has the first turn to coordinate at one of these heights.
+#[test]
+fn quorum_decides_although_restarted_validators_skip_view_0() {
+    let block = Hash([1; 32]);
+    let config = config(4);
+    for (height, restarted) in (0..4).flat_map(|height| (1..=3).map(move |restarted| (height, restarted))) {
+        let mut all = [1, 2, 3].map(|node| Agreement::new(&config, NodeId(node), Height(height)));
+        all.iter_mut().take(restarted).for_each(Agreement::skip_view_0);
+        for now_ms in (0..6_000).step_by(usize::try_from(TICK_MS).unwrap()) {
+            let stances = all.each_ref().map(|one| one.stance().clone());
+            for one in &mut all {
+                (1..).zip(&stances).for_each(|(from, stance)| one.on_stance(NodeId(from), stance.clone()));
+                one.step(TimeMs(now_ms), &[block], None);
+            }
+        }
+        assert!(all.iter().all(|one| one.decided() == Some(block)), "height {height}, {restarted} restarted");
+    }
+}

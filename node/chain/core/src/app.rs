@@ -79,19 +79,19 @@ impl SharedCore {
         let now = self.now();
         let mut core = self.core();
         let failed = |error: StoreError| StorageFailed(error.to_string());
-        let mut messages = core.agree(now).map_err(failed)?;
+        let shared = Arc::downgrade(self);
+        let wake = move || {
+            if let Some(shared) = shared.upgrade() {
+                shared.wake();
+            }
+        };
+        let mut messages = core.agree(now, &wake).map_err(failed)?;
         // The event loop must not wait for a block that is executing. It is woken afterwards.
         if let Some(decided) = core.replacement()
             && let Ok(_turn) = self.executing.try_lock()
         {
-            let shared = Arc::downgrade(self);
-            let wake = move || {
-                if let Some(shared) = shared.upgrade() {
-                    shared.wake();
-                }
-            };
-            core.replace(now, decided, wake)?;
-            messages.extend(core.agree(now).map_err(failed)?);
+            core.replace(now, decided, &wake)?;
+            messages.extend(core.agree(now, &wake).map_err(failed)?);
         }
         Ok(messages)
     }

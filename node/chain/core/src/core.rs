@@ -1,6 +1,7 @@
 //! Validator core: keeps executed blocks in memory, on top of the final state, until they become final.
 
 mod agreements;
+mod fsync;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -158,6 +159,7 @@ impl Core {
     pub fn plant(&mut self, mistake: Mistake) {
         self.mistake = Some(mistake);
         self.tracker.plant(mistake);
+        self.agreements.omits_fsync = mistake == Mistake::UnsyncedStance;
     }
 
     /// Returns the state after the last executed block, whether final or not.

@@ -5,7 +5,6 @@
 //! is after a false snapshot. Candidates exist only for the lowest non-final height, so they execute on the final state.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
 
 use mesh30k_backoff::Backoff;
 use mesh30k_consensus::finality::agreement::{Agreement, Stance};
@@ -17,6 +16,7 @@ use mesh30k_ledger::execute::Execution;
 use mesh30k_ledger::state::Overlay;
 use mesh30k_ledger::types::{BlockId, Height, NodeId, TimeMs};
 
+use super::fsync::{Fsync, Wake};
 use super::{Core, StorageFailed};
 use crate::store::LedgerStore;
 
@@ -38,8 +38,8 @@ pub enum AgreementMessage {
 struct Candidate {
     block: Block,
     execution: Execution,
-    /// Set when the write to disk starts. It receives the result of the fsync.
-    saved: Option<Arc<OnceLock<Result<(), StoreError>>>>,
+    /// Set when the write to disk starts.
+    saved: Option<Fsync>,
 }
 
 /// The block that this validator is waiting for.
@@ -61,6 +61,10 @@ pub(crate) struct Agreements {
     /// Whether the last executed block was a candidate. The next one is then fetched without waiting for Raft.
     pub(super) is_off_log: bool,
     heights: BTreeMap<Height, Agreement>,
+    /// The latest fsync of each height's stance, from the last final height on.
+    fsyncs: BTreeMap<Height, Fsync>,
+    /// An injected bug: stances count as synced at once.
+    pub(super) omits_fsync: bool,
     /// Whether the stances from before the last restart have been loaded.
     has_resumed: bool,
     /// The stored blocks that this validator has prevoted. Others may be locked on them, so it serves them until their
@@ -73,6 +77,16 @@ pub(crate) struct Agreements {
 }
 
 impl Agreements {
+    /// Returns whether this validator's stance for `height` may be sent and acted on.
+    fn is_synced(&self, height: Height) -> Result<bool, StoreError> {
+        self.fsyncs.get(&height).map_or(Ok(true), Fsync::is_done)
+    }
+
+    /// Returns whether a stance for the height before `height` is on disk.
+    fn has_synced_parent(&self, height: Height) -> Result<bool, StoreError> {
+        self.fsyncs.get(&Height(height.0.saturating_sub(1))).map_or(Ok(false), Fsync::is_done)
+    }
+
     /// Records the block that is missing, if any. Returns it if a request is due.
     fn due_request(&mut self, now: TimeMs, missing: Option<BlockId>) -> Option<BlockId> {
         let known = self.wanted.take().filter(|wanted| Some(wanted.block) == missing);
@@ -127,16 +141,18 @@ impl Core {
         Some((height, self.agreements.heights.get(&height).filter(|_| self.is_agreeing())?.absent()?))
     }
 
-    /// Advances the agreements in height order, and queues the votes for decided blocks.
-    pub(crate) fn agree(&mut self, now: TimeMs) -> Result<Vec<AgreementMessage>, StoreError> {
+    /// Advances the agreements in height order, and queues the votes for decided blocks. `wake` is called when a
+    /// stance has reached the disk.
+    pub(crate) fn agree(&mut self, now: TimeMs, wake: &impl Wake) -> Result<Vec<AgreementMessage>, StoreError> {
         let mut messages = Vec::new();
         if !self.is_agreeing() {
             return Ok(messages);
         }
-        self.resume_agreements()?;
+        self.resume_agreements(wake)?;
         self.forget_prevoted()?;
         let lowest = self.lowest_unfinal();
         self.agreements.heights.retain(|height, _| *height >= lowest);
+        self.agreements.fsyncs.retain(|height, _| height.next() >= lowest);
         self.agreements.candidates.retain(|candidate| candidate.block.header.height == lowest);
         let leader = self.agreements.leader;
         let executed: Vec<BlockId> = self.tracker.unfinal_blocks().collect();
@@ -154,13 +170,18 @@ impl Core {
             let missing = agreement.step(now, &held, leader);
             let changed = (*agreement.stance() != before).then(|| agreement.stance().clone());
             let decided = agreement.decided();
-            messages.extend(agreement.due_stance(now, height == lowest).map(Box::new).map(AgreementMessage::Stance));
             if let Some(stance) = changed {
-                self.store_stance(&stance)?;
+                let early = self.store_stance(&before, &stance, wake)?;
+                messages.extend(early.map(Box::new).map(AgreementMessage::Stance));
             }
             if height == lowest {
                 messages.extend(self.fetch(now, missing));
             }
+            if !self.agreements.is_synced(height)? {
+                break;
+            }
+            let due = self.agreement(height).and_then(|agreement| agreement.due_stance(now, height == lowest));
+            messages.extend(due.map(Box::new).map(AgreementMessage::Stance));
             // The next height begins only on a decided parent.
             let Some(block) = own.filter(|_| own == decided) else { break };
             self.push(|tracker| tracker.on_agreed(now, block));
@@ -169,13 +190,22 @@ impl Core {
     }
 
     /// Loads what this validator stored before it restarted. Only the first call has an effect.
-    fn resume_agreements(&mut self) -> Result<(), StoreError> {
+    fn resume_agreements(&mut self, wake: &impl Wake) -> Result<(), StoreError> {
         if self.agreements.has_resumed {
             return Ok(());
         }
-        let stances = self.overlay.base().stances()?;
+        let mut stances = self.overlay.base().stances()?;
+        let config = self.tracker.config();
+        stances.retain(|stance| (stance.epoch, stance.round) == (config.epoch, config.round));
         self.agreements.prevoted = self.overlay.base().prevoted_blocks()?;
         for stance in stances {
+            // The process may have been killed before its last fsync.
+            if stance.height >= self.lowest_unfinal() {
+                self.sync_stance(stance.height, wake);
+            }
+            if let Some(next) = self.agreement(stance.height.next()) {
+                next.skip_view_0();
+            }
             if let Some(agreement) = self.agreement(stance.height) {
                 agreement.resume(stance);
             }
@@ -185,7 +215,15 @@ impl Core {
     }
 
     /// Stores a stance, and the block that it prevotes unless Raft will deliver that again after a restart.
-    fn store_stance(&mut self, stance: &Stance) -> Result<(), StoreError> {
+    ///
+    /// Starts an fsync, unless only a prevote is new that needs none. If the stance has both such a prevote and a lock,
+    /// returns the part that may be sent at once.
+    fn store_stance(
+        &mut self,
+        before: &Stance,
+        stance: &Stance,
+        wake: &impl Wake,
+    ) -> Result<Option<Stance>, StoreError> {
         let is_prevoted = |block: &Block| Some(block.id()) == stance.prevote;
         let mut logged = self.executed.iter().take_while(|executed| executed.position.is_some());
         let is_replayed = stance.view == 0 && logged.any(|executed| is_prevoted(&executed.block));
@@ -193,7 +231,23 @@ impl Core {
         let block = stance.prevote.filter(|_| !is_safe).and_then(|id| self.unfinal_block(id));
         self.overlay.base().store_stance(stance, block.as_ref())?;
         self.agreements.prevoted.extend(block);
-        Ok(())
+        let is_early = is_replayed && before.prevote.is_none() && self.agreements.has_synced_parent(stance.height)?;
+        let early = is_early.then(|| stance.prevote_only());
+        if early.as_ref() == Some(stance) {
+            return Ok(None);
+        }
+        self.sync_stance(stance.height, wake);
+        Ok(early)
+    }
+
+    fn sync_stance(&mut self, height: Height, wake: &impl Wake) {
+        let (fsync, done) = Fsync::new(wake);
+        if self.agreements.omits_fsync {
+            done(Ok(()));
+        } else {
+            self.overlay.base().sync_stances(done);
+        }
+        self.agreements.fsyncs.insert(height, fsync);
     }
 
     /// Deletes the prevoted blocks whose height is final in the store.
@@ -234,12 +288,7 @@ impl Core {
     ///
     /// A recovery statement must contain every non-final block that this validator has voted for. A candidate is not in
     /// the Raft log, so it is stored before the vote.
-    pub(crate) fn replace(
-        &mut self,
-        now: TimeMs,
-        decided: BlockId,
-        wake: impl FnOnce() + Send + 'static,
-    ) -> Result<(), StorageFailed> {
+    pub(crate) fn replace(&mut self, now: TimeMs, decided: BlockId, wake: &impl Wake) -> Result<(), StorageFailed> {
         let store = self.overlay.base().clone();
         if !self.executed.is_empty() {
             let height = self.lowest_unfinal();
@@ -253,11 +302,13 @@ impl Core {
         let candidates = &mut self.agreements.candidates;
         let found = candidates.iter_mut().enumerate().find(|(_, candidate)| candidate.execution.block == decided);
         let Some((index, Candidate { block, saved, .. })) = found else { return Ok(()) };
-        let saved = saved.get_or_insert_with(|| save(&store, block, wake));
-        match saved.get() {
-            None => return Ok(()),
-            Some(Err(error)) => return Err(StorageFailed(error.to_string())),
-            Some(Ok(())) => {}
+        let saved = saved.get_or_insert_with(|| {
+            let (fsync, done) = Fsync::new(wake);
+            store.store_candidate(block, done);
+            fsync
+        });
+        if !saved.is_done().map_err(|error| StorageFailed(error.to_string()))? {
+            return Ok(());
         }
         let Candidate { block, execution, .. } = candidates.swap_remove(index);
         // A leader that bypasses the Raft log is judged by its blocks like any other.
@@ -301,20 +352,4 @@ impl Core {
         let from = *peers.get(self.agreements.source.checked_rem(peers.len())?)?;
         Some(AgreementMessage::Fetch { from, height: self.lowest_unfinal(), block })
     }
-}
-
-/// Starts to write a candidate to disk. Returns the cell that receives the result.
-fn save(
-    store: &LedgerStore,
-    block: &Block,
-    wake: impl FnOnce() + Send + 'static,
-) -> Arc<OnceLock<Result<(), StoreError>>> {
-    let saved = Arc::new(OnceLock::new());
-    let cell = Arc::clone(&saved);
-    let done = move |result: Result<(), StoreError>| {
-        cell.get_or_init(|| result);
-        wake();
-    };
-    store.store_candidate(block, Box::new(done));
-    saved
 }

@@ -22,8 +22,8 @@ fn prevoted_key(block: &Block) -> Vec<u8> {
 }
 
 impl LedgerStore {
-    /// Stores a stance and, if given, the block that it prevotes. Both survive a crash of the process. After view 0, the
-    /// height may be disputed, so an fsync starts too.
+    /// Stores a stance and, if given, the block that it prevotes. Both survive a crash of the process, and after
+    /// [`Self::sync_stances`] also a power loss.
     pub(crate) fn store_stance(&self, stance: &Stance, prevoted: Option<&Block>) -> Result<(), StoreError> {
         let slot = (stance.height.0 % VOTE_WINDOW).to_be_bytes();
         let mut batch = WriteBatch::new();
@@ -31,16 +31,12 @@ impl LedgerStore {
         if let Some(block) = prevoted {
             batch.put(Table::Misc, prevoted_key(block), encode(block));
         }
-        self.kv.write(&batch)?;
-        if stance.view > 0 {
-            let done = |result: Result<(), StoreError>| {
-                if let Err(error) = result {
-                    tracing::warn!(%error, "cannot sync this validator's stance to disk");
-                }
-            };
-            self.kv.flush(Box::new(done));
-        }
-        Ok(())
+        self.kv.write(&batch)
+    }
+
+    /// Calls `done` once the stored stances and all earlier writes are on disk.
+    pub(crate) fn sync_stances(&self, done: DurableCallback) {
+        self.kv.flush(done);
     }
 
     /// Returns the stored stances, including those of final heights and earlier rounds.

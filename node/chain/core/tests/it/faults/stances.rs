@@ -1,12 +1,12 @@
-//! What one validator tells the others in the agreement, when its disk is full or its process restarts.
+//! What one validator tells the others in the agreement, when its disk is full or it restarts or loses power.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use mesh30k_chain_core::{AgreementMessage, Core, Hooks, LedgerStore, SharedCore, SignatureCache};
+use mesh30k_chain_core::{AgreementMessage, Applied, Core, Hooks, LedgerStore, SharedCore, SignatureCache};
 use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::finality::agreement::{Ballot, Stance};
-use mesh30k_consensus::finality::{ChainTracker, FinalTip, Proposer, TrackerConfig};
+use mesh30k_consensus::finality::{ChainAction, ChainTracker, FinalTip, Proposer, TrackerConfig};
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::encode;
@@ -18,8 +18,8 @@ use super::sim::genesis::{START_MS, genesis, validator_key};
 
 const NOW: TimeMs = TimeMs(START_MS + 10_000);
 
-fn disk_with_genesis() -> MemDisk {
-    let disk = MemDisk::new(FlushMode::Immediate);
+fn disk_with_genesis(mode: FlushMode) -> MemDisk {
+    let disk = MemDisk::new(mode);
     let store = LedgerStore::new(Arc::new(disk.open()));
     store.replace_state(&genesis(4, 1).initial_changes().unwrap(), None).unwrap();
     disk.flush();
@@ -67,16 +67,21 @@ fn hear(shared: &SharedCore, view: u32, block: BlockId) {
     }
 }
 
-fn sent(shared: &Arc<SharedCore>) -> Option<Stance> {
-    shared.agree().unwrap().into_iter().find_map(|message| match message {
+fn all_sent(shared: &Arc<SharedCore>) -> Vec<Stance> {
+    let stances = shared.agree().unwrap().into_iter().filter_map(|message| match message {
         AgreementMessage::Stance(stance) => Some(*stance),
         AgreementMessage::Fetch { .. } => None,
-    })
+    });
+    stances.collect()
+}
+
+fn sent(shared: &Arc<SharedCore>) -> Option<Stance> {
+    all_sent(shared).pop()
 }
 
 #[test]
 fn read_only_validator_takes_no_part_in_agreement() {
-    let shared = start(&disk_with_genesis());
+    let shared = start(&disk_with_genesis(FlushMode::Immediate));
     shared.core().set_read_only(true);
     hear(&shared, 0, Hash::ZERO);
     assert_eq!(sent(&shared), None);
@@ -84,8 +89,8 @@ fn read_only_validator_takes_no_part_in_agreement() {
     assert!(sent(&shared).is_some());
 }
 
-/// Returns a valid, empty block for height 1.
-fn first_block(shared: &SharedCore) -> Block {
+/// Returns a valid, empty block that follows the last executed one.
+fn next_block(shared: &SharedCore, time: TimeMs) -> Block {
     let state = shared.core().state().clone();
     let context = query::context(&state).unwrap();
     let tip = query::tip(&state).unwrap();
@@ -93,12 +98,12 @@ fn first_block(shared: &SharedCore) -> Block {
         chain: context.chain,
         epoch: Epoch(0),
         round: Round(0),
-        height: Height(1),
+        height: tip.height.next(),
         parent: tip.block,
         tx_root: Block::transactions_root(&[]),
         parent_state_root: tip.state_root,
         next_validators_hash: query::next_validator_set(&state).unwrap().hash(),
-        time: NOW,
+        time,
         term: 1,
         proposer: NodeId(2),
         reset: None,
@@ -106,26 +111,121 @@ fn first_block(shared: &SharedCore) -> Block {
     Block::sign(header, Vec::new(), &context, &validator_key(2))
 }
 
+/// Delivers a block from Raft. Its log index is its height.
+fn commit(shared: &SharedCore, block: &Block) {
+    let applied = shared.apply(LogPosition { term: 1, index: block.header.height.0 }, &encode(block)).unwrap();
+    assert_eq!(applied, Applied::Executed(block.header.height));
+}
+
+/// Delivers a lock on `block` in view 0 from two other validators. This validator's lock completes the quorum.
+fn hear_locks(shared: &SharedCore, block: &Block) {
+    let ballot = Ballot { view: 0, block: block.id() };
+    let stance = Stance {
+        epoch: Epoch(0),
+        round: Round(0),
+        height: block.header.height,
+        view: 0,
+        prevote: Some(ballot.block),
+        accepted: BTreeSet::from([ballot]),
+        lock: Some(ballot),
+    };
+    for from in 2..=3 {
+        shared.core().on_stance(NodeId(from), stance.clone());
+    }
+}
+
+/// Returns whether the validator has asked to sign a vote since the last call.
+fn votes(shared: &SharedCore) -> bool {
+    let actions: Vec<ChainAction> = std::iter::from_fn(|| shared.core().next_action()).collect();
+    actions.iter().any(|action| matches!(action, ChainAction::SignAndSendVote { .. }))
+}
+
+/// Starts a validator whose fsyncs wait for the test, and lets it vote for block 1.
+fn after_first_vote(disk: &MemDisk) -> (Arc<SharedCore>, Block) {
+    let shared = start(disk);
+    let block = next_block(&shared, NOW);
+    commit(&shared, &block);
+    hear_locks(&shared, &block);
+    shared.agree().unwrap();
+    disk.flush();
+    shared.agree().unwrap();
+    assert!(votes(&shared));
+    (shared, block)
+}
+
 #[test]
-fn killed_validator_keeps_its_lock_of_view_0() {
-    let disk = disk_with_genesis();
+fn lock_is_neither_sent_nor_voted_on_before_it_is_on_disk() {
+    let disk = disk_with_genesis(FlushMode::Manual);
     let shared = start(&disk);
-    let block = first_block(&shared);
-    shared.apply(LogPosition { term: 1, index: 1 }, &encode(&block)).unwrap();
-    hear(&shared, 0, block.id());
+    let block = next_block(&shared, NOW);
+    commit(&shared, &block);
+    hear_locks(&shared, &block);
+    assert_eq!(sent(&shared), None);
+    assert!(!votes(&shared));
+
+    // The process is killed. Its writes are still only in the page cache.
+    let shared = start(&disk);
+    assert_eq!(sent(&shared), None);
+    disk.flush();
     let stance = sent(&shared).unwrap();
     assert_eq!(stance.lock, Some(Ballot { view: 0, block: block.id() }));
-    let unsynced_bytes = disk.unsynced_bytes();
-    assert!(unsynced_bytes > 0, "an undisputed height needs no fsync");
-    disk.crash(unsynced_bytes);
-    assert_eq!(sent(&start(&disk)), Some(stance));
+
+    disk.crash(0);
+    let shared = start(&disk);
+    shared.agree().unwrap();
+    disk.flush();
+    assert_eq!(sent(&shared), Some(stance));
+}
+
+#[test]
+fn undisputed_height_takes_one_fsync() {
+    for locks_arrive_first in [false, true] {
+        let disk = disk_with_genesis(FlushMode::Manual);
+        let (shared, _) = after_first_vote(&disk);
+        let block = next_block(&shared, NOW.plus_ms(1));
+        commit(&shared, &block);
+        if locks_arrive_first {
+            hear_locks(&shared, &block);
+        }
+        let prevote = sent(&shared).unwrap();
+        assert_eq!((prevote.prevote, prevote.lock), (Some(block.id()), None));
+        hear_locks(&shared, &block);
+        assert_eq!(sent(&shared), None);
+        assert_eq!(disk.flush(), 1);
+        assert!(sent(&shared).unwrap().lock.is_some() && votes(&shared));
+    }
+}
+
+#[test]
+fn prevote_that_a_power_failure_erased_is_not_contradicted() {
+    let disk = disk_with_genesis(FlushMode::Manual);
+    let (shared, first) = after_first_vote(&disk);
+    let second = next_block(&shared, NOW.plus_ms(1));
+    let rival = next_block(&shared, NOW.plus_ms(2));
+    commit(&shared, &second);
+    assert_eq!(sent(&shared).unwrap().prevote, Some(second.id()));
+    disk.crash(0);
+
+    // The leader now commits another block, and two validators want it.
+    let shared = start(&disk);
+    for block in [&first, &rival] {
+        commit(&shared, block);
+        hear_locks(&shared, block);
+    }
+    let mut said: Vec<Stance> = Vec::new();
+    for _ in 0..3 {
+        said.extend(all_sent(&shared).into_iter().filter(|stance| stance.height == Height(2)));
+        disk.flush();
+    }
+    let said: Vec<_> = said.iter().map(|stance| (stance.view, stance.prevote, stance.lock)).collect();
+    assert_eq!(said, [(1, None, None)]);
 }
 
 #[test]
 fn later_view_and_its_fetched_block_survive_power_failure() {
-    let disk = disk_with_genesis();
+    let disk = disk_with_genesis(FlushMode::Immediate);
     let shared = start(&disk);
-    let block = first_block(&shared);
+    let block = next_block(&shared, NOW);
     hear(&shared, 1, block.id());
     let waiting = sent(&shared).unwrap();
     assert_eq!((waiting.view, waiting.prevote), (1, None));

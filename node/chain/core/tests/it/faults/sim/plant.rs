@@ -21,11 +21,13 @@ impl InjectedBug {
     pub const ALL: [Self; 5] =
         [Self::AcknowledgeBeforeSync, Self::VoteWithoutSignLog, Self::SmallQuorum, Self::EarlyLeader, Self::TornCommit];
 
-    /// Returns the bug to inject into the validator core. Returns `None` if the bug is injected elsewhere, through a
-    /// Raft setting or the sign log file.
+    /// Returns the bug to inject into the validator core. Other parts are injected through a Raft setting or the sign
+    /// log file.
     pub const fn mistake(self) -> Option<Mistake> {
         match self {
-            Self::AcknowledgeBeforeSync | Self::VoteWithoutSignLog => None,
+            // The fsync of a stance would also save the log entries before it, and hide the bug in most runs.
+            Self::AcknowledgeBeforeSync => Some(Mistake::UnsyncedStance),
+            Self::VoteWithoutSignLog => None,
             Self::SmallQuorum => Some(Mistake::SmallQuorum),
             Self::EarlyLeader => Some(Mistake::EarlyLeader),
             Self::TornCommit => Some(Mistake::TornCommit),
