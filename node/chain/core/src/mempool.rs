@@ -31,12 +31,15 @@ const ACCOUNT_URGENT_MAX: usize = 64;
 ///
 /// Any account can create both kinds, so they need a limit. Above it, they compete by fee like ordinary transactions.
 const POOL_URGENT_MAX: usize = POOL_TRANSACTIONS_MAX / 8;
-/// Maximum number of urgent freeze and thaw commands. Further ones compete like ordinary transactions.
+/// Maximum number of urgent freeze and thaw commands. A further one evicts the oldest, so that commands which are never
+/// included cannot keep out a new freeze. Replaced operators could leave such commands behind.
+const POOL_ORDERS_MAX: usize = 256;
+const _: () = assert!(POOL_ORDERS_MAX * MAX_TRANSACTION_BYTES <= POOL_BYTES_MAX / 2);
+/// Maximum number of accounts that go to the front of a block because of a freeze or thaw command.
 ///
-/// A command moves its account to the front of a block, where any earlier transaction of that account goes first. Even
-/// the heaviest transactions of this many accounts fill less than half a block.
-const POOL_ORDERS_MAX: usize = 3;
-const _: () = assert!(POOL_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLOCK_WEIGHT / 2);
+/// Any earlier transaction of such an account goes first. Even the heaviest ones fill less than half a block.
+const BLOCK_ORDERS_MAX: usize = 3;
+const _: () = assert!(BLOCK_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLOCK_WEIGHT / 2);
 /// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by count and by size.
 /// This stops a few accounts from filling the pool.
 const PAYER_SHARE_DIVISOR: usize = 8;
@@ -92,6 +95,8 @@ pub struct Mempool {
     next_nonce_payers: BTreeMap<AccountId, Payer>,
     /// Number of pending transactions per urgency.
     urgencies: BTreeMap<Urgency, usize>,
+    /// The account and nonce of each urgent freeze or thaw command, oldest first.
+    orders: VecDeque<(AccountId, u64)>,
     ids: BTreeSet<TxId>,
     bytes: usize,
     expiries: BTreeSet<(TimeMs, AccountId, u64)>,
@@ -150,18 +155,32 @@ impl Mempool {
             own.insert(nonce, waiting);
             passed.into_values().collect()
         });
+        if urgency == Urgency::Order {
+            self.add_order(account, nonce);
+        }
         Ok(true)
+    }
+
+    /// Records a new freeze or thaw command, and evicts the oldest if there are too many.
+    fn add_order(&mut self, account: AccountId, nonce: u64) {
+        self.orders.push_back((account, nonce));
+        if self.orders.len() > POOL_ORDERS_MAX
+            && let Some((oldest_account, oldest_nonce)) = self.orders.pop_front()
+        {
+            self.evicted = self.evicted.saturating_add(1);
+            self.remove(&oldest_account, oldest_nonce);
+        }
     }
 
     /// Returns the transaction's effective urgency. It is downgraded to `Urgency::None` if the per-payer or per-kind
     /// limit is reached. The ledger limits guardians' signals, so they are never downgraded.
     fn granted_urgency(&self, Assessment { payer, urgency, .. }: &Assessment) -> Urgency {
-        let is_below = |limit: usize| self.urgencies.get(urgency).is_none_or(|alike| *alike < limit);
+        let kind_has_place = self.urgencies.get(urgency).is_none_or(|alike| *alike < POOL_URGENT_MAX);
         let payer_has_place = self.payers.get(payer).is_none_or(|payer| payer.urgent < ACCOUNT_URGENT_MAX);
         let has_place = match urgency {
             Urgency::None | Urgency::Signal => true,
-            Urgency::Vote | Urgency::Evidence => payer_has_place && is_below(POOL_URGENT_MAX),
-            Urgency::Order => is_below(POOL_ORDERS_MAX),
+            Urgency::Vote | Urgency::Evidence => payer_has_place && kind_has_place,
+            Urgency::Order => payer_has_place,
         };
         if has_place { *urgency } else { Urgency::None }
     }
@@ -249,16 +268,41 @@ impl Mempool {
         self.turns.insert(turn, account);
     }
 
+    /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait for a block. The
+    /// other accounts with a command take ordinary turns.
+    fn assign_order_turns(&mut self, mut next_nonce: impl FnMut(&AccountId) -> u64) {
+        let class = Reverse(Urgency::Order);
+        let holders = self.turns.range((class, 0)..=(class, u64::MAX));
+        let holders: Vec<AccountId> = holders.map(|(_, account)| *account).collect();
+        for account in holders {
+            self.give_turn(account, Urgency::None);
+        }
+        let mut newest: Vec<AccountId> = Vec::new();
+        for (account, nonce) in self.orders.iter().rev() {
+            if newest.len() == BLOCK_ORDERS_MAX {
+                break;
+            }
+            let next = next_nonce(account);
+            if next <= *nonce && self.holds_nonce(account, next) && !newest.contains(account) {
+                newest.push(*account);
+            }
+        }
+        for account in newest.into_iter().rev() {
+            self.advance_turn(account, Urgency::Order);
+        }
+    }
+
     /// Selects up to `limit` candidates for the next block, round-robin across accounts and in nonce order. Selected
     /// accounts move to the back of the queue.
     ///
     /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are already consumed. The
-    /// closure is called only for visited accounts.
+    /// closure is called only for visited accounts, and for those with a freeze or thaw command.
     pub fn candidates(
         &mut self,
         limit: usize,
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
+        self.assign_order_turns(&mut next_nonce);
         let mut chosen = Vec::new();
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
@@ -423,6 +467,9 @@ impl Mempool {
         }
         for waiting in &gone {
             self.urgencies.entry(waiting.urgency).and_modify(|alike| *alike = alike.saturating_sub(1));
+            if waiting.urgency == Urgency::Order {
+                self.orders.retain(|order| *order != (*account, waiting.signed.tx.nonce));
+            }
             self.ids.remove(&waiting.id);
             self.bytes = self.bytes.saturating_sub(waiting.bytes);
             self.expiries.remove(&(waiting.signed.tx.valid_until, *account, waiting.signed.tx.nonce));
@@ -430,13 +477,6 @@ impl Mempool {
             if waiting.was_next {
                 Payer::release(&mut self.next_nonce_payers, waiting);
             }
-        }
-        // An account leaves the front with its command. Otherwise one place could move any number of accounts there.
-        if gone.iter().any(|waiting| waiting.urgency == Urgency::Order)
-            && let Some(own) = self.accounts.get(account)
-        {
-            let urgency = own.waiting().values().map(|waiting| waiting.urgency).max().unwrap_or_default();
-            self.give_turn(*account, urgency);
         }
     }
 }

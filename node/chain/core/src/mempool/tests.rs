@@ -223,16 +223,50 @@ fn flood_of_freezes_delays_neither_guardians_nor_votes_nor_payments() {
     }
     assert_eq!(insert_urgent(&mut pool, vote.clone(), Urgency::Vote), Ok(true));
     assert_eq!(insert_urgent(&mut pool, signal.clone(), Urgency::Signal), Ok(true));
-    let [first, second, third] = [10, 11, 12].map(|owner| payment(owner, 0, 150));
+    let [first, second, third] = [1_997, 1_998, 1_999].map(|owner| payment(owner, 0, 150));
     assert_eq!(pool.candidates(6, |_| 0), [signal, first, second, third, vote, ordinary]);
 }
 
 #[test]
 fn flood_of_freezes_cannot_empty_full_pool() {
     let mut pool = full_pool();
-    let newcomers = (POOL_TRANSACTIONS_MAX as u64..).take(100);
-    let taken = newcomers.filter(|owner| insert_urgent(&mut pool, payment(*owner, 0, 15), Urgency::Order).is_ok());
-    assert_eq!(taken.count(), POOL_ORDERS_MAX);
+    for owner in (POOL_TRANSACTIONS_MAX as u64..).take(1_000) {
+        assert_eq!(insert_urgent(&mut pool, payment(owner, 0, 15), Urgency::Order), Ok(true));
+    }
+    let payments = pool.iter().filter(|signed| signed.tx.fee_limit == Uftns(150)).count();
+    assert_eq!(payments, POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX - 1);
+}
+
+/// Replaced operators can leave commands in the pool that are behind a nonce gap, or that no block accepts.
+#[test]
+fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
+    let mut pool = Mempool::default();
+    let operator = 100_000;
+    for owner in (operator + 1..).take(2 * POOL_ORDERS_MAX) {
+        assert_eq!(insert_urgent(&mut pool, payment(owner, owner % 2, 15), Urgency::Order), Ok(true));
+    }
+    for owner in 0..(POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX) as u64 {
+        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
+    }
+    let freeze = payment(operator, 0, 15);
+    assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
+    assert!(pool.candidates(BLOCK_ORDERS_MAX, |_| 0).contains(&freeze));
+}
+
+#[test]
+fn each_block_takes_the_next_of_several_freezes_during_a_flood() {
+    let mut pool = full_pool();
+    let freezes: Vec<_> = (0..10).map(|nonce| payment(POOL_TRANSACTIONS_MAX as u64, nonce, 15)).collect();
+    for freeze in &freezes {
+        assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
+    }
+    for freeze in freezes {
+        let next_nonce = |account: &AccountId| if *account == freeze.tx.account { freeze.tx.nonce } else { 0 };
+        let chosen = pool.candidates(1, next_nonce);
+        assert_eq!(chosen, [freeze]);
+    }
+    pool.expire(TimeMs(10));
+    assert!(pool.orders.is_empty());
 }
 
 #[test]
