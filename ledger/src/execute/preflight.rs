@@ -189,7 +189,7 @@ pub fn urgency(state: &dyn StateRead, now: TimeMs, signed: &SignedTransaction) -
             Ok(if voted.weight.0 >= total_power.div_ceil(URGENT_VOTERS_MAX) { urgency } else { Urgency::None })
         }
         // The mempool does not limit the highest class, so a guardian gets it for one transaction at a time.
-        Ok(Effect::GuardianSignalled(_)) if tx.nonce != next_nonce => Ok(Urgency::Vote),
+        Ok(_) if urgency == Urgency::Signal && tx.nonce != next_nonce => Ok(Urgency::Vote),
         Ok(_) => Ok(urgency),
         Err(ExecError::Rejected(_)) => Ok(Urgency::None),
         Err(ExecError::State(error)) => Err(error),

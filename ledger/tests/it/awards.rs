@@ -2,6 +2,7 @@
 
 use crate::common::economy::*;
 use crate::common::{World, alice, bob, id_of, key, operator};
+use mesh30k_ledger::execute::{Urgency, urgency};
 use mesh30k_ledger::features::awards::{AwardStatus, AwardTerms};
 use mesh30k_ledger::features::governance::{ElectedRole, ProposalKind, RoleChange};
 use mesh30k_ledger::operation::{CancelAward, EndorseAward, Operation};
@@ -46,6 +47,20 @@ fn guardian_cancels_queued_award() {
     world.must(&operator(), cancel());
     assert_eq!(gains(&mut world, [bob()], |world| _ = world.run(TIMELOCK_MS, vec![])), [0]);
     assert_eq!((totals(&world).treasury, world.refusal(&key(2), endorse(terms))), (FUND, "already_done"));
+}
+
+/// Signals rank above freezes in the mempool, which does not limit them.
+#[test]
+fn guardian_cannot_flood_the_mempool_with_urgent_cancellations() {
+    let mut world = world();
+    let terms = award(&bob(), Uftns(7));
+    endorse_twice(&mut world, terms);
+    let class = |ahead: u64| {
+        let mut tx = world.tx(&operator(), Operation::CancelAward(CancelAward { award: terms.id() }));
+        tx.nonce += ahead;
+        urgency(&world.state, world.now(), &tx.sign(&[&operator()])).unwrap()
+    };
+    assert_eq!([0, 1].map(class), [Urgency::Signal, Urgency::Vote]);
 }
 
 #[test]
