@@ -52,7 +52,7 @@ test: build-tests verify ## check format, lints and rustdoc, run all tests, then
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
-soak: build-tests ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
+soak: build-tests $(if $(ARGS),,build-arm) ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
 	@SOAK=1 .tools/setup.sh --tests
 	@$(CARGO) nextest run --locked --workspace --tests --profile soak --run-ignored only --no-capture $(ARGS)
 
@@ -71,8 +71,16 @@ bench: ## run a benchmark or a simulation (ARGS="registry --runs 5"; ARGS=--help
 	@$(TARGET)/release/mesh30k-bench $(ARGS)
 
 .PHONY: release
-release: release-gate ## build the archive, .deb, install script, SBOM and checksums of this commit in target/publish
-	@.tools/release/with-toolchain.sh .tools/release/build.sh
+release: release-gate ## build the release of this commit for x86-64 and ARM64 Linux in target/publish (ARGS=x86_64 for one)
+	@.tools/release/build.sh $(ARGS)
+
+.PHONY: build-arm
+build-arm: ## cross-compile an unoptimised ARM64 binary, which `make soak` runs under qemu
+	@MESH30K_OPTIMISE=0 .tools/release/with-toolchain.sh aarch64 $(CARGO_STATIC) build --locked --profile emulated --package mesh30k
+
+.PHONY: check-macos
+check-macos: ## type-check the code for macOS, on Linux (ARGS=--tests includes the tests)
+	@.tools/check-macos.sh --locked --workspace --exclude mesh30k-tests --exclude mesh30k-fuzz --keep-going $(ARGS)
 
 .PHONY: try-release
 try-release: ## install the output of `make release` on fresh systems and time joining a network (needs root; ARGS=SUITE)

@@ -6,7 +6,8 @@
 #
 # The crate compiles more than 300 files one by one. This unity build puts many sources into each unit, so it parses each header far less
 # often. Defines and flags match the crate's build.rs for Linux with the lz4 feature. `cargo build` also works without this script.
-# Environment: CXX, MESH30K_MARCH (build for other machines), MESH30K_JOBS (parallel units), XDG_CACHE_HOME.
+# Environment: CXX, AR, MESH30K_MARCH (build for other machines), MESH30K_OPTIMISE (0 compiles faster), MESH30K_JOBS (parallel units),
+# XDG_CACHE_HOME.
 set -euo pipefail
 
 chunks=24
@@ -55,7 +56,7 @@ version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); 
 # The cache path includes the compiler's name, version and target, so that another compiler's library is never linked.
 compiler_id=$("$cxx" --version | head -n 1 | tr -cs 'A-Za-z0-9._' '-' | cut -c 1-48 | sed 's/-*$//')-$("$cxx" -dumpmachine)
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k"
-target="$cache/rocksdb-$version-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}"
+target="$cache/rocksdb-$version-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}${MESH30K_OPTIMISE:+-O$MESH30K_OPTIMISE}"
 
 print_env() {
     if [ "$want_env" = yes ]; then
@@ -97,7 +98,7 @@ compilers=
 trap '[ -z "$compilers" ] || kill -- "-$compilers" 2>/dev/null; rm -rf "$BUILD_DIR"' EXIT
 trap 'exit 130' INT TERM
 
-FLAGS="-std=c++20 -O2 -fPIC -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION"
+FLAGS="-std=c++20 -O${MESH30K_OPTIMISE:-2} -fPIC -w -include cstdint -DNDEBUG=1 -DLZ4=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION"
 FLAGS="$FLAGS -DOS_LINUX -DROCKSDB_PLATFORM_POSIX -DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT"
 FLAGS="$FLAGS -DROCKSDB_AUXV_GETAUXVAL_PRESENT -DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT"
 if [ -n "${MESH30K_MARCH:-}" ]; then
@@ -141,7 +142,7 @@ wait "$compilers" || die "the build failed; see $FAILED_LOG"
 compilers=
 
 mkdir "$BUILD_DIR/out"
-ar crs "$BUILD_DIR/out/librocksdb.a" "$BUILD_DIR"/*.o
+"${AR:-ar}" crs "$BUILD_DIR/out/librocksdb.a" "$BUILD_DIR"/*.o
 rm -rf "$target"
 mv "$BUILD_DIR/out" "$target"
 say "built in $(($(date +%s) - STARTED)) s"

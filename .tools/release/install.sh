@@ -37,7 +37,7 @@ main() {
     [ "$(cd "$staged" && sha256sum "$name")" = "$entry" ] || die "$name has the wrong checksum; download it and this script again"
     tar -xzf "$staged/$name" -C "$staged" --strip-components 1
     chmod 755 "$staged/mesh30k"
-    version=$("$staged/mesh30k" --version) || die "the program does not run here; it needs Linux with glibc 2.28 or later"
+    version=$("$staged/mesh30k" --version) || die "the program does not run here; it needs a 64-bit Linux with glibc 2.28 or later"
     mv -f "$staged/mesh30k" "$bin/mesh30k"
     sed 's#/usr/bin/mesh30k#%h/.local/bin/mesh30k#' "$staged/mesh30k.service" >"$units/mesh30k.service"
     # Delete the old man pages, or those of removed commands would remain.

@@ -1,4 +1,4 @@
-"""Writes the SBOM (CycloneDX) and the licence texts of everything linked into the binary: materials.py BILL NOTICES"""
+"""Writes the SBOM (CycloneDX) and the licence texts of everything linked into the binary: materials.py ARCHITECTURE BILL NOTICES"""
 
 import json
 import os
@@ -16,12 +16,18 @@ def run(*command):
     return subprocess.check_output(command, encoding="utf-8").strip()
 
 
-def linked_crates():
+def linked_crates(architecture):
     """Uses `cargo tree`, because the metadata also lists dependencies of tests, other platforms and unused features."""
-    tree = run(*"cargo tree --locked --package mesh30k --edges normal,no-proc-macro --prefix none".split())
-    known = json.loads(run(*"cargo metadata --locked --format-version 1".split()))["packages"]
+    target = f"{architecture}-unknown-linux-gnu"
+    tree = run(*"cargo tree --locked --package mesh30k --edges normal,no-proc-macro --prefix none --target".split(), target)
+    known = json.loads(run(*"cargo metadata --locked --format-version 1 --filter-platform".split(), target))["packages"]
     known = {(crate["name"], crate["version"]): crate for crate in known}
     return [known[key] for key in sorted(set(re.findall(r"^(\S+) v(\S+)", tree, re.M)))]
+
+
+def pinned(tool):
+    """Returns the version of a tool with which releases are compiled."""
+    return re.search(rf"^{tool}=(\S+)$", Path(__file__).with_name("with-toolchain.sh").read_text(), re.M)[1]
 
 
 def library(name, version, licence):
@@ -41,8 +47,8 @@ def components(crates):
         if name in VENDORED:
             inner, licence, _ = VENDORED[name]
             yield library(inner, re.split("[+-]", version)[-1], licence)
-    yield library("rust-std", run("rustc", "--version").split()[1], "MIT OR Apache-2.0")
-    yield library("libstdc++", run(os.environ["CXX"], "-dumpfullversion"), "GPL-3.0-or-later WITH GCC-exception-3.1")
+    yield library("rust-std", pinned("rust"), "MIT OR Apache-2.0")
+    yield library("libstdc++", pinned("gcc"), "GPL-3.0-or-later WITH GCC-exception-3.1")
 
 
 def bill(crates):
@@ -71,6 +77,6 @@ def notices(crates):
 
 
 if __name__ == "__main__":
-    linked = linked_crates()
-    Path(sys.argv[1]).write_text(json.dumps(bill(linked), indent=1) + "\n", "utf-8")
-    Path(sys.argv[2]).write_text(notices(linked), "utf-8")
+    linked = linked_crates(sys.argv[1])
+    Path(sys.argv[2]).write_text(json.dumps(bill(linked), indent=1) + "\n", "utf-8")
+    Path(sys.argv[3]).write_text(notices(linked), "utf-8")

@@ -1,23 +1,32 @@
 #!/usr/bin/env bash
-# Runs a command with the compilers and flags of a release:  .tools/release/with-toolchain.sh cargo build --profile dist
-# The output needs glibc 2.28, runs on every CPU of this architecture and contains no local paths.
+# Runs a command with the compilers and flags of a release:  with-toolchain.sh x86_64|aarch64 COMMAND...
+# The output needs glibc 2.28, runs on every CPU of that architecture and contains no local paths.
 set -euo pipefail
 
-rust=1.95.0 gcc=14.4.0 binutils=2.46.1 glibc=2.28
+rust=1.95.0
+gcc=14.3.0
+binutils=2.45.1
+glibc=2.28
+arch=${1:?usage: with-toolchain.sh ARCHITECTURE COMMAND...}
+shift
+target=$arch-unknown-linux-gnu
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd -P)
-toolchain=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/toolchain-$gcc-$binutils-$glibc
-arch=$(uname -m)
+toolchain=${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k/toolchain-$arch-$gcc-$binutils-$glibc
 
 die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 rustc_says() { rustc -vV | sed -n "s/^$1: //p"; }
 
-case $(uname -s)-$arch in
-Linux-x86_64) platform=linux-64 march=x86-64 ;;
-Linux-aarch64) platform=linux-aarch64 march=armv8-a ;;
-*) die "releases are built on Linux for x86_64 or aarch64, not on $(uname -sm)" ;;
+[ "$(uname -s)" = Linux ] || die "releases are built on Linux, not on $(uname -s)"
+case $arch in
+x86_64) platform=linux-64 march=x86-64 ;;
+aarch64) platform=linux-aarch64 march=armv8-a ;;
+*) die "the architecture is '$arch'; expected x86_64 or aarch64" ;;
 esac
 [ "$(rustc_says release)" = $rust ] ||
     die "Rust $(rustc_says release) would not reproduce a build by $rust; install that version and set RUSTUP_TOOLCHAIN=$rust"
+
+[ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target" >&2 ||
+    die "Rust's standard library for $target is missing, and rustup cannot install it"
 
 if [ ! -e "$toolchain/.ready" ]; then
     command -v micromamba >/dev/null || die "the compiler for glibc $glibc comes from conda-forge; install micromamba"
@@ -33,10 +42,11 @@ cargo_home=${CARGO_HOME:-$HOME/.cargo}
 # The last matching prefix wins.
 prefixes=("$root=." "$cargo_home=/cargo" "$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc_says commit-hash)")
 tool=$arch-conda-linux-gnu
-unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CARGO_BUILD_TARGET CXXFLAGS "${!CARGO_PROFILE_@}"
+unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CXXFLAGS "${!CARGO_PROFILE_@}"
 export LC_ALL=C PATH=$toolchain/bin:$PATH CC=$tool-gcc CXX=$tool-g++ AR=$tool-ar MESH30K_MARCH=$march
 export CFLAGS="-march=$march ${prefixes[*]/#/-ffile-prefix-map=}"
-export RUSTFLAGS="-Clinker=$CC ${prefixes[*]/#/--remap-path-prefix=}" CARGO_INCREMENTAL=0 CARGO_TARGET_DIR=$root/target
-rocksdb=$("$root/.tools/rocksdb-compile.sh" --env)
-eval "$rocksdb"
+export RUSTFLAGS="-Clinker=$CC ${prefixes[*]/#/--remap-path-prefix=}" CARGO_INCREMENTAL=0
+export CARGO_BUILD_TARGET=$target CARGO_TARGET_DIR=$root/target
+# RocksDB's C header needs only the headers that come with libclang.
+export BINDGEN_EXTRA_CLANG_ARGS=-ffreestanding
 exec "$@"

@@ -153,3 +153,27 @@ fn install_script_accepts_only_its_own_archive() {
     assert_eq!(site.does("ls .local/share/man/man1"), "mesh30k-join.1\n");
     site.does("grep -x 'ExecStart=%h/.local/bin/mesh30k join' .local/share/systemd/user/mesh30k.service");
 }
+
+#[test]
+fn update_and_install_script_choose_their_architecture() {
+    let site = Site::new();
+    site.publish("99.0.0", "echo mesh30k 99.0.0");
+    // These sort before and after the real architectures.
+    site.does(
+        r#"for arch in aaa zzz; do
+            name=mesh30k-99.0.0-$arch-linux; cp -R mesh30k-99.0.0-$(uname -m)-linux $name
+            echo "echo for $arch" >>$name/mesh30k; tar -czf www/$name.tar.gz $name
+        done
+        "$TOOLS/seal.sh" www"#,
+    );
+    site.does(UPDATE);
+    site.has("99.0.0");
+    site.does("sh www/install.sh www");
+    assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
+
+    site.does("mkdir fake; echo 'case $1 in -m) echo $MACHINE ;; *) echo Linux ;; esac' >fake/uname; chmod +x fake/*");
+    site.does("MACHINE=zzz PATH=$PWD/fake:$PATH sh www/install.sh www");
+    assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\nfor zzz\n");
+    let (code, _, error) = site.shell("MACHINE=armv7l PATH=$PWD/fake:$PATH sh www/install.sh www");
+    assert!(code == Some(1) && error.contains("no program for armv7l-linux"), "{code:?}: {error}");
+}
