@@ -206,6 +206,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(target_os = "linux")]
     fn process_with_reused_pid_is_not_killed() {
         let home = tempfile::tempdir().unwrap();
         // Simulate PID reuse: a killed driver left a lock file that contains this process's PID.
