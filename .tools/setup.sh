@@ -46,6 +46,7 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks 
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
 if [ "${SOAK:-}" = 1 ] && [ ! -x /usr/sbin/sshd ]; then lacks "sshd (to compare --together with ssh)" openssh-server; fi
+if [ "${SOAK:-}" = 1 ] && ! has qemu-aarch64; then lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user; fi
 
 # One test checks the exported journal with hledger. Without hledger, only that test cannot run.
 want_hledger=no

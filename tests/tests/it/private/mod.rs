@@ -1,5 +1,6 @@
 //! Private meshes, set up with the commands that a user types.
 
+mod arm;
 mod clocks;
 mod confinement;
 mod damage;
