@@ -92,7 +92,7 @@ pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
 }
 
 /// Clears the lower 64 bits of an IPv6 address.
-fn without_interface_id(ip: IpAddr) -> IpAddr {
+pub(crate) fn without_interface_id(ip: IpAddr) -> IpAddr {
     match ip {
         IpAddr::V4(_) => ip,
         IpAddr::V6(ip) => IpAddr::V6(ip & Ipv6Addr::from_bits(u128::MAX << 64)),
@@ -107,7 +107,7 @@ pub(crate) fn scope_of_address(address: &Multiaddr) -> AddressScope {
     ip_of(address).map_or(AddressScope::Internet, scope_of)
 }
 
-pub(super) fn scope_of(ip: IpAddr) -> AddressScope {
+pub(crate) fn scope_of(ip: IpAddr) -> AddressScope {
     match ip {
         _ if ip.is_loopback() => AddressScope::Machine,
         // 100.64.0.0/10 (RFC 6598), which Tailscale and similar VPNs use.

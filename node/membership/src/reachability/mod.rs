@@ -41,8 +41,9 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 pub use self::finding::Reachability;
+use self::interfaces::scope_of_address;
 pub use self::interfaces::{LocalAddress, address_rows, best_addresses, local_addresses};
-pub(crate) use self::interfaces::{scope_of_address, scope_of_text};
+pub(crate) use self::interfaces::{scope_of, scope_of_text, without_interface_id};
 use self::port_mapping::PortMapping;
 pub use self::wire::DialBackRequest;
 use self::wire::DialBackResponse;
