@@ -79,12 +79,15 @@ pub fn address_rows(others: &[String], local: &[LocalAddress]) -> Vec<AddressRow
 }
 
 /// Selects up to `max` of the `rows` from [`address_rows`]: the widest ones, but always one on the LAN. A loopback
-/// address is used only if there is no other.
+/// address is used only if there is no other. Routers often block IPv6, so all IPv6 addresses but the first come last.
 #[must_use]
 pub fn best_addresses(mut rows: Vec<AddressRow>, max: usize) -> Vec<String> {
     if rows.iter().any(|row| row.scope != AddressScope::Machine) {
         rows.retain(|row| row.scope != AddressScope::Machine);
     }
+    let is_ipv6 = |row: &AddressRow| row.address.starts_with("/ip6/");
+    let first_ipv6 = rows.iter().find(|row| is_ipv6(row)).map(|row| row.address.clone());
+    rows.sort_by_key(|row| is_ipv6(row) && first_ipv6.as_ref() != Some(&row.address));
     if let Some(lan) = rows.iter().position(|row| row.scope == AddressScope::Lan).filter(|at| *at >= max) {
         rows.swap(lan, max.saturating_sub(1));
     }
@@ -164,5 +167,12 @@ mod tests {
         let namespace = [("lo", "127.0.0.1"), ("veth1", "198.51.100.7")];
         assert_eq!(found(any, &namespace), [at("198.51.100.7", Internet), at("127.0.0.1", Machine)]);
         assert_eq!(scope_of_text("/ip4/100.101.1.1/tcp/1"), Vpn);
+    }
+
+    #[test]
+    fn ipv6_addresses_do_not_displace_the_vpn_address() {
+        let ips = ["2001:db8:1::5", "2001:db8:1::abcd", "2001:db8:2::5", "100.101.1.1", "192.168.1.5"];
+        let all = ips.map(|ip| tcp_address(ip.parse().unwrap(), 7430).to_string());
+        assert_eq!(best_addresses(address_rows(&all, &[]), 4), [0, 3, 4, 1].map(|index| all[index].clone()));
     }
 }
