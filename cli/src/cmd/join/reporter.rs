@@ -188,14 +188,33 @@ fn reach(addresses: &[AddressRow]) -> Finding {
         Some(format!("{name} ({place})"))
     });
     let places = found.collect::<Vec<_>>().join(" and ");
-    let is_public = addresses.iter().any(|row| row.scope == AddressScope::Internet);
-    match (places.is_empty(), is_public) {
-        (true, _) => Severity::Warn
+    if places.is_empty() {
+        return Severity::Warn
             .of(Kind::Reachability, "only from this machine")
-            .with_remedy("connect it to a network, or change --listen"),
-        (_, true) => Severity::Ok.of(Kind::Reachability, format!("from {places}, unless a firewall blocks the port")),
-        (_, false) => Severity::Ok
-            .of(Kind::Reachability, format!("from {places}"))
-            .with_remedy("for the internet, use a VPN, or forward the port and set p2p.announce"),
+            .with_remedy("connect it to a network, or change --listen");
+    }
+    let mut public = addresses.iter().filter(|row| row.scope == AddressScope::Internet);
+    let caveat = if public.clone().next().is_some() { ", unless a firewall blocks the port" } else { "" };
+    let finding = Severity::Ok.of(Kind::Reachability, format!("from {places}{caveat}"));
+    // Many machines behind a router have a global IPv6 address, and most routers block it.
+    if public.any(|row| !row.address.starts_with("/ip6/")) {
+        finding
+    } else {
+        finding.with_remedy("for the internet, use a VPN, or forward the port and set p2p.announce")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_membership::reachability::address_rows;
+
+    use super::*;
+
+    #[test]
+    fn global_ipv6_address_does_not_hide_the_advice_for_routers() {
+        let advice =
+            |public: &str| reach(&address_rows(&[public, "/ip4/192.168.1.5/tcp/7430"].map(String::from), &[])).remedy;
+        assert!(advice("/ip6/2001:db8::5/tcp/7430").is_some());
+        assert!(advice("/ip4/203.0.113.9/tcp/7430").is_none());
     }
 }
