@@ -2,6 +2,8 @@
 //!
 //! This module is beside `init`, because it needs `join`, and the node that `join` runs needs `network`.
 
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
+
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_config::{Layers, NetworkFile, Origin, bind};
@@ -105,7 +107,7 @@ impl LaunchTestNetwork {
         }
         let endpoints = Endpoints { p2p: host.multiaddress(p2p_port), url: host.url(public_port) };
         let listen = if host.is_ipv6() { format!("/ip6/::/tcp/{p2p_port}") } else { config.p2p.listen.join(",") };
-        let publish = if host.is_ipv6() { format!("[::]:{PUBLIC_PORT}") } else { format!("0.0.0.0:{PUBLIC_PORT}") };
+        let publish = SocketAddr::new(wildcard(host), PUBLIC_PORT).to_string();
         // Fail before the genesis exists.
         drop(bind(PUBLISH_KEY, config.network.publish().map_or_else(|| publish.parse(), Ok)?)?);
         let defaults = [
@@ -164,4 +166,30 @@ fn run_node(mut launch: Launch<'_>, folder: NodeDir, network: &NetworkFile) -> R
     lines.extend(network.description().pages.get(STATUS_PAGE).map(|page| format!("The status page is at {page}")));
     launch.instructions = Some(lines.join("\n"));
     launch.run(folder, network)
+}
+
+/// Returns the address at which a listener accepts the clients of `host`. A DNS name may lead to IPv4 and to IPv6.
+fn wildcard(host: &Host) -> IpAddr {
+    // This fails on a kernel without IPv6, and on one whose IPv6 sockets accept no IPv4.
+    let try_dual_stack = || {
+        let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 0))?;
+        TcpStream::connect((Ipv4Addr::LOCALHOST, listener.local_addr()?.port()))
+    };
+    let uses_ipv6 = host.is_ipv6() || (matches!(host, Host::Name(_)) && try_dual_stack().is_ok());
+    if uses_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn server_with_a_name_accepts_each_address_family_of_the_machine() {
+        let listener = TcpListener::bind((wildcard(&Host::Name("example.org".into())), 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        for client in [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)] {
+            let has_family = TcpListener::bind((client, 0)).is_ok();
+            assert_eq!(TcpStream::connect((client, port)).is_ok(), has_family, "{client}");
+        }
+    }
 }
