@@ -3,8 +3,9 @@
 //! Two nodes behind NAT exchange their public addresses over a circuit, and then dial each other at the same moment.
 //! Each NAT takes the other node's packets for replies, and TCP joins the two dials into one connection.
 //!
-//! This is the exchange of addresses. It replaces `libp2p-dcutr` 0.15, which cannot retry on an existing circuit, dials
-//! any address that a peer names without a limit, and overflows a counter at a peer's 256th attempt.
+//! This is the exchange of addresses. It replaces `libp2p-dcutr` 0.15, which gives up after three attempts on a
+//! circuit, dials any address that a peer names without a limit, and overflows a counter at a peer's 256th attempt.
+//! See docs/adr/0050-dial-back-reachability.md.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
