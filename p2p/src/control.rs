@@ -22,7 +22,7 @@ use crate::lane::{Inbox, Lane};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
 use crate::task_members::MemberAddresses;
-use crate::version::Incompatible;
+use crate::version::{Incompatible, Version};
 
 /// Shuts the node down when the last handle is dropped.
 pub(crate) struct Owner {
@@ -56,6 +56,12 @@ impl Control {
     #[must_use]
     pub fn local_peer_id(&self) -> PeerId {
         self.0.hub.local
+    }
+
+    /// Returns the version that this node announces.
+    #[must_use]
+    pub fn version(&self) -> Version {
+        self.0.hub.version
     }
 
     /// Sends a request and waits for the response, connecting first if necessary.

@@ -66,7 +66,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
     let members = super::members::rows(state).unwrap_or_default();
     let usage = state.usage().monthly();
     let status = Status {
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: control.version().release.to_string(),
         chain: context.chain.to_string(),
         genesis: context.genesis,
         kind: ledger.genesis().kind(),

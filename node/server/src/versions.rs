@@ -15,7 +15,7 @@ const SHOWN_MAX: usize = 8;
 
 /// Returns the release of this node, or of a peer with a connection to it.
 pub(super) fn release_of(control: &Control, peer: &PeerId) -> Option<Release> {
-    let version = if *peer == control.local_peer_id() { Version::OWN } else { control.peer(peer)?.version? };
+    let version = if *peer == control.local_peer_id() { control.version() } else { control.peer(peer)?.version? };
     Some(version.release)
 }
 
@@ -24,13 +24,14 @@ pub(super) fn rows(state: &ApiState) -> Vec<VersionRow> {
     let roster = state.ledger().roster();
     let compatible = state.control().peers().into_iter().filter_map(|info| Some((info.peer, info.version?)));
     let refused = state.control().incompatible().into_iter().map(|(peer, versions)| (peer, versions.peer));
-    group(compatible.chain(refused).filter_map(|(peer, version)| Some((roster.node_of(&peer)?, version))))
+    let registered = compatible.chain(refused).filter_map(|(peer, version)| Some((roster.node_of(&peer)?, version)));
+    group(state.control().version(), registered)
 }
 
-fn group(versions: impl Iterator<Item = (NodeId, Version)>) -> Vec<VersionRow> {
+fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec<VersionRow> {
     let mut groups: BTreeMap<(Release, bool), Vec<NodeId>> = BTreeMap::new();
     for (node, version) in versions {
-        groups.entry((version.release, Version::OWN.check(version).is_ok())).or_default().push(node);
+        groups.entry((version.release, own.check(version).is_ok())).or_default().push(node);
     }
     let mut rows = Vec::new();
     for ((release, is_compatible), mut nodes) in groups {
@@ -67,7 +68,7 @@ mod tests {
     fn invented_versions_cannot_hide_the_common_one() {
         let invented = |patch| Version { release: Release([0, 0, patch]), oldest_peer: Release([0, 0, 0]) };
         let liars = (1..=100_u16).map(|number| (NodeId(1_000 + u64::from(number)), invented(number)));
-        let rows = group(liars.chain((1..=20).rev().map(|number| (NodeId(number), Version::OWN))));
+        let rows = group(Version::OWN, liars.chain((1..=20).rev().map(|number| (NodeId(number), Version::OWN))));
         assert_eq!(rows.len(), SHOWN_MAX);
         assert_eq!((rows[0].count, rows[0].is_compatible), (20, true));
         assert_eq!(rows[0].nodes, (1..=8).map(NodeId).collect::<Vec<_>>());

@@ -44,6 +44,7 @@ async fn adjacent_versions_work_together_and_distant_ones_are_reported_on_both_s
     connect(&mut old, &mut new).await;
 
     for (end, own, other, theirs) in [(&old, 1, &new, 3), (&new, 3, &old, 1)] {
+        assert_eq!(end.control.version(), version(own));
         assert_eq!(ask(end, &middle).await.unwrap(), "hello");
         assert_eq!(ask(&middle, end).await.unwrap(), "hello");
         let expected = Incompatible { own: version(own), peer: version(theirs) };
