@@ -14,12 +14,12 @@ use mesh30k_ledger::checkpoint::Checkpoint;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::NodeRegistration;
 use mesh30k_ledger::finality::{Header, Phase, Validator, ValidatorSet, Vote};
-use mesh30k_ledger::genesis::{Genesis, GenesisAccount, GenesisNode, GenesisPools};
+use mesh30k_ledger::genesis::{Founder, Genesis, GenesisAccount, GenesisNode, GenesisPools};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::operators::Operators;
-use mesh30k_ledger::parameters::Parameters;
+use mesh30k_ledger::parameters::{Parameter, Parameters};
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Region, Round, TimeMs, Uftns};
@@ -95,6 +95,27 @@ impl Mesh {
             relay_gossip(node);
         }
         Self { genesis, checkpoint: None, nodes, metrics, alice: key(100), dir }
+    }
+
+    /// Starts the founder of a private mesh whose genesis has this protocol version. It also serves strangers.
+    pub(crate) async fn start_private(protocol_version: u64) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let home = dir.path().join("0");
+        let identity = NodeIdentity::load_or_create(&home.join("keys")).unwrap();
+        let Genesis { chain, time, mut nodes, regions, .. } = genesis(std::slice::from_ref(&identity));
+        let founder = Founder {
+            name: "ana".parse().unwrap(),
+            account_key: identity.account().public(),
+            validator_key: identity.validator().public(),
+            registration: nodes.remove(0).registration,
+        };
+        let mut genesis = Genesis::private(chain, time, founder, regions);
+        genesis.parameters.set(Parameter::ProtocolVersion, protocol_version);
+        let metrics = Metrics::new().unwrap();
+        let mut node =
+            start((&genesis, None), &identity, 0, &home, SNAPSHOT_AFTER_BLOCKS, metrics.clone(), in_memory()).await;
+        relay_gossip(&mut node);
+        Self { genesis, checkpoint: None, nodes: vec![node], metrics: vec![metrics], alice: key(100), dir }
     }
 
     /// Returns a node's data directory.

@@ -6,6 +6,7 @@ mod evidence;
 mod fixture;
 mod panicking_store;
 mod sources;
+mod upgrades;
 mod wallet;
 
 use std::time::Duration;
