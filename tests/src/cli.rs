@@ -73,6 +73,13 @@ impl Shell {
         self
     }
 
+    /// Runs all commands with another binary.
+    #[must_use]
+    pub fn with_program(mut self, program: &Path) -> Self {
+        program.clone_into(&mut self.program);
+        self
+    }
+
     /// Copies `toolbox.wasm` and `colstats.wasm` into the home directory.
     ///
     /// # Panics

@@ -14,6 +14,7 @@ mod nat;
 mod pruning;
 mod quarantine;
 mod recovery;
+mod rolling_upgrade;
 mod serving;
 mod split_model;
 mod strangers;
