@@ -100,7 +100,7 @@ rules! {
     /// An ordinary node's long poll of its sector's feed or of mesh health.
     CONTROL_FEED = on_lane(lanes::CONTROL, "control: feed, health", Member, (6_000, 64), "waiting up to 15 s, then sending a sector's leases or a health bulletin");
     /// Request for a sector's SLIs or the node's software version.
-    CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs, version", Member, (6_000, 64), "copying 30 periods");
+    CONTROL_SLIS = on_lane(lanes::CONTROL, "control: SLIs", Member, (6_000, 64), "copying 30 periods");
     /// Expired messages, and messages for another chain. Honest peers can also send these.
     CONTROL_STALE = on_lane(lanes::CONTROL, "control: late, other chain", Unregistered, (120, ANY), "decoding one envelope");
     /// A coordinator's challenge to a host.

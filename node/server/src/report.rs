@@ -10,10 +10,11 @@ use mesh30k_api::mesh::SlowRow;
 use mesh30k_api::nodes::NodeRow;
 use mesh30k_api::report::SliReport;
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, SectorId};
-use mesh30k_membership::control::{ControlAnswer, ControlRequest};
+use mesh30k_membership::control::ControlRequest;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::sli::{Granularity, Window};
+use mesh30k_p2p::{Control, PeerId};
 use mesh30k_runtime::roster::RosterNode;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -22,11 +23,11 @@ use super::extract::Params;
 use super::problem::ApiError;
 use super::routes::Routes;
 use super::state::ApiState;
+use super::versions::release_of;
 
-/// Number of nodes per page. The nodes on a page are queried concurrently for their versions.
+/// Number of nodes per page. The nodes on a page are pinged concurrently.
 const NODE_ROWS: usize = 16;
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
-const VERSION_CHARS_MAX: usize = 24;
 /// Default number of slow agents listed.
 const SLOW_ROWS: u16 = 10;
 
@@ -75,12 +76,12 @@ async fn nodes(
     let mesh = &state.member()?.mesh;
     let roster = mesh.roster();
     let page = roster.nodes.range(params.from.unwrap_or(NodeId(0))..).take(NODE_ROWS);
-    let rows: Vec<_> = page.map(|(_, node)| node_row(mesh, node)).collect();
+    let rows: Vec<_> = page.map(|(_, node)| node_row(state.control(), mesh, node)).collect();
     Ok(Json(join_all(rows).await))
 }
 
-async fn node_row(mesh: &MeshHandle, RosterNode { record, peer }: &RosterNode) -> NodeRow {
-    let version = version_of(mesh, record.id).await;
+async fn node_row(control: &Control, mesh: &MeshHandle, RosterNode { record, peer }: &RosterNode) -> NodeRow {
+    let version = version_of(control, mesh, record.id, peer).await;
     NodeRow {
         node: record.id,
         peer_id: peer.to_string(),
@@ -93,14 +94,13 @@ async fn node_row(mesh: &MeshHandle, RosterNode { record, peer }: &RosterNode) -
     }
 }
 
-async fn version_of(mesh: &MeshHandle, node: NodeId) -> Option<String> {
-    if node == mesh.me() {
-        return Some(env!("CARGO_PKG_VERSION").to_owned());
+/// Pings a node, which also connects to it, and returns the release that it has announced. `None` if it does not answer.
+async fn version_of(control: &Control, mesh: &MeshHandle, node: NodeId, peer: &PeerId) -> Option<String> {
+    if node != mesh.me() {
+        mesh.post().ask(node, ControlRequest::Probe(node), ASK_TIMEOUT).await.ok()?;
     }
-    match mesh.post().ask(node, ControlRequest::Version, ASK_TIMEOUT).await.ok()? {
-        ControlAnswer::Version(version) => Some(version.chars().take(VERSION_CHARS_MAX).collect()),
-        _ => None,
-    }
+    // A member of a private mesh can answer before its announcement has arrived.
+    Some(release_of(control, peer).map_or_else(|| "unknown".to_owned(), |release| release.to_string()))
 }
 
 /// Lists slow agents. Agents that the mesh currently avoids when assigning work are listed first.

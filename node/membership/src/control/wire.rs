@@ -69,8 +69,6 @@ pub enum ControlRequest {
     BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
     /// Requests the recipient's SLI history from its time as coordinator of a sector.
     Slis { sector: SectorId, window: Window },
-    /// Requests the recipient's software version.
-    Version,
     /// A step of an agent search in a large mesh.
     Search(Box<SearchRequest>),
     /// Requests the responder's mesh time. Only synchronised hubs and validators answer.
@@ -118,7 +116,6 @@ pub enum ControlAnswer {
     Reached(bool),
     BreakerOrders(Vec<SignedCommand<BreakerCommand>>),
     Slis(Box<SliExcerpt>),
-    Version(String),
     Search(SearchAnswer),
     /// A hub's timestamps on its system clock, and the correction that turns them into mesh time.
     MeshClock {

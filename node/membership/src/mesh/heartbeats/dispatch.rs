@@ -70,7 +70,7 @@ const fn rule_of(message: &ControlMessage) -> &'static Rule {
         ControlMessage::Request(ControlRequest::Search(_)) => &access::CONTROL_SEARCH,
         ControlMessage::Request(ControlRequest::Probe(_)) => &access::CONTROL_PROBE,
         ControlMessage::Request(ControlRequest::BreakerOrders(_)) => &access::CONTROL_BREAKERS,
-        ControlMessage::Request(ControlRequest::Slis { .. } | ControlRequest::Version) => &access::CONTROL_SLIS,
+        ControlMessage::Request(ControlRequest::Slis { .. }) => &access::CONTROL_SLIS,
         ControlMessage::Notice(_) | ControlMessage::Answer(_) => &access::CONTROL_HEARTBEATS,
     }
 }
@@ -167,7 +167,6 @@ impl Dispatcher {
             ControlRequest::Slis { sector, window } => {
                 ControlAnswer::Slis(Box::new(self.sectors.sli_store().excerpt(sector, received, window)))
             }
-            ControlRequest::Version => ControlAnswer::Version(env!("CARGO_PKG_VERSION").to_owned()),
         };
         self.reply(pending.0, answer);
     }
