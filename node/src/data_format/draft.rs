@@ -66,8 +66,8 @@ impl Draft {
     /// `name` is absolute.
     pub fn remove(&mut self, name: &Path) -> io::Result<()> {
         require_relative(name)?;
-        // With its old mark, a shorter journal would look truncated.
-        let is_journal = name.extension().is_some_and(|extension| extension == "journal");
+        // With its old mark, a shorter journal would look truncated. It is named `ID.journal`, or `journal` in a run.
+        let is_journal = name.extension().or_else(|| name.file_name()).is_some_and(|kind| kind == "journal");
         let mark = is_journal.then(|| name.with_extension(HighWaterMark::EXTENSION));
         for name in mark.as_deref().into_iter().chain([name]) {
             self.obsolete.extend_from_slice(name.as_os_str().as_bytes());

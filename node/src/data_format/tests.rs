@@ -146,6 +146,21 @@ fn no_version_accepts_a_half_migrated_directory() {
 }
 
 #[test]
+fn replaced_journal_of_a_run_loses_its_old_mark() {
+    fn shorten(draft: &mut Draft) -> io::Result<()> {
+        draft.write(Path::new("plans/runs/1/journal"), b"l")
+    }
+    let dir = old_directory();
+    let run = dir.path().join("plans/runs/1");
+    fs::create_dir_all(&run).unwrap();
+    fs::write(run.join("journal"), "long").unwrap();
+    fs::write(run.join("journal.synced"), 4_u64.to_le_bytes()).unwrap();
+    Migration::new(dir.path(), &[Step { summary: "shorten", write: shorten }]).run(&|_| {}).unwrap();
+    assert_eq!(fs::read(run.join("journal")).unwrap(), b"l");
+    assert!(!run.join("journal.synced").exists());
+}
+
+#[test]
 fn failed_step_changes_nothing() {
     fn fill_disk(draft: &mut Draft) -> io::Result<()> {
         first(draft)?;

@@ -6,7 +6,7 @@
 //! A truncated journal looks like one whose last write never happened, and its run would repeat effects. So a second
 //! file holds a high-water mark: the number of entries that have been synced.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mesh30k_files::if_present;
@@ -19,7 +19,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
 const FILE: &str = "journal";
-const MARK_FILE: &str = "synced";
 const FORMAT: Format = Format { name: "run", version: 2 };
 
 #[derive(Serialize, Deserialize)]
@@ -60,11 +59,16 @@ impl Cursor {
     }
 }
 
+/// Returns the path of the journal's mark. Migrations and backups recognise a mark by this form of name.
+fn mark_path(dir: &Path) -> PathBuf {
+    dir.join(FILE).with_extension(HighWaterMark::EXTENSION)
+}
+
 impl RunJournal {
     /// Creates an empty journal in `dir`.
     pub(super) fn create(dir: &Path, run: Hash) -> Result<Self, JournalError> {
         let journal = Journal::create(dir.join(FILE), FORMAT, &[])?;
-        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark: HighWaterMark::new(dir.join(MARK_FILE)) })
+        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark: HighWaterMark::new(mark_path(dir)) })
     }
 
     /// Opens the journal in `dir`, and passes its events to `apply`.
@@ -73,17 +77,17 @@ impl RunJournal {
         audit.replay(apply)?;
         let Cursor { number, hash, .. } = audit.cursor;
         let journal = audit.reader.into_journal()?;
-        Ok(Self { journal, number, hash, pending: Vec::new(), mark: HighWaterMark::new(dir.join(MARK_FILE)) })
+        Ok(Self { journal, number, hash, pending: Vec::new(), mark: HighWaterMark::new(mark_path(dir)) })
     }
 
     /// Returns whether the journal in `dir` once had more than `entries` entries on disk. A missing or incomplete mark
     /// proves nothing, because a power loss can leave one.
     pub(super) fn was_longer(dir: &Path, entries: u64) -> io::Result<bool> {
-        Ok(HighWaterMark::read(&dir.join(MARK_FILE))?.is_some_and(|synced| synced > entries))
+        Ok(HighWaterMark::read(&mark_path(dir))?.is_some_and(|synced| synced > entries))
     }
 
     pub(super) fn remove(dir: &Path) -> io::Result<()> {
-        if_present(fs::remove_file(dir.join(MARK_FILE)))?;
+        if_present(fs::remove_file(mark_path(dir)))?;
         if_present(fs::remove_file(dir.join(FILE))).map(drop)
     }
 

@@ -63,7 +63,7 @@ pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
             .unwrap();
         // A kill never leaves a high-water mark beyond the end of the journal.
         if path != "truncated" {
-            fs::remove_file(dir.join("synced")).unwrap();
+            fs::remove_file(dir.join("journal.synced")).unwrap();
         }
         run
     });
