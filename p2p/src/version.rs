@@ -75,6 +75,14 @@ const fn number(text: &str) -> u16 {
     }
 }
 
+impl Incompatible {
+    /// Returns whether the peer needs the update, rather than this node.
+    #[must_use]
+    pub fn is_peer_outdated(&self) -> bool {
+        self.peer.release < self.own.oldest_peer
+    }
+}
+
 impl fmt::Display for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [major, minor, patch] = self.0;
@@ -86,7 +94,7 @@ impl fmt::Display for Incompatible {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let own = self.own.release;
         let peer = self.peer.release;
-        if peer < self.own.oldest_peer {
+        if self.is_peer_outdated() {
             let needed = self.own.oldest_peer;
             write!(f, "runs mesh30k {peer}, but this machine's {own} needs {needed} or later; update that machine")
         } else {

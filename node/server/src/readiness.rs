@@ -130,7 +130,7 @@ impl ApiState {
         warnings.extend(about(Kind::Disk, mesh30k_runtime::losses::warning(self.ledger().disk().path())));
         warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
         warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
-        warnings.extend(about(Kind::Upgrade, super::versions::warnings(self, &members)));
+        warnings.extend(super::versions::warnings(self, &members));
         let now = TimeMs(clock::wall_ms());
         warnings.extend(about(Kind::Feed, self.grid().into_iter().flat_map(|grid| grid.warnings(now))));
         let Ok(member) = self.member() else { return warnings };

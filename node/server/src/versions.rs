@@ -3,11 +3,13 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use mesh30k_api::diagnosis::FindingKind as Kind;
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::status::VersionRow;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Control, PeerId, Release, Version};
+use mesh30k_p2p::{Control, Incompatible, PeerId, Release, Version};
 
+use super::alerts::ReportedProblem;
 use super::state::ApiState;
 
 /// Maximum number of versions, of nodes per version, and of warnings. Peers choose what they announce.
@@ -47,22 +49,37 @@ fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec
 
 /// Describes the incompatible peers that this node needs: members of a private mesh, validators, or any registered node
 /// if there is no other peer. On a public network, anyone could otherwise raise an alert.
-pub(super) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<String> {
+pub(super) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<ReportedProblem> {
     let roster = state.ledger().roster();
     let validators = state.ledger().shared_roster().validators();
     let warnings = state.control().incompatible().into_iter().filter_map(|(peer, versions)| {
         let node = roster.node_of(&peer)?;
         if let Some(member) = members.iter().find(|member| member.node == node) {
-            return Some(format!("member {} {versions}", member.name));
+            return Some(warning(&format!("member {}", member.name), versions));
         }
-        (validators.contains(&node) || state.control().peers().is_empty()).then(|| format!("node {node} {versions}"))
+        (validators.contains(&node) || state.control().peers().is_empty())
+            .then(|| warning(&format!("node {node}"), versions))
     });
     warnings.take(SHOWN_MAX).collect()
+}
+
+/// An upgrade alert suggests updating this machine, so an outdated peer is reported as unreachable.
+fn warning(who: &str, versions: Incompatible) -> ReportedProblem {
+    let kind = if versions.is_peer_outdated() { Kind::Unreachable } else { Kind::Upgrade };
+    (kind, format!("{who} {versions}"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_older_side_gets_an_upgrade_alert() {
+        let old = Version { release: Release([0, 1, 0]), oldest_peer: Release([0, 1, 0]) };
+        let new = Version { release: Release([0, 3, 0]), oldest_peer: Release([0, 2, 0]) };
+        assert_eq!(warning("node 2", old.check(new).unwrap_err()).0, Kind::Upgrade);
+        assert_eq!(warning("node 1", new.check(old).unwrap_err()).0, Kind::Unreachable);
+    }
 
     #[test]
     fn invented_versions_cannot_hide_the_common_one() {
