@@ -1,6 +1,6 @@
 //! Errors of format checks and migrations.
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use mesh30k_config::datadir::DataDirError;
@@ -42,7 +42,13 @@ pub enum FormatError {
 impl FormatError {
     /// Returns whether repeating the command cannot help, so that a service manager should not restart the node.
     #[must_use]
-    pub const fn is_permanent(&self) -> bool {
-        !matches!(self, Self::DiskFull { .. } | Self::Io { .. } | Self::DataDir(_))
+    pub fn is_permanent(&self) -> bool {
+        match self {
+            Self::Newer { .. } | Self::Older { .. } | Self::Interrupted { .. } | Self::Unversioned { .. } => true,
+            Self::Step { source, .. } => {
+                matches!(source.kind(), ErrorKind::InvalidData | ErrorKind::InvalidInput | ErrorKind::UnexpectedEof)
+            }
+            Self::DiskFull { .. } | Self::Io { .. } | Self::DataDir(_) => false,
+        }
     }
 }

@@ -19,7 +19,8 @@ use super::marker;
 pub struct Step {
     /// What the step does, for the owner, such as "add owners to tokens".
     pub summary: &'static str,
-    /// Reads the old files and writes the new ones to the draft. It need not be idempotent.
+    /// Reads the old files and writes the new ones to the draft. It need not be idempotent. It reports data that it
+    /// cannot convert as [`ErrorKind::InvalidData`], so that a service manager does not try again.
     pub write: fn(&mut Draft) -> io::Result<()>,
 }
 

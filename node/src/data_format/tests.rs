@@ -166,6 +166,10 @@ fn failed_step_changes_nothing() {
         first(draft)?;
         Err(io::ErrorKind::StorageFull.into())
     }
+    fn time_out(draft: &mut Draft) -> io::Result<()> {
+        first(draft)?;
+        Err(io::ErrorKind::TimedOut.into())
+    }
     fn write_in_place(draft: &mut Draft) -> io::Result<()> {
         let absolute = draft.old_dir().join("db/3");
         draft.write(&absolute, b"z")
@@ -175,6 +179,8 @@ fn failed_step_changes_nothing() {
     let fail = |step: Step| Migration::new(dir.path(), &[step]).run(&|_| {}).unwrap_err();
     let full = fail(Step { summary: "fill", write: fill_disk });
     assert!(full.to_string().contains("free up space") && !full.is_permanent(), "{full}");
+    let transient = fail(Step { summary: "slow disk", write: time_out });
+    assert!(transient.to_string().contains("still has data format 1") && !transient.is_permanent(), "{transient}");
     let wrong = fail(Step { summary: "wrong", write: write_in_place });
     assert!(wrong.to_string().contains("still has data format 1") && wrong.is_permanent(), "{wrong}");
     assert_eq!(snapshot(dir.path()), before);

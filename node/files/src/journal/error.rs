@@ -64,3 +64,11 @@ impl JournalError {
         Self::Io { action, path: path.to_owned(), error }
     }
 }
+
+/// Keeps the kind of an operating system error. Every other error is invalid data.
+impl From<JournalError> for io::Error {
+    fn from(error: JournalError) -> Self {
+        let kind = if let JournalError::Io { error, .. } = &error { error.kind() } else { io::ErrorKind::InvalidData };
+        Self::new(kind, error)
+    }
+}
