@@ -174,5 +174,5 @@ pub use streams::PeerStream;
 pub use strikes::{MAX_STRIKES, STRIKE_WINDOW};
 pub use task_members::MemberAddresses;
 pub use topology::Topology;
-pub use tunnel::{Tunnel, TunnelListener};
+pub use tunnel::{PendingTunnel, Tunnel, TunnelListener};
 pub use version::{Incompatible, Release, Version};

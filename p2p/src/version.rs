@@ -1,8 +1,8 @@
 //! Software versions, and which of them work together.
 //!
-//! A node announces its [`Version`] in the identify protocol, and again at the start of each lane stream, because the
-//! guests of a private mesh get no identify. The text of that announcement must never change; a later release may append
-//! words to it.
+//! A node announces its [`Version`] in the identify protocol, and again at the start of each lane stream and tunnel,
+//! because the guests of a private mesh get no identify. The text of that announcement must never change; a later
+//! release may append words to it, up to 255 bytes in all.
 
 use std::fmt;
 

@@ -1,11 +1,13 @@
 //! Nodes of different versions.
 
 use bytes::Bytes;
+use futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use mesh30k_p2p::{Incompatible, Lane, PeerClass, PeerClassifier, Release, RequestError, TransportKind, Version};
 
 use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
 const ECHO: Lane = Lane::new("echo").open_to_guests();
+const PIPE: Lane = Lane::new("pipe");
 
 /// Returns the version 0.`minor`.0, which works with the minor release before it.
 const fn version(minor: u16) -> Version {
@@ -67,4 +69,29 @@ async fn guest_learns_that_its_version_is_too_old() {
     connect(&mut guest, &mut member).await;
     let expected = Incompatible { own: version(1), peer: version(3) };
     assert_eq!(ask(&guest, &member).await, Err(RequestError::Incompatible(expected)));
+}
+
+#[tokio::test]
+async fn tunnel_checks_the_version_even_without_identify() {
+    let mut old = node(1, true).await;
+    let mut middle = node(2, true).await;
+    let mut new = node(3, true).await;
+    let mut listener = new.control.accept_tunnels(PIPE).unwrap();
+    tokio::spawn(async move {
+        while let Some((_, pending)) = listener.accept().await {
+            let mut stream = pending.confirm().await.unwrap().into_inner();
+            // An incompatible opener may have closed the stream already.
+            drop(stream.write_all(b"hello").await);
+            drop(stream.close().await);
+        }
+    });
+    connect(&mut middle, &mut new).await;
+    connect(&mut old, &mut new).await;
+
+    let mut stream = middle.control.open_tunnel(new.id(), PIPE).await.unwrap().into_inner();
+    let mut received = [0_u8; 5];
+    stream.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"hello");
+    let expected = Incompatible { own: version(1), peer: version(3) };
+    assert_eq!(old.control.open_tunnel(new.id(), PIPE).await.err(), Some(RequestError::Incompatible(expected)));
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::codec::encode;
-use mesh30k_p2p::{AcceptError, PeerId, RequestError, Tunnel, TunnelListener};
+use mesh30k_p2p::{AcceptError, PeerId, PendingTunnel, RequestError, Tunnel, TunnelListener};
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes, shared_tick};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional_with_sizes};
@@ -15,8 +15,6 @@ use tokio::time::{sleep, timeout};
 use super::ModelHost;
 use crate::models::tunnel::{Channel, ROUTE_BYTES, Route, Sockets};
 
-/// The first byte of a tunnel. It tells the opener that the stream was not lost.
-const READY: u8 = 1;
 const OPEN_ATTEMPTS: usize = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Time limit for setting up a tunnel. An open tunnel may be idle for as long as its model is loaded.
@@ -51,12 +49,12 @@ impl ModelHost {
     }
 
     async fn serve_members(self: Arc<Self>, listener: &mut TunnelListener, sockets: &Sockets) {
-        while let Some(Some((peer, remote))) = self.services.shutdown.run_until_cancelled(listener.accept()).await {
+        while let Some(Some((peer, pending))) = self.services.shutdown.run_until_cancelled(listener.accept()).await {
             let Ok(permit) = self.services.control.admit(peer, &access::RPC.quota) else { continue };
             let host = Arc::clone(&self);
             let sockets = sockets.clone();
             spawn("rpc-tunnel", async move {
-                if let Err(error) = host.forward_inbound(peer, remote, &sockets).await {
+                if let Err(error) = host.forward_inbound(peer, pending, &sockets).await {
                     tracing::debug!(%peer, %error, "inbound tunnel ended");
                 }
                 drop(permit);
@@ -80,14 +78,14 @@ impl ModelHost {
         }
     }
 
-    async fn forward_inbound(&self, peer: PeerId, mut remote: Tunnel, sockets: &Sockets) -> io::Result<()> {
+    async fn forward_inbound(&self, peer: PeerId, pending: PendingTunnel, sockets: &Sockets) -> io::Result<()> {
         let node = self.services.ledger.roster().node_of(&peer).ok_or(ErrorKind::PermissionDenied)?;
         let setup = async {
-            remote.write_u8(READY).await?;
-            remote.flush().await?;
-            read_route(&mut remote).await
+            let mut remote = pending.confirm().await?;
+            read_route(&mut remote).await.map(|route| (remote, route))
         };
-        let route = Route { node, ..timeout(SETUP_TIMEOUT, setup).await?? };
+        let (remote, route) = timeout(SETUP_TIMEOUT, setup).await??;
+        let route = Route { node, ..route };
         if !self.allows_tunnel(route) || (route.channel == Channel::Loan && !self.serves(route)) {
             return Err(ErrorKind::PermissionDenied.into());
         }
@@ -118,11 +116,7 @@ impl ModelHost {
     async fn open_tunnel(&self, peer: PeerId) -> io::Result<Tunnel> {
         for _ in 0..OPEN_ATTEMPTS {
             match self.services.control.open_tunnel(peer, lanes::RPC).await {
-                Ok(mut remote) => {
-                    if remote.read_u8().await.is_ok_and(|byte| byte == READY) {
-                        return Ok(remote);
-                    }
-                }
+                Ok(remote) => return Ok(remote),
                 Err(RequestError::Lost) => {}
                 Err(error) => return Err(io::Error::other(error)),
             }
