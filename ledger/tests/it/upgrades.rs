@@ -10,7 +10,7 @@ use mesh30k_ledger::operation::{Freeze, Operation, Propose, SignalVersion};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
-use mesh30k_ledger::types::{NodeId, Scope};
+use mesh30k_ledger::types::{Height, NodeId, Scope};
 
 fn upgrade(value: u64) -> ProposalKind {
     ProposalKind::Parameter(vec![ParameterChange { parameter: Parameter::ProtocolVersion, value }])
@@ -80,6 +80,19 @@ fn private_mesh_upgrades_without_a_vote_once_every_member_can() {
     assert_eq!(in_force(&world), NEWEST_VERSION, "member 2 has downgraded");
     signal(&mut world, &[2], next + 1);
     assert_eq!(in_force(&world), next);
+}
+
+#[test]
+fn every_activation_height_is_remembered() {
+    let mut world = World::new();
+    let [first, second] = [2, 3].map(|version| {
+        vote(&mut world, version);
+        signal(&mut world, &[1, 2, 3, 4], version);
+        world.height().next()
+    });
+    let record = query::protocol(&world.state).unwrap();
+    let found = [Height(1), first, second].map(|height| record.next_activation(height));
+    assert_eq!(found, [Some(first), Some(second), None]);
 }
 
 #[test]

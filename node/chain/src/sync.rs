@@ -181,8 +181,8 @@ impl SyncServer {
     ) -> Result<Vec<(mesh30k_ledger::block::Block, mesh30k_ledger::finality::Certificate)>, SyncError> {
         let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
         // An outdated node must be able to decode the block that activates an upgrade, or it never learns why it stops.
-        let since = self.ledger.read(query::protocol).map_err(|error| SyncError(error.to_string()))?.since;
-        if from < since {
+        let protocol = self.ledger.read(query::protocol).map_err(|error| SyncError(error.to_string()))?;
+        if let Some(since) = protocol.next_activation(from) {
             last = last.min(since.0.saturating_sub(1));
         }
         let mut blocks = Vec::new();

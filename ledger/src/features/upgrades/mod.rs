@@ -24,7 +24,7 @@ pub(crate) fn protocol(working: &WorkingState<'_>) -> Result<ProtocolRecord, Sta
 /// Activates the protocol version that governance approved, if enough validators support it, or the one that all members
 /// of a private mesh support. Runs at the end of a block, and takes effect in the next block.
 pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> {
-    let record = protocol(working)?;
+    let mut record = protocol(working)?;
     let pending = record.pending(working.parameter(Parameter::ProtocolVersion), &working.chain.validators);
     let approved = pending.filter(PendingUpgrade::is_ready).map(|pending| pending.version);
     // Do not activate during a validator-set change. The signals came from the old set, so the new set may not be
@@ -32,6 +32,7 @@ pub(crate) fn advance(working: &mut WorkingState<'_>) -> Result<(), StateError> 
     if let Some(version) = approved.max(supported_by_all(working, &record)?)
         && !seats::is_changing(working)?
     {
+        record.earlier_since.push(record.since);
         let since = working.height.next();
         working.write(ProtocolRecord::KEY.to_vec(), &ProtocolRecord { version, since, ..record });
     }

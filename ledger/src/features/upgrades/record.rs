@@ -17,6 +17,8 @@ pub struct ProtocolRecord {
     pub since: Height,
     /// Maps each validator, or each member of a private mesh, to the newest version that it supports, as last signalled.
     pub signals: BTreeMap<NodeId, u64>,
+    /// The heights at which the earlier versions became active, oldest first.
+    pub earlier_since: Vec<Height>,
 }
 
 /// A protocol version that has passed a vote but is not active yet.
@@ -49,7 +51,7 @@ impl ProtocolRecord {
 
     /// Returns the record of a chain that starts with `version`.
     pub(crate) const fn initial(version: u64) -> Self {
-        Self { version, since: Height(1), signals: BTreeMap::new() }
+        Self { version, since: Height(1), signals: BTreeMap::new(), earlier_since: Vec::new() }
     }
 
     /// Checks that a node supporting versions up to `supported` can execute the next block.
@@ -61,6 +63,12 @@ impl ProtocolRecord {
             return Err(Outdated { since: self.since, needed: self.version, supported });
         }
         Ok(())
+    }
+
+    /// Returns the first height above `height` at which a new version became active, if there is one.
+    #[must_use]
+    pub fn next_activation(&self, height: Height) -> Option<Height> {
+        self.earlier_since.iter().copied().chain([self.since]).find(|since| *since > height)
     }
 
     /// Returns the newest version that `node` is known to support: its last signal, or else the active version.
