@@ -7,7 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use mesh30k_backoff::Backoff;
 use mesh30k_chain_core::{
-    ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed, ValidatorSetProofError,
+    ChunkOutcome, ChunkPlan, ChunkRequest, LATE_MS, NextStep, Offer, Offers, SnapshotFailed, SpeedTests,
+    ValidatorSetProofError, untrusted_lag_ms,
 };
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::finality::snapshot::{Assembler, Manifest, Pair, SnapshotError};
@@ -41,8 +42,6 @@ const TICK: Duration = Duration::from_millis(100);
 const HUBS_WAIT_MS: u64 = 2_000;
 /// Time after which it also asks validators, in ms. The only hubs that offer a snapshot may be dishonest.
 const HUBS_ONLY_MS: u64 = 300_000;
-/// Time that a download with an untrusted chunk list gets for each MiB of decoded entries, in ms.
-const UNTRUSTED_MS_PER_MIB: u64 = 1_000;
 
 /// An error from downloading a snapshot.
 #[derive(Debug, thiserror::Error)]
@@ -117,6 +116,8 @@ enum RequestResult {
     Stranger(PeerId),
     Offer(PeerId, Result<Box<Offer>, SnapshotSyncError>),
     Chunk { content: Hash, ask: ChunkRequest<PeerId>, answer: Result<Vec<u8>, ChunkOutcome> },
+    SpeedTest { content: Hash, bytes: usize, took_ms: u64 },
+    Expired(PeerId),
 }
 
 /// A snapshot download in progress.
@@ -195,6 +196,7 @@ impl<'a> SnapshotSync<'a> {
         let mut download = Download { content, height, plan, assembler, pairs: Vec::new(), memory_bytes: 0 };
         let chunks_max = manifest_parts::chunks_max();
         let started = monotonic();
+        let mut speed_tests = SpeedTests::new(started, chunks);
         let mut is_trusted = true;
         while !download.plan.is_complete() {
             let is_connected = self.ask_for_offers();
@@ -208,8 +210,12 @@ impl<'a> SnapshotSync<'a> {
                 (true, false) => untrusted_lag_ms(monotonic().since_ms(started), download.memory_bytes),
                 (true, true) => 0,
             };
-            if self.offers.is_oversized(chunks) || self.offers.abandon_if_stalled(content, idle_ms.max(lag_ms)) {
+            let stalled_ms = speed_tests.stalled_ms(idle_ms, lag_ms);
+            if self.offers.is_oversized(chunks) || self.offers.abandon_if_stalled(content, stalled_ms) {
                 return Err(SnapshotSyncError::Stalled);
+            }
+            if let Some(turn) = speed_tests.due(monotonic(), download.plan.missing(), lag_ms) {
+                self.test_speed(content, turn);
             }
             let until = download.plan.next_wakeup().map_or(LATE_MS, |at| at.since_ms(monotonic()));
             match self.next(TICK.min(Duration::from_millis(until.max(1)))).await {
@@ -218,6 +224,9 @@ impl<'a> SnapshotSync<'a> {
                     let trust = snapshot_trust::trusts_chunk_list(self.ledger, &self.offers.sources(content));
                     is_trusted = trust.map_err(SnapshotFailed::State)?;
                     manifest_parts::check_memory(download.memory_bytes, is_trusted, chunks_max)?;
+                }
+                Some(RequestResult::SpeedTest { content, bytes, took_ms }) if content == download.content => {
+                    speed_tests.on_result(monotonic(), download.plan.missing(), bytes, took_ms);
                 }
                 Some(heard) => self.on_result(heard),
                 None => {}
@@ -294,6 +303,21 @@ impl<'a> SnapshotSync<'a> {
         }
     }
 
+    /// Times the first chunk of a snapshot other than `content`.
+    fn test_speed(&mut self, content: Hash, turn: usize) {
+        let Some((source, height)) = self.offers.rival(content, turn) else { return };
+        let control = self.control.clone();
+        let sent_at = monotonic();
+        self.requests.start(RequestResult::SpeedTest { content, bytes: 0, took_ms: 0 }, async move {
+            let bytes = match chunk_of(&control, ChunkRequest { source, chunk: 0 }, height).await {
+                Ok(chunk) => chunk.len(),
+                Err(ChunkOutcome::Absent) => return RequestResult::Expired(source),
+                Err(_) => 0,
+            };
+            RequestResult::SpeedTest { content, bytes, took_ms: monotonic().since_ms(sent_at) }
+        });
+    }
+
     /// Returns the next result, or `None` if none arrives within `at_most`.
     async fn next(&mut self, at_most: Duration) -> Option<RequestResult> {
         if self.requests.is_empty() {
@@ -319,8 +343,9 @@ impl<'a> SnapshotSync<'a> {
                     self.offers.on_failed(monotonic(), peer);
                 }
             }
-            // A chunk of an abandoned download.
-            RequestResult::Chunk { .. } => {}
+            RequestResult::Expired(peer) => self.offers.on_failed(monotonic(), peer),
+            // These belong to an abandoned download.
+            RequestResult::Chunk { .. } | RequestResult::SpeedTest { .. } => {}
         }
     }
 
@@ -362,13 +387,6 @@ impl<'a> SnapshotSync<'a> {
         }
         Ok(())
     }
-}
-
-/// Returns how far a download is behind [`UNTRUSTED_MS_PER_MIB`]. Without this minimum rate, a forged chunk list could
-/// hold the node for hours with one chunk before each stall timeout.
-fn untrusted_lag_ms(elapsed_ms: u64, memory_bytes: usize) -> u64 {
-    let mib = (memory_bytes >> 20) as u64;
-    elapsed_ms.saturating_sub(mib.saturating_mul(UNTRUSTED_MS_PER_MIB))
 }
 
 /// Sends one request of a snapshot download, and returns the encoded [`SyncAnswer`].
@@ -470,18 +488,5 @@ async fn chunk_of(control: &Control, ask: ChunkRequest<PeerId>, height: Height) 
         Ok(SyncAnswer::Chunk(bytes)) => Ok(bytes),
         Ok(SyncAnswer::Nothing) => Err(ChunkOutcome::Absent),
         Ok(_) | Err(_) => Err(ChunkOutcome::Wrong),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn trickled_chunks_of_any_size_count_as_a_stall() {
-        for chunk_bytes in [100, 1 << 20] {
-            assert!(untrusted_lag_ms(2 * 29_000, 2 * chunk_bytes) > 30_000, "{chunk_bytes} bytes");
-        }
-        assert_eq!(untrusted_lag_ms(200_000, 200 << 20), 0, "a steady download");
     }
 }

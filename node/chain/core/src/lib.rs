@@ -14,7 +14,7 @@
 //!
 //! # Other components
 //! - [`Validator::check_leader`] suspends a leader that stalls or censors. [`Watchdog`] makes a stalled leader step down.
-//! - [`CatchUp`], [`Offers`] and [`ChunkPlan`] schedule block sync and snapshot downloads.
+//! - [`CatchUp`], [`Offers`], [`ChunkPlan`] and [`SpeedTests`] schedule block sync and snapshot downloads.
 //! - [`HubPoller`] and [`ResendSchedule`] choose an ordinary node's hubs for blocks and transactions.
 //! - [`Restart`] and [`RecoveryFollower`] resume a halted chain on the operators' command. In a private
 //!   mesh, one member calls [`recover_as_member`] instead.
@@ -55,6 +55,7 @@ mod restart;
 mod signature_cache;
 mod snapshot;
 mod span;
+mod speed_tests;
 mod state_cache;
 mod store;
 mod validator;
@@ -92,6 +93,7 @@ pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, Signed
 pub use signature_cache::SignatureCache;
 pub use snapshot::{SnapshotFailed, SnapshotView};
 pub use span::block_span;
+pub use speed_tests::{SpeedTests, untrusted_lag_ms};
 pub use store::carbon::CarbonRange;
 pub use store::{FinalBlock, LedgerStore, StoredBlock};
 pub use validator::{Effect, Proposal, Validator};

@@ -28,7 +28,7 @@ const RETRY_WITHIN_MS: u64 = 5_000;
 pub const GATHER_MS: u64 = 1_000;
 /// Time without a new chunk after which a download is abandoned for another offer, in ms. It doubles each time the same
 /// peers stall, so that a node does not restart its download forever when all peers are overloaded.
-const STALL_MS: u64 = 30_000;
+pub(crate) const STALL_MS: u64 = 30_000;
 /// A snapshot may have at most this many times the chunks of the smallest recent offer. No certificate covers a chunk
 /// list, but recent states have similar sizes, so a forged list cannot be much longer than an honest one.
 const SIZE_RATIO_MAX: usize = 2;
@@ -177,9 +177,7 @@ impl<P: Copy + Ord> Offers<P> {
     pub fn abandon_if_stalled(&mut self, content: Hash, idle_ms: u64) -> bool {
         let sources = self.sources(content);
         let stalls = sources.iter().filter_map(|peer| self.asked.get(peer)).map(|one| one.stalls).min().unwrap_or(0);
-        let latest = self.offers().map(|(.., offer)| offer.place()).max();
-        let has_other = self.offers().any(|(_, offered, offer)| offered != content && Some(offer.place()) == latest);
-        if !has_other || idle_ms < Backoff::from_millis(STALL_MS, u64::MAX).delay_ms(stalls) {
+        if self.rival(content, 0).is_none() || idle_ms < Backoff::from_millis(STALL_MS, u64::MAX).delay_ms(stalls) {
             return false;
         }
         let sequence = self.asked.values().map(|one| one.last_stall).max().unwrap_or(0).saturating_add(1);
@@ -188,6 +186,15 @@ impl<P: Copy + Ord> Offers<P> {
             one.last_stall = sequence;
         }
         true
+    }
+
+    /// Returns a peer whose snapshot could replace `content`, with that snapshot's height. `turn` rotates over them.
+    #[must_use]
+    pub fn rival(&self, content: Hash, turn: usize) -> Option<(P, Height)> {
+        let latest = self.offers().map(|(.., offer)| offer.place()).max();
+        let others = self.offers().filter(|(_, offered, offer)| *offered != content && Some(offer.place()) == latest);
+        let rivals: Vec<(P, Height)> = others.map(|(peer, _, offer)| (peer, offer.height())).collect();
+        rivals.get(turn.checked_rem(rivals.len())?).copied()
     }
 
     /// Returns whether to abandon a download of this many chunks, because a much smaller snapshot is offered now.
