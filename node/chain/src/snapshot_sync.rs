@@ -30,8 +30,10 @@ use super::set_change_sync::follow_set_changes;
 use super::wire::{ANSWER_BYTES_MAX, SyncAnswer, SyncRequest};
 use super::{chain_gap, manifest_parts, snapshot_trust};
 
-/// Timeout of one request. Slow chunk requests are hedged to another peer long before this timeout.
+/// Timeout of a request for anything but a chunk.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of a chunk request. Several chunks may share a slow link, and a late one is hedged long before this.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(120);
 /// Mean pause after a busy response. With jitter it stays below [`LATE_MS`], so that the chunk is not requested twice.
 const BUSY_PAUSE: Duration = Duration::from_millis(1_500);
 /// Timeout for downloading a whole manifest.
@@ -400,7 +402,8 @@ pub async fn request_snapshot_part(
     request: &SyncRequest,
 ) -> Result<Bytes, RequestError> {
     let sent_at = monotonic();
-    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(request)), ANSWER_TIMEOUT).await;
+    let timeout = if matches!(request, SyncRequest::Chunk { .. }) { CHUNK_TIMEOUT } else { ANSWER_TIMEOUT };
+    let answer = control.request(peer, lanes::SYNC, Bytes::from(encode(request)), timeout).await;
     if answer == Err(RequestError::Busy) {
         if monotonic().since_ms(sent_at) >= LATE_MS {
             return Err(RequestError::Timeout {

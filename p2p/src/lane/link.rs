@@ -159,6 +159,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 _ => 0,
             };
             buffer.truncate(start.saturating_add(got));
+            // A response holds no budget, and may share a slow link with others, so it only has to make progress.
+            if self.room.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
+                self.until_framed.renew();
+            }
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
                 let span =
@@ -243,6 +247,26 @@ mod tests {
         tokio::io::AsyncWriteExt::write_all(&mut slow, &[0, 0, 0, 20, 1]).await.unwrap();
         let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(20));
         assert!(matches!(poll_fn(|cx| link.poll_frame(cx)).await, Err(LinkError::Stalled)));
+    }
+
+    #[tokio::test]
+    async fn slow_response_arrives_while_it_makes_progress() {
+        const BODY_BYTES: usize = 100 << 10;
+        let mut encoder = Encoder::default();
+        encoder.push(Kind::Response, 1, Bytes::from(vec![1; BODY_BYTES]));
+        let header = encoder.chunk().unwrap().clone();
+        let (mut slow, right) = tokio::io::duplex(1 << 20);
+        // The frame's size adds one second.
+        let mut link = Link::new(right.compat(), 1 << 20, Duration::from_millis(500));
+        let write = async {
+            tokio::io::AsyncWriteExt::write_all(&mut slow, &header).await.unwrap();
+            for bytes in [PROGRESS_BYTES, BODY_BYTES - PROGRESS_BYTES] {
+                tokio::time::sleep(Duration::from_millis(800)).await;
+                tokio::io::AsyncWriteExt::write_all(&mut slow, &vec![1; bytes]).await.unwrap();
+            }
+        };
+        let ((), frame) = futures::future::join(write, poll_fn(|cx| link.poll_frame(cx))).await;
+        assert_eq!(frame.unwrap().body.len(), BODY_BYTES);
     }
 
     #[tokio::test]

@@ -245,7 +245,9 @@ impl<P: Copy + Ord> ChunkPlan<P> {
         // A request to a slow source delays its chunk for a long time, so use slow sources only if no other source
         // exists.
         let only_slow = self.sources.values().all(Source::is_slow);
-        for &chunk in self.missing.iter().filter(|chunk| !on_time.contains(chunk)) {
+        // This node's own link may then be the cause, so hedging waits until every chunk has been requested.
+        let skipped = if only_slow && !self.missing.is_subset(&asked) { &asked } else { &on_time };
+        for &chunk in self.missing.difference(skipped) {
             if room == 0 {
                 break;
             }

@@ -4,7 +4,7 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 
-/// Request timeout in ms, the same as in a node.
+/// The simulated request timeout, in ms.
 const TIMEOUT_MS: u64 = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,6 +188,12 @@ fn faster_sources_serve_more_chunks() {
     let world = World::new(400, &[Peer::Honest(20), Peer::Honest(200), Peer::Honest(2_000)], 3).run();
     assert!(world.asks.windows(2).all(|pair| pair[0] > 2 * pair[1]) && world.asks[2] > 0, "{:?}", world.asks);
     assert_eq!(world.asks.iter().sum::<usize>(), 400, "nothing was asked for twice");
+}
+
+#[test]
+fn slow_link_does_not_download_each_chunk_from_several_sources() {
+    let world = World::new(200, &[Peer::Slow; 4], 3).run();
+    assert!(world.plan.is_complete() && world.asks.iter().sum::<usize>() <= 230, "{:?}", world.asks);
 }
 
 #[test]
