@@ -1,6 +1,7 @@
 //! The hub's side of long polling for blocks. It reads and encodes each answer once, however many nodes wait for it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use mesh30k_ledger::types::Height;
 use mesh30k_p2p::{AddressPrefix, PeerId};
 use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::supervise;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 use super::handle::LedgerHandle;
 use super::snapshot_server::PendingRequest;
@@ -18,11 +19,14 @@ use super::wire::{SyncAnswer, SyncRequest};
 
 /// A poll that is at most this many blocks behind shares its answer. Also the capacity of the cache.
 const RECENT_BLOCKS: u64 = 8;
-/// Maximum total size of the large answers that are being sent, in bytes. The network charges each copy to a budget
-/// that all lanes share.
-const SENDING_BYTES_MAX: u32 = 24 << 20;
-/// The same for one address prefix, so that its slow readers delay only each other. A larger answer is sent alone.
-const PREFIX_SENDING_BYTES_MAX: u32 = 2 << 20;
+/// Size of the large answers that may be sent at a time to any peers, in bytes. One address prefix may use all of it,
+/// because a lab or a local test network has many honest nodes. The network charges each copy to a budget that all
+/// lanes share.
+const OPEN_BYTES_MAX: usize = 24 << 20;
+/// A further amount that is shared fairly, because the slow readers of one prefix can hold the open one.
+const FAIR_BYTES_MAX: u32 = 24 << 20;
+/// One address prefix's share of [`FAIR_BYTES_MAX`]. A larger answer is sent alone.
+const PREFIX_BYTES_MAX: u32 = 2 << 20;
 /// An answer of up to this many bytes is sent at once, so that slow readers of a large block cannot delay it.
 const SMALL_ANSWER_BYTES: usize = 16 << 10;
 /// Maximum wait of a large answer for its turn. Together with [`POLL_HOLD_MS`], it is below the requester's timeout.
@@ -44,14 +48,30 @@ impl<P> AsRef<[u8]> for Sending<P> {
     }
 }
 
+/// Limits the large answers that are being sent. Both parts count bytes.
+struct SendingLimit {
+    open: Arc<Semaphore>,
+    fair: FairQueue,
+}
+
+impl SendingLimit {
+    fn new() -> Self {
+        Self { open: Arc::new(Semaphore::new(OPEN_BYTES_MAX)), fair: FairQueue::new(FAIR_BYTES_MAX, PREFIX_BYTES_MAX) }
+    }
+}
+
 /// Waits until `body` may be sent. Returns `None` after [`TURN_WAIT`].
-async fn await_turn(sending: &FairQueue, peer: PeerId, prefix: AddressPrefix, body: Bytes) -> Option<Bytes> {
+async fn await_turn(sending: &SendingLimit, peer: PeerId, prefix: AddressPrefix, body: Bytes) -> Option<Bytes> {
     if body.len() <= SMALL_ANSWER_BYTES {
         return Some(body);
     }
-    let turn = sending.acquire(peer, prefix, u32::try_from(body.len()).ok()?);
-    let permit = tokio::time::timeout(TURN_WAIT, turn).await.ok()?;
-    Some(with_permit(body, permit))
+    let bytes = u32::try_from(body.len()).ok()?;
+    tokio::select! {
+        biased;
+        Ok(permit) = Arc::clone(&sending.open).acquire_many_owned(bytes) => Some(with_permit(body, permit)),
+        turn = sending.fair.acquire(peer, prefix, bytes) => Some(with_permit(body, turn)),
+        () = tokio::time::sleep(TURN_WAIT) => None,
+    }
 }
 
 /// The encoded answers that end at `tip`, by the height that the requester has.
@@ -65,13 +85,12 @@ struct Answers {
 pub(super) struct PollServer {
     ledger: LedgerHandle,
     answers: Mutex<Answers>,
-    /// Counts bytes.
-    sending: FairQueue,
+    sending: SendingLimit,
 }
 
 impl PollServer {
     pub(super) fn new(ledger: LedgerHandle) -> Self {
-        Self { ledger, answers: Mutex::default(), sending: FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX) }
+        Self { ledger, answers: Mutex::default(), sending: SendingLimit::new() }
     }
 
     /// Turns a poll from far behind or from an unregistered peer into a request for a range, so that the limits for
@@ -135,16 +154,16 @@ mod tests {
 
     use super::*;
 
-    fn at_once(sending: &FairQueue, network: u8, body: &Bytes) -> Option<Bytes> {
+    fn at_once(sending: &SendingLimit, network: u8, body: &Bytes) -> Option<Bytes> {
         await_turn(sending, PeerId::random(), AddressPrefix::V4([network; 3]), body.clone()).now_or_never().flatten()
     }
 
     #[tokio::test]
     async fn large_answers_wait_until_earlier_ones_are_sent() {
-        let sending = FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX);
+        let sending = SendingLimit::new();
         let large = Bytes::from(vec![7; 4 << 20]);
         let mut unsent: Vec<Bytes> = (0..20).filter_map(|network| at_once(&sending, network, &large)).collect();
-        assert_eq!(unsent.len(), 6);
+        assert_eq!(unsent.len(), 12);
         assert!(at_once(&sending, 0, &large.slice(..SMALL_ANSWER_BYTES)).is_some());
         unsent.pop();
         assert!(at_once(&sending, 99, &large).is_some_and(|body| body == large));
@@ -152,10 +171,10 @@ mod tests {
 
     #[tokio::test]
     async fn slow_readers_of_one_prefix_do_not_delay_another_prefix() {
-        let sending = FairQueue::new(SENDING_BYTES_MAX, PREFIX_SENDING_BYTES_MAX);
+        let sending = SendingLimit::new();
         let large = Bytes::from(vec![7; 1 << 20]);
-        let unsent: Vec<Bytes> = (0..24).filter_map(|_| at_once(&sending, 1, &large)).collect();
-        assert_eq!(unsent.len(), 2);
+        let unsent: Vec<Bytes> = (0..30).filter_map(|_| at_once(&sending, 1, &large)).collect();
+        assert_eq!(unsent.len(), 24 + 2, "a lab is served in parallel");
         assert!(at_once(&sending, 2, &large).is_some());
     }
 }
