@@ -12,8 +12,10 @@ use crate::remote::{PeerClass, Remote};
 /// Limit multiplier for trusted classes. It scales the per-prefix limit of registered nodes and the per-peer limit of
 /// validators.
 const CLASS_MULTIPLIER: usize = 4;
-/// A shared total is scarce once more than `1 / SCARCE_DIVISOR` of it is taken.
-const SCARCE_DIVISOR: usize = 3;
+/// The total is scarce once more than `1 / SCARCE_DIVISOR` of it is taken.
+const SCARCE_DIVISOR: usize = 2;
+/// The same for the share of unregistered peers.
+const UNREGISTERED_SCARCE_DIVISOR: usize = 3;
 
 /// The limits on one resource. Validators have only a per-peer limit, which is four times the normal one. They are
 /// exempt from the shared limits, so other peers cannot starve them.
@@ -66,8 +68,12 @@ impl Pool {
     pub(crate) fn take_sparingly(&mut self, remote: &Remote, amount: usize) -> bool {
         let is_scarce = self.scopes(remote).into_iter().flatten().any(|(scope, limit)| {
             let taken = self.taken.get(&scope).copied().unwrap_or_default();
-            matches!(scope, Scope::AllUnregistered | Scope::All)
-                && taken.saturating_add(amount) > limit / SCARCE_DIVISOR
+            let divisor = match scope {
+                Scope::All => SCARCE_DIVISOR,
+                Scope::AllUnregistered => UNREGISTERED_SCARCE_DIVISOR,
+                Scope::Peer(_) | Scope::Range(..) => return false,
+            };
+            taken.saturating_add(amount) > limit / divisor
         });
         let holds_some = [PeerClass::Unregistered, PeerClass::Member]
             .into_iter()

@@ -1,7 +1,7 @@
 //! Memory budget for per-peer buffers. It covers unread responses and partially received frames.
 //!
 //! Slow peers hold their buffers for a long time. Each peer therefore has a small budget that no other peer can use, and
-//! on a public network, most of the shared budget is kept for address prefixes that hold none of it.
+//! on a public network, at least half of the shared budget is kept for address prefixes that hold none of it.
 
 use std::sync::{Arc, Mutex};
 
@@ -11,7 +11,7 @@ use crate::shares::{Pool, Shares};
 
 const MIB: usize = 1 << 20;
 /// Buffer limits. The per-peer limit is twice the largest response.
-const SHARES: Shares = Shares { of_peer: 12 * MIB, of_prefix: 16 * MIB, of_unregistered: 24 * MIB, of_all: 96 * MIB };
+const SHARES: Shares = Shares { of_peer: 12 * MIB, of_prefix: 16 * MIB, of_unregistered: 24 * MIB, of_all: 128 * MIB };
 /// Each peer's own budget, which fits clock readings, leases and small blocks. The connection limits bound its total.
 const OWN_SHARES: Shares =
     Shares { of_peer: 32 << 10, of_prefix: usize::MAX, of_unregistered: usize::MAX, of_all: usize::MAX };
@@ -78,20 +78,20 @@ mod tests {
 
     #[test]
     fn slow_readers_of_a_few_prefixes_leave_room_for_others() {
-        for (class, first_mib) in [(PeerClass::Unregistered, 8), (PeerClass::Member, 32)] {
+        for (class, first_mib) in [(PeerClass::Unregistered, 8), (PeerClass::Member, 64)] {
             let budget = BufferBudget::new(false);
             let held = [1, 2, 3].map(|network| fill(&budget, network, class, MIB));
             assert_eq!(held.each_ref().map(Vec::len), [first_mib, 1, 1]);
             assert!(budget.hold(&remote(4, class), 5 * MIB).is_some());
         }
-        assert_eq!(fill(&BufferBudget::new(true), 1, PeerClass::Member, MIB).len(), 64, "a private mesh");
+        assert_eq!(fill(&BufferBudget::new(true), 1, PeerClass::Unregistered, MIB).len(), 16, "a private mesh");
     }
 
     #[test]
     fn small_response_fits_when_the_shared_budget_is_exhausted() {
         let budget = BufferBudget::new(false);
         let held: Vec<_> = (0..200).flat_map(|network| fill(&budget, network, PeerClass::Member, MIB)).collect();
-        assert_eq!(held.len(), 96);
+        assert_eq!(held.len(), 128);
         let honest = remote(1, PeerClass::Member);
         let small: Vec<_> = std::iter::from_fn(|| budget.hold(&honest, 16 << 10)).collect();
         assert_eq!(small.len(), 2);
