@@ -19,6 +19,8 @@ enum Refusal {
     False,
     /// This node cannot use the evidence, but the sender may have relayed it in good faith.
     Useless,
+    /// The same, found without verifying a signature. For example, this node has not reached the evidence's epoch.
+    Unchecked,
 }
 
 impl LedgerHandle {
@@ -41,20 +43,20 @@ impl LedgerHandle {
         let checked = decoded.and_then(|evidence| {
             let is_wanted = self.evidence_store().entries().wants(&evidence);
             if !is_wanted {
-                return Err(Refusal::Useless);
+                return Err(Refusal::Unchecked);
             }
             // Gossipsub drops later copies, so evidence is checked even over the rate limit. That takes milliseconds, so
-            // the sender is then blamed unless it is new and valid.
+            // the sender is then blamed if the check was in vain.
             let is_over = self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err();
             let is_new = self.check_evidence(&evidence).map(|()| self.file_evidence(&evidence) == InsertResult::New);
-            if is_over && is_new != Ok(true) {
+            if is_over && !matches!(is_new, Ok(true) | Err(Refusal::Unchecked)) {
                 self.control().blame(from);
             }
             is_new
         });
         match checked {
             Ok(true) => ValidationResult::Accept,
-            Ok(false) | Err(Refusal::Useless) => ValidationResult::Ignore,
+            Ok(false) | Err(Refusal::Useless | Refusal::Unchecked) => ValidationResult::Ignore,
             Err(Refusal::False) => {
                 self.metrics().conduct.false_evidence.inc();
                 tracing::warn!(%from, "rejected invalid evidence");
@@ -72,9 +74,9 @@ impl LedgerHandle {
             Ok::<_, StateError>((query::epoch_validators(state, epoch)?, query::tip(state)?.time, window_ms))
         });
         // The sender may be in an epoch that this node has not reached yet.
-        let Ok((Some(record), now, window_ms)) = found else { return Err(Refusal::Useless) };
+        let Ok((Some(record), now, window_ms)) = found else { return Err(Refusal::Unchecked) };
         if !record.accepts_evidence(now, window_ms) {
-            return Err(Refusal::Useless);
+            return Err(Refusal::Unchecked);
         }
         evidence.verify(&record.validators, &self.context()).map_err(|_| Refusal::False)?;
         if matches!(evidence, Evidence::Complaints { .. }) {

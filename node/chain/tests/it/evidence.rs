@@ -110,6 +110,15 @@ async fn peer_cannot_suppress_evidence_by_exhausting_its_rate_limit_first() {
     let flooder = mesh30k_p2p::PeerId::random();
     let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys")).unwrap().validator();
     let forger = SecretKey::from_seed([9; 32]);
+    let honest = mesh30k_p2p::PeerId::random();
+    let mut of_later_epoch = two_votes(&mesh, &key, 1_000);
+    if let Evidence::DoubleVote { first, .. } = &mut of_later_epoch {
+        first.vote.epoch = Epoch(1_000);
+    }
+    for _ in 0..2 * mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
+        assert_eq!(ledger.on_evidence(honest, &of_later_epoch.encode()), ValidationResult::Ignore);
+    }
+    assert_eq!(mesh.nodes[0].control.counters().node.misbehaviour, 0, "a node that is behind must not ban its hubs");
     for _ in 0..mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
         let _ = ledger.on_evidence(flooder, &two_votes(&mesh, &forger, 1_000).encode());
     }
