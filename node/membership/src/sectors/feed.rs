@@ -161,6 +161,10 @@ impl SectorHandle {
             self.apply_news(sector, &mut report, *news);
             let is_confirmed =
                 confirmed.lock().unwrap_or_else(PoisonError::into_inner).accept(self.now(), polled, Some(&report));
+            if is_confirmed && report.quarantine.agents != polled.quarantine.agents {
+                // The polled hub may be hiding a new quarantine.
+                self.copies().disputed.insert(sector);
+            }
             if is_confirmed || !report.lags(polled) {
                 return is_confirmed;
             }

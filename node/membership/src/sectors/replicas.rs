@@ -25,7 +25,7 @@ pub(super) enum FetchKind {
 pub(super) struct Replicas {
     pub(super) replicas: BTreeMap<SectorId, Replica>,
     pub(super) feeds: BTreeMap<SectorId, SectorFeed>,
-    /// Sectors in which a peer has claimed a tenure that contradicts the feed.
+    /// Sectors whose feed is contradicted by a peer's tenure, or by another voter's quarantine.
     pub(super) disputed: BTreeSet<SectorId>,
     /// Sectors in which this node is placed, hosts agents or votes.
     pub(super) own: BTreeSet<SectorId>,

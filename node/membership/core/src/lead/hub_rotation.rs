@@ -71,7 +71,7 @@ impl HubRotation {
         self.end_turn(if is_silent { now.plus_ms(PENALTY_MS) } else { now });
     }
 
-    /// Shortens the turn, because a peer has claimed a lease that the hub does not report. The hub may be hiding it.
+    /// Shortens the turn, because a peer knows of a lease or quarantine that the hub may be hiding.
     pub const fn on_dispute(&mut self) {
         if let Some(turn) = &mut self.turn {
             turn.length_ms = DISPUTED_TURN_MS;

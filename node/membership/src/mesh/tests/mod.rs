@@ -209,6 +209,29 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
+    let mut nodes = World::new(4, HOSTS).start().await;
+    let ordinary = nodes.pop().unwrap();
+    until("the voters know the coordinator and a lease", Duration::from_secs(60), || {
+        agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
+    })
+    .await;
+    let (_, hider) = agreed_coordinator(&nodes).unwrap();
+    for voter in nodes.iter().map(|node| node.handle().sectors()).filter(|voter| voter.me() != hider) {
+        let lease = voter.lease_of(CLUSTER).unwrap();
+        let since = FencingToken::new(lease.fencing.term, u64::MAX);
+        voter.forge(lease, Quarantine { since, agents: voter.roster().agents.keys().copied().collect() });
+    }
+
+    let mut hubs = [1, 2, 3];
+    hubs.sort_by_key(|hub| NodeId(*hub) != hider);
+    ordinary.set_hubs(&hubs);
+    let sectors = ordinary.handle().sectors();
+    // A regular turn takes 60 s.
+    until("the feed has the quarantine", Duration::from_secs(40), || !sectors.quarantined().is_empty()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn plan_waits_for_failover_despite_reconnected_hosts() {
     let mut nodes = World::new(5, HOSTS).start().await;
     until("one coordinator, known to all", Duration::from_secs(15), || agreed_coordinator(&nodes).is_some()).await;
