@@ -48,7 +48,7 @@ pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
         task.set_reason(match reason {
             SleepReason::CleanerPower(wait) => Some(wait.to_string()),
             SleepReason::Outage => survey.obstacle.map(|obstacle| format!("waiting: {obstacle}")),
-            SleepReason::WarmingUp => None,
+            SleepReason::WarmingUp => Some("waiting a few seconds for hosts and their grid intensity".to_owned()),
         });
         while now() < next {
             sleep(CLOCK_CHECK).await;

@@ -25,6 +25,13 @@ fn write_history(path: &Path, is_sunny: bool) {
     fs::write(path, json!({ "zone": "US-CAL-CISO", "history": history }).to_string()).unwrap();
 }
 
+fn restart(mesh: &mut TestMesh) -> Requester {
+    assert!(mesh.stop(1));
+    mesh.restart(1);
+    wait_until("the node answers", OUTCOME_TIMEOUT, || mesh.status(1).map_err(|error| error.to_string()));
+    Requester::at(mesh, 1)
+}
+
 #[test]
 fn task_waits_only_while_cleaner_power_is_forecast_in_time() {
     let home = tempfile::tempdir().unwrap();
@@ -51,10 +58,16 @@ fn task_waits_only_while_cleaner_power_is_forecast_in_time() {
 
     // A restarted node decides again, with the current forecast.
     write_history(&feed, false);
-    assert!(mesh.stop(1));
-    mesh.restart(1);
-    wait_until("the node answers", OUTCOME_TIMEOUT, || mesh.status(1).map_err(|error| error.to_string()));
-    let user = Requester::at(&mesh, 1);
+    let user = restart(&mut mesh);
     user.wait_for_stage(&kept, Stage::Started);
     assert_eq!(user.ok(&format!("task wait {kept}")), "KEPT");
+
+    // While the feed has no reading, the command says why the task waits.
+    fs::remove_file(&feed).unwrap();
+    let user = restart(&mut mesh);
+    let command = user.start("early", "run toolbox.wasm --within 2h --text early -- upper");
+    wait_until("the command says why it waits", OUTCOME_TIMEOUT, || {
+        let said = command.said();
+        if said.contains("waiting a few seconds for hosts") { Ok(()) } else { Err(said) }
+    });
 }
