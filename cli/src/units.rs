@@ -2,10 +2,6 @@
 
 use mesh30k_ledger::types::{TimeMs, Uftns};
 
-/// The source and the uncertainty of the energy that the ledger computes.
-pub(crate) const FIXED_FACTORS: &str =
-    "estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens";
-
 /// Formats millijoules in the largest unit that gives a value of at least one.
 pub(crate) fn energy(mj: u64) -> String {
     scaled(mj as f64, &[(3.6e9, "kWh"), (3.6e6, "Wh"), (1e3, "J"), (1.0, "mJ")])

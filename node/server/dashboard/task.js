@@ -15,7 +15,8 @@ const PREVIEW_BYTES = 64 << 10;
 const FILES_SHOWN = 100;
 const TIMELINE_SHOWN = 200;
 const SEVERITY = { done: 'none', failed: 'fail', refuted: 'fail', retried: 'warn' };
-const FIXED_FACTORS = 'from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens';
+// A test in node/server/src/dashboard.rs keeps these texts equal to the ledger's.
+const ESTIMATE_METHOD = 'estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens; this omits compiling and starting a program, which can be most of a short job';
 const METHODS = {
   counters: 'measured by energy counters, uncertain by a factor of about 1.5',
   tdp: 'modelled from CPU time and TDP, uncertain by a factor of about 2',
@@ -124,7 +125,7 @@ function footprint(bill, isNative) {
   const reported = ['Energy reported by hosts', bill.energy_method && `${energy(bill.reported_energy_mj)}, ${METHODS[bill.energy_method]}; moves no money`];
   if (!bill.energy_mj) return [['Carbon', 'unmetered: no fuel, tokens or CPU time'], reported];
   return [
-    ['Estimated energy', `${energy(bill.energy_mj)}, ${isNative && bill.energy_method ? METHODS[bill.energy_method] : FIXED_FACTORS}`],
+    ['Estimated energy', `${energy(bill.energy_mj)}, ${isNative && bill.energy_method ? METHODS[bill.energy_method] : ESTIMATE_METHOD}`],
     ['Estimated carbon', mass(bill.carbon_ug).join(' ')],
     ['Of that, to verify, retry or hedge', bill.extra_runs ? `${mass(bill.extra_carbon_ug).join(' ')} in ${plural(bill.extra_runs, 'run')}` : null],
     ['Estimated avoided', `${mass(bill.baseline_ug - bill.carbon_ug).join(' ')}, against the payer’s annual grid average`],

@@ -105,7 +105,24 @@ fn answer((_, kind, content): File, headers: &HeaderMap) -> Response {
 mod tests {
     use std::collections::BTreeSet;
 
+    use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
+    use mesh30k_ledger::features::escrow::EnergyMethod;
+
     use super::*;
+
+    #[test]
+    fn task_page_describes_energy_as_the_ledger_does() {
+        let script = include_str!("../dashboard/task.js");
+        assert!(script.contains(&format!("ESTIMATE_METHOD = '{ESTIMATE_METHOD}';")));
+        for (name, method) in [
+            ("counters", EnergyMethod::Counters),
+            ("tdp", EnergyMethod::Tdp),
+            ("unknown_processor", EnergyMethod::UnknownProcessor),
+            ("class_default", EnergyMethod::ClassDefault),
+        ] {
+            assert!(script.contains(&format!("{name}: '{}',", method.describe())), "{name}");
+        }
+    }
 
     #[test]
     fn referenced_files_match_served_files() {

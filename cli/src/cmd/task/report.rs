@@ -3,7 +3,7 @@
 use anyhow::{Result, bail};
 use mesh30k_api::tasks::{Bill, PartRow, PartRun, PartsOverview, TaskState, TaskStatus, TimelineEntry};
 use mesh30k_client::ApiClient;
-use mesh30k_ledger::features::carbon::IntensitySource;
+use mesh30k_ledger::features::carbon::{ESTIMATE_METHOD, IntensitySource};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
@@ -176,7 +176,7 @@ fn carbon_fields(bill: &Bill, is_native: bool) -> [(&'static str, Option<String>
     let energy = |from| {
         let energy = units::energy(bill.energy_mj);
         let method = bill.energy_method.filter(|_| is_native);
-        let how = method.map_or_else(|| units::FIXED_FACTORS.to_owned(), EnergyMethod::describe);
+        let how = method.map_or_else(|| ESTIMATE_METHOD.to_owned(), EnergyMethod::describe);
         format!("{energy}, {how}; source of the grid intensity: {}", source(from))
     };
     let extra = (bill.extra_runs > 0).then(|| {
@@ -186,7 +186,8 @@ fn carbon_fields(bill: &Bill, is_native: bool) -> [(&'static str, Option<String>
     let reported = |method: EnergyMethod| {
         let energy = units::energy(bill.reported_energy_mj);
         let carbon = units::carbon(bill.reported_carbon_ug);
-        format!("{energy} ({carbon} CO2e) for the results, according to the hosts: {}", method.describe())
+        let scope = if bill.fuel > 0 { ", with compiling and starting" } else { "" };
+        format!("{energy} ({carbon} CO2e) for the results{scope}, according to the hosts: {}", method.describe())
     };
     let baseline = units::carbon(bill.baseline_ug);
     let baseline =
@@ -467,5 +468,7 @@ mod tests {
         for (is_native, words) in [(true, "energy counters, uncertain by"), (false, "fuel and tokens, uncertain by")] {
             assert!(carbon_fields(&measured, is_native)[4].1.as_ref().is_some_and(|text| text.contains(words)));
         }
+        let [.., (_, estimated), (_, reported)] = carbon_fields(&Bill { fuel: 1, ..measured }, false);
+        assert!(estimated.unwrap().contains("omits compiling") && reported.unwrap().contains("with compiling"));
     }
 }

@@ -16,6 +16,9 @@ pub const MJ_PER_GFUEL: u64 = 3_000;
 /// Assumed energy per token, in millijoules. It is an average over prompt tokens and generated tokens. Samsi et al.,
 /// "From Words to Watts" (2023), measured 3 to 4 J per generated token for a model with 65 billion parameters.
 pub const MJ_PER_TOKEN: u64 = 300;
+/// States the source and the uncertainty of [`estimated_energy_mj`], for people.
+pub const ESTIMATE_METHOD: &str = "estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for \
+    tokens; this omits compiling and starting a program, which can be most of a short job";
 
 /// The estimated emissions of one part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]

@@ -11,7 +11,8 @@ mod records;
 pub(crate) mod report_intensity;
 
 pub use footprint::{
-    Footprint, Location, MJ_PER_GFUEL, MJ_PER_TOKEN, carbon_ug, estimated_energy_mj, free_work_energy_mj,
+    ESTIMATE_METHOD, Footprint, Location, MJ_PER_GFUEL, MJ_PER_TOKEN, carbon_ug, estimated_energy_mj,
+    free_work_energy_mj,
 };
 pub use intensity::{FRESH_MS, HISTORY_MS, HourlyIntensity, Intensity, IntensityRecord, IntensitySource, OracleReport};
 pub use records::{CreditRecord, CreditTotals};

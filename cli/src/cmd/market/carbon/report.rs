@@ -2,12 +2,13 @@
 
 use clap::ValueEnum;
 use mesh30k_client::carbon_totals::CarbonTotals;
+use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::query::{CarbonReport, FundCheck, Use, UseKey};
 use mesh30k_ledger::types::{Region, TimeMs, Uftns};
 use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
 
-use crate::units::{FIXED_FACTORS, carbon, energy, hour, intensity, utc};
+use crate::units::{carbon, energy, hour, intensity, utc};
 
 /// Width of a bar, in columns.
 const BAR_COLUMNS: usize = 30;
@@ -212,7 +213,7 @@ fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
             if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
         rows = vec![
             ("footprint", format!("{} CO2e from {}", carbon(sum.carbon_ug), energy(sum.energy_mj))),
-            ("source", format!("{FIXED_FACTORS}; native jobs count with the energy that their hosts reported")),
+            ("source", format!("{ESTIMATE_METHOD}; native jobs count with the energy that their hosts reported")),
             ("omitted", "verification runs, retries and hedged parts; `mesh30k task show` counts them".to_owned()),
             ("baseline", format!("{} CO2e: {BASELINE}", carbon(sum.baseline_ug))),
             ("avoided", format!("{} CO2e: the baseline minus the footprint", avoided(sum))),
