@@ -19,7 +19,7 @@ pub use governance::{
     constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit, proposals, tally,
     terms, treasury_allowance, unsettled_proposals, validator_term, votes, voting_power,
 };
-pub use intensity::{credit_accounts, emergencies, emergency, intensity, location, reported_zones};
+pub use intensity::{baseline_region, credit_accounts, emergencies, emergency, intensity, location, reported_zones};
 pub use market::{awards, bought_program, listings, purchases};
 pub use members::{invitations, member, members, membership_digest, network_kind, removed_members, usage};
 pub use safety::{freeze, freeze_bars, freezes, policy};

@@ -1,6 +1,6 @@
 //! Queries for grid intensities, hosts' locations, emergencies and credit holders.
 
-use super::{Answer, State, account, holders, keyed, owned, regions, tip, zone};
+use super::{Answer, State, account, holders, keyed, network_kind, node, node_of_account, owned, regions, tip, zone};
 use crate::features::carbon::{CreditRecord, Intensity, IntensityRecord, Location};
 use crate::features::emergency::EmergencyRecord;
 use crate::features::topology::NodeRecord;
@@ -23,6 +23,18 @@ pub fn intensity(state: State<'_>, zone: Zone) -> Answer<Intensity> {
 pub fn location(state: State<'_>, node: &NodeRecord) -> Answer<Location> {
     let country = account(state, &node.account)?.and_then(|account| account.attested_region());
     Ok(Location::of(node, zone(state, node.id)?, country))
+}
+
+/// Returns the country against which a requester's savings are computed: its attested country, or else in a private
+/// mesh the country of its node. `None` stands for the mean of all countries.
+#[allow(clippy::missing_errors_doc)]
+pub fn baseline_region(state: State<'_>, requester: &AccountId) -> Answer<Option<Region>> {
+    let attested = account(state, requester)?.and_then(|account| account.attested_region());
+    if attested.is_some() || !network_kind(state)?.is_private() {
+        return Ok(attested);
+    }
+    let Some(id) = node_of_account(state, requester)? else { return Ok(None) };
+    Ok(node(state, id)?.map(|record| record.region))
 }
 
 /// Returns the zones on which an oracle has ever reported, with their records.

@@ -7,7 +7,7 @@ import { at, draw, element, energy, facts, mass, minute, percent, plural, say, s
 
 const [HOURS, HOUR_MS] = [24, 3_600_000];
 const CHART_HEIGHT = 60;
-const BASELINE = 'The baseline is the same energy at the annual average of the requester’s attested country, or else of all countries.';
+const BASELINE = 'The baseline is the same energy at the annual average of the requester’s country, or else of all countries.';
 
 let isComplete = false;
 

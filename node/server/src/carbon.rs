@@ -115,10 +115,11 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
         pending.extend(query::declaration(state, &account, &kind)?);
     }
     pending.iter_mut().for_each(|record| record.attested_by.retain(|reviewer| reviewers.contains(reviewer)));
+    let baseline_region = query::baseline_region(state, &account)?.unwrap_or(Region::UNKNOWN);
     Ok(CarbonAccount {
         region,
         has_access: regions.has_access(region),
-        baseline_mg_per_kwh: regions.intensity_mg_per_kwh(region.unwrap_or(Region::UNKNOWN)),
+        baseline_mg_per_kwh: regions.intensity_mg_per_kwh(baseline_region),
         host: host.transpose()?,
         purposes: purposes.collect::<Result<_, StateError>>()?,
         pending,

@@ -147,7 +147,7 @@ impl Services {
     ) -> Option<Footprint> {
         let power = self.power(&self.node(host)?, reading).ok()?;
         self.ledger.read(|state| {
-            let region = query::account(state, payer).ok()?.and_then(|account| account.attested_region());
+            let region = query::baseline_region(state, payer).ok()?;
             Some(Footprint::new(energy_mj, power, region, &query::regions(state).ok()?))
         })
     }

@@ -148,8 +148,11 @@ fn cost(bill: &Bill) -> String {
 
 /// States the footprint and its difference from the baseline.
 fn emissions(bill: &Bill) -> String {
-    let side = if bill.carbon_ug > bill.baseline_ug { "above" } else { "below" };
     let footprint = units::carbon(bill.carbon_ug);
+    if bill.carbon_ug == bill.baseline_ug {
+        return format!("an estimated {footprint} CO2e");
+    }
+    let side = if bill.carbon_ug > bill.baseline_ug { "above" } else { "below" };
     let change = units::carbon(bill.carbon_ug.abs_diff(bill.baseline_ug));
     format!("an estimated {footprint} CO2e, {change} {side} the baseline")
 }
@@ -190,8 +193,7 @@ fn carbon_fields(bill: &Bill, is_native: bool) -> [(&'static str, Option<String>
         format!("{energy} ({carbon} CO2e) for the results{scope}, according to the hosts: {}", method.describe())
     };
     let baseline = units::carbon(bill.baseline_ug);
-    let baseline =
-        format!("an estimated {baseline} CO2e, in the account's attested country or else at the world average");
+    let baseline = format!("an estimated {baseline} CO2e, in the account's country, or else at the world average");
     [
         ("carbon", metered.map(|_| emissions(bill)).or_else(unmetered)),
         ("extra", metered.and(extra)),
@@ -462,6 +464,7 @@ mod tests {
         );
         let dirty = Bill { carbon_ug: 5_000, baseline_ug: 2_000, ..paid };
         assert_eq!(emissions(&dirty), "an estimated 5.0 mg CO2e, 3.0 mg above the baseline");
+        assert_eq!(emissions(&Bill { baseline_ug: 5_000, ..dirty }), "an estimated 5.0 mg CO2e");
         let call = Bill { intensity_source: Some(IntensitySource::Oracles), ..paid };
         assert!(carbon_fields(&call, false)[0].1.as_ref().is_some_and(|text| text.starts_with("not estimated")));
         let measured = Bill { energy_mj: 1, energy_method: Some(EnergyMethod::Counters), ..call };

@@ -8,7 +8,7 @@ use super::{Intensity, IntensitySource};
 use crate::features::topology::{NodeRecord, index};
 use crate::records::Regions;
 use crate::state::StateError;
-use crate::types::{AccountId, Region, Zone};
+use crate::types::{AccountId, NodeId, Region, Zone};
 use crate::working::WorkingState;
 
 /// Assumed energy per 10^9 fuel, in millijoules: a core that draws 10 W and executes about 3.3 x 10^9 fuel a second.
@@ -32,7 +32,7 @@ pub struct Footprint {
     /// Emissions in micrograms of CO2e: energy x intensity x (1 - renewable share).
     pub carbon_ug: u64,
     /// The emissions of the same energy at the baseline intensity, in micrograms. The baseline is the annual average of
-    /// the requester's attested country, or else the mean of all countries.
+    /// the requester's country (see [`crate::query::baseline_region`]), or else the mean of all countries.
     pub baseline_ug: u64,
 }
 
@@ -54,7 +54,7 @@ impl Location {
 }
 
 impl Footprint {
-    /// Computes the footprint of `energy_mj` for a requester with this attested country. Values saturate.
+    /// Computes the footprint of `energy_mj` for a requester whose baseline is this country. Values saturate.
     #[must_use]
     pub fn new(
         energy_mj: u64,
@@ -118,6 +118,16 @@ impl WorkingState<'_> {
             None => Intensity::select(location.zone, regions, self.now, |key| self.read(key))?,
         };
         let grid = (location, intensity, host.renewable_ppm);
-        Ok(Footprint::new(energy_mj, grid, self.attested_region(requester)?, regions))
+        Ok(Footprint::new(energy_mj, grid, self.baseline_region(requester)?, regions))
+    }
+
+    /// See [`crate::query::baseline_region`].
+    fn baseline_region(&self, requester: &AccountId) -> Result<Option<Region>, StateError> {
+        let attested = self.attested_region(requester)?;
+        if attested.is_some() || !self.kind().is_private() {
+            return Ok(attested);
+        }
+        let Some(id) = self.read::<NodeId>(&index::node_of_account(requester))? else { return Ok(None) };
+        Ok(self.read::<NodeRecord>(&NodeRecord::key(id))?.map(|node| node.region))
     }
 }

@@ -6,9 +6,9 @@ use mesh30k_ledger::operation::{EscrowOpen, EscrowRelease, Operation, RecordFree
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{NodeId, Uftns};
 
-use crate::common::mesh::{free_batch, free_work, mesh, remove};
+use crate::common::mesh::{free_batch, free_work, genesis, mesh, remove};
 use crate::common::tasks::{self, escrow_terms, receipt, report};
-use crate::common::{id_of, key};
+use crate::common::{World, id_of, key, region};
 
 #[test]
 fn free_work_is_counted_and_stays_in_the_report_after_a_removal() {
@@ -65,4 +65,21 @@ fn native_work_counts_by_reported_energy_and_repeated_or_invalid_batches_do_not(
     let [requester, host] = [1, 2].map(|n| query::usage(&world.state, &id_of(&key(n))).unwrap());
     assert_eq!(requester, Usage { requested: work, last_batch: 5, ..Usage::default() });
     assert_eq!(host, Usage { hosted: work, ..Usage::default() });
+}
+
+#[test]
+fn work_in_the_requesters_own_country_saves_nothing() {
+    // The member is in Germany, which nobody has attested.
+    let mut genesis = genesis();
+    genesis.regions.intensities_mg_per_kwh.insert(region("DE"), 360_000);
+    genesis.regions.default_intensity_mg_per_kwh = 480_000;
+    let mut world = World::of(genesis);
+    let at_home = RecordFreeWork { host: NodeId(1), intensity_mg_per_kwh: None, ..free_batch() };
+    let signed = world.signed(&key(1), Operation::RecordFreeWork(at_home));
+    let (block, execution) = world.run(10, vec![signed]);
+
+    let mut sums = CarbonReport::default();
+    sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
+    assert_eq!((sums.total().carbon_ug, sums.total().baseline_ug), (121, 121));
+    assert_eq!(query::baseline_region(&world.state, &id_of(&key(1))).unwrap(), Some(region("DE")));
 }

@@ -118,7 +118,7 @@ pub struct Bill {
     pub extra_energy_mj: u64,
     /// The part of `carbon_ug` that the extra runs emitted.
     pub extra_carbon_ug: u64,
-    /// Estimated emissions of one run of each part in the payer's attested country, or else at the mean of all countries.
+    /// Estimated emissions of one run of each part in the payer's country, or else at the mean of all countries.
     pub baseline_ug: u64,
     /// The least accurate source of a grid intensity among the parts. `None` until a part has run.
     pub intensity_source: Option<IntensitySource>,

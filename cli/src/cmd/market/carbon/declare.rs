@@ -109,7 +109,10 @@ fn lines(account: &CarbonAccount) -> Vec<(&'static str, String)> {
     let (region, baseline) = match (account.region, account.has_access) {
         (Some(region), true) => (format!("{region}, attested, on the access list"), "its region's annual average"),
         (Some(region), false) => (format!("{region}, attested, not on the access list"), "its region's annual average"),
-        (None, _) => ("not attested, so it pays the premium".to_owned(), "the mean of all countries"),
+        (None, _) => (
+            "not attested, so it pays the premium".to_owned(),
+            "the mean of all countries, or in a private mesh its node's country",
+        ),
     };
     let baseline = format!("{} g/kWh, {baseline}", units::intensity(account.baseline_mg_per_kwh));
     let mut lines = vec![("region", region), ("baseline", baseline)];

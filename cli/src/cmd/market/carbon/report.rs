@@ -32,7 +32,7 @@ pub(super) const TABLE_NOTE: &str = "Energy, CO2e and avoided emissions are esti
     and live are shares of that energy: attested renewables, and live grid intensity. Access hosts are the \
     FTNS that went to hosts in access-list regions.";
 const BASELINE: &str =
-    "the same energy at the annual average intensity of the requester's attested country, or else of all countries";
+    "the same energy at the annual average intensity of the requester's country, or else of all countries";
 
 /// The dimension by which report rows are grouped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
