@@ -94,9 +94,9 @@ impl Approve {
         let hash = abbreviated(&plan.hash);
         if let Some(approval) = &plan.approval {
             out.line(format!(
-                "plan {hash} is approved for {} per run, until {}",
-                approval.budget_uftns,
-                utc(approval.expires)
+                "plan {hash} is approved until {}, and a run may spend at most {}",
+                utc(approval.expires),
+                approval.budget_uftns
             ));
         }
         out.hint(format_args!("Next: mesh30k plan run {hash}"));
