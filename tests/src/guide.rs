@@ -31,6 +31,46 @@ pub fn blocks(page: &str) -> impl Iterator<Item = (&str, &str)> {
     page.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n'))
 }
 
+/// The command lines of a text's `sh` blocks, without comments. A test takes them one by one, or runs [`Self::script`].
+#[derive(Debug)]
+pub struct Commands<'a>(Vec<&'a str>);
+
+impl<'a> Commands<'a> {
+    /// Reads the commands of a page or a [`section`].
+    #[must_use]
+    pub fn of(text: &'a str) -> Self {
+        let lines = blocks(text).filter(|(language, _)| *language == "sh").flat_map(|(_, block)| block.lines());
+        let bare = lines.map(|line| line.split_once(" #").map_or(line, |(command, _)| command).trim());
+        Self(bare.filter(|command| !command.is_empty()).collect())
+    }
+
+    /// Removes and returns the first command that contains `words`.
+    ///
+    /// # Panics
+    /// Panics if there is none.
+    #[must_use]
+    #[track_caller]
+    pub fn take(&mut self, words: &str) -> &'a str {
+        let found = self.0.iter().position(|command| command.contains(words));
+        self.0.remove(found.unwrap_or_else(|| panic!("the page has no command with `{words}`")))
+    }
+
+    /// Returns the remaining commands, one on each line.
+    #[must_use]
+    pub fn script(self) -> String {
+        self.0.join("\n")
+    }
+
+    /// Checks that every command was taken.
+    ///
+    /// # Panics
+    /// Panics if one is left.
+    #[track_caller]
+    pub fn finish(self) {
+        assert!(self.0.is_empty(), "the test does not run {:?}", self.0);
+    }
+}
+
 /// Returns the text below a second-level heading, up to the next such heading.
 ///
 /// # Panics

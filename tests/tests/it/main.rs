@@ -34,6 +34,7 @@ mod plans;
 mod pool;
 mod private;
 mod python_jobs;
+mod readme;
 mod reports;
 mod safety;
 mod scale;

@@ -1,5 +1,5 @@
-//! One person launches a public test network by following docs/guides/founding.md, and later hands it over. The others
-//! know only the commands that the launch prints.
+//! One person launches a public test network with the commands of the README and docs/guides/founding.md,
+//! and later hands it over. The others know only the commands that the launch prints.
 
 use std::fs;
 use std::io::{Read as _, Write as _};
@@ -13,9 +13,11 @@ use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::types::ProposalId;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
-use mesh30k_tests::guide;
+use mesh30k_tests::guide::{self, Commands};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::Value;
+
+use crate::readme::{self, succeeds};
 
 const PAGE: &str = include_str!("../../../docs/guides/founding.md");
 const LABEL: &str = "run by one party";
@@ -171,6 +173,28 @@ fn help_after_the_faucet_ran_out(founder: &Person, latecomer: &Person, node: Bac
     });
 }
 
+/// Returns the README's command for `join`, after checking that the launch has printed it with real values.
+#[track_caller]
+fn filled_in(documented: &str, printed: &str) -> String {
+    let values: Vec<&str> = printed.split(' ').collect();
+    let command = documented.replace("URL", values[2]).replace("TOKEN", values.last().unwrap());
+    assert_eq!(command, printed);
+    command
+}
+
+/// Runs the README's remaining commands on the server.
+fn operate(founder: &Shell, mut commands: Commands<'_>) {
+    // Installing the unit needs systemd, and is tested by `make try-release`.
+    let unit = succeeds(founder, &format!("{} --print", commands.take("service install")));
+    assert!(unit.contains("harbour-testnet"), "{unit}");
+    let proposed = succeeds(founder, commands.take("gov propose"));
+    let (id, _) = proposed.strip_prefix("proposed ").unwrap().split_once(':').unwrap();
+    assert!(succeeds(founder, &commands.take("gov vote").replace("ID", id)).contains("voted yes"));
+    assert!(succeeds(founder, commands.take("freeze")).contains("global frozen"));
+    assert!(succeeds(founder, commands.take("thaw")).contains("global thawed"));
+    commands.finish();
+}
+
 #[test]
 fn one_person_launches_a_test_network_and_hands_it_over() {
     let root = tempfile::tempdir().unwrap();
@@ -179,7 +203,9 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
         ["ana", "ben", "cem", "dan"].map(|name| Person::new(&root.path().join(name), &mut ports));
     let public = format!("127.0.0.1:{}", ports.free().unwrap());
     let quick = format!("{PARAMETERS} --set network.publish={public}");
-    let server = founder.starts(&format!("mesh30k network launch harbour --address 127.0.0.1 {quick}"));
+    let mut commands = Commands::of(readme::section(readme::TEST_NETWORK));
+    let launch = commands.take("network launch").replace("testnet.example.org", "127.0.0.1");
+    let server = founder.starts(&format!("{launch} {quick}"));
     server.wait_for(READY);
     let said = server.said();
     let printed: Vec<&str> = said.lines().map(str::trim).filter(|line| line.starts_with("mesh30k join http")).collect();
@@ -194,7 +220,10 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let replaced = newcomer.shell.run(&["join", &format!("http://{public}/network.json#{}", "0".repeat(40))]);
     assert!(replaced.code == Some(4) && unwrapped(&replaced.stderr).contains("was reset"), "{replaced:?}");
 
-    let nodes = [validator.starts(join_as_validator), newcomer.starts(join)];
+    let nodes = [
+        validator.starts(&filled_in(commands.take("--validator"), join_as_validator)),
+        newcomer.starts(&filled_in(commands.take("join URL"), join)),
+    ];
     for node in &nodes {
         node.wait_for(READY);
         assert!(unwrapped(&node.said()).contains(LABEL) && !node.said().contains("without TLS"), "{}", node.said());
@@ -207,15 +236,14 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
         if said.contains("Skipped proposal 2") { Ok(()) } else { Err(said) }
     });
     assert!(unwrapped(&newcomer.shell.run_ok("status")).contains(LABEL));
-    assert_eq!(newcomer.shell.run_ok("run builtin:toolbox --remote --text hello -- upper"), "HELLO");
+    assert_eq!(succeeds(&newcomer.shell, commands.take("builtin:toolbox")), "HELLO");
     let host = newcomer.client.status().unwrap().node.unwrap();
     founder.shell.run_ok(&format!("run builtin:toolbox --host {host} --text hello -- upper"));
     newcomer.sees_earnings();
     founder.sees_powers(&[SolePower::Operator, SolePower::Votes]);
 
     assert_eq!(newcomer.shell.run(&["freeze", "--reason", "prank"]).code, Some(4));
-    assert!(founder.shell.run_ok("freeze --reason drill").contains("global frozen"));
-    assert!(founder.shell.run_ok("thaw --reason over").contains("global thawed"));
+    operate(&founder.shell, commands);
     let keys = operator_keys([&validator, &newcomer, &latecomer]);
     // The third node joins while the vote runs.
     let late_node = latecomer.starts(join);

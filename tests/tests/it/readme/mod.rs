@@ -1,0 +1,94 @@
+//! Runs the commands of the README and the tutorial, which it reads from the pages.
+//!
+//! A test either runs all commands of its section as a script, or takes them one by one and checks that none is left.
+//! `coverage` finds commands outside those sections.
+
+mod coverage;
+mod tutorial;
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use mesh30k_tests::cli::Shell;
+use mesh30k_tests::guide::{self, Commands};
+use mesh30k_tests::program::program;
+
+use crate::native::started;
+use crate::private::Member;
+
+const README: &str = include_str!("../../../../README.md");
+const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-five-minutes.md");
+const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+const INSTALL: &str = "Install";
+const CONNECT: &str = "Connect your machines";
+const FIRST_JOB: &str = "Run a job";
+/// The section that `test_network` runs.
+pub(crate) const TEST_NETWORK: &str = "Launch or join a public test network";
+
+#[track_caller]
+pub(crate) fn section(heading: &str) -> &'static str {
+    guide::section(README, heading)
+}
+
+/// Runs shell commands that must succeed, and returns their stdout.
+#[track_caller]
+pub(crate) fn succeeds(shell: &Shell, script: &str) -> String {
+    let output = shell.paste("readme", script).ended();
+    assert_eq!(output.code, Some(0), "{script}: {output:?}");
+    output.stdout
+}
+
+fn write_script(path: &Path, line: &str) {
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, format!("#!/bin/sh\n{line}\n")).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+/// A wrapper around the binary under test stands in for the optimised build, which takes too long.
+#[test]
+fn install_puts_the_binary_into_cargos_directory() {
+    let root = tempfile::tempdir().unwrap();
+    let target = root.path().join("target");
+    write_script(&target.join("optimised/mesh30k"), &format!("exec '{}' \"$@\"", program().display()));
+    let output = Command::new("sh")
+        .args(["-ec", &Commands::of(section(INSTALL)).script()])
+        .current_dir(REPOSITORY)
+        .env("MAKEFLAGS", format!("CARGO_STATIC=true TARGET={}", target.display()))
+        .env("CARGO_HOME", root.path())
+        .env_remove("BINDIR")
+        .env_remove("STAGE_TIMES")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(Command::new(root.path().join("bin/mesh30k")).arg("--version").output().unwrap().status.success());
+}
+
+/// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs also find the programs in `tools`.
+fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
+    let (verb, argument) = command.strip_prefix("mesh30k ").unwrap().split_once(' ').unwrap();
+    started(name, verb, &format!("{argument} --native-jobs all --set native.paths={}", tools.display()))
+}
+
+/// A script stands in for ffmpeg. `native::real_programs` runs the real one.
+#[test]
+fn two_machines_connect_and_run_the_first_jobs() {
+    let tools = tempfile::tempdir().unwrap();
+    write_script(&tools.path().join("ffmpeg"), r#"[ "$1" = -i ] && cp "$2" "$3""#);
+    let mut commands = Commands::of(section(CONNECT));
+    let ana = start_node("ana", commands.take("init"), tools.path());
+    let token = succeeds(&ana.shell, commands.take("invite"));
+    let _ben = start_node("ben", &commands.take("join").replace("TOKEN", token.trim()), tools.path());
+    commands.finish();
+
+    let home = ana.shell.home();
+    fs::create_dir(home.join("videos")).unwrap();
+    fs::write(home.join("videos/first clip.mov"), "frames").unwrap();
+    let said = guide::run_in(&ana.shell, &format!("README.md#{FIRST_JOB}"));
+    for words in ["HELLO", "on ben", "2 machines", "/#token="] {
+        assert!(said.contains(words), "`{words}` is not in: {said}");
+    }
+    assert_eq!(fs::read_to_string(home.join("converted/first clip.mp4")).unwrap(), "frames");
+}
