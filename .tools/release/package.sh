@@ -37,7 +37,7 @@ trap 'rm -rf "$stage"' EXIT
 # documents FOLDER
 documents() { install -D -m 644 -t "$1" README.md CHANGELOG.md LICENSE-* docs/reference/data-and-licences.md "$stage/THIRD-PARTY"; }
 # unit user|system FILE
-unit() { mkdir -p "$(dirname "$2")" && cat "$here/$1.service" $here/both.conf >"$2"; }
+unit() { mkdir -p "$(dirname "$2")" && $here/unit.sh "$1" >"$2"; }
 
 archive() {
     local tree=$stage/$name

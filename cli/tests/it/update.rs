@@ -50,7 +50,7 @@ impl Site {
     fn publish(&self, version: &str, program: &str) {
         self.does(&format!(
             r#"name=mesh30k-{version}-{ARCH}-linux; rm -rf www; mkdir -p www $name
-            printf '#!/bin/sh\n{program}\n' >$name/mesh30k; cp "$TOOLS/user.service" $name/mesh30k.service
+            printf '#!/bin/sh\n{program}\n' >$name/mesh30k; "$TOOLS/unit.sh" user >$name/mesh30k.service
             mkdir -p $name/share/man/man1; touch $name/share/man/man1/mesh30k-join.1
             tar -czf www/$name.tar.gz $name; "$TOOLS/seal.sh" www"#
         ));

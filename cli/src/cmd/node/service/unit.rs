@@ -1,15 +1,16 @@
 //! Renders a node's service as a systemd unit or a launchd property list. Sans-IO.
 //!
-//! Unlike the packaged units, these have no sandbox, because saved agents run the owner's own programs.
+//! The systemd settings are in `cli/units`, which the packaged units also use. Unlike those, these units have no
+//! sandbox, because saved agents run the owner's own programs.
 
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
 
-use crate::exit::ExitCode;
-
-/// The service's share of CPU time and disk bandwidth under contention. Other programs have a weight of 100.
-const WEIGHT: u32 = 20;
+const COMMON_SETTINGS: &str = include_str!("../../../../units/common.conf");
+const SYSTEM_SETTINGS: &str = include_str!("../../../../units/system.conf");
+const USER_SETTINGS: &str = include_str!("../../../../units/user.conf");
+/// launchd gets the same two values that [`COMMON_SETTINGS`] gives to systemd.
 const RESTART_DELAY_S: u32 = 5;
 const OPEN_FILES_MAX: u32 = 16_384;
 /// Maximum number of characters that a service's name takes from the name of the data directory.
@@ -33,41 +34,20 @@ pub(super) fn name_of(dir: &Path) -> String {
 impl Unit {
     /// Returns a systemd unit for the system's service manager or a user's.
     pub(super) fn systemd(&self, name: &str, is_system: bool) -> String {
-        // A user's service manager has no network target. The node retries until the network is up.
-        let (order, target) = if is_system {
-            ("Wants=network-online.target\nAfter=network-online.target time-sync.target\n", "multi-user.target")
-        } else {
-            ("", "default.target")
-        };
+        let settings = if is_system { SYSTEM_SETTINGS } else { USER_SETTINGS };
         // systemd expands `$` in arguments, but not in the program's path or in variables.
         let program = quoted(&self.program);
         let dir = quoted(&self.dir).replace('$', "$$");
         let variable = |(key, value): &(&str, String)| format!("Environment={}\n", quoted(&format!("{key}={value}")));
         let environment: String = self.environment.iter().map(variable).collect();
-        let usage = ExitCode::Usage as i32;
-        let refused = ExitCode::Refused as i32;
         format!(
             "# Written by `mesh30k node service install`. Put your changes in a drop-in file with `systemctl edit`.
 [Unit]
 Description=mesh30k node ({name})
-{order}
+
 [Service]
 ExecStart={program} join --if-own --dir {dir}
-{environment}Restart=on-failure
-RestartSec={RESTART_DELAY_S}
-# A restart cannot fix a usage error, or a refusal such as the removal of this member.
-RestartPreventExitStatus={usage} {refused}
-CPUWeight={WEIGHT}
-IOWeight={WEIGHT}
-LimitNOFILE={OPEN_FILES_MAX}
-# The node and its other agents keep running if the kernel kills one task for its memory use.
-OOMPolicy=continue
-# The node limits each native job with a cgroup of its own.
-Delegate=yes
-
-[Install]
-WantedBy={target}
-"
+{environment}{settings}{COMMON_SETTINGS}"
         )
     }
 
@@ -124,6 +104,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::exit::ExitCode;
 
     fn unit(dir: &str) -> Unit {
         Unit { program: "/my bin/mesh30k".to_owned(), dir: dir.to_owned(), environment: vec![("HOME", dir.to_owned())] }
@@ -136,13 +117,23 @@ mod tests {
         for expected in [
             r#"ExecStart="/my bin/mesh30k" join --if-own --dir "/a \"b\"/50%%/$$HOME\\<&\x0a""#,
             r#"Environment="HOME=/a \"b\"/50%%/$HOME\\<&\x0a""#,
-            "RestartPreventExitStatus=2 4",
             "Delegate=yes",
             "WantedBy=default.target",
         ] {
             assert!(systemd.lines().any(|line| line == expected), "{expected}\n{systemd}");
         }
         assert!(unit.launchd("name", "log").contains("<string>/a \"b\"/50%/$HOME\\&lt;&amp;\n</string>"));
+    }
+
+    #[test]
+    fn common_settings_agree_with_the_code() {
+        for expected in [
+            format!("RestartPreventExitStatus={} {}", ExitCode::Usage as i32, ExitCode::Refused as i32),
+            format!("RestartSec={RESTART_DELAY_S}"),
+            format!("LimitNOFILE={OPEN_FILES_MAX}"),
+        ] {
+            assert!(COMMON_SETTINGS.lines().any(|line| line == expected), "{expected}");
+        }
     }
 
     #[test]

@@ -105,7 +105,7 @@ async fn activation_scripts_run_in_the_confinement() {
 
 #[test]
 fn packaged_unit_allows_unix_sockets() {
-    let unit = include_str!("../../../../../.tools/release/both.conf");
+    let unit = include_str!("../../../../../cli/units/sandbox.conf");
     let families = unit.lines().find_map(|line| line.strip_prefix("RestrictAddressFamilies=")).unwrap();
     assert!(families.contains("AF_UNIX"), "{families}");
 }
