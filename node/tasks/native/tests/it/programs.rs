@@ -104,8 +104,9 @@ async fn activation_scripts_run_in_the_confinement() {
 }
 
 #[test]
-fn packaged_unit_allows_unix_sockets() {
+fn packaged_unit_allows_unix_sockets_and_openat2() {
     let unit = include_str!("../../../../../cli/units/sandbox.conf");
     let families = unit.lines().find_map(|line| line.strip_prefix("RestrictAddressFamilies=")).unwrap();
     assert!(families.contains("AF_UNIX"), "{families}");
+    assert!(!unit.contains("RestrictSUIDSGID="));
 }
