@@ -49,6 +49,9 @@ pub use runner::{NativeRun, Runner, RunnerSettings};
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].
 pub const HELPER_ARGUMENT: &str = "native-helper";
 
+/// A systemd unit with `Delegate=yes` sets this environment variable, so that the node may create cgroups in its own.
+pub const DELEGATED_VARIABLE: &str = "MESH30K_CGROUP_DELEGATED";
+
 /// Returns the command line that starts this binary as a helper, even after an update has replaced its file.
 ///
 /// # Errors

@@ -15,6 +15,7 @@ use tokio::process::{ChildStdin, ChildStdout, Command};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinHandle;
 
+use crate::DELEGATED_VARIABLE;
 use crate::part_dir::PartDir;
 use crate::protocol::{Features, Launch, NativeExecution, Reply, Request, frame};
 
@@ -100,7 +101,8 @@ impl HelperPool {
     fn spawn(&self, is_foreign: bool) -> io::Result<Helper> {
         let (program, args) = self.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
         let mut command = Command::new(program);
-        command.args(args).env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+        let inherited = ["PATH", DELEGATED_VARIABLE].map(|name| Some((name, std::env::var_os(name)?)));
+        command.args(args).env_clear().envs(inherited.into_iter().flatten());
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let pid = child.id();
         let requests = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;

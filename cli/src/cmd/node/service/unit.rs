@@ -131,6 +131,7 @@ mod tests {
             format!("RestartPreventExitStatus={} {}", ExitCode::Usage as i32, ExitCode::Refused as i32),
             format!("RestartSec={RESTART_DELAY_S}"),
             format!("LimitNOFILE={OPEN_FILES_MAX}"),
+            format!("Environment={}=1", mesh30k_native::DELEGATED_VARIABLE),
         ] {
             assert!(COMMON_SETTINGS.lines().any(|line| line == expected), "{expected}");
         }

@@ -1,11 +1,12 @@
 //! Hard limits on memory and processes, where systemd has delegated a cgroup v2 to the node (`Delegate=yes`).
 
 use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::{env, fs, io};
 
 use rustix::process::Pid;
 
 use super::processes;
+use crate::DELEGATED_VARIABLE;
 use crate::protocol::HostPath;
 
 /// The node's own processes move here, because a cgroup that limits its children must hold no processes.
@@ -21,11 +22,13 @@ pub(super) fn delegated(node: Pid) -> Option<HostPath> {
         dir.pop();
     }
     let is_marked = |name| rustix::fs::getxattr(&dir, name, &mut [0_u8; 1]).is_ok();
+    let is_delegated =
+        env::var_os(DELEGATED_VARIABLE).is_some() || is_marked("user.delegate") || is_marked("trusted.delegate");
     let has_memory = processes::read(dir.join("cgroup.controllers"))?.split_whitespace().any(|name| name == "memory");
     let members = processes::read(dir.join("cgroup.procs"))?;
     let is_ours =
         |pid: &str| pid.parse().is_ok_and(|pid| pid == node.as_raw_pid() || processes::descends_from(pid, node));
-    if !(has_memory && (is_marked("user.delegate") || is_marked("trusted.delegate")) && members.lines().all(is_ours)) {
+    if !(has_memory && is_delegated && members.lines().all(is_ours)) {
         return None;
     }
     let leaf = dir.join(NODE_LEAF);
