@@ -74,6 +74,7 @@ pub(super) const ADVICE: &[(&str, &str)] = &[
     ("testnet sim", "run `make bench ARGS=sim` in the source tree"),
     ("testnet replay", "run `make bench ARGS=replay` in the source tree"),
     ("node stop", "press Ctrl-C where the node runs, or use `mesh30k node service uninstall`"),
+    ("node restart", "use `mesh30k node service restart`, or press Ctrl-C where the node runs and start it again"),
 ];
 
 /// Other words for the names of commands.

@@ -16,7 +16,7 @@ const NODE: &str = "exec 9>> 'my node/lock'; flock 9; echo $$ > 'my node/lock'; 
 const SYSTEMCTL: &str = r#"echo "$*" >> calls
 test "$2" != "$(cat fails)" || { echo 'Failed to connect to bus' >&2; exit 1; }
 case $2 in
-    restart) node > /dev/null 2>&1 & echo $! > pid ;;
+    restart) test ! -e pid || kill "$(cat pid)"; node > /dev/null 2>&1 & echo $! > pid ;;
     show) echo "MainPID=$(cat pid)" ;;
     disable) kill "$(cat pid)" ;;
 esac"#;
@@ -72,8 +72,15 @@ fn service_takes_over_the_node_and_leaves_nothing_behind() {
     assert!(calls.matches("--user restart").count() == 1 && calls.contains("enable-linger"), "{calls}");
     assert_eq!(fs::read_to_string(units()[0].path()).unwrap(), service(&["install", "--print"], "").1);
 
-    for command in ["uninstall", "uninstall", "status"] {
+    let holder = || fs::read_to_string(home.join("my node/lock")).unwrap();
+    let old_holder = holder();
+    let (code, out, error) = service(&["restart"], "");
+    assert!(code == Some(0) && holder() != old_holder, "{out}{error}");
+
+    for (command, words) in [("uninstall", "Removed"), ("uninstall", "No service"), ("status", "No service")] {
         let (code, out, error) = service(&[command], "");
-        assert!(code == Some(0) && out.starts_with("No service") && units().is_empty(), "{out}{error}");
+        assert!(code == Some(0) && out.starts_with(words) && units().is_empty(), "{out}{error}");
     }
+    let (code, _, error) = service(&["restart"], "");
+    assert!(code == Some(2) && error.contains("no service is installed"), "{error}");
 }

@@ -118,6 +118,14 @@ fn cpu_time_in(thread: &str) -> io::Result<Duration> {
     Ok(Duration::from_nanos(nanos))
 }
 
+/// Returns the cgroups of a process, one line for each hierarchy; see `man 7 cgroups`.
+///
+/// # Errors
+/// The process does not exist, or the system is unsupported.
+pub fn cgroups(pid: u32) -> io::Result<String> {
+    procfs::read(&format!("{pid}/cgroup"), |text| Some(text.to_owned()))
+}
+
 /// Lists the descendants of this process, parents first.
 ///
 /// # Errors

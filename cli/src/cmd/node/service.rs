@@ -12,9 +12,10 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_client::{ApiClient, Liveness};
 use mesh30k_config::Layers;
+use mesh30k_platform::process::cgroups;
 use mesh30k_runtime::clock::monotonic;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::manager::Manager;
 use self::unit::Unit;
@@ -35,7 +36,7 @@ const VARIABLES: [&str; 3] = ["HOME", "PATH", "XDG_DATA_HOME"];
 
 /// Keep the node running after logout and reboot.
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k node service install\n  mesh30k node service status")]
+#[command(after_help = "Examples:\n  mesh30k node service install\n  mesh30k node service restart")]
 pub(crate) struct Service {
     /// What to do with the service.
     action: Action,
@@ -54,6 +55,8 @@ pub(crate) struct Service {
 enum Action {
     /// Install and start a service for the node, taking over if it runs in a terminal
     Install,
+    /// Restart the node's service, so that it uses a new version or new settings
+    Restart,
     /// Stop the node's service and remove it; the node's data is kept
     Uninstall,
     /// Show whether the node's service is installed and running
@@ -71,8 +74,15 @@ impl Service {
         match self.action {
             Action::Install if self.print => return Ok(Output::text_document(&manager.render(&describe(&folder)?))),
             Action::Install => install(&manager, &folder)?,
-            Action::Uninstall => manager.remove()?,
-            Action::Status => {}
+            Action::Restart => restart(&manager, &folder)?,
+            Action::Uninstall if manager.file().exists() => {
+                manager.remove()?;
+                let name = manager.name();
+                let dir = folder.path().display();
+                let removed = format!("Removed the service {name}. The node's data remains in {dir}.");
+                return Ok(Output::new(&state(&manager, None)).with_line(removed));
+            }
+            Action::Uninstall | Action::Status => {}
         }
         Ok(report(&manager, &folder))
     }
@@ -96,13 +106,14 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let dir = folder.path().display();
     // The pid in another machine's lock file would name an unrelated process here.
     claim::check(folder)?;
+    check_not_packaged(folder)?;
     let is_temporary = JoinedNode::running().any(|node| node.is_temporary && node.folder.holder() == folder.holder());
     let advice = "a temporary member cannot become a service; let the machine run `mesh30k join TOKEN` at boot";
     ensure!(!is_temporary, UsageError(advice.into()));
     let owner = fs::metadata(folder.path())?.uid();
     let advice = format!("{dir} belongs to the user with id {owner}; run this command as that user, without sudo");
     ensure!(owner == geteuid().as_raw(), UsageError(advice));
-    let client = ApiClient::new(&Layers::new().file(&folder.config_file())?.finish()?.api.listen.to_string());
+    let client = client_of(folder)?;
     manager.check_available(folder.path())?;
     if let Some(moved) = claim::take(folder, None)? {
         note(format_args!("Warning: {moved}"));
@@ -120,14 +131,59 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
             sentence(&error)
         ));
     }
-    let is_serving = || folder.holder().is_some_and(|pid| manager.pid() == Some(pid));
-    if previous.as_ref() != Some(&text) || !is_serving() {
-        if !is_serving() {
-            stop_holder(folder)?;
-        }
-        manager.restart()?;
+    if previous.as_ref() != Some(&text) || !is_serving(manager, folder) {
+        start(manager, folder)?;
     }
-    let is_up = wait_until(|| is_serving() && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up));
+    wait_for_node(manager, folder, &client)
+}
+
+fn restart(manager: &Manager, folder: &NodeDir) -> Result<()> {
+    claim::check(folder)?;
+    check_not_packaged(folder)?;
+    let dir = folder.path().display();
+    let advice = format!("no service is installed for the node in {dir}; run `mesh30k node service install`");
+    ensure!(manager.file().exists(), UsageError(advice));
+    // Invalid settings must not stop a running node.
+    let client = client_of(folder)?;
+    manager.check_available(folder.path())?;
+    start(manager, folder)?;
+    wait_for_node(manager, folder, &client)
+}
+
+fn client_of(folder: &NodeDir) -> Result<ApiClient> {
+    let config = Layers::new().file(&folder.config_file())?.finish()?;
+    Ok(ApiClient::new(&config.api.listen.to_string()))
+}
+
+/// Returns the command that controls the unit of a release, if that unit runs the node.
+fn packaged_systemctl(folder: &NodeDir) -> Option<&'static str> {
+    // A system without cgroups has no systemd.
+    unit::packaged_systemctl(&cgroups(folder.holder()?).ok()?)
+}
+
+/// Fails if the unit of a release runs the node. A second service would compete with it at each boot.
+fn check_not_packaged(folder: &NodeDir) -> Result<()> {
+    let Some(systemctl) = packaged_systemctl(folder) else { return Ok(()) };
+    bail!(UsageError(format!(
+        "the packaged unit runs this node; restart it with `{systemctl} restart mesh30k`, or turn it off first with \
+         `{systemctl} disable --now mesh30k`"
+    )))
+}
+
+fn is_serving(manager: &Manager, folder: &NodeDir) -> bool {
+    folder.holder().is_some_and(|pid| manager.pid() == Some(pid))
+}
+
+/// Stops the node wherever it runs, and starts it in the service.
+fn start(manager: &Manager, folder: &NodeDir) -> Result<()> {
+    if !is_serving(manager, folder) {
+        stop_holder(folder)?;
+    }
+    manager.restart()
+}
+
+fn wait_for_node(manager: &Manager, folder: &NodeDir, client: &ApiClient) -> Result<()> {
+    let is_up = wait_until(|| is_serving(manager, folder) && matches!(client.probe(PROBE_TIMEOUT), Liveness::Up));
     let seconds = WAIT_MS / 1_000;
     let logs = manager.log_command();
     ensure!(is_up, "the service is installed, but its node did not answer within {seconds} s; see `{logs}`");
@@ -157,22 +213,29 @@ fn wait_until(is_done: impl Fn() -> bool) -> bool {
     true
 }
 
+fn state(manager: &Manager, pid: Option<u32>) -> Value {
+    let file = manager.file();
+    json!({ "name": manager.name(), "file": file.to_string_lossy(), "is_installed": file.exists(), "pid": pid })
+}
+
 fn report(manager: &Manager, folder: &NodeDir) -> Output {
     let name = manager.name();
     let file = manager.file();
-    let is_installed = manager.file().exists();
+    let is_installed = file.exists();
     let pid = if is_installed { manager.pid() } else { None };
-    let mut out =
-        Output::new(&json!({ "name": name, "file": file.to_string_lossy(), "is_installed": is_installed, "pid": pid }));
+    let mut out = Output::new(&state(manager, pid));
     if !is_installed {
-        out.line(format!("No service is installed for the node in {}.", folder.path().display()));
+        out.line(match packaged_systemctl(folder) {
+            Some(systemctl) => format!("The packaged unit runs this node; see `{systemctl} status mesh30k`."),
+            None => format!("No service is installed for the node in {}.", folder.path().display()),
+        });
         return out;
     }
     out.line(match (pid, folder.holder()) {
         (Some(pid), _) => format!("The service {name} is running as pid {pid}."),
         (None, Some(pid)) => format!("The service {name} is stopped; the node runs outside it as pid {pid}."),
         (None, None) => {
-            format!("The service {name} is stopped. Check its log, then run `mesh30k node service install`.")
+            format!("The service {name} is stopped. Check its log, then run `mesh30k node service restart`.")
         }
     });
     out.line(format!("  node  {}", folder.path().display()));

@@ -100,11 +100,8 @@ impl Manager {
         self.systemctl(&["restart", &self.name]).map(drop)
     }
 
-    /// Stops and removes the service, if it is installed. Lingering stays on, because other services may need it.
+    /// Stops and removes the service. Lingering stays on, because other services may need it.
     pub(super) fn remove(&self) -> Result<()> {
-        if !self.file.exists() {
-            return Ok(());
-        }
         if IS_LAUNCHD {
             // This fails if the service is not loaded.
             let _ = run("launchctl", &["bootout", &self.target()]);
