@@ -141,8 +141,9 @@ impl PollServer {
         };
         drop(answers);
         let prefix = self.ledger.control().prefix_of(&asked.peer);
-        match await_turn(&self.sending, asked.peer, prefix, body).await {
+        match await_turn(&self.sending, asked.peer, prefix, body.clone()).await {
             Some(body) => asked.reply.send(body),
+            None if asked.reply.preempt_slow_peers(body.len()) => asked.reply.send(body),
             None => asked.reply.busy(),
         }
     }

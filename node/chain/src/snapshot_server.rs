@@ -135,6 +135,11 @@ impl SendingBudget {
         held.push(SentChunk { peer, prefix, bytes, permit: Arc::downgrade(&permit) });
         Some(permit)
     }
+
+    fn is_sending_to(&self, prefix: AddressPrefix) -> bool {
+        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        held.iter().any(|chunk| chunk.prefix == prefix && chunk.permit.strong_count() > 0)
+    }
 }
 
 /// Creates and serves snapshots on demand.
@@ -271,7 +276,11 @@ fn send_chunk(
     // Check before reading, so that a request that cannot be served costs no disk read.
     let bytes = view.manifest.chunks.get(index).map_or(0, |chunk| chunk.bytes as usize);
     let prefix = ledger.control().prefix_of(&asked.peer);
-    let Some(permit) = sending.reserve(asked.peer, prefix, bytes) else { return asked.reply.busy() };
+    let permit = sending.reserve(asked.peer, prefix, bytes);
+    let may_send = permit.is_some() || (!sending.is_sending_to(prefix) && asked.reply.preempt_slow_peers(bytes));
+    if !may_send {
+        return asked.reply.busy();
+    }
     match view.chunk(index) {
         Ok(Some(bytes)) => {
             ledger.metrics().sync_chunks_served.inc();

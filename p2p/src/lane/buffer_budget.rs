@@ -5,6 +5,8 @@
 
 use std::sync::{Arc, Mutex};
 
+use super::shared_buffers::{SharedBuffers, StreamProgress};
+use crate::clock;
 use crate::counters::locked;
 use crate::remote::Remote;
 use crate::shares::{Pool, Shares};
@@ -20,42 +22,58 @@ const OWN_SHARES: Shares =
 #[derive(Clone, Debug)]
 pub(crate) struct BufferBudget {
     own: Arc<Mutex<Pool>>,
-    shared: Arc<Mutex<Pool>>,
-    /// The members of a private mesh are trusted, and often share one prefix.
-    is_private: bool,
+    shared: Arc<Mutex<SharedBuffers>>,
 }
 
 impl BufferBudget {
     pub(crate) fn new(is_private: bool) -> Self {
-        let pool = |shares| Arc::new(Mutex::new(Pool::new(shares)));
-        Self { own: pool(OWN_SHARES), shared: pool(SHARES), is_private }
+        let own = Arc::new(Mutex::new(Pool::new(OWN_SHARES)));
+        Self { own, shared: Arc::new(Mutex::new(SharedBuffers::new(SHARES, is_private))) }
     }
 
-    /// Reserves `bytes` for this peer, or returns `None` if that would exceed a limit.
-    pub(crate) fn hold(&self, remote: &Remote, bytes: usize) -> Option<BufferReservation> {
-        let reservation =
-            |pool: &Arc<Mutex<Pool>>| BufferReservation { pool: Arc::clone(pool), remote: *remote, bytes };
+    /// Reserves `bytes` for a stream of this peer, or returns `None` if that would exceed a limit.
+    pub(super) fn hold(
+        &self,
+        stream: &Arc<StreamProgress>,
+        remote: &Remote,
+        bytes: usize,
+    ) -> Option<BufferReservation> {
+        let reservation = |origin| BufferReservation { origin, remote: *remote, bytes };
         if locked(&self.own).take(remote, bytes) {
-            return Some(reservation(&self.own));
+            return Some(reservation(Origin::Own(Arc::clone(&self.own))));
         }
-        let mut shared = locked(&self.shared);
-        let has_capacity =
-            if self.is_private { shared.take(remote, bytes) } else { shared.take_sparingly(remote, bytes) };
-        has_capacity.then(|| reservation(&self.shared))
+        let has_room = locked(&self.shared).take(clock::now(), stream, remote, bytes);
+        has_room.then(|| reservation(Origin::Shared(Arc::clone(&self.shared), Arc::clone(stream))))
     }
+
+    /// Closes slow streams that hold at least `bytes`, if this peer may preempt them. Returns whether it did.
+    pub(super) fn preempt(&self, remote: &Remote, bytes: usize) -> bool {
+        locked(&self.shared).preempt(clock::now(), remote, bytes)
+    }
+}
+
+#[derive(Debug)]
+enum Origin {
+    Own(Arc<Mutex<Pool>>),
+    Shared(Arc<Mutex<SharedBuffers>>, Arc<StreamProgress>),
 }
 
 /// A reservation of buffer space, released on drop.
 #[derive(Debug)]
 pub(crate) struct BufferReservation {
-    pool: Arc<Mutex<Pool>>,
+    origin: Origin,
     remote: Remote,
     bytes: usize,
 }
 
 impl Drop for BufferReservation {
     fn drop(&mut self) {
-        locked(&self.pool).give_back(&self.remote, self.bytes);
+        match &self.origin {
+            Origin::Own(pool) => locked(pool).give_back(&self.remote, self.bytes),
+            Origin::Shared(buffers, stream) => {
+                locked(buffers).give_back(clock::now(), stream, &self.remote, self.bytes)
+            }
+        }
     }
 }
 
@@ -69,7 +87,7 @@ mod tests {
 
     /// Lets new peers of one network reserve `bytes` each, until one is refused.
     fn fill(budget: &BufferBudget, network: u8, class: PeerClass, bytes: usize) -> Vec<BufferReservation> {
-        std::iter::from_fn(|| budget.hold(&remote(network, class), bytes)).collect()
+        std::iter::from_fn(|| budget.hold(&Arc::default(), &remote(network, class), bytes)).collect()
     }
 
     fn remote(network: u8, class: PeerClass) -> Remote {
@@ -82,7 +100,7 @@ mod tests {
             let budget = BufferBudget::new(false);
             let held = [1, 2, 3].map(|network| fill(&budget, network, class, MIB));
             assert_eq!(held.each_ref().map(Vec::len), [first_mib, 1, 1]);
-            assert!(budget.hold(&remote(4, class), 5 * MIB).is_some());
+            assert!(budget.hold(&Arc::default(), &remote(4, class), 5 * MIB).is_some());
         }
         assert_eq!(fill(&BufferBudget::new(true), 1, PeerClass::Unregistered, MIB).len(), 16, "a private mesh");
     }
@@ -93,7 +111,7 @@ mod tests {
         let held: Vec<_> = (0..200).flat_map(|network| fill(&budget, network, PeerClass::Member, MIB)).collect();
         assert_eq!(held.len(), 128);
         let honest = remote(1, PeerClass::Member);
-        let small: Vec<_> = std::iter::from_fn(|| budget.hold(&honest, 16 << 10)).collect();
+        let small: Vec<_> = std::iter::from_fn(|| budget.hold(&Arc::default(), &honest, 16 << 10)).collect();
         assert_eq!(small.len(), 2);
     }
 }

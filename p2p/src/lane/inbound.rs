@@ -18,6 +18,7 @@ use super::frame::{Frame, Kind};
 use super::hub::Hub;
 use super::inbox::InboxSender;
 use super::link::{Link, LinkError};
+use super::shared_buffers::StreamProgress;
 use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
 use crate::activity::InFlight;
 use crate::address_prefix::AddressPrefix;
@@ -81,7 +82,7 @@ impl Inbound {
             Ok(message) => return Some(message),
             Err(cause) => cause,
         };
-        let Source { hub, lane, counters } = &*self.source;
+        let Source { hub, lane, counters, .. } = &*self.source;
         tracing::debug!(peer = %self.peer, %lane, ?cause, "cannot decode a message");
         let response = match (cause, hub.rate_limits.admit_undecodable(cause, self.remote, self.body.len())) {
             (Undecodable::Unknown, Ok(())) => Response::Unsupported,
@@ -114,6 +115,7 @@ struct Source {
     hub: Arc<Hub>,
     lane: Lane,
     counters: Arc<LiveLane>,
+    progress: Arc<StreamProgress>,
 }
 
 impl fmt::Debug for Source {
@@ -149,20 +151,27 @@ impl Reply {
     /// If the body exceeds the lane's limit, a refusal is sent instead. If the peer has too many unread responses,
     /// `Busy` is sent instead.
     pub fn send(mut self, body: Bytes) {
-        let Source { hub, lane, counters } = &*self.source;
+        let Source { hub, lane, counters, progress } = &*self.source;
         let max = lane.max_body_bytes();
         let response = if body.len() > max {
             Response::Refused(format!(
                 "response of {} bytes exceeds the limit of {max} bytes on lane {lane}",
                 body.len()
             ))
-        } else if let Some(hold) = hub.held.hold(&self.remote, body.len()) {
+        } else if let Some(hold) = hub.held.hold(progress, &self.remote, body.len()) {
             Response::Body(body, hold)
         } else {
             counters.answers_dropped.one();
             Response::Busy
         };
         self.answer(response);
+    }
+
+    /// Closes the streams of slow peers that hold at least `bytes` of buffers, if the requester may preempt them. Call
+    /// this when unread responses have exhausted a limit of your own. If it returns `true`, send despite that limit.
+    #[must_use]
+    pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
+        self.source.hub.held.preempt(&self.remote, bytes)
     }
 
     /// Tells the requester that this node is overloaded, and that it may try again.
@@ -237,7 +246,6 @@ impl Drop for Slot {
 pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, feeder: InboxSender) {
     let open = Open::default();
     let counters = hub.counters.lane(lane.name());
-    let source = Arc::new(Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters) });
     loop {
         let (peer, stream) = tokio::select! {
             biased;
@@ -252,7 +260,8 @@ pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, 
             counters.streams_refused.one();
             continue;
         };
-        let server = Server { source: Arc::clone(&source), peer, feeder: feeder.clone(), slot };
+        let source = Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters), progress: Arc::default() };
+        let server = Server { source: Arc::new(source), peer, feeder: feeder.clone(), slot };
         hub.spawner.spawn("lane-in", TaskKind::Stream, server.run(stream));
     }
 }
@@ -286,7 +295,7 @@ struct Answers {
 
 impl Server {
     async fn run(self, stream: PeerStream) {
-        let Source { hub, lane, counters } = &*self.source;
+        let Source { hub, lane, counters, progress } = &*self.source;
         let mut reach = hub.directory.watch(self.peer);
         let up = |reach: &Reach| matches!(reach, Reach::Up | Reach::Closed);
         let verified = matches!(timeout(VERIFY_TIMEOUT, reach.wait_for(up)).await, Ok(Ok(seen)) if *seen == Reach::Up);
@@ -301,8 +310,12 @@ impl Server {
         }
         let prefix = hub.directory.prefix(&self.peer);
         let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
-        let link = link.with_budget(hub.held.clone(), self.remote(prefix));
-        let error = self.serve(link, prefix).await;
+        let link = link.with_budget(hub.held.clone(), Arc::clone(progress), self.remote(prefix));
+        let error = tokio::select! {
+            biased;
+            () = progress.closed.cancelled() => Some(LinkError::Preempted),
+            error = self.serve(link, prefix) => error,
+        };
         let shown = error.as_ref().map(tracing::field::display);
         tracing::debug!(peer = %self.peer, %lane, error = shown, "inbound stream ended");
         match error {
@@ -310,6 +323,7 @@ impl Server {
             Some(LinkError::Truncated) => hub.report(self.peer, Violation::Truncated),
             Some(LinkError::Stalled) => hub.report(self.peer, Violation::Stalled),
             Some(LinkError::OverBudget { .. }) => counters.inbox_dropped.one(),
+            Some(LinkError::Preempted) => counters.answers_dropped.one(),
             _ => {}
         }
     }
@@ -324,6 +338,8 @@ impl Server {
     async fn serve(&self, mut link: Link<PeerStream>, prefix: AddressPrefix) -> Option<LinkError> {
         let (back, responses) = mpsc::channel(MAX_IN_FLIGHT);
         let mut answers = Answers { responses, batch: Vec::new(), waiting: VecDeque::new(), last: None, in_flight: 0 };
+        // This is dropped before `answers` and `link`, so their reservations count as unfinished.
+        let _closing = self.source.progress.closed.clone().drop_guard();
         let mut steps = 0_u32;
         link.push(Kind::Ready, 0, self.source.hub.version.announcement().into());
         loop {
@@ -406,7 +422,7 @@ impl Server {
         in_flight: &mut usize,
         back: &mpsc::Sender<(u64, Response)>,
     ) -> bool {
-        let Source { hub, lane, counters } = &*self.source;
+        let Source { hub, lane, counters, .. } = &*self.source;
         counters.frames_in.one();
         counters.bytes_in.add(frame.body.len());
         let is_request = match frame.kind {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use futures::{AsyncRead, AsyncWrite};
 
 use super::buffer_budget::{BufferBudget, BufferReservation};
 use super::frame::{Decoder, Encoder, Frame, FrameError, Kind};
+use super::shared_buffers::StreamProgress;
 use super::stall_timer::StallTimer;
 use crate::remote::Remote;
 
@@ -43,6 +45,8 @@ pub(crate) enum LinkError {
     Stalled,
     #[error("frame of {bytes} bytes exceeds the peer's remaining buffer budget")]
     OverBudget { bytes: usize },
+    #[error("the stream was slow, and another peer needed its buffers")]
+    Preempted,
 }
 
 /// A framed stream.
@@ -53,7 +57,7 @@ pub(crate) struct Link<S> {
     unflushed: bool,
     /// The budget and the peer to charge for large incoming frames. `None` on outbound streams, because they receive
     /// only responses to this node's requests.
-    room: Option<(BufferBudget, Remote)>,
+    room: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
     hold: Option<BufferReservation>,
     stall_timeout: Duration,
     until_written: StallTimer,
@@ -80,8 +84,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     }
 
     /// Charges large incoming frames to the peer's buffer budget. Used for streams that carry unsolicited frames.
-    pub(crate) fn with_budget(self, held: BufferBudget, remote: Remote) -> Self {
-        Self { room: Some((held, remote)), ..self }
+    pub(super) fn with_budget(self, held: BufferBudget, progress: Arc<StreamProgress>, remote: Remote) -> Self {
+        Self { room: Some((held, progress, remote)), ..self }
     }
 
     pub(crate) fn stream(&self) -> &S {
@@ -119,6 +123,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.encoder.advance(written);
+            self.record_progress(written);
             self.progress_bytes = self.progress_bytes.saturating_add(written);
             if self.progress_bytes >= PROGRESS_BYTES {
                 self.until_written.renew();
@@ -163,6 +168,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             if self.room.is_none() && buffer.len() / PROGRESS_BYTES > start / PROGRESS_BYTES {
                 self.until_framed.renew();
             }
+            self.record_progress(got);
             if read.is_pending() && !self.decoder.is_empty() {
                 let more_s = self.decoder.frame_bytes() / SLOWEST_BYTES_PER_S;
                 let span =
@@ -182,14 +188,21 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
 }
 
 impl<S> Link<S> {
+    fn record_progress(&self, bytes: usize) {
+        if let Some((_, progress, _)) = &self.room {
+            progress.advance(bytes);
+        }
+    }
+
     /// Reserves buffer space for a large frame once its length is known. Returns `false` if the budget is exhausted.
     fn reserve_for_frame(&mut self) -> bool {
         let bytes = self.decoder.frame_bytes();
-        let Some((held, remote)) = self.room.as_ref().filter(|_| bytes > SMALL_FRAME_BYTES && self.hold.is_none())
+        let Some((held, progress, remote)) =
+            self.room.as_ref().filter(|_| bytes > SMALL_FRAME_BYTES && self.hold.is_none())
         else {
             return true;
         };
-        self.hold = held.hold(remote, bytes);
+        self.hold = held.hold(progress, remote, bytes);
         self.hold.is_some()
     }
 }

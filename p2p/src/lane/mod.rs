@@ -27,6 +27,7 @@ pub(crate) mod inbox;
 pub(crate) mod link;
 pub(crate) mod outbound;
 pub(crate) mod queue;
+mod shared_buffers;
 mod stall_timer;
 
 use std::fmt;

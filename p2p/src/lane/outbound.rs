@@ -412,9 +412,13 @@ impl Worker {
         tracing::debug!(peer = %self.peer, lane = %self.lane, %error, "outbound stream ended");
         match error {
             LinkError::Garbage(_) => self.hub.report(self.peer, Violation::Garbage),
-            LinkError::Truncated => self.hub.report(self.peer, Violation::Truncated),
             LinkError::Stalled => self.hub.report(self.peer, Violation::Stalled),
-            LinkError::Io(_) | LinkError::Ended | LinkError::OverBudget { .. } => {}
+            // An honest peer truncates a response when it preempts the stream.
+            LinkError::Truncated
+            | LinkError::Io(_)
+            | LinkError::Ended
+            | LinkError::OverBudget { .. }
+            | LinkError::Preempted => {}
         }
     }
 }
