@@ -22,8 +22,9 @@ use super::wire::SyncAnswer;
 
 /// Idle time after which a snapshot is released.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum lifetime of a snapshot, in ms. An open snapshot stops the database from reclaiming overwritten data.
-const LIFETIME_MAX_MS: u64 = 3_600_000;
+/// Maximum lifetime of a snapshot, in ms. An open snapshot stops the database from reclaiming the data that it held at
+/// that time. The lifetime is well below the default retention of blocks, which a node needs after its download.
+const LIFETIME_MAX_MS: u64 = 24 * 3_600_000;
 /// A snapshot is replaced when it is `snapshot_after_blocks / AGE_DIVISOR` blocks old.
 const AGE_DIVISOR: u64 = 4;
 /// Capacity of each request queue. One queue holds chunk requests, and the other holds requests that wait for a new
@@ -40,6 +41,10 @@ const SERVED_PREFIX_BYTES_MAX: usize = 12 << 20;
 const IN_USE_MS: u64 = 10_000;
 /// Maximum time that downloads may postpone a new snapshot, in ms.
 const POSTPONED_MAX_MS: u64 = 600_000;
+/// Number of snapshots that are kept for slow downloads, in addition to the two most recent ones.
+const RETAINED_MAX: usize = 2;
+/// Such a snapshot keeps its place for this many ms after a chunk request. A requester waits up to 120 s for a chunk.
+const RETAINED_IDLE_MS: u64 = 180_000;
 
 /// A pending request. It holds a rate-limit permit until it is answered.
 pub(super) struct PendingRequest {
@@ -74,6 +79,8 @@ struct ServedSnapshot {
 struct ServedSnapshots {
     last: Option<ServedSnapshot>,
     before: Option<ServedSnapshot>,
+    /// Still older snapshots that were being read at the last replacement, oldest first.
+    retained: Vec<ServedSnapshot>,
     /// Requests waiting for a new snapshot. `None` if no snapshot is being created.
     waiting: Option<Vec<PendingRequest>>,
 }
@@ -81,7 +88,7 @@ struct ServedSnapshots {
 impl ServedSnapshots {
     /// Returns the snapshot to offer, or `None` if a new one is due. Snapshots up to height `stale` are old.
     ///
-    /// A new snapshot evicts the previous one, whose downloads would then start again. On a busy chain, a slow download
+    /// A new snapshot can evict the previous one, whose downloads would then start again. On a busy chain, a slow download
     /// would never finish, so an old snapshot is still offered while the previous one is in use.
     fn current(&self, now: TimeMs, stale: Option<Height>, place: Option<(Epoch, Round)>) -> Option<&ServedSnapshot> {
         let last_request_at = self.before.as_ref().and_then(|before| before.last_request_at);
@@ -93,10 +100,23 @@ impl ServedSnapshots {
         (is_postponed || Some(last.height) > stale).then_some(last)
     }
 
+    /// Makes `snapshot` the latest one. If too many older ones are being read, the longest downloads keep theirs, so
+    /// that some always finish.
+    fn publish(&mut self, now: TimeMs, snapshot: ServedSnapshot) {
+        let replaced = std::mem::replace(&mut self.before, self.last.replace(snapshot));
+        self.retained.extend(replaced);
+        self.retained.retain(|old| old.last_request_at.is_some_and(|at| now.since_ms(at) < RETAINED_IDLE_MS));
+        self.retained.truncate(RETAINED_MAX);
+    }
+
+    fn at_height(&mut self, height: Height) -> Option<&mut ServedSnapshot> {
+        let recent = [&mut self.last, &mut self.before].into_iter().flatten();
+        recent.chain(&mut self.retained).find(|snapshot| snapshot.height == height)
+    }
+
     /// Records a chunk request for the snapshot at `height`, and returns its queue.
     fn on_chunk_request(&mut self, now: TimeMs, height: Height) -> Option<SyncSender<(usize, PendingRequest)>> {
-        let snapshot =
-            [&mut self.last, &mut self.before].into_iter().flatten().find(|snapshot| snapshot.height == height)?;
+        let snapshot = self.at_height(height)?;
         snapshot.last_request_at = Some(now);
         Some(snapshot.chunks.clone())
     }
@@ -180,9 +200,8 @@ impl SnapshotServer {
 
     /// Returns the part of the manifest at `height` that starts at `offset`, if that snapshot is still available.
     pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
-        let available = self.available();
-        let snapshot =
-            [&available.last, &available.before].into_iter().flatten().find(|snapshot| snapshot.height == height);
+        let mut available = self.available();
+        let snapshot = available.at_height(height);
         snapshot.map_or(SyncAnswer::Nothing, |snapshot| manifest_parts::cut(height, &snapshot.manifest, offset))
     }
 
@@ -204,7 +223,8 @@ impl SnapshotServer {
 
     fn remove_snapshot(&self, height: Height) {
         let mut available = self.available();
-        let ServedSnapshots { last, before, .. } = &mut *available;
+        let ServedSnapshots { last, before, retained, .. } = &mut *available;
+        retained.retain(|snapshot| snapshot.height != height);
         for place in [last, before] {
             place.take_if(|snapshot| snapshot.height == height);
         }
@@ -220,8 +240,8 @@ impl CreationGuard {
     fn end(mut self, snapshot: Option<ServedSnapshot>) -> Vec<PendingRequest> {
         let Some(server) = self.0.take() else { return Vec::new() };
         let mut available = server.available();
-        if snapshot.is_some() {
-            available.before = std::mem::replace(&mut available.last, snapshot);
+        if let Some(snapshot) = snapshot {
+            available.publish(monotonic(), snapshot);
         }
         available.waiting.take().unwrap_or_default()
     }
@@ -326,7 +346,7 @@ mod tests {
 
     #[test]
     fn download_of_previous_snapshot_postpones_replacement_for_limited_time() {
-        let mut available = ServedSnapshots { last: served(200), before: served(100), waiting: None };
+        let mut available = ServedSnapshots { last: served(200), before: served(100), ..ServedSnapshots::default() };
         let is_kept = |available: &ServedSnapshots, now_ms, stale, epoch| {
             available.current(TimeMs(now_ms), Some(Height(stale)), Some((Epoch(epoch), Round(0)))).is_some()
         };
@@ -338,6 +358,28 @@ mod tests {
         assert!(!is_kept(&available, 0, 900, 1), "the validator set has changed");
         available.on_chunk_request(TimeMs(POSTPONED_MAX_MS), Height(100)).unwrap();
         assert!(!is_kept(&available, POSTPONED_MAX_MS, 900, 0), "one peer cannot keep the snapshot old");
+    }
+
+    #[test]
+    fn snapshots_that_are_being_read_survive_replacements_up_to_a_limit() {
+        const STEP_MS: u64 = 120_000;
+        let mut available = ServedSnapshots::default();
+        let mut replace_and_read = |step: u64, heights: &[u64]| -> Vec<u64> {
+            let now = TimeMs(step * STEP_MS);
+            available.publish(now, served(step).unwrap());
+            heights
+                .iter()
+                .copied()
+                .filter(|height| available.on_chunk_request(now, Height(*height)).is_some())
+                .collect()
+        };
+        let all: Vec<u64> = (0..100).collect();
+        for step in 0..99 {
+            assert!(replace_and_read(step, &all).contains(&0), "the first download goes on for hours");
+        }
+        assert_eq!(replace_and_read(99, &all), [0, 1, 98, 99], "readers cannot pin more");
+        assert_eq!(replace_and_read(100, &[1, 99]), [1, 99]);
+        assert_eq!(replace_and_read(101, &all), [1, 99], "a snapshot without readers makes room");
     }
 
     #[test]
