@@ -83,8 +83,8 @@ check-macos: ## type-check the code for macOS, on Linux (ARGS=--tests includes t
 	@.tools/check-macos.sh --locked --workspace --exclude mesh30k-tests --exclude mesh30k-fuzz --keep-going $(ARGS)
 
 .PHONY: try-release
-try-release: ## install the output of `make release` on fresh systems and time joining a network (needs root; ARGS=SUITE)
-	@tests/install/run.sh target/publish $(ARGS)
+try-release: ## test the output of `make release` under systemd on fresh systems (needs root; RELEASE=FOLDER|BINARY, ARGS=vm:user)
+	@tests/install/run.sh $(or $(RELEASE),target/publish) $(ARGS)
 
 .PHONY: sequence
 sequence: ## run a million random ledger operations and audit after each (ARGS="STEPS SEED")
