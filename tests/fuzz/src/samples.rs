@@ -10,13 +10,16 @@ use std::fmt::Debug;
 use std::io;
 
 use borsh::{BorshDeserialize, BorshSerialize};
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::{CodecError, decode, encode};
 use mesh30k_ledger::parameters::Parameter;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// What a decoder gets in turn if it rejects a placeholder: a length, a name, the number of parameters and a region.
-const ALTERNATIVES: [&[u8]; 4] = [&[1], b"a", &(Parameter::ALL.len() as u32).to_le_bytes(), b"DE"];
+const PARAMETER_COUNT: [u8; 4] = (Parameter::ALL.len() as u32).to_le_bytes();
+/// Borsh reports an unknown variant of these standard enums with its own messages.
+const STANDARD_ENUM_ERRORS: [&str; 3] = ["Invalid Result", "Invalid IpAddr", "Invalid SocketAddr"];
+/// Postcard writes a tag as a varint, so a byte from this value on is not a whole tag.
+const POSTCARD_TAG_LIMIT: u8 = 0x80;
 /// Number of zeros from which a postcard decoder reads the rest of a message.
 const PADDING_BYTES: usize = 1_024;
 
@@ -29,6 +32,8 @@ pub struct Message {
     pub read: Read,
     /// Extends the start of an encoding to a whole message.
     complete: fn(&[u8]) -> Result<Completed, Rejected>,
+    /// Every tag is less than this value.
+    tag_limit: u8,
 }
 
 /// An encoded message.
@@ -53,12 +58,12 @@ enum Rejected {
 impl Message {
     /// Describes a type that is encoded with Borsh.
     pub fn borsh<T: BorshDeserialize + BorshSerialize + Debug>(name: &'static str) -> Self {
-        Self { name, read: read_borsh::<T>, complete: complete_borsh::<T> }
+        Self { name, read: read_borsh::<T>, complete: complete_borsh::<T>, tag_limit: u8::MAX }
     }
 
     /// Describes a type that is encoded with postcard.
     pub fn postcard<T: DeserializeOwned + Serialize>(name: &'static str) -> Self {
-        Self { name, read: read_postcard::<T>, complete: complete_postcard::<T> }
+        Self { name, read: read_postcard::<T>, complete: complete_postcard::<T>, tag_limit: POSTCARD_TAG_LIMIT }
     }
 }
 
@@ -73,14 +78,25 @@ fn read_postcard<T: DeserializeOwned + Serialize>(bytes: &[u8]) -> Option<(Vec<u
     Some((postcard::to_stdvec(&value).ok()?, serde_json::to_string(&value).unwrap_or_default()))
 }
 
+/// Returns the values that a decoder gets in turn if it rejects a placeholder of `width` bytes.
+fn alternatives(width: usize) -> &'static [&'static [u8]] {
+    match width {
+        // The length of a chain name, or the letter of a name.
+        1 => &[&[1], b"a"],
+        4 => &[&PARAMETER_COUNT],
+        // A region, a zone or an agent name.
+        _ => &[b"DE"],
+    }
+}
+
 /// Serves the start of an encoding, and then invents the rest.
 struct Placeholders<'a> {
     bytes: Vec<u8>,
     at: usize,
     tags: Vec<usize>,
-    /// The offsets of the invented values.
-    invented: Vec<usize>,
-    /// Maps the offset of a rejected placeholder to its index in [`ALTERNATIVES`].
+    /// The offset and the width of each invented value.
+    invented: Vec<(usize, usize)>,
+    /// Maps the offset of a rejected placeholder to its index in [`alternatives`].
     replaced: &'a BTreeMap<usize, usize>,
 }
 
@@ -94,10 +110,10 @@ impl io::Read for Placeholders<'_> {
                 4 => [1],
                 _ => [(self.at % 127 + 1) as u8],
             };
-            self.bytes
-                .extend_from_slice(self.replaced.get(&self.at).map_or(&placeholder[..], |index| ALTERNATIVES[*index]));
+            let alternative = self.replaced.get(&self.at).map(|index| alternatives(buffer.len())[*index]);
+            self.bytes.extend_from_slice(alternative.unwrap_or(&placeholder));
             self.bytes.resize(end, 0);
-            self.invented.push(self.at);
+            self.invented.push((self.at, buffer.len()));
         }
         self.tags.extend((buffer.len() == 1).then_some(self.at));
         buffer.copy_from_slice(&self.bytes[self.at..end]);
@@ -106,8 +122,13 @@ impl io::Read for Placeholders<'_> {
     }
 }
 
+fn is_unknown_variant(error: &CodecError) -> bool {
+    let CodecError::Malformed { reason, .. } = error else { return false };
+    error.is_unknown_variant() || STANDARD_ENUM_ERRORS.iter().any(|start| reason.starts_with(start))
+}
+
 fn complete_borsh<T: BorshDeserialize + BorshSerialize>(start: &[u8]) -> Result<Completed, Rejected> {
-    if decode::<T>(start, start.len()).is_err_and(|error| error.is_unknown_variant()) {
+    if decode::<T>(start, start.len()).is_err_and(|error| is_unknown_variant(&error)) {
         return Err(Rejected::UnknownVariant);
     }
     let mut replaced = BTreeMap::new();
@@ -120,24 +141,41 @@ fn complete_borsh<T: BorshDeserialize + BorshSerialize>(start: &[u8]) -> Result<
             return Ok(Completed { bytes, tags });
         }
         // The decoder rejects the last value, or the length before it.
-        let next = |offset: &usize| (*offset, replaced.get(offset).map_or(0, |index: &usize| index + 1));
-        let mut suspects = invented.iter().rev().take(2).map(next);
-        let (offset, index) = suspects.find(|(_, index)| *index < ALTERNATIVES.len()).ok_or(Rejected::Invalid)?;
+        let next_alternative = |&(offset, width): &(usize, usize)| {
+            let index = replaced.get(&offset).map_or(0, |index: &usize| index + 1);
+            (index < alternatives(width).len()).then_some((offset, index))
+        };
+        let (offset, index) = invented.iter().rev().take(2).find_map(next_alternative).ok_or(Rejected::Invalid)?;
         replaced.retain(|earlier, _| *earlier < offset);
         replaced.insert(offset, index);
     }
 }
 
-fn complete_postcard<T: DeserializeOwned>(start: &[u8]) -> Result<Completed, Rejected> {
+fn complete_postcard<T: DeserializeOwned + Serialize>(start: &[u8]) -> Result<Completed, Rejected> {
     let mut bytes = start.to_vec();
     bytes.resize(start.len() + PADDING_BYTES, 0);
-    let unread = match postcard::take_from_bytes::<T>(&bytes) {
-        Ok((_, rest)) => rest.len(),
-        Err(postcard::Error::SerdeDeCustom) => return Err(Rejected::UnknownVariant),
-        Err(_) => return Err(Rejected::Invalid),
-    };
-    bytes.truncate(bytes.len() - unread);
-    Ok(Completed { tags: (0..bytes.len()).collect(), bytes })
+    // An unfinished varint at the end of `start` includes the first zero.
+    let is_unfinished = start.last().is_some_and(|byte| *byte >= POSTCARD_TAG_LIMIT);
+    let given = start.len() + usize::from(is_unfinished);
+    loop {
+        let mut decoder = postcard::Deserializer::from_bytes(&bytes);
+        let decoded = T::deserialize(&mut decoder);
+        let end = bytes.len() - decoder.finalize().expect("a slice has a remainder").len();
+        match decoded {
+            Ok(value) => {
+                bytes.truncate(end);
+                // Openraft reads a snapshot id, but always writes an empty one.
+                if postcard::to_stdvec(&value).expect("a decoded value can be encoded") != bytes {
+                    return Err(Rejected::Invalid);
+                }
+                return Ok(Completed { tags: (0..end).collect(), bytes });
+            }
+            Err(postcard::Error::SerdeDeCustom) if end <= given => return Err(Rejected::UnknownVariant),
+            // Openraft writes the node of a vote as an `Option`, but rejects `None`.
+            Err(postcard::Error::SerdeDeCustom) if bytes[end - 1] == 0 => bytes[end - 1] = 1,
+            Err(_) => return Err(Rejected::Invalid),
+        }
+    }
 }
 
 /// Finds samples. It visits each enum once, in the first message that contains it.
@@ -151,7 +189,7 @@ impl Explorer {
     /// Returns samples of a message, and of all its variants that no earlier message contains.
     ///
     /// # Panics
-    /// Panics if the decoder rejects all placeholders. Add a value that it accepts to `ALTERNATIVES`.
+    /// Panics if the decoder rejects all placeholders. Add a value that it accepts to `alternatives`.
     pub fn samples(&mut self, message: &Message) -> Vec<Sample> {
         let first = (message.complete)(&[]).unwrap_or_else(|_| panic!("no placeholders fit {}", message.name));
         self.explore(message, first, 0, Vec::new())
@@ -163,17 +201,18 @@ impl Explorer {
             from = at + 1;
             let with = |byte: u8| (message.complete)(&[&sample.bytes[..at], &[byte]].concat());
             if with(u8::MAX).err() != Some(Rejected::UnknownVariant) {
-                // Prefer `Some` to `None`, `Ok` to `Err`, and a list with an element to an empty one.
+                // Prefer `Some` to `None`, and a list with an element to an empty one.
                 if let Some(filled) = with(1).ok().filter(|filled| filled.bytes.len() != sample.bytes.len()) {
                     sample = filled;
                 }
                 continue;
             }
-            let known = (0..u8::MAX).map(with).take_while(|it| !matches!(it, Err(Rejected::UnknownVariant)));
+            // Explicit tags may have gaps.
+            let known = (0..message.tag_limit).map(with).filter(|it| !matches!(it, Err(Rejected::UnknownVariant)));
             let variants: Vec<Completed> = known
                 .map(|it| it.unwrap_or_else(|_| panic!("no placeholders fit a variant of {} {path:?}", message.name)))
                 .collect();
-            assert!(!variants.is_empty(), "an enum in {} {path:?} has no tag 0", message.name);
+            assert!(!variants.is_empty(), "an enum in {} {path:?} has no variants", message.name);
             let names = variant_names(message, &variants);
             let sizes = variants.iter().map(|variant| variant.bytes.len().wrapping_sub(variants[0].bytes.len()));
             if self.visited.insert(names.iter().cloned().zip(sizes).collect()) {

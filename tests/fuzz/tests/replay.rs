@@ -92,13 +92,13 @@ fn every_variant_has_a_wire_fixture() {
     }
     let text = fs::read_to_string(own_wire_fixtures()).expect("run `make wire-fixtures`");
     let committed: BTreeSet<&str> = text.lines().collect();
-    let mut missing = lines_of_variants(&messages());
+    let mut missing = required_lines();
     missing.retain(|line| !committed.contains(line.as_str()));
     assert!(missing.is_empty(), "run `make wire-fixtures` to add these: {missing:#?}");
 }
 
-/// Writes this release's fixtures. It only adds lines, so it cannot hide a changed message.
-fn write_wire_fixtures() {
+/// Returns the lines for every variant, and for every corpus input that is a message.
+fn required_lines() -> Vec<String> {
     let messages = messages();
     let mut lines = lines_of_variants(&messages);
     for path in entries(Path::new(CORPUS)).iter().flat_map(|target| entries(target)) {
@@ -114,10 +114,15 @@ fn write_wire_fixtures() {
             );
         }
     }
+    lines
+}
+
+/// Writes this release's fixtures. It only adds lines, so it cannot hide a changed message.
+fn write_wire_fixtures() {
     let file = own_wire_fixtures();
     let mut text = if file.exists() { fs::read_to_string(&file).unwrap() } else { WIRE_HEADER.to_owned() };
     let mut written: BTreeSet<String> = text.lines().map(str::to_owned).collect();
-    for line in lines.into_iter().filter(|line| written.insert(line.clone())) {
+    for line in required_lines().into_iter().filter(|line| written.insert(line.clone())) {
         text.push_str(&line);
         text.push('\n');
     }
@@ -161,4 +166,16 @@ fn wire_fixtures_find_nested_variants_and_detect_changes() {
     assert!(lines.iter().all(|line| is_understood(&released, line)));
     assert!(!is_understood(&[Message::borsh::<Reordered>("test")], &lines[0]));
     assert!(!is_understood(&[Message::borsh::<Widened>("test")], &lines[0]));
+}
+
+#[test]
+fn wire_fixtures_cover_tag_gaps_and_both_sides_of_a_result() {
+    #[derive(Debug, BorshSerialize, BorshDeserialize)]
+    #[borsh(use_discriminant = true)]
+    enum Sparse {
+        Low = 0,
+        High = 200,
+    }
+    let lines = lines_of_variants(&[Message::borsh::<Result<bool, Sparse>>("test")]);
+    assert_eq!(lines, ["test 0000 Err Low", "test 00c8 Err High", "test 0100 Ok"]);
 }
