@@ -171,7 +171,8 @@ impl Reply {
     /// this when unread responses have exhausted a limit of your own. If it returns `true`, send despite that limit.
     #[must_use]
     pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
-        self.source.hub.held.preempt(&self.remote, bytes)
+        // A closed stream takes no buffer and gets no penalty, so it could preempt again and again.
+        !self.source.progress.closed.is_cancelled() && self.source.hub.held.preempt(&self.remote, bytes)
     }
 
     /// Tells the requester that this node is overloaded, and that it may try again.
