@@ -72,7 +72,8 @@ pub(super) struct SharedBuffers {
     /// The members of a private mesh are trusted, and often share one prefix.
     is_private: bool,
     holders: HashMap<HolderKey, Holder>,
-    penalised_until: HashMap<AddressPrefix, Instant>,
+    /// Each class has its own penalty, so that an unregistered peer cannot cause one for its registered neighbours.
+    penalised_until: HashMap<(AddressPrefix, PeerClass), Instant>,
 }
 
 impl SharedBuffers {
@@ -119,7 +120,7 @@ impl SharedBuffers {
     /// Closes the slowest streams until `bytes` are free for `remote`. Returns `false` if it closes none.
     pub(super) fn preempt(&mut self, now: Instant, remote: &Remote, bytes: usize) -> bool {
         let holds_some = self.holders.values().any(|holder| holder.remote.prefix == remote.prefix);
-        if self.is_private || holds_some || self.is_penalised(now, remote.prefix) {
+        if self.is_private || holds_some || self.is_penalised(now, remote) {
             return false;
         }
         let highest_class = self.highest_rival_class(remote, bytes);
@@ -162,11 +163,11 @@ impl SharedBuffers {
 
     fn is_slow(&self, now: Instant, holder: &Holder) -> bool {
         let held_for = now.saturating_duration_since(holder.since);
-        held_for > holder.earned().max(GRACE) || self.is_penalised(now, holder.remote.prefix)
+        held_for > holder.earned().max(GRACE) || self.is_penalised(now, &holder.remote)
     }
 
-    fn is_penalised(&self, now: Instant, prefix: AddressPrefix) -> bool {
-        self.penalised_until.get(&prefix).is_some_and(|until| now < *until)
+    fn is_penalised(&self, now: Instant, remote: &Remote) -> bool {
+        self.penalised_until.get(&(remote.prefix, remote.class)).is_some_and(|until| now < *until)
     }
 
     fn release(&mut self, now: Instant, key: HolderKey, bytes: usize) {
@@ -178,7 +179,7 @@ impl SharedBuffers {
         }
         if holder.stream.closed.is_cancelled() {
             self.penalised_until.retain(|_, until| now < *until);
-            self.penalised_until.insert(holder.remote.prefix, now + PENALTY);
+            self.penalised_until.insert((holder.remote.prefix, holder.remote.class), now + PENALTY);
         }
         self.holders.remove(&key);
     }
@@ -252,5 +253,22 @@ mod tests {
             assert!(is_served(&mut buffers, now, network));
         }
         assert!(is_served(&mut buffers, now, 5));
+    }
+
+    /// Ends a stream of network 1 with an unfinished buffer.
+    fn abandon_stream(buffers: &mut SharedBuffers, now: Instant) {
+        let stream = Arc::new(StreamProgress::default());
+        assert!(buffers.take(now, &stream, &remote(1), 100));
+        stream.closed.cancel();
+        buffers.give_back(now, &stream, &remote(1), 100);
+    }
+
+    #[test]
+    fn unregistered_peer_causes_no_penalty_for_registered_neighbours() {
+        let now = crate::clock::now();
+        let mut buffers = SharedBuffers::new(SHARES, false);
+        abandon_stream(&mut buffers, now);
+        assert!(buffers.is_penalised(now, &remote(1)));
+        assert!(!buffers.is_penalised(now, &Remote { class: PeerClass::Member, ..remote(1) }));
     }
 }
