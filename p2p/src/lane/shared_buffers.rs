@@ -179,7 +179,8 @@ impl SharedBuffers {
         }
         if holder.stream.closed.is_cancelled() {
             self.penalised_until.retain(|_, until| now < *until);
-            self.penalised_until.insert((holder.remote.prefix, holder.remote.class), now + PENALTY);
+            // The penalty itself gets streams preempted, so extending it could make it permanent.
+            self.penalised_until.entry((holder.remote.prefix, holder.remote.class)).or_insert(now + PENALTY);
         }
         self.holders.remove(&key);
     }
@@ -270,5 +271,17 @@ mod tests {
         abandon_stream(&mut buffers, now);
         assert!(buffers.is_penalised(now, &remote(1)));
         assert!(!buffers.is_penalised(now, &Remote { class: PeerClass::Member, ..remote(1) }));
+    }
+
+    #[test]
+    fn stream_that_ends_during_a_penalty_does_not_extend_it() {
+        let start = crate::clock::now();
+        let end = start + PENALTY;
+        let mut buffers = SharedBuffers::new(SHARES, false);
+        abandon_stream(&mut buffers, start);
+        abandon_stream(&mut buffers, start + GRACE);
+        assert!(!buffers.is_penalised(end, &remote(1)));
+        abandon_stream(&mut buffers, end);
+        assert!(buffers.is_penalised(end, &remote(1)));
     }
 }
