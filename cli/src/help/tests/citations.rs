@@ -27,7 +27,8 @@ const CALLS: [&str; 9] = ["run(", "ok(", "json(", "says(", "start(", "mesh(", "m
 /// Options of other programs that the documentation and the messages cite without their command.
 const FOREIGN_OPTIONS: &str = "--batch-jobs --cap-add --cores --cpu-shares --ctx-size --delays --executor \
     --generate-hashes --grids --hash --install --jobs --llm-requests --locked --log-file --mean --merge --mesh \
-    --media-path --new-session --path --rpc --scenario --skip --slot-save-path --strategy --target --unit --user-unit";
+    --media-path --new-session --now --path --rpc --scenario --skip --slot-save-path --strategy --target --unit \
+    --user-unit";
 
 /// Returns the parser, with the global options copied to every command.
 pub(super) fn built_parser() -> Command {
