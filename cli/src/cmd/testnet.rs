@@ -70,11 +70,11 @@ pub(crate) struct UpArgs {
     /// Run the demo once and exit; the exit code is 0 only if every step passed.
     #[arg(long)]
     once: bool,
-    /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes [default: a temporary
-    /// directory]
+    /// Directory for the testnet's files. If it holds a stopped testnet, that testnet resumes [default: a new
+    /// directory, which a later run deletes once two newer runs have ended]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Keep the directory after exit.
+    /// Keep the default directory after a successful --once run. Other runs always leave their directory.
     #[arg(long)]
     keep: bool,
 }
