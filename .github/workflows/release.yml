@@ -22,6 +22,9 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
+    # Later jobs download by id. Any job can replace an artifact of a given name, and the tests install unpinned tools.
+    outputs:
+      artifact: ${{ steps.upload.outputs.artifact-id }}
     steps:
       - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
         with:
@@ -42,6 +45,7 @@ jobs:
           MESH30K_RELEASE_KEYS: ${{ vars.MESH30K_RELEASE_KEYS }}
           MESH30K_NETWORKS: ${{ vars.MESH30K_NETWORKS }}
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
+        id: upload
         with:
           name: release
           path: target/publish
@@ -61,7 +65,7 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: release
+          artifact-ids: ${{ needs.build.outputs.artifact }}
           path: publish
       - name: Install the release and run the demo
         run: |
@@ -98,7 +102,7 @@ jobs:
         run: target/debug/mesh30k testnet up --once
 
   draft:
-    needs: try
+    needs: [build, try]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -106,7 +110,7 @@ jobs:
     steps:
       - uses: actions/download-artifact@3e5f45b2cfb9172054b4087a40e8e0b5a5461e7c # v8.0.1
         with:
-          name: release
+          artifact-ids: ${{ needs.build.outputs.artifact }}
           path: publish
       - run: gh release create "$GITHUB_REF_NAME" publish/* --draft --verify-tag --title "mesh30k ${GITHUB_REF_NAME#v}" --notes "See CHANGELOG.md."
         env:
