@@ -100,7 +100,7 @@ wheel() {
     cp -R cli/sdk "$source"
     cp LICENSE-* "$source"
     python3 -m venv "$stage/venv"
-    "$stage/venv/bin/pip" install --quiet --disable-pip-version-check hatchling==1.33.0
+    "$stage/venv/bin/pip" install --quiet --disable-pip-version-check --require-hashes --requirement $here/requirements.txt
     (cd "$source" && "$stage/venv/bin/hatchling" build --target wheel --directory "$out")
 }
 
