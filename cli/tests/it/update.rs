@@ -133,6 +133,19 @@ fn forged_replayed_or_damaged_release_never_runs() {
 }
 
 #[test]
+fn files_that_changed_after_the_build_are_not_signed() {
+    let site = Site::new();
+    site.publish("99.0.0", "echo mesh30k 99.0.0");
+    let checksum = site.does(r#""$TOOLS/seal.sh" www 2>&1 | sed -n 's/.* has the checksum //p'"#);
+    let seal = format!(r#""$TOOLS/seal.sh" www {checksum}"#);
+    site.does(&seal);
+    site.does("test -e www/SHA256SUMS.minisig; truncate -s +1 www/*.tar.gz");
+    let (code, _, error) = site.shell(&seal);
+    assert!(code == Some(1) && error.contains("differ from those of the build"), "{code:?}: {error}");
+    site.does("test ! -e www/SHA256SUMS.minisig");
+}
+
+#[test]
 fn failed_or_concurrent_update_keeps_old_binary() {
     let site = Site::new();
     site.publish("99.0.0", "echo GLIBC_9 not found >&2; false");
