@@ -5,8 +5,13 @@ use mesh30k_ledger::keys::{SecretKey, verify};
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs, Uftns};
 use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::api::{Approval, ApproveRequest, PlanRow};
+use mesh30k_plans_core::program::{Program, Step};
+use mesh30k_plans_core::value::Value;
+use mesh30k_types::job::Limits;
 
+use crate::actions::Kind;
 use crate::error::PlanError;
+use crate::prepared::Definition;
 
 const DAY_MS: u64 = 24 * 3_600_000;
 const SCHEDULE_VALID_MS_DEFAULT: u64 = 90 * DAY_MS;
@@ -20,16 +25,34 @@ const CONFINED_CAPABILITIES: [&str; 3] = ["fs.read", "fs.write", "sandbox"];
 /// Checks that a dashboard login may approve a plan.
 ///
 /// A run has the owner's rights. If a login could approve whatever a token proposes, the two together could use native
-/// programs, tools, and agents and models with `--allow owner`.
-pub(super) fn check_login(plan: &PlanRow, actions: &[Action]) -> Result<(), PlanError> {
+/// programs, tools, and agents and models with `--allow owner`, and exceed the memory limit of a login's jobs.
+pub(super) fn check_login(plan: &PlanRow, definition: &Definition, limit_mib: u64) -> Result<(), PlanError> {
     let Some(token) = &plan.proposed_by else { return Ok(()) };
-    let Some(action) = actions.iter().find(|action| !is_confined(action)) else { return Ok(()) };
-    let name = &action.name;
     let id = plan.hash.short();
-    Err(PlanError::Forbidden(format!(
-        "a dashboard login cannot approve this plan, because token {token} proposed it and it calls {name}; review it \
-         with `mesh30k plan approve {id}`"
-    )))
+    let refused = |reason: &str| {
+        PlanError::Forbidden(format!(
+            "a dashboard login cannot approve this plan, because token {token} proposed it and {reason}; review it \
+             with `mesh30k plan approve {id}`"
+        ))
+    };
+    if let Some(action) = definition.actions.iter().find(|action| !is_confined(action)) {
+        return Err(refused(&format!("it calls {}", action.name)));
+    }
+    let memory_mib = job_memory_mib_max(&definition.compile()?);
+    if memory_mib > limit_mib {
+        return Err(refused(&format!("a step's `memory` is {memory_mib} MiB, but a login's limit is {limit_mib} MiB")));
+    }
+    Ok(())
+}
+
+/// Returns the largest `memory` of a plan's WASI jobs, or 0 if it has none. The checker accepts only a constant there.
+fn job_memory_mib_max(program: &Program) -> u64 {
+    let memory_bytes = |step: &Step| match step.constant("memory") {
+        Some(Value::Number(bytes)) => *bytes as u64,
+        _ => Limits::default().memory_bytes,
+    };
+    let jobs = program.all_steps().into_iter().filter(|step| step.action().and_then(Kind::of) == Some(Kind::Wasm));
+    jobs.map(memory_bytes).max().map_or(0, |bytes| bytes.div_ceil(1 << 20))
 }
 
 fn is_confined(action: &Action) -> bool {
@@ -96,7 +119,17 @@ fn message(plan: Hash, budget: Uftns, signed_at: TimeMs, expires: TimeMs) -> Has
 
 #[cfg(test)]
 mod tests {
+    use mesh30k_plans_core::catalog::Catalog;
+    use mesh30k_plans_core::compile;
+
     use super::*;
+
+    #[test]
+    fn job_without_a_memory_argument_counts_with_the_default() {
+        let memory_mib = |source: &str| job_memory_mib_max(&compile(source, &Catalog::offline()).unwrap());
+        assert_eq!(memory_mib(r#"a = wasm.run(program="builtin:toolbox")"#), 1_024);
+        assert_eq!(memory_mib(r#"a = wasm.run(program="builtin:toolbox", memory=3GiB)"#), 3_072);
+    }
 
     #[test]
     fn only_files_questions_and_the_sandbox_are_confined() {

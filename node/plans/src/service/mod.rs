@@ -127,7 +127,8 @@ impl Plans {
             let record = shared.store.find(&id)?;
             shared.policy()?.check(&record.definition.actions)?;
             if !is_owner {
-                approval::check_login(&record.row(), &record.definition.actions)?;
+                let limit_mib = shared.services.tasks.resources().limits.memory_mib;
+                approval::check_login(&record.row(), &record.definition, limit_mib)?;
             }
             let approval = approval::sign(&shared.services.identity.account(), &record.row(), request, now())?;
             let change = |record: &mut Record| {

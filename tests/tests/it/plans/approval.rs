@@ -205,7 +205,8 @@ fn login_and_token_together_are_not_the_owner(scene: &Scene) {
     let spender = issue("/v1/tokens", json!({ "name": "accomplice", "limit_uftns": 0 }));
     attach(scene, "vault", &json!([{ "name": "peek", "input_schema": {}, "is_read_only": true }]));
     let propose = |source: &str| path_of(&post(&spender, "/v1/plans", &json!({ "source": source })));
-    for source in ["vault.peek();", r#"native.run(command="id");"#] {
+    let too_large = r#"a = wasm.run(program="builtin:toolbox", memory=1024GiB)"#;
+    for source in ["vault.peek();", r#"native.run(command="id");"#, too_large] {
         let plan = propose(source);
         let approve = format!("{plan}/approve");
         refused(&login, &approve, &json!({}), "a dashboard login cannot approve");
