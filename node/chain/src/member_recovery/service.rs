@@ -147,8 +147,8 @@ async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bo
     let mut others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
     others.retain(|(node, _)| !ledger.branch().has_forked(*node));
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
-        // A member that is connected but does not answer is not lost.
-        let tip = ask_tip(control, peer).await.or_else(|| control.is_connected(&peer).then_some(Height(0)));
+        // A member that is connected but does not answer is not lost, even if its version is incompatible.
+        let tip = ask_tip(control, peer).await.or_else(|| control.peer(&peer).map(|_| Height(0)));
         tip.map(|tip| (node, tip))
     }));
     let reachable = tips.await.into_iter().flatten().collect();
