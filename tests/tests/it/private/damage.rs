@@ -65,8 +65,13 @@ impl Scene {
         unwrapped(&self.member.node.as_ref().unwrap().said())
     }
 
-    /// Starts the node. If it names a file that the owner may have deleted on purpose, follows its advice.
     fn restart(&mut self, after: &str) {
+        self.start();
+        self.check(after);
+    }
+
+    /// Starts the node. If it names a file that the owner may have deleted on purpose, follows its advice.
+    fn start(&mut self) {
         self.member.resume();
         self.member.node.as_ref().unwrap().wait_for("Joining");
         if let Some((_, advice)) = self.said().split_once("run `mv ") {
@@ -75,7 +80,6 @@ impl Scene {
             fs::rename(from, to).unwrap();
             self.member.resume();
         }
-        self.check(after);
     }
 
     /// Checks that the ledger accepts a transaction, that the member votes, and that it has its data.
@@ -179,11 +183,12 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     let home = scene.member.shell.home().to_owned();
     fs::write(home.join("right"), "right").unwrap();
     fs::write(home.join("wrong"), "wrong").unwrap();
-    scene.member.invite("");
+    let token = scene.member.invite("");
     Damage::Halved.apply(&dir.join("attached/tokens.json"));
     fs::write(home.join("work/ask.plan"), r#"human.confirm(question="Go?");"#).unwrap();
     scene.member.shell.run_ok("plan run work/ask.plan --yes --detach");
     scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
+    scene.member.shell.run_ok(&format!("invite --revoke {token}"));
     scene.member.node = None;
     fs::rename(home.join("data"), home.join("lost")).unwrap();
     let refused = scene.member.shell.run(&["node", "restore", "ana.backup", "--passphrase-file", "wrong"]);
@@ -191,8 +196,20 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     let restored =
         unwrapped(&scene.member.shell.run_ok("node restore ana.backup --passphrase-file right --only-member"));
     assert!(restored.contains("token revoke editor") && restored.contains("plan nightly"), "{restored}");
-    scene.restart("a restore");
-    assert!(!scene.member.api().get::<MemberList>("/v1/members").unwrap().invitations.is_empty());
+    assert!(restored.contains("revokes all open invitations"), "{restored}");
+    scene.start();
+    // The node makes no block in its first 8 s.
+    wait_until("the invitation of the backup", OUTCOME_TIMEOUT, || {
+        match scene.member.api().get::<MemberList>("/v1/members") {
+            Ok(list) if !list.invitations.is_empty() => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    });
+    let mut intruder = Member::new("eve");
+    intruder.start("join", &token);
+    scene.check("a restore");
+    let refused = intruder.node.take().unwrap().ended();
+    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");

@@ -63,10 +63,10 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
     if is_new_default && let Err(error) = joined.announce() {
         note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
     }
-    Ok(report(&folder, config.genesis()?.kind().is_private(), is_alone))
+    Ok(report(&folder, config.genesis()?.kind().is_private(), manifest.may_be_alone, is_alone))
 }
 
-fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
+fn report(folder: &NodeDir, is_private: bool, was_alone: bool, is_alone: bool) -> Output {
     let grants = grants::list(folder.path(), TimeMs(clock::wall_ms()))
         .inspect_err(|error| note(format_args!("Warning: cannot list the restored tokens and approvals: {error:#}")))
         .ok();
@@ -81,13 +81,16 @@ fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
     out.line("Unfinished tasks continue, but pay no more hosts, because they could pay twice.");
     out.line("Unfinished runs of plans are paused, because they could repeat effects.");
     out.line(if is_alone {
-        "The mesh continues from the last block of the backup. Invitations that you revoked since work again; \
-         check them with `mesh30k mesh member list`."
+        "The mesh continues from the last block of the backup."
     } else if is_private {
         "The node votes again once it has reached the other members. If there are none, run `mesh30k node recover`."
     } else {
         "Validator keys are not restored; a validator needs a governance vote to get its seat back."
     });
+    if was_alone {
+        out.line("If it is still the only member, the node revokes all open invitations before it admits anyone.");
+        out.line("Create new ones with `mesh30k invite`.");
+    }
     out.line("Once the old node is permanently stopped, run:");
     out.line(format!("  {}", folder.start_command()));
     out
