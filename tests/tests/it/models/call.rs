@@ -47,7 +47,8 @@ impl Buyer {
 
     /// Returns a client that uses this token.
     pub(super) fn api(&self) -> ApiClient {
-        self.node.clone().with_token(&self.token)
+        // A large request to a model takes longer than the node's own answers.
+        ApiClient::with_timeout(self.node.base(), OUTCOME_TIMEOUT).with_token(&self.token)
     }
 
     /// Sends a chat request with one message. HTTP/1.0 keeps the response free of chunk headers.
