@@ -74,7 +74,7 @@ fn attacks_cannot_halt_mesh_or_exhaust_memory() {
         let came_to = Attacker::start(&mesh, 1, 20, &[behaviour]).finish();
         assert_eq!(came_to.trim(), format!("{behaviour} 1"), "the node hangs up");
     }
-    let behaviours = ["usurp", "fill-pool", "register", "ask-without-reading", "dial", "gossip"];
+    let behaviours = ["usurp", "fill-pool", "register", "ask-without-reading", "dial", "gossip", "unknown-tx"];
     for behaviour in behaviours {
         let before = resident_mib(&mut mesh, 1);
         let stranger = Attacker::start(&mesh, 1, 5, &[behaviour]);
@@ -86,6 +86,7 @@ fn attacks_cannot_halt_mesh_or_exhaust_memory() {
         let grown = resident_mib(&mut mesh, 1).saturating_sub(before);
         assert!(grown <= GROWTH_MAX_MIB, "{came_to}: the node grew from {before} by {grown} MiB");
         assert!(!came_to.starts_with("usurp") || came_to.trim() == "usurp 0", "{came_to}");
+        assert_ne!(came_to.trim(), "unknown-tx 1", "a message of a later version must not lead to a ban");
         eprintln!("{}; the node grew by {grown} MiB", came_to.trim());
     }
     let mut command = SpeedBound::new("a freeze or thaw", ORDER_MAX);

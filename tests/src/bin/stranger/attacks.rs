@@ -249,7 +249,9 @@ pub(crate) async fn run(name: &str, aim: &AttackTarget) -> Result<u64> {
         "ask-without-reading" => ask_without_reading(aim).await,
         "dial" => dial(aim).await,
         "gossip" => gossip(aim).await,
-        "babble-tx" => repeat(aim, "tx", &[0xff]).await,
+        // A known variant without its contents is malformed, but a later version may add the variant 255.
+        "babble-tx" => repeat(aim, "tx", &[0]).await,
+        "unknown-tx" => repeat(aim, "tx", &[0xff]).await,
         "babble-control" => repeat(aim, "control", &[0xff]).await,
         "forge" => forge(aim).await,
         "come-from-afar" => registration::join_from_other_prefix(aim).await,
@@ -259,7 +261,7 @@ pub(crate) async fn run(name: &str, aim: &AttackTarget) -> Result<u64> {
 }
 
 /// The names of all attacks.
-pub(crate) const ALL: [&str; 10] = [
+pub(crate) const ALL: [&str; 11] = [
     "usurp",
     "register",
     "fill-pool",
@@ -267,6 +269,7 @@ pub(crate) const ALL: [&str; 10] = [
     "dial",
     "gossip",
     "babble-tx",
+    "unknown-tx",
     "babble-control",
     "forge",
     "come-from-afar",
