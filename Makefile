@@ -43,12 +43,12 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 	@.tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
-test: build-tests verify ## check format, lints and rustdoc, run all tests, then run the demo once
-	@$(STAGE) doctests $(CARGO) test --locked --workspace --exclude mesh30k-fuzz --doc
+test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, then run the demo once
 	@# Flush the build output now, so that it does not delay the first nodes' writes.
 	@$(STAGE) sync sync
-	@# --tests skips building the examples, which clippy has checked. .config/nextest.toml explains the thread count.
-	@$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((3 * $(CPUS)))
+	@# --tests skips building the examples, which clippy checks. .config/nextest.toml explains the thread count.
+	@.tools/with-idle-checks.sh \
+		$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((3 * $(CPUS)))
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
@@ -126,6 +126,10 @@ verify: ## check format, lints, rustdoc and that the pure crates have no heavy d
 	@# Naming an example enables dev-dependencies, so features resolve as they did for clippy and nothing is checked twice.
 	@$(AS_CLIPPY) RUSTDOCFLAGS='--deny warnings' $(STAGE) rustdoc \
 		$(CARGO) doc --locked --workspace --exclude mesh30k-fuzz --no-deps --keep-going --lib --example lanes
+
+.PHONY: doctests
+doctests:
+	@$(STAGE) doctests $(CARGO) test --locked --workspace --exclude mesh30k-fuzz --doc
 
 .PHONY: fmt
 fmt: ## format the code

@@ -22,6 +22,7 @@ mod founding;
 mod governance;
 mod healing;
 mod health;
+mod idle_checks;
 mod jepsen;
 mod join;
 mod lead_times;
