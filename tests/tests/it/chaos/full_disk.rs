@@ -40,7 +40,7 @@ impl SmallDisk {
     pub(crate) fn install(mesh: &mut TestMesh, number: u32, other: u32) -> Option<Self> {
         mesh.stop(number);
         let Some(disk) = Self::over(&mesh.node(number).data_dir) else {
-            println!("skipped: needs root, to mount a small disk");
+            eprintln!("NOT TESTED: a small disk, which only root can mount");
             return None;
         };
         let config = mesh.node(number).config.clone();

@@ -103,7 +103,7 @@ fn task_waits_for_a_full_disk(lab: Lab) {
     cleo.shell = cleo.shell.with("MESH30K_NODE_DISK_READ_ONLY_MIB", "96");
     cleo.shell = cleo.shell.with("MESH30K_NODE_DISK_RESUME_MIB", "128");
     let Some(disk) = SmallDisk::over(&cleo.shell.home().join("data/mesh30k/lab")) else {
-        println!("skipped: needs root, to mount a small disk");
+        eprintln!("NOT TESTED: a small disk, which only root can mount");
         return;
     };
     cleo.resume();

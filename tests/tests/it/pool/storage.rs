@@ -70,7 +70,7 @@ fn full_disk_refuses_a_task_and_keeps_the_others() {
     ana.node = None;
     let journals = ana.shell.home().join("data/mesh30k/lab/tasks");
     let Some(disk) = SmallDisk::over(&journals) else {
-        println!("skipped: needs root, to mount a small disk");
+        eprintln!("NOT TESTED: a small disk, which only root can mount");
         return;
     };
     restart(&mut ana);
@@ -96,7 +96,7 @@ fn full_disk_keeps_the_inputs_of_failed_tasks() {
     ana.shell = ana.shell.with("MESH30K_NODE_DISK_RESUME_MIB", &RESUME_MIB.to_string());
     let dir = ana.shell.home().join("data/mesh30k/lab");
     let Some(disk) = SmallDisk::over(&dir) else {
-        println!("skipped: needs root, to mount a small disk");
+        eprintln!("NOT TESTED: a small disk, which only root can mount");
         return;
     };
     restart(&mut ana);
