@@ -46,8 +46,9 @@ pub(crate) async fn sponsored(
         region: "KE".parse()?,
         is_volunteer: true,
     };
+    // A cascade selects only agents that can act.
     let agent =
-        |_| AgentRegistration { key: new_key().public(), class: AgentClass::A, capabilities: Capabilities::default() };
+        |_| AgentRegistration { key: new_key().public(), class: AgentClass::A, capabilities: Capabilities::ACTUATE };
     let context = aim.genesis.context();
     let own = KeyPolicy::single(account.public()).account();
     let seed = <[u8; 32]>::try_from(key.clone().try_into_ed25519()?.secret().as_ref())?;
