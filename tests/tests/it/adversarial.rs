@@ -2,7 +2,7 @@
 //! must stay bounded.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -100,10 +100,20 @@ struct CpuQuota(PathBuf);
 
 impl CpuQuota {
     fn new(name: &str, permille: u32) -> Self {
-        let folder = PathBuf::from(format!("/sys/fs/cgroup/cpu/mesh30k-{name}-{}", std::process::id()));
-        fs::create_dir(&folder).expect("a control group (needs root and cgroup v1's cpu controller)");
-        fs::write(folder.join("cpu.cfs_period_us"), "20000").unwrap();
-        fs::write(folder.join("cpu.cfs_quota_us"), (permille * 20).to_string()).unwrap();
+        const PERIOD_US: u32 = 20_000;
+        let quota_us = PERIOD_US / 1_000 * permille;
+        let root = Path::new("/sys/fs/cgroup");
+        let is_v2 = root.join("cgroup.controllers").exists();
+        let parent = if is_v2 { root.to_owned() } else { root.join("cpu") };
+        let folder = parent.join(format!("mesh30k-{name}-{}", std::process::id()));
+        fs::create_dir(&folder).expect("a control group (needs root and the cpu controller)");
+        if is_v2 {
+            fs::write(root.join("cgroup.subtree_control"), "+cpu").unwrap();
+            fs::write(folder.join("cpu.max"), format!("{quota_us} {PERIOD_US}")).unwrap();
+        } else {
+            fs::write(folder.join("cpu.cfs_period_us"), PERIOD_US.to_string()).unwrap();
+            fs::write(folder.join("cpu.cfs_quota_us"), quota_us.to_string()).unwrap();
+        }
         Self(folder)
     }
 
