@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use mesh30k_api::tasks::PartRow;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::output::Exit;
@@ -20,6 +21,8 @@ use super::Member;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 /// Names another ARM64 binary than that of `make build-arm`, such as the one of a release.
 const BINARY_VARIABLE: &str = "MESH30K_ARM_BINARY";
+/// The binary is unoptimised and emulated, and other tests run beside it.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
 const JOB_TIMEOUT: Duration = Duration::from_secs(600);
 /// The source of the sandbox's seccomp allowlist.
 const ALLOWLIST: &str = include_str!("../../../../../node/tasks/sandbox/src/worker/linux.rs");
@@ -43,8 +46,13 @@ fn join_emulated(inviter: &Member) -> Member {
         member.p2p_port,
         member.api_port
     );
-    member.node = Some(member.shell.paste("node", &join));
-    member.wait_ready();
+    let mut node = member.shell.paste("node", &join);
+    wait_until("pi has joined", JOIN_TIMEOUT, || {
+        assert!(!node.has_ended(), "{}", node.said());
+        let said = unwrapped(&node.said());
+        if said.contains("Ctrl-C stops the node") { Ok(()) } else { Err(said) }
+    });
+    member.node = Some(node);
     member
 }
 
