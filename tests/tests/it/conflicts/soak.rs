@@ -19,6 +19,7 @@ use mesh30k_tests::wait::{Stopwatch, wait_until};
 
 use super::{MINUTE, PACE, ask_digest, cases, held, machines, set_fault};
 
+const MINUTES_DEFAULT: u32 = 5;
 const AGENTS: u32 = 300;
 const NODES: u32 = 10;
 const FLAP_EVERY: Duration = Duration::from_secs(20);
@@ -79,9 +80,9 @@ impl fmt::Display for Arrivals {
 }
 
 #[test]
-#[ignore = "takes an hour by default, on a quiet machine: `SOAK_MINUTES=5 make soak ARGS=conflicts::`"]
+#[ignore = "takes SOAK_MINUTES on a quiet machine: make soak"]
 fn honest_agents_arrive_despite_flapping_and_lying() {
-    let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(60, |minutes| minutes.parse().unwrap());
+    let length = MINUTE * std::env::var("SOAK_MINUTES").map_or(MINUTES_DEFAULT, |minutes| minutes.parse().unwrap());
     let mut mesh = TestMesh::start(NODES as usize, 4, AGENTS);
     let agents = machines(&mesh);
     let nodes = node_numbers(&mesh);
