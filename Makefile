@@ -52,9 +52,8 @@ test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, t
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
 
 .PHONY: soak
-soak: build-tests $(if $(ARGS),,build-arm) ## run the tests that are too slow for `make test`, such as combined attacks and sleeping nodes (needs root)
-	@SOAK=1 .tools/setup.sh --tests
-	@$(CARGO) nextest run --locked --workspace --tests --profile soak --run-ignored only --no-capture $(ARGS)
+soak: ## run the tests that are too slow for `make test` (needs root; ARGS=FILTER runs some, one at a time)
+	@.tools/soak.sh $(ARGS)
 
 .PHONY: release-gate
 release-gate: ## run fault seeds 101 to 500 and ten minutes of fuzzing; `make release` requires this

@@ -4,6 +4,7 @@
 #   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
 #   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, faketime, iproute2 and nftables
 #
+# With SOAK=1, it also checks the system packages that `make soak` needs.
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
 
@@ -18,7 +19,7 @@ case "${1:-}" in
 *) die "unknown argument $1; usage: setup.sh [--tests]" ;;
 esac
 
-has() { command -v "$1" >/dev/null 2>&1; }
+has() { command -v "$@" >/dev/null 2>&1; }
 
 # bindgen loads libclang at build time and needs its built-in headers, such as stddef.h.
 has_libclang() {
@@ -45,8 +46,20 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && 
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
-if [ "${SOAK:-}" = 1 ] && [ ! -x /usr/sbin/sshd ]; then lacks "sshd (to compare --together with ssh)" openssh-server; fi
-if [ "${SOAK:-}" = 1 ] && ! has qemu-aarch64; then lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user; fi
+if [ "${SOAK:-}" = 1 ]; then
+    [ -x /usr/sbin/sshd ] || lacks "sshd (to compare --together with ssh)" openssh-server
+    has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
+    has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
+    has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg
+    has xz || lacks "xz (to run as a native job)" xz-utils
+    has curl || lacks "curl (to read streams from the API)" curl
+    has npm || lacks "npm (to install model clients and Playwright)" npm
+    has chromium chromium-browser google-chrome || lacks "Chromium (to call a model from a page)" chromium
+    compgen -G '/usr/lib/python3.*/test/test_concurrent_futures*' >/dev/null ||
+        lacks "Python with venv and CPython's tests (to test the executor)" python3-full
+    { has clang-14 && has wasm-ld-14 && [ -d /usr/include/wasm32-wasi ]; } ||
+        lacks "clang 14 for WASI (to build SQLite)" clang-14 lld-14 wasi-libc libclang-rt-14-dev-wasm32
+fi
 
 # One test checks the exported journal with hledger. Without hledger, only that test cannot run.
 want_hledger=no

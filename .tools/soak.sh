@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# `make soak`: prepares and runs the ignored tests, and fails if one of them reports that it has skipped a check.
+#
+#   .tools/soak.sh             runs all of them, several at a time (.config/nextest.toml)
+#   .tools/soak.sh FILTER...   runs the matching ones, one at a time and with live output
+#
+# The output is also saved in target/soak.log.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+log=${CARGO_TARGET_DIR:-target}/soak.log
+
+die() { printf 'soak: %s\n' "$*" >&2; exit 1; }
+
+# Some tests would install their tools themselves, but that would race with other tests and disturb them.
+prepare_all() {
+    [ "$(id -u)" -eq 0 ] || die "the tests need root, for network namespaces, mounts and control groups"
+    command -v micromamba >/dev/null || die "the tests need micromamba; see https://mamba.readthedocs.io"
+    SOAK=1 .tools/setup.sh --tests
+    for name in uv checkers browser clients soak-clients llama-rpc wasi-programs; do
+        .tools/stage.sh "tools: $name" ".tools/$name.sh" >/dev/null
+    done
+    make --no-print-directory build-tests
+    [ -n "${MESH30K_NEXT:-}" ] || .tools/stage.sh 'next version' tests/upgrade/build-next-version.sh >/dev/null
+    [ -n "${MESH30K_ARM_BINARY:-}" ] || .tools/stage.sh 'ARM64 build' make --no-print-directory build-arm
+    # Flush the build output now, so that it does not delay the first nodes' writes.
+    sync
+}
+
+# The selected tests may need none of these tools. A test that lacks one fails, or says so.
+prepare_some() {
+    SOAK=1 .tools/setup.sh --tests || true
+    .tools/checkers.sh || true
+    make --no-print-directory build-tests
+}
+
+if [ $# -eq 0 ]; then
+    prepare_all
+    options=(--test-threads $((2 * $(nproc))))
+else
+    prepare_some
+    options=(--no-capture "$@")
+fi
+if uv_folder=$(.tools/uv.sh); then
+    export PATH=$uv_folder:$PATH
+fi
+
+code=0
+.tools/with-rocksdb.sh cargo nextest run --locked --workspace --tests --profile soak --run-ignored only --color never \
+    "${options[@]}" 2>&1 | tee "$log" || code=$?
+
+# A test's output follows a status line that ends with its name.
+skipped=$(awk '/^ *(START|PASS|LEAK|FAIL|TIMEOUT) +\[/ { test = $NF }
+    match($0, /(NOT TESTED|TIMING NOT JUDGED).*/) { print "  " test ": " substr($0, RSTART) }' "$log" | sort -u)
+[ -z "$skipped" ] || die "these tests have skipped checks, so they have not passed:"$'\n'"$skipped"
+exit "$code"
