@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
+pub(crate) use mesh30k_api::ppm::percent;
 use mesh30k_ledger::types::{Hash, SpanMs, TimeMs};
 
 use crate::content::hash_file;
@@ -23,12 +24,6 @@ pub(crate) fn error(error: &anyhow::Error) {
 /// Fails if any earlier write to stdout failed.
 pub(crate) fn complete() -> Result<()> {
     mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
-}
-
-/// Formats parts per million as a percentage.
-pub(crate) fn percent(ppm: impl Into<u64>) -> String {
-    let ppm = ppm.into();
-    format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100)
 }
 
 /// Formats a time relative to `now`, using its two largest units: `in 4 min 10 s`, `2 h 5 min ago`.

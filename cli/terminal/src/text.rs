@@ -16,14 +16,16 @@ pub fn grouped(number: u64) -> String {
     text
 }
 
-/// Formats a percentage with one decimal place, or `-` if `whole` is 0. Rounds down, so 99.99 % is never shown as 100.0
-/// %.
+/// Formats a percentage with one decimal place, or `-` if `whole` is 0.
+///
+/// Only an empty share is `0.0 %`, and only a complete one is `100.0 %`: it rounds down, and a tiny share is `< 0.1 %`.
 #[must_use]
 pub fn percent(part: u64, whole: u64) -> String {
-    let Some(thousandths) = part.saturating_mul(1_000).checked_div(whole) else {
-        return "-".to_owned();
-    };
-    format!("{}.{} %", thousandths / 10, thousandths % 10)
+    match (u128::from(part) * 1_000).checked_div(u128::from(whole)) {
+        None => "-".to_owned(),
+        Some(0) if part > 0 => "< 0.1 %".to_owned(),
+        Some(thousandths) => format!("{}.{} %", thousandths / 10, thousandths % 10),
+    }
 }
 
 /// Formats microseconds as milliseconds. Uses two decimal places below 10 ms, one below 100 ms, and otherwise none.
@@ -87,6 +89,15 @@ mod tests {
         assert_eq!(percent(0, 0), "-");
         assert_eq!([millis(940), millis(12_345), millis(1_234_567)], ["0.94 ms", "12.3 ms", "1,234 ms"]);
         assert_eq!(millis(90_000_000), "1 min 30 s");
+    }
+
+    #[test]
+    fn only_empty_and_complete_shares_look_so() {
+        for whole in [1_001, 200_000_000_000_000, u64::MAX] {
+            let shown = [0, 1, whole - 1, whole].map(|part| percent(part, whole));
+            assert_eq!(shown, ["0.0 %", "< 0.1 %", "99.9 %", "100.0 %"]);
+        }
+        assert_eq!(percent(1, 1_000), "0.1 %");
     }
 
     #[test]

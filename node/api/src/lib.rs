@@ -44,6 +44,7 @@ pub mod nodes;
 pub mod parameters;
 pub mod permissions;
 pub mod pool;
+pub mod ppm;
 pub mod problem;
 pub mod proposals;
 pub mod report;

@@ -150,6 +150,8 @@ impl SliRow {
     /// Formats a value. Rounds towards failure, so that a near miss never appears to meet the target.
     fn text(&self, value: u64) -> String {
         match (self.unit, value) {
+            (SliUnit::Ppm, 1..100) if self.at_least => "< 0.01 %".to_owned(),
+            (SliUnit::Ppm, 999_901..1_000_000) if !self.at_least => "> 99.99 %".to_owned(),
             (SliUnit::Ppm, ppm) if self.at_least => format!("{} %", (ppm / 100) as f64 / 100.0),
             (SliUnit::Ppm, ppm) => format!("{} %", ppm.div_ceil(100) as f64 / 100.0),
             (SliUnit::Ms, 1_000..60_000) => format!("{} s", value.div_ceil(100) as f64 / 10.0),
@@ -163,6 +165,16 @@ mod tests {
     use mesh30k_membership_core::sli::Share;
 
     use super::*;
+
+    #[test]
+    fn partial_share_is_shown_as_neither_zero_nor_complete() {
+        for at_least in [true, false] {
+            let row = SliRow { unit: SliUnit::Ppm, at_least, ..SliRow::new(Sli::ALL[0], &Counts::default()) };
+            assert_eq!([row.text(0), row.text(1_000_000)], ["0 %", "100 %"]);
+            let expected = if at_least { ["< 0.01 %", "99.99 %"] } else { ["0.01 %", "> 99.99 %"] };
+            assert_eq!([row.text(1), row.text(999_999)], expected);
+        }
+    }
 
     #[test]
     fn missing_data_and_near_miss_are_not_met() {

@@ -4,6 +4,7 @@ mod governance;
 
 use std::time::Duration;
 
+use mesh30k_api::ppm::percent;
 use mesh30k_api::signer::{DashboardCommand, Outcome};
 use mesh30k_arrival_core::event::Strategy;
 use mesh30k_ledger::key_policy::KeyPolicy;
@@ -199,11 +200,6 @@ fn members(count: usize) -> String {
 
 fn block(height: Option<Height>) -> String {
     height.map_or_else(|| "-".to_owned(), |height| height.to_string())
-}
-
-fn percent(ppm: impl Into<u64>) -> String {
-    let ppm = ppm.into();
-    format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100)
 }
 
 fn seconds(us: i64) -> String {

@@ -50,11 +50,17 @@ const isEarly = ({ unit, target, at_least: isFloor, samples }) => samples < (uni
 /** @param {Api['SliRow']} row */
 export const isMissed = (row) => row.met === false && !isEarly(row);
 
+/** Formats parts per million. Rounds in the unfavourable direction, so that a near miss never appears to meet the target. */
+function share(ppm, isFloor) {
+  const rounded = (isFloor ? Math.floor : Math.ceil)(ppm / 100) / 100;
+  if (rounded === 0 && ppm > 0) return '< 0.01 %';
+  return rounded === 100 && ppm < 1e6 ? '> 99.99 %' : `${rounded} %`;
+}
+
 /** @param {Api['SliRow']} row */
 function figure(row) {
   const { label, unit, value, target, at_least: isFloor, met } = row;
-  // Round in the unfavourable direction, so that a near miss never appears to meet the target.
-  const text = (number) => (unit === 'ms' ? (number < 60000 ? delay(number * 1000) : span(number / 1000)) : `${(isFloor ? Math.floor : Math.ceil)(number / 100) / 100} %`);
+  const text = (number) => (unit === 'ms' ? (number < 60000 ? delay(number * 1000) : span(number / 1000)) : share(number, isFloor));
   const [severity, mark, name] = met === null ? ['wait', '·', 'no data yet'] : met ? ['none', '✓', 'met']
     : isEarly(row) ? ['wait', '·', 'too few samples'] : ['warn', '✕', 'missed'];
   return element('li', { 'data-severity': severity }, element('i', { role: 'img', 'aria-label': name, title: name }, mark), element('span', {}, label),

@@ -27,6 +27,8 @@ function runs(values) {
  * @param {Api['Trends']} trends
  */
 function chart({ label, unit, values }, { start, step_ms: stepMs }) {
+  // Rounding must not turn an incomplete share into 100 %.
+  const figure = (value) => rough(unit === '%' && value > 99.9 && value < 100 ? 99.9 : value);
   const known = values.filter((value) => value !== null);
   const [least, most, latest] = [Math.min(...known), Math.max(...known), known.at(-1)];
   const y = (value) => (HEIGHT - 1 - ((HEIGHT - 4) * value) / (most || 1)).toFixed(1);
@@ -36,16 +38,16 @@ function chart({ label, unit, values }, { start, step_ms: stepMs }) {
     const points = [[first, run[0][1]], ...run.map(([step, value]) => [step + 0.5, value]), [last + 1, run.at(-1)[1]]].map(([x, value]) => `${x},${y(value)}`).join(' ');
     return [shape('polygon', { points: `${first},${HEIGHT} ${points} ${last + 1},${HEIGHT}` }), shape('polyline', { points })];
   });
-  const extent = least === most ? 'no change' : `${rough(least)} to ${rough(most)}`;
-  const words = `${label} in the last ${RANGES[range()]}: latest ${rough(latest)} ${unit}, lowest ${rough(least)}, highest ${rough(most)}`;
+  const extent = least === most ? 'no change' : `${figure(least)} to ${figure(most)}`;
+  const words = `${label} in the last ${RANGES[range()]}: latest ${figure(latest)} ${unit}, lowest ${figure(least)}, highest ${figure(most)}`;
   const drawing = shape('svg', { viewBox: `0 0 ${values.length} ${HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': words }, ...lines);
-  const [value, note] = [element('b', {}, rough(latest)), element('small', {}, extent)];
+  const [value, note] = [element('b', {}, figure(latest)), element('small', {}, extent)];
   drawing.addEventListener('pointermove', ({ offsetX }) => {
     const step = Math.max(0, Math.min(values.length - 1, Math.floor((offsetX / drawing.clientWidth) * values.length)));
-    say(value, values[step] === null ? '–' : rough(values[step]));
+    say(value, values[step] === null ? '–' : figure(values[step]));
     say(note, time(start + step * stepMs));
   });
-  drawing.addEventListener('pointerleave', () => [say(value, rough(latest)), say(note, extent)]);
+  drawing.addEventListener('pointerleave', () => [say(value, figure(latest)), say(note, extent)]);
   return element('li', {}, element('h3', {}, label), element('p', {}, value, element('span', {}, unit.replace('CO2e', 'CO₂e').replace(' per minute', '/min'))), drawing, note);
 }
 

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use mesh30k_terminal::{erase_line, prompt};
+use mesh30k_terminal::{erase_line, percent, prompt};
 
 use crate::output::note;
 use crate::units::size;
@@ -43,8 +43,8 @@ impl Progress {
             return None;
         }
         self.shown_bytes = done_bytes;
-        let percent = done_bytes.saturating_mul(100) / self.total_bytes;
-        Some(format!("  {} of {} ({percent} %)", size(done_bytes), size(self.total_bytes)))
+        let share = percent(done_bytes, self.total_bytes);
+        Some(format!("  {} of {} ({share})", size(done_bytes), size(self.total_bytes)))
     }
 }
 
@@ -66,6 +66,6 @@ mod tests {
         let polled_mib = (0..=6_000_u64).chain([0]);
         let lines: Vec<String> = polled_mib.filter_map(|mib| progress.advance(mib << 20)).collect();
         assert_eq!(lines.len(), 10, "{lines:?}");
-        assert_eq!(lines[9], "  5.0 GiB of 5.0 GiB (100 %)");
+        assert_eq!(lines[9], "  5.0 GiB of 5.0 GiB (100.0 %)");
     }
 }

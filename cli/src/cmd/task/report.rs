@@ -7,7 +7,7 @@ use mesh30k_ledger::features::carbon::{ESTIMATE_METHOD, IntensitySource};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
-use mesh30k_terminal::{count, grouped, millis};
+use mesh30k_terminal::{count, grouped, millis, percent};
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::native::ResourceRequest;
 use serde_json::{Value, json};
@@ -375,8 +375,10 @@ fn cpu_use(run: &PartRun, task: &TaskStatus) -> Option<String> {
     let used = cpu_time(run.cpu_us)?;
     let cpus = task.resources.map_or(0, |request| request.cpus);
     let reserved_us = run.wall_us.saturating_mul(cpus.into());
-    let Some(percent) = run.cpu_us.saturating_mul(100).checked_div(reserved_us) else { return Some(used) };
-    Some(format!("{used} ({percent}% of {})", count(cpus as usize, "core")))
+    if reserved_us == 0 {
+        return Some(used);
+    }
+    Some(format!("{used} ({} of {})", percent(run.cpu_us, reserved_us), count(cpus as usize, "core")))
 }
 
 /// States a run's peak memory beside the requested memory.

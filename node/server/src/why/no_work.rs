@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::conflicts::ConflictRow;
 use mesh30k_api::diagnosis::{Diagnosis, Finding, FindingKind, Severity};
+use mesh30k_api::ppm::percent;
 use mesh30k_api::resources::{OfferState, ResourceOffer};
 use mesh30k_api::status::Reachability;
 use mesh30k_ledger::features::topology::AgentRecord;
@@ -179,7 +180,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     let Some(Rank { agent, competitors, quicker, cheaper }) = &facts.best else { return };
     let undercutting = if *cheaper == 0 { String::new() } else { format!(", {cheaper} cheaper") };
     let reliability = match agent.reliability_ppm {
-        Some(ppm) => format!("a reliability score of {} %", ppm / 10_000),
+        Some(ppm) => format!("a reliability score of {}", percent(ppm)),
         None => "no reliability data".to_owned(),
     };
     let text = format!(
