@@ -1,7 +1,11 @@
 //! Low-level writes to stdout and stderr. Escapes untrusted text and records write errors.
 
-use std::io::{self, ErrorKind, Write as _};
-use std::sync::OnceLock;
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{LazyLock, OnceLock};
 
 use mesh30k_ledger::types::visible;
 
@@ -9,6 +13,9 @@ use crate::filter::{ERASE_TO_LINE_END, Escapes};
 
 /// The first error from writing to stdout.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();
+/// Whether the terminal, file or pipe behind stderr has an unfinished line of output.
+static IS_MID_LINE: AtomicBool = AtomicBool::new(false);
+static IS_MERGED: LazyLock<bool> = LazyLock::new(|| leads_to_stderr(io::stdout().as_fd()));
 
 /// The action to take when stdout is a closed pipe, as after `| head`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,11 +34,15 @@ pub fn print(line: &str) {
 pub fn print_part(text: &str) {
     let text = Escapes::Shown.apply(text.as_bytes());
     check(write!(io::stdout(), "{text}").and_then(|()| io::stdout().flush()), OnBrokenPipe::Exit);
+    if is_merged() {
+        record(text.as_bytes());
+    }
 }
 
-/// Prints a message to stderr, ignoring errors. Continuation lines are indented, so they cannot be mistaken for
-/// separate messages.
+/// Prints a message to stderr, on a line of its own, and ignores errors. Continuation lines are indented, so they cannot
+/// be mistaken for separate messages.
 pub fn note(text: &str) {
+    end_line();
     for (number, line) in text.split('\n').enumerate() {
         let indent = if number == 0 || line.starts_with(' ') { "" } else { "    " };
         let _ = writeln!(io::stderr(), "{indent}{}", visible(line));
@@ -40,12 +51,53 @@ pub fn note(text: &str) {
 
 /// Prints a prompt or a progress line to stderr, without ending the line. Ignores errors.
 pub fn prompt(text: &str) {
+    end_line();
     let _ = io::stderr().write_all(visible(text).as_bytes());
 }
 
 /// Erases the line that [`prompt`] has printed. Call this only if stderr is a terminal.
 pub fn erase_line() {
     let _ = write!(io::stderr(), "\r{ERASE_TO_LINE_END}");
+}
+
+/// Returns whether stdout and stderr go to the same terminal, file or pipe, as after `2>&1`.
+#[must_use]
+pub fn is_merged() -> bool {
+    *IS_MERGED
+}
+
+/// Returns whether output has left an unfinished line where stderr goes.
+#[must_use]
+pub fn is_mid_line() -> bool {
+    IS_MID_LINE.load(Ordering::Relaxed)
+}
+
+/// Ends such a line. The line break goes to stderr, so stdout keeps its exact bytes.
+pub fn end_line() {
+    if IS_MID_LINE.swap(false, Ordering::Relaxed) {
+        let _ = writeln!(io::stderr());
+    }
+}
+
+/// Records bytes that were written to the place where stderr goes.
+pub(crate) fn record(bytes: &[u8]) {
+    if let Some(last) = bytes.last() {
+        IS_MID_LINE.store(*last != b'\n', Ordering::Relaxed);
+    }
+}
+
+/// Returns whether what is written to `stream` appears in the same place as stderr. A closed stream appears nowhere.
+pub(crate) fn leads_to_stderr(stream: BorrowedFd<'_>) -> bool {
+    let stderr = io::stderr();
+    // One terminal can have several device files.
+    let are_terminals = stream.is_terminal() && stderr.is_terminal();
+    are_terminals || matches!((file_id(stream), file_id(stderr.as_fd())), (Ok(one), Ok(other)) if one == other)
+}
+
+/// Returns the device and the inode behind `stream`.
+fn file_id(stream: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
+    let metadata = File::from(stream.try_clone_to_owned()?).metadata()?;
+    Ok((metadata.dev(), metadata.ino()))
 }
 
 /// Returns the first error from writing to stdout, such as a full disk.
@@ -69,6 +121,9 @@ pub(crate) fn terminal_columns() -> Option<usize> {
 /// Writes a line to stdout. The caller must have escaped any untrusted text.
 pub(crate) fn put(line: &str, on_broken_pipe: OnBrokenPipe) {
     check(writeln!(io::stdout(), "{line}"), on_broken_pipe);
+    if is_merged() {
+        record(b"\n");
+    }
 }
 
 fn check(written: io::Result<()>, on_broken_pipe: OnBrokenPipe) {

@@ -5,12 +5,15 @@ use std::io::{self, IsTerminal as _, Write};
 use std::os::fd::AsFd as _;
 
 use crate::filter::{Escapes, Filter};
+use crate::output::{leads_to_stderr, record};
 
 /// An unbuffered writer for untrusted bytes. A terminal gets them filtered. A pipe or a file gets the exact bytes.
 pub struct ByteStream {
     file: File,
     /// Present on a terminal.
     filter: Option<Filter>,
+    /// Whether messages on stderr appear in the same place.
+    is_beside_messages: bool,
 }
 
 impl ByteStream {
@@ -18,7 +21,8 @@ impl ByteStream {
     #[must_use]
     pub fn new(file: File, escapes: Escapes) -> Self {
         let filter = file.is_terminal().then(|| Filter::new(escapes));
-        Self { file, filter }
+        let is_beside_messages = leads_to_stderr(file.as_fd());
+        Self { file, filter, is_beside_messages }
     }
 
     /// Writes to stdout.
@@ -54,9 +58,14 @@ impl ByteStream {
 
 impl Write for ByteStream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(filter) = &mut self.filter else { return self.file.write(bytes) };
-        self.file.write_all(filter.push(bytes).as_bytes())?;
-        Ok(bytes.len())
+        let written_bytes = match &mut self.filter {
+            Some(filter) => self.file.write_all(filter.push(bytes).as_bytes()).map(|()| bytes.len())?,
+            None => self.file.write(bytes)?,
+        };
+        if self.is_beside_messages {
+            record(&bytes[..written_bytes]);
+        }
+        Ok(written_bytes)
     }
 
     fn flush(&mut self) -> io::Result<()> {

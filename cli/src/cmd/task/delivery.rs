@@ -253,7 +253,7 @@ impl Delivery {
 
     fn conclude(mut self, result: Result<()>) -> Result<Self> {
         self.streams.reset();
-        self.streams.progress.end_line();
+        self.streams.progress.finish();
         result.map_err(|error| with_advice(&self.task, error))?;
         Ok(self)
     }

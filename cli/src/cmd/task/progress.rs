@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal as _};
 
 use mesh30k_api::tasks::TaskStatus;
-use mesh30k_terminal::{count, erase_line, prompt};
+use mesh30k_terminal::{count, end_line, erase_line, is_mid_line, prompt};
 
 use crate::member_names::with_names;
 use crate::output::note;
@@ -13,8 +13,6 @@ use crate::session::Session;
 #[derive(Default)]
 pub(super) struct Progress {
     is_drawn: bool,
-    /// True if the program's output left the terminal's cursor in the middle of a line.
-    is_mid_line: bool,
     reason: Option<String>,
 }
 
@@ -24,14 +22,14 @@ impl Progress {
         let Some(reason) = &task.reason else { return };
         if !task.state.has_ended() && task.reason != self.reason {
             self.reason.clone_from(&task.reason);
-            self.end_line();
+            self.clear();
             note(format_args!("task {} is {}", task.id.short(), with_names(session, reason)));
         }
     }
 
     /// Redraws the line.
     pub(super) fn draw(&mut self, task: &TaskStatus) {
-        if !self.is_mid_line && io::stderr().is_terminal() {
+        if !is_mid_line() && io::stderr().is_terminal() {
             let parts = count(task.parts as usize, "part");
             let failed = if task.parts_failed > 0 { format!(", {} failed", task.parts_failed) } else { String::new() };
             erase_line();
@@ -47,16 +45,11 @@ impl Progress {
         }
     }
 
-    /// Records that the program's output was written to the terminal.
-    pub(super) const fn wrote_to_terminal(&mut self, ends_with_newline: bool) {
-        self.is_mid_line = !ends_with_newline;
-    }
-
-    /// Moves the cursor to the start of an empty line, so that a message can follow.
-    pub(super) fn end_line(&mut self) {
+    /// Removes the line, and moves a terminal's cursor to the start of an empty line for the shell's prompt.
+    pub(super) fn finish(&mut self) {
         self.clear();
-        if std::mem::take(&mut self.is_mid_line) {
-            note("");
+        if io::stderr().is_terminal() {
+            end_line();
         }
     }
 }

@@ -71,9 +71,6 @@ impl LocalStreams {
             // A closed stderr must not cost the user the output files.
             LogStream::Stderr => drop(self.stderr.write_all(bytes)),
         }
-        if self.stderr.is_terminal() && (stream == LogStream::Stderr || self.stdout.is_terminal()) {
-            self.progress.wrote_to_terminal(bytes.ends_with(b"\n"));
-        }
         Ok(())
     }
 }

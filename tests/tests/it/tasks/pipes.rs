@@ -16,6 +16,7 @@ const TOOLBOX: &str = "run toolbox.wasm --remote --key alice";
 fn remote_program_behaves_like_a_local_one() {
     let mesh = validator_and_newcomer();
     local_task_needs_no_money(&mesh);
+    bill_starts_on_its_own_line(&Requester::at(&mesh, 2));
     let user = Requester::at(&mesh, 1);
     let audit = Audit::begin(&mesh, 1, "alice");
     stdout_is_copied_byte_for_byte(&user);
@@ -41,6 +42,16 @@ fn local_task_needs_no_money(mesh: &TestMesh) {
     assert_eq!((done.stdout.as_str(), done.task.bill.local_parts), ("HELLO", 1), "{done:?}");
     assert!(mesh.api(2).account(&done.task.payer).unwrap().balance_uftns.is_zero());
     assert!(audit.finish().escrows.is_empty(), "a local task touches no ledger");
+}
+
+fn bill_starts_on_its_own_line(user: &Requester) {
+    for (text, redirection) in [("file", "2>&1"), ("pipe", "2>&1 | cat")] {
+        let script = format!("mesh30k run toolbox.wasm --local --text {text} -- upper {redirection}");
+        let merged = user.shell.paste("merged", &script).ended();
+        assert!(merged.stdout.contains(&format!("{}\ntask ", text.to_uppercase())), "{merged:?}");
+    }
+    let apart = user.shell.paste("apart", "mesh30k run toolbox.wasm --local --text apart -- upper").ended();
+    assert!(apart.stdout == "APART" && !apart.stderr.starts_with('\n'), "{apart:?}");
 }
 
 fn stdout_is_copied_byte_for_byte(user: &Requester) {
