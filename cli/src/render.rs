@@ -266,6 +266,11 @@ pub(crate) fn require_text(reason: &str) -> Result<()> {
     Ok(())
 }
 
+/// Returns whether stdout carries text for people, and goes to the same place as stderr.
+pub(crate) fn is_text_merged() -> bool {
+    Format::selected() == Format::Text && mesh30k_terminal::is_merged()
+}
+
 /// Returns an unbuffered handle to stdout for a program's own bytes. The JSON format discards them.
 pub(crate) fn program_stdout() -> io::Result<ByteStream> {
     match Format::selected() {

@@ -3,6 +3,7 @@
 mod consent;
 mod invited;
 mod launch;
+mod log_place;
 mod progress;
 mod region;
 mod reporter;

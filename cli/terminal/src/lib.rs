@@ -26,7 +26,9 @@ pub use console::Console;
 pub use filter::Escapes;
 pub use histogram::{bar, histogram};
 pub use line::{Line, Tone};
-pub use output::{columns, end_line, erase_line, failure, is_merged, is_mid_line, note, print, print_part, prompt};
+pub use output::{
+    columns, end_line, erase_line, failure, is_merged, is_mid_line, is_stderr_socket, note, print, print_part, prompt,
+};
 pub use stream::ByteStream;
 pub use table::table;
 pub use text::{count, grouped, millis, percent, wrap};

@@ -1,9 +1,9 @@
 //! Low-level writes to stdout and stderr. Escapes untrusted text and records write errors.
 
-use std::fs::File;
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{LazyLock, OnceLock};
 
@@ -91,13 +91,19 @@ pub(crate) fn leads_to_stderr(stream: BorrowedFd<'_>) -> bool {
     let stderr = io::stderr();
     // One terminal can have several device files.
     let are_terminals = stream.is_terminal() && stderr.is_terminal();
-    are_terminals || matches!((file_id(stream), file_id(stderr.as_fd())), (Ok(one), Ok(other)) if one == other)
+    let id = |file: Metadata| (file.dev(), file.ino());
+    let ids = [stream, stderr.as_fd()].map(|it| metadata(it).map(id).ok());
+    are_terminals || (ids[0].is_some() && ids[0] == ids[1])
 }
 
-/// Returns the device and the inode behind `stream`.
-fn file_id(stream: BorrowedFd<'_>) -> io::Result<(u64, u64)> {
-    let metadata = File::from(stream.try_clone_to_owned()?).metadata()?;
-    Ok((metadata.dev(), metadata.ino()))
+/// Returns whether stderr is a socket, as it is for a service that logs to systemd's journal.
+#[must_use]
+pub fn is_stderr_socket() -> bool {
+    metadata(io::stderr().as_fd()).is_ok_and(|file| file.file_type().is_socket())
+}
+
+fn metadata(stream: BorrowedFd<'_>) -> io::Result<Metadata> {
+    File::from(stream.try_clone_to_owned()?).metadata()
 }
 
 /// Returns the first error from writing to stdout, such as a full disk.

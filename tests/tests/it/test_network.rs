@@ -221,7 +221,7 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     assert!(replaced.code == Some(4) && unwrapped(&replaced.stderr).contains("was reset"), "{replaced:?}");
 
     let nodes = [
-        validator.starts(&filled_in(commands.take("--validator"), join_as_validator)),
+        validator.starts(&format!("{} 2>&1", filled_in(commands.take("--validator"), join_as_validator))),
         newcomer.starts(&filled_in(commands.take("join URL"), join)),
     ];
     for node in &nodes {
@@ -229,6 +229,8 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
         assert!(unwrapped(&node.said()).contains(LABEL) && !node.said().contains("without TLS"), "{}", node.said());
     }
     nodes[0].wait_for("applied for a seat");
+    let [merged, apart] = nodes.each_ref().map(Background::said);
+    assert!(!merged.contains("INFO") && apart.contains(r#""level":"INFO""#), "{merged}\n{apart}");
     // The newcomer has stolen the validator's token.
     newcomer.shell.run_ok(join_as_validator.strip_prefix("mesh30k ").unwrap());
     wait_until("the founder refuses the used token", OUTCOME_TIMEOUT, || {

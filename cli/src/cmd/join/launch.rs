@@ -1,6 +1,5 @@
 //! The steps that `init` and `join` share: describing a new member, writing the node's directory and running the node.
 
-use std::io::IsTerminal as _;
 use std::sync::Arc;
 use std::thread;
 
@@ -18,6 +17,7 @@ use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock::wall_ms;
 
 use super::consent;
+use super::log_place::LogPlace;
 use super::region::RegionChoice;
 use super::reporter::ProgressReporter;
 use super::screen::Screen;
@@ -268,12 +268,9 @@ impl<'a> Launch<'a> {
     /// Returns the effective configuration. Rejects settings that would stop other commands from finding the node.
     fn config(&self, folder: &NodeDir, settings: Layers) -> Result<Config> {
         let layers = self.node.over(node::with_environment(settings)?)?;
-        // On a terminal, log output would obscure the progress lines.
-        let is_quiet = layers.origin("log.level") == Origin::Default && std::io::stderr().is_terminal();
+        let is_level_chosen = layers.origin("log.level") != Origin::Default;
         let mut config = layers.finish()?;
-        if is_quiet {
-            config.log.level = "error".to_owned();
-        }
+        LogPlace::of_this_process().adapt(&mut config.log, is_level_chosen);
         if config.api.listen.port() == 0 {
             bail!(UsageError(
                 "other commands cannot find an API on port 0; choose a fixed port with --api-listen".into()

@@ -346,6 +346,6 @@ pub(crate) const KEYS: &[Key] = &[
         Kind::Choice(&["auto", "human", "json"]),
         r#""auto""#,
         "",
-        "Log format; auto is human-readable on a terminal and JSON otherwise.",
+        "Log format; auto is human-readable on a terminal or beside the text of `join`, and else JSON.",
     ),
 ];

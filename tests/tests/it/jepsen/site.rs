@@ -137,7 +137,9 @@ impl Site {
         self.machine.enter();
         let name = format!("log-{:02}", self.starts.fetch_add(1, Ordering::Relaxed));
         let variables = self.clock.as_ref().map_or_else(String::new, FakeClock::variables);
-        let script = format!("exec env {variables} mesh30k {arguments} --dir '{}' 2>&1", self.data_dir().display());
+        let dir = self.data_dir();
+        let script =
+            format!("exec env MESH30K_LOG_LEVEL=info {variables} mesh30k {arguments} --dir '{}' 2>&1", dir.display());
         *self.node() = Some(self.shell.paste(&name, &script));
     }
 
