@@ -79,7 +79,11 @@ fn freeze(row: &FreezeRow) -> Finding {
 
 /// Returns whether the node has the peers that it needs. The only validator of a mesh needs none.
 pub(super) fn is_connected(status: &Status) -> bool {
-    status.peers > 0 || (status.not_ready.is_empty() && status.leader.is_some() && status.leader == status.node)
+    let is_leader = status.leader.is_some() && status.leader == status.node;
+    // A leader that is not ready for another reason, for example because it is starting, waits for no peer.
+    let misses_peers = !status.not_ready.is_empty()
+        && [Kind::Paused, Kind::Behind, Kind::Unreachable].into_iter().any(|kind| fails(status, kind));
+    status.peers > 0 || (is_leader && !misses_peers)
 }
 
 /// Returns one finding per startup step of a running node, in order. `ahead_ms` is the local clock minus the network's

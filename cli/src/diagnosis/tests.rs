@@ -75,6 +75,21 @@ fn private_member_needs_no_bootstrap_node() {
 }
 
 #[test]
+fn leader_waits_for_peers_only_if_its_ledger_needs_them() {
+    for (severity, kind, awaited) in
+        [(Severity::Wait, Kind::NotReady, "the reason"), (Severity::Fail, Kind::Behind, "keeps dialling")]
+    {
+        let leader = facts(|status| {
+            status.peers = 0;
+            status.leader = status.node;
+            status.not_ready = vec!["the reason".to_owned()];
+            status.alerts = vec![severity.of(kind, "the reason")];
+        });
+        finds(&Facts { bootstrap: None, ..leader }, &[(Severity::Wait, awaited)]);
+    }
+}
+
+#[test]
 fn paused_mesh_names_missing_members_once() {
     let absent = json!({
         "node": 1, "name": "ana", "account": AccountId([1; 20]), "peer_id": "", "addresses": [], "is_self": false,
