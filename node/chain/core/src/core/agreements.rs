@@ -245,7 +245,7 @@ impl Core {
         if self.agreements.omits_fsync {
             done(Ok(()));
         } else {
-            self.overlay.base().sync_stances(done);
+            self.overlay.base().flush(done);
         }
         self.agreements.fsyncs.insert(height, fsync);
     }

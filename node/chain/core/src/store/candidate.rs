@@ -23,7 +23,7 @@ fn prevoted_key(block: &Block) -> Vec<u8> {
 
 impl LedgerStore {
     /// Stores a stance and, if given, the block that it prevotes. Both survive a crash of the process, and after
-    /// [`Self::sync_stances`] also a power loss.
+    /// [`Self::flush`] also a power loss.
     pub(crate) fn store_stance(&self, stance: &Stance, prevoted: Option<&Block>) -> Result<(), StoreError> {
         let slot = (stance.height.0 % VOTE_WINDOW).to_be_bytes();
         let mut batch = WriteBatch::new();
@@ -32,11 +32,6 @@ impl LedgerStore {
             batch.put(Table::Misc, prevoted_key(block), encode(block));
         }
         self.kv.write(&batch)
-    }
-
-    /// Calls `done` once the stored stances and all earlier writes are on disk.
-    pub(crate) fn sync_stances(&self, done: DurableCallback) {
-        self.kv.flush(done);
     }
 
     /// Returns the stored stances, including those of final heights and earlier rounds.
