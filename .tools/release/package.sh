@@ -36,40 +36,26 @@ trap 'rm -rf "$stage"' EXIT
 
 # documents FOLDER
 documents() { install -D -m 644 -t "$1" README.md CHANGELOG.md LICENSE-* docs/reference/data-and-licences.md "$stage/THIRD-PARTY"; }
-# unit user|system FILE
-unit() { mkdir -p "$(dirname "$2")" && $here/unit.sh "$1" >"$2"; }
 
 archive() {
     local tree=$stage/$name
     install -D "$program" "$tree/mesh30k"
     documents "$tree"
     cp -R "$stage/share" "$tree"
-    unit user "$tree/mesh30k.service"
+    $here/unit.sh user >"$tree/mesh30k.service"
     tar -c -C "$stage" --format=ustar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$name" |
         gzip -9n >"$out/$name.tar.gz"
 }
 
 debian_package() {
-    local tree=$stage/$name-deb kib
-    install -D "$program" "$tree/usr/bin/mesh30k"
+    local tree=$stage/$name-deb
+    mkdir -p "$tree/usr"
     cp -R "$stage/share" "$tree/usr"
     documents "$tree/usr/share/doc/mesh30k"
     # Follow Debian's conventions.
     mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
     gzip -9n "$tree"/usr/share/man/man1/*
-    for kind in user system; do unit $kind "$tree/usr/lib/systemd/$kind/mesh30k.service"; done
-    # Do not use du, whose result depends on the file system.
-    kib=$(($(find "$tree" -type f -exec cat {} + | wc -c) / 1024))
-    # The glob matches the maintainer scripts.
-    install -D -t "$tree/DEBIAN" $here/debian/p*
-    cat $here/debian/control - >"$tree/DEBIAN/control" <<END
-Version: ${version/-/\~}
-Architecture: ${debian_names[$arch]}
-Maintainer: $(git log -1 --format='%cn <%ce>')
-Installed-Size: $kib
-END
-    find "$tree" -exec touch -d "@$SOURCE_DATE_EPOCH" {} +
-    dpkg-deb --root-owner-group -Zgzip --build "$tree" "$out/$name.deb" >/dev/null
+    $here/deb.sh "$out/$name.deb" "$tree" "$program" "$version" "${debian_names[$arch]}" "$(git log -1 --format='%cn <%ce>')" gzip
 }
 
 container_image() {

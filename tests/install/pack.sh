@@ -20,17 +20,7 @@ fi
 "$tools/unit.sh" user >"$name/mesh30k.service"
 tar -c "$name" | gzip -1 >"release/$name.tar.gz"
 
-install -D "$program" deb/usr/bin/mesh30k
-for kind in user system; do
-    "$tools/unit.sh" $kind | install -D -m 644 /dev/stdin deb/usr/lib/systemd/$kind/mesh30k.service
-done
-install -D -t deb/DEBIAN "$tools"/debian/p*
-cat "$tools/debian/control" - >deb/DEBIAN/control <<END
-Version: ${version/-/\~}
-Architecture: $(dpkg --print-architecture)
-Maintainer: nobody
-END
-dpkg-deb --root-owner-group -Znone --build deb "release/$name.deb" >/dev/null
+"$tools/deb.sh" "release/$name.deb" deb "$program" "$version" "$(dpkg --print-architecture)" nobody none
 
 rm -r deb "$name"
 "$tools/seal.sh" release 2>/dev/null
