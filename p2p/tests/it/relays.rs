@@ -80,6 +80,8 @@ async fn direct_connection_replaces_relayed_one() {
 async fn switch_to_direct_connection_loses_and_reorders_nothing() {
     const TUNNELS: Lane = Lane::new("tunnels");
     const NOTICES_AFTER_SWITCH: u32 = 500;
+    /// An unused circuit closes at the second check after its last stream, and the checks are 500 ms apart.
+    const TWO_DRAIN_CHECKS: Duration = Duration::from_millis(1_200);
     let relay = relay().await;
     let ((client, _c), (server, _s)) = tokio::join!(behind_nat(2, &relay), behind_nat(3, &relay));
     let to = server.local_peer_id();
@@ -113,12 +115,12 @@ async fn switch_to_direct_connection_loses_and_reorders_nothing() {
     let direct_bytes = client.counters().node.wire_bytes_out - relayed_bytes;
     assert!(direct_bytes > 300 * 4_096, "the lane stayed on the circuit: {direct_bytes} bytes went directly");
 
-    // Each of the two older streams must keep the circuit open for several of the node's checks.
+    // The older streams must outlast the node's checks. A check that keeps the circuit has no effect to wait for.
     let connections = || client.peer(&to).unwrap().connections;
-    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    tokio::time::sleep(TWO_DRAIN_CHECKS).await;
     unanswered.send("late".into());
     assert_eq!(slow.await.unwrap().unwrap(), "late");
-    tokio::time::sleep(Duration::from_millis(1_200)).await;
+    tokio::time::sleep(TWO_DRAIN_CHECKS).await;
     let mut ends = [near.unwrap(), far.unwrap()];
     ends[0].write_u8(7).await.unwrap();
     ends[0].flush().await.unwrap();

@@ -1,11 +1,12 @@
 //! Many detached tasks with files, and submissions that a full queue or a full disk refuses.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use mesh30k_api::tasks::{NativeProgram, Program};
 use mesh30k_client::tasks::task;
-use mesh30k_tests::wait::{OUTCOME_TIMEOUT, pause, wait_until};
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use mesh30k_types::blob::BlobRef;
 
 use super::listing::{restart, wait_for_count};
@@ -16,7 +17,7 @@ use crate::private::Member;
 const COUNT_COLLECTORS: &str = r#"grep -las "$HOME/.*[c]ollectors.d" /proc/[0-9]*/cmdline | wc -l"#;
 /// The smallest limit of the queue: one token's tasks with `--within`.
 const DEFERRED_MAX: usize = 256;
-/// A node evicts no blob for this long after its start (`STARTUP_HOLD_MS`). No API shows when that ends.
+/// A node evicts no blob for this long after its start (`STARTUP_HOLD_MS`).
 const STARTUP_HOLD: Duration = Duration::from_secs(60);
 
 #[test]
@@ -101,22 +102,32 @@ fn full_disk_keeps_the_inputs_of_failed_tasks() {
     };
     restart(&mut ana);
     let before_restart = run_with_piped_input(&ana, 100_001, 3);
+    run_with_piped_input(&ana, 100_003, 0);
     restart(&mut ana);
-    pause(STARTUP_HOLD);
+    // The first eviction shows that the hold after the start has ended.
+    fill_until_evicted(&ana, &disk, &dir, 100_003);
     let after_restart = run_with_piped_input(&ana, 100_002, 3);
 
     // The input of a task that has succeeded shows when the node has evicted all that it may.
     run_with_piped_input(&ana, 100_000, 0);
-    let evictable = BlobRef::of(&vec![0; 100_000]).hash.to_string();
-    let count_copies = format!("find '{}/blobs' -name '{evictable}*' | wc -l", dir.display());
-    assert_ne!(ok(&ana, &count_copies), "0");
-    disk.fill();
-    wait_for_output(&ana, &count_copies, "0");
-    disk.make_room();
-    ana.prints("status --json", "writable");
+    fill_until_evicted(&ana, &disk, &dir, 100_000);
     for task in [after_restart, before_restart] {
         exits(&ana, 3, &format!("mesh30k task retry --failed {task}"), &[]);
     }
+}
+
+/// Keeps the disk of the node in `dir` full until the node has evicted the blob of `bytes` zeros.
+fn fill_until_evicted(user: &Member, disk: &SmallDisk, dir: &Path, bytes: usize) {
+    let hash = BlobRef::of(&vec![0; bytes]).hash.to_string();
+    let count_copies = format!("find '{}/blobs' -name '{hash}*' | wc -l", dir.display());
+    assert_ne!(ok(user, &count_copies), "0");
+    disk.fill();
+    wait_until("the blob is evicted", STARTUP_HOLD + OUTCOME_TIMEOUT, || {
+        let copies = ok(user, &count_copies);
+        if copies == "0" { Ok(()) } else { Err(copies) }
+    });
+    disk.make_room();
+    user.prints("status --json", "writable");
 }
 
 /// Runs a task that gets `bytes` zeros from a pipe and exits with `code`. Returns its id.
