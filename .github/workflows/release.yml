@@ -31,6 +31,10 @@ jobs:
           persist-credentials: false
       - name: Check that the tag matches the version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Check the release keys
+        run: .tools/release/check-keys.sh
+        env:
+          MESH30K_RELEASE_KEYS: ${{ vars.MESH30K_RELEASE_KEYS }}
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
         with:
           micromamba-version: 2.9.0-0

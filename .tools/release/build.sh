@@ -13,9 +13,8 @@ die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 
 check_inputs() {
     [ -z "$(git status --porcelain)" ] || die "the working tree has uncommitted changes, so the build would not be reproducible; commit or stash them"
-    for key in ${MESH30K_RELEASE_KEYS:-}; do
-        [[ $key =~ ^RW[A-Za-z0-9+/]{54}$ ]] || die "MESH30K_RELEASE_KEYS contains an invalid public key; use the second line of minisign.pub"
-    done
+    # Only a trial build may leave the variable unset.
+    [ -z "${MESH30K_RELEASE_KEYS+set}" ] || $here/check-keys.sh
     [[ " $* " = *" $(uname -m) "* ]] || die "add $(uname -m) to the architectures, because that binary writes the man pages"
     $here/package.sh --check-tools
 }

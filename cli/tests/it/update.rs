@@ -146,6 +146,17 @@ fn files_that_changed_after_the_build_are_not_signed() {
 }
 
 #[test]
+fn release_needs_a_valid_public_key() {
+    let site = Site::new();
+    let check = |keys: &str| site.shell(&format!(r#"MESH30K_RELEASE_KEYS="{keys}" "$TOOLS/check-keys.sh""#));
+    assert_eq!(check("$(tail -qn 1 own.pub other.pub)").0, Some(0));
+    for (keys, reason) in [("", "is empty"), (" \n", "is empty"), ("$(cat own.pub)", "invalid public key")] {
+        let (code, _, error) = check(keys);
+        assert!(code == Some(1) && error.contains(reason), "{keys}: {error}");
+    }
+}
+
+#[test]
 fn failed_or_concurrent_update_keeps_old_binary() {
     let site = Site::new();
     site.publish("99.0.0", "echo GLIBC_9 not found >&2; false");
