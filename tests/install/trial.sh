@@ -153,7 +153,13 @@ confines_jobs() {
 
 hides_home_directories() { as root "cd /proc/$(property MainPID)/root && test -d home -a ! -e home/ana/diary"; }
 
-refuses_a_second_service() { says 'packaged unit runs this node' as_owner 'mesh30k node service install'; }
+refuses_a_second_service() {
+    says 'packaged unit runs this node' as_owner 'mesh30k node service install'
+    as $manager "$systemctl stop mesh30k"
+    says 'packaged unit is enabled' as_owner 'mesh30k node service install'
+    as $manager "$systemctl start mesh30k"
+    runs_a_remote_job
+}
 
 limits_cores() { says "cores=1 " job --cpus 1 -- sh -c 'taskset --pid ff $$; echo cores=$(nproc)'; }
 

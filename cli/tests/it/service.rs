@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -17,7 +17,7 @@ const SYSTEMCTL: &str = r#"echo "$*" >> calls
 test "$2" != "$(cat fails)" || { echo 'Failed to connect to bus' >&2; exit 1; }
 case $2 in
     restart) test ! -e pid || kill "$(cat pid)"; node > /dev/null 2>&1 & echo $! > pid ;;
-    show) echo "MainPID=$(cat pid)" ;;
+    show) if test "$4" = mesh30k; then cat "packaged$1"; else echo "MainPID=$(cat pid)"; fi ;;
     disable) kill "$(cat pid)" ;;
 esac"#;
 
@@ -41,18 +41,51 @@ fn prepare(home: &Path) {
     });
 }
 
+/// Runs `mesh30k node service`, with a `systemctl` whose command `fails` fails.
+fn run_service(home: &Path, words: &[&str], fails: &str) -> (Option<i32>, String, String) {
+    let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
+    fs::write(home.join("fails"), fails).unwrap();
+    let mut command = mesh30k(home, &["node", "service"]);
+    command.args(words).args(["--user", "--dir", "my node"]).env("PATH", &path).env_remove("XDG_CONFIG_HOME");
+    exit_and_output(&command.output().unwrap())
+}
+
+#[test]
+fn enabled_packaged_unit_is_noticed_while_it_is_stopped() {
+    let temporary = tempfile::tempdir().unwrap();
+    let home = temporary.path();
+    prepare(home);
+    let owner = fs::metadata(home).unwrap().uid();
+    let own_dir = format!(" --dir {}/my node", home.display());
+    for (scope, state, user, flags, advice) in [
+        ("--user", "enabled", String::new(), "", Some("`systemctl --user disable")),
+        ("--user", "enabled", String::new(), own_dir.as_str(), Some("`systemctl --user disable")),
+        ("--system", "enabled", owner.to_string(), "", Some("`sudo systemctl disable")),
+        ("--user", "disabled", String::new(), "", None),
+        ("--user", "enabled", String::new(), " --dir /", None),
+        ("--system", "enabled", (owner + 1).to_string(), "", None),
+    ] {
+        // Written by hand, in the format of `systemctl show`.
+        let command = format!("{{ path=/usr/bin/mesh30k ; argv[]=/usr/bin/mesh30k join{flags} ; ignore_errors=no }}");
+        let shown = format!("ExecStart={command}\nUser={user}\nUnitFileState={state}\n");
+        let file = home.join(format!("packaged{scope}"));
+        fs::write(&file, &shown).unwrap();
+        let (_, out, _) = run_service(home, &["status"], "");
+        assert_eq!(out.contains("The packaged unit is enabled"), advice.is_some(), "{shown}{out}");
+        if let Some(advice) = advice {
+            let (code, _, error) = run_service(home, &["install"], "");
+            assert!(code == Some(2) && error.contains(advice) && !home.join(".config").exists(), "{shown}{error}");
+        }
+        fs::remove_file(file).unwrap();
+    }
+}
+
 #[test]
 fn service_takes_over_the_node_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
     let home = temporary.path();
     prepare(home);
-    let path = format!("{}/bin:{}", home.display(), std::env::var("PATH").unwrap());
-    let service = |words: &[&str], fails: &str| {
-        fs::write(home.join("fails"), fails).unwrap();
-        let mut command = mesh30k(home, &["node", "service"]);
-        command.args(words).args(["--user", "--dir", "my node"]).env("PATH", &path).env_remove("XDG_CONFIG_HOME");
-        exit_and_output(&command.output().unwrap())
-    };
+    let service = |words: &[&str], fails: &str| run_service(home, words, fails);
     let units = || Vec::from_iter(home.join(".config/systemd/user").read_dir().into_iter().flatten().flatten());
 
     let mut terminal = Command::new("sh").arg("bin/node").current_dir(home).stdout(Stdio::piped()).spawn().unwrap();

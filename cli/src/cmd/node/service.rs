@@ -1,6 +1,7 @@
 //! `mesh30k node service`: runs a joined node under systemd or launchd, so that it survives logout and reboot.
 
 mod manager;
+mod packaged;
 mod unit;
 
 use std::os::unix::fs::MetadataExt as _;
@@ -12,12 +13,12 @@ use anyhow::{Context as _, Result, bail, ensure};
 use clap::{Args, ValueEnum};
 use mesh30k_client::{ApiClient, Liveness};
 use mesh30k_config::Layers;
-use mesh30k_platform::process::cgroups;
 use mesh30k_runtime::clock::monotonic;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::{Value, json};
 
 use self::manager::Manager;
+use self::packaged::PackagedUnit;
 use self::unit::Unit;
 use crate::claim;
 use crate::exit::UsageError;
@@ -155,17 +156,13 @@ fn client_of(folder: &NodeDir) -> Result<ApiClient> {
     Ok(ApiClient::new(&config.api.listen.to_string()))
 }
 
-/// Returns the command that controls the unit of a release, if that unit runs the node.
-fn packaged_systemctl(folder: &NodeDir) -> Option<&'static str> {
-    // A system without cgroups has no systemd.
-    unit::packaged_systemctl(&cgroups(folder.holder()?).ok()?)
-}
-
-/// Fails if the unit of a release runs the node. A second service would compete with it at each boot.
+/// Fails if the unit of a release runs the node or is enabled. A second service would compete with it at each boot.
 fn check_not_packaged(folder: &NodeDir) -> Result<()> {
-    let Some(systemctl) = packaged_systemctl(folder) else { return Ok(()) };
+    let Some(packaged) = PackagedUnit::of(folder) else { return Ok(()) };
+    let state = packaged.state();
+    let systemctl = packaged.systemctl;
     bail!(UsageError(format!(
-        "the packaged unit runs this node; restart it with `{systemctl} restart mesh30k`, or turn it off first with \
+        "the packaged unit {state}; restart it with `{systemctl} restart mesh30k`, or turn it off first with \
          `{systemctl} disable --now mesh30k`"
     )))
 }
@@ -224,9 +221,10 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     let is_installed = file.exists();
     let pid = if is_installed { manager.pid() } else { None };
     let mut out = Output::new(&state(manager, pid));
+    let packaged = PackagedUnit::of(folder);
     if !is_installed {
-        out.line(match packaged_systemctl(folder) {
-            Some(systemctl) => format!("The packaged unit runs this node; see `{systemctl} status mesh30k`."),
+        out.line(match packaged {
+            Some(other) => format!("The packaged unit {}; see `{} status mesh30k`.", other.state(), other.systemctl),
             None => format!("No service is installed for the node in {}.", folder.path().display()),
         });
         return out;
@@ -241,5 +239,10 @@ fn report(manager: &Manager, folder: &NodeDir) -> Output {
     out.line(format!("  node  {}", folder.path().display()));
     out.line(format!("  file  {}", file.display()));
     out.line(format!("  log   {}", manager.log_command()));
+    if let Some(other) = packaged {
+        let state = other.state();
+        let systemctl = other.systemctl;
+        out.note(format!("Warning: the packaged unit {state}; turn it off with `{systemctl} disable --now mesh30k`."));
+    }
     out
 }

@@ -159,7 +159,7 @@ impl Manager {
 }
 
 /// Runs a program and returns its stdout. The error contains its stderr.
-fn run(program: &str, arguments: &[&str]) -> Result<String> {
+pub(super) fn run(program: &str, arguments: &[&str]) -> Result<String> {
     let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot run {program}"))?;
     let stderr = String::from_utf8_lossy(&output.stderr).split_whitespace().collect::<Vec<_>>().join(" ");

@@ -31,13 +31,6 @@ pub(super) fn name_of(dir: &Path) -> String {
     format!("mesh30k-{}-{hash:.8}", String::from_iter(letters.take(NAME_CHARS_MAX)))
 }
 
-/// Returns the command that controls the packaged unit, if one of `cgroups` belongs to it. The input has the format of
-/// `/proc/PID/cgroup`.
-pub(super) fn packaged_systemctl(cgroups: &str) -> Option<&'static str> {
-    let cgroup = cgroups.lines().find(|line| line.split('/').any(|name| name == "mesh30k.service"))?;
-    Some(if cgroup.contains("/user@") { "systemctl --user" } else { "sudo systemctl" })
-}
-
 impl Unit {
     /// Returns a systemd unit for the system's service manager or a user's.
     pub(super) fn systemd(&self, name: &str, is_system: bool) -> String {
@@ -142,14 +135,6 @@ mod tests {
         ] {
             assert!(COMMON_SETTINGS.lines().any(|line| line == expected), "{expected}");
         }
-    }
-
-    #[test]
-    fn packaged_unit_is_recognised_by_its_cgroup() {
-        let apps = "0::/user.slice/user-1000.slice/user@1000.service/app.slice";
-        assert_eq!(packaged_systemctl("0::/mesh30k.service/mesh30k-node\n"), Some("sudo systemctl"));
-        assert_eq!(packaged_systemctl(&format!("{apps}/mesh30k.service\n")), Some("systemctl --user"));
-        assert_eq!(packaged_systemctl(&format!("{apps}/mesh30k-lab-faea03c0.service\n")), None);
     }
 
     #[test]
