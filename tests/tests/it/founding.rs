@@ -147,14 +147,20 @@ fn trade(buyer: &Person, seller: &Person) {
     });
 }
 
+/// Returns the operators and the validators of a network that they have just founded.
+fn founders(root: &Path, ports: &mut Ports) -> ([Person; 3], [Person; 4]) {
+    let mut person = |name| Person::new(root, name, ports);
+    let operators = ["ana", "ben", "cem"].map(&mut person);
+    let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
+    found(&operators, &validators);
+    (operators, validators)
+}
+
 #[test]
 fn seven_founders_sign_a_file_that_each_validator_accepts() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
-    let mut person = |name| Person::new(root.path(), name, &mut ports);
-    let operators = ["ana", "ben", "cem"].map(&mut person);
-    let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
-    found(&operators, &validators);
+    let (_, validators) = founders(root.path(), &mut ports);
     validators.iter().for_each(Person::creates_node);
 }
 
@@ -163,16 +169,14 @@ fn seven_founders_sign_a_file_that_each_validator_accepts() {
 fn founded_network_can_freeze_thaw_renew_and_trade() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
-    let mut person = |name| Person::new(root.path(), name, &mut ports);
-    let operators = ["ana", "ben", "cem"].map(&mut person);
-    let validators = ["dan", "eva", "fay", "gus"].map(&mut person);
-    found(&operators, &validators);
+    let (operators, validators) = founders(root.path(), &mut ports);
     let _nodes = validators.each_ref().map(Person::starts_node);
     validators.iter().for_each(|validator| validator.sees_freezes(0));
     let api = format!("--api http://{}", validators[0].api);
     freeze_and_thaw(&operators, &validators, &api);
 
     let [_, ben, cem] = &operators;
+    let mut person = |name| Person::new(root.path(), name, &mut ports);
     let hal = person("hal");
     hal.run_ok(&format!("network introduce bootstrap hal --dir node --address {}", hal.address));
     hal.hands("hal.json", ben);
