@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_consensus::app::LogPosition;
 use mesh30k_consensus::group::{GroupKind, MemberId};
 use mesh30k_consensus::raft::{OffenceKind, Opaque};
 use openraft::raft::AppendEntriesRequest;
@@ -9,7 +10,8 @@ use openraft::type_config::alias::{CommittedLeaderIdOf, EntryOf, LogIdOf};
 use openraft::{EmptyNode, EntryPayload, LogId, Membership, SnapshotMeta, StoredMembership, Vote};
 
 use super::in_every_group;
-use super::mesh::{C, FORBIDDEN, Mesh, Request, sleep_ms};
+use super::mesh::{C, FORBIDDEN, Mesh, Request, Response, sleep_ms};
+use crate::raft::recorder::Recorded;
 
 pub fn id(term: u64, index: u64) -> LogIdOf<C> {
     LogId::new(CommittedLeaderIdOf::<C>::new(term), index)
@@ -163,5 +165,22 @@ fn snapshot_cannot_use_up_log_indices() {
         mesh.is_refused(attacker.me, &snapshot, None, "skips").await;
         mesh.commit().await;
         mesh.has_offences(&[]);
+    });
+}
+
+/// Earlier leaders can raise one member's log index in several steps. As the leader, it must pass that on in one.
+#[test]
+fn leader_can_pass_on_the_log_index_of_earlier_snapshots() {
+    in_every_group(async |mut mesh| {
+        let leader = Attacker::leading(&mut mesh).await;
+        let position = LogPosition { term: leader.term, index: 3 << 31 };
+        let state = postcard::to_stdvec(&Recorded { position: Some(position), entries: Vec::new() }).unwrap();
+        let last_membership = StoredMembership::new(Some(id(0, 0)), membership(mesh.voters.clone()));
+        let meta = SnapshotMeta { last_log_id: Some(id(position.term, position.index)), last_membership };
+        let snapshot = Request::Snapshot(Vote::new_committed(leader.term, leader.me), meta, Opaque(state.into()));
+        for (response, ..) in mesh.send(leader.me, &snapshot, None).await.values() {
+            assert!(matches!(response, Response::Snapshot(_)), "{response:?}");
+        }
+        assert!(mesh.commit().await.1.index > position.index);
     });
 }
