@@ -2,6 +2,7 @@
 
 use mesh30k_api::harness::Fault;
 use mesh30k_api::jobs::JobList;
+use mesh30k_api::search::AgentMatches;
 use mesh30k_api::tasks::{Stage, TaskState};
 use mesh30k_client::ApiClient;
 use mesh30k_client::wallet::{Wallet, WalletError};
@@ -257,4 +258,10 @@ fn impostor_gets_no_tasks_for_a_pinned_name() {
     user.exits(MESH_FAILED, "run diary --text bob --key bob", "allow");
     assert_eq!(user.ok("run diary --text alice --key alice"), "alice");
     assert_eq!(honest.read("seen"), b"alice");
+
+    // A low price costs nothing to advertise, so a search ranks it only among hosts with equal bonds.
+    let first_owner = || user.api().get::<AgentMatches>("/v1/mesh/search?n=1").unwrap().agents[0].listed.owner;
+    assert_eq!(first_owner(), other);
+    user.ok(&format!("wallet stake add 10 --role host --key '{}'", account_key(&mesh, 2)));
+    assert_eq!(first_owner(), owner, "a cheap agent has displaced a bonded one");
 }
