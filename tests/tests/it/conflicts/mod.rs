@@ -106,7 +106,9 @@ fn false_receipt_is_proven(mesh: &TestMesh, loud: AgentId) -> AgentId {
     let user = Requester::at(mesh, 4);
     let refused = user.exits(MESH_FAILED, "run toolbox.wasm --host 3 --text you -- upper", "false result");
     assert_eq!(refused.stdout, "");
-    user.ok(&format!("task prove {}", user.tasks()[0].id));
+    let task = user.tasks().remove(0);
+    assert!(task.bill.extra_runs >= 2, "the failed attempt and its verification have both used energy: {task:?}");
+    user.ok(&format!("task prove {}", task.id));
     disputed_receipt(mesh, 3, "quarantined").case.conflict.agent
 }
 
