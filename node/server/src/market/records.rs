@@ -30,16 +30,28 @@ pub(super) fn visit<T>(
     table: Table<T>,
     mut each: impl FnMut(&dyn StateRead, Hash, T) -> Result<(), StateError>,
 ) -> Result<(), ApiError> {
+    visit_batches(|from| read(ledger, |state| visit_batch(state, table, &from, &mut each)))
+}
+
+/// Calls `visit_from` with the lowest id, and then with each id that it returns.
+fn visit_batches(mut visit_from: impl FnMut(Hash) -> Result<Option<Hash>, ApiError>) -> Result<(), ApiError> {
     let mut from = Hash::ZERO;
-    loop {
-        let next = read(ledger, |state| {
-            let mut records = table(state, &from, BATCH + 1)?.into_iter();
-            records.by_ref().take(BATCH).try_for_each(|(id, record)| each(state, id, record))?;
-            Ok(records.next())
-        })?;
-        let Some((next, _)) = next else { return Ok(()) };
+    while let Some(next) = visit_from(from)? {
         from = next;
     }
+    Ok(())
+}
+
+/// Calls `each` for one batch of records. Returns the id at which the next batch starts, if there is one.
+fn visit_batch<T>(
+    state: &dyn StateRead,
+    table: Table<T>,
+    from: &Hash,
+    each: &mut impl FnMut(&dyn StateRead, Hash, T) -> Result<(), StateError>,
+) -> Result<Option<Hash>, StateError> {
+    let mut records = table(state, from, BATCH + 1)?.into_iter();
+    records.by_ref().take(BATCH).try_for_each(|(id, record)| each(state, id, record))?;
+    Ok(records.next().map(|(id, _)| id))
 }
 
 /// Returns the only record whose id starts with `prefix`. An error names `what` it is, and the `command` that lists them.
@@ -60,5 +72,37 @@ pub(super) fn by_prefix<T>(
         (Some(only), None) => Ok(only),
         (Some(_), Some(_)) => Err(ApiError::bad_request(format!("several ids start with {prefix}; give more digits"))),
         (None, _) => Err(ApiError::not_found(format!("there is no {what} {prefix}; see `mesh30k {command}`"))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_ledger::state::MemoryState;
+
+    use super::*;
+
+    const RECORDS: u32 = 150_001;
+
+    /// A table of numbers. Each id starts with its number.
+    fn numbers(_: &dyn StateRead, from: &Hash, limit: usize) -> Result<Vec<(Hash, u32)>, StateError> {
+        let first = u32::from_be_bytes(from.0[..4].try_into().unwrap());
+        let record = |number: u32| {
+            let mut id = Hash::ZERO;
+            id.0[..4].copy_from_slice(&number.to_be_bytes());
+            (id, number)
+        };
+        Ok((first..RECORDS).take(limit).map(record).collect())
+    }
+
+    #[test]
+    fn flood_of_low_ids_hides_no_record() {
+        let state = MemoryState::new();
+        let mut seen: Vec<u32> = Vec::new();
+        let mut each = |_: &dyn StateRead, _: Hash, number: u32| -> Result<(), StateError> {
+            seen.push(number);
+            Ok(())
+        };
+        visit_batches(|from| Ok(visit_batch::<u32>(&state, numbers, &from, &mut each).unwrap())).unwrap();
+        assert!(seen.iter().copied().eq(0..RECORDS), "{} of {RECORDS} records were visited", seen.len());
     }
 }
