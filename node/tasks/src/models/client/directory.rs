@@ -168,15 +168,9 @@ impl Directory {
         let search = Search { query, ..Search::default() };
         let suffices = |registry: &RegistryView| search.matches(registry, services.mesh.now()).len() >= LISTED_MAX;
         let registry = services.mesh.search(&search, &mut Breadth::Medium, suffices).await;
-        let mut hosts = BTreeSet::from([services.me()]);
-        let mut records = search.matches(&registry, services.mesh.now());
-        // Hosts must not fill the list by claiming to be the fastest.
-        records.sort_by_key(|record| draw(services.me(), record.host.0));
-        for record in &records {
-            if hosts.len() < LISTED_MAX && record.name.is_some() {
-                hosts.insert(record.host);
-            }
-        }
+        let records = search.matches(&registry, services.mesh.now());
+        let named = records.iter().filter(|record| record.name.is_some());
+        let hosts = hosts_to_ask(services.me(), named.map(|record| record.host).collect());
         let mut rows = join_all(hosts.into_iter().map(|host| self.describe(host, DESCRIBE_TIMEOUT))).await.concat();
         // A host describes a new agent before the registry has it, but a call needs the registry.
         let registered: BTreeSet<_> = records.iter().map(|record| (record.agent, record.name)).collect();
@@ -292,5 +286,28 @@ impl Directory {
 
     fn remote(&self) -> MutexGuard<'_, BTreeMap<ModelAddress, Cached>> {
         self.remote.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns this node and as many of `hosts` as fit in [`LISTED_MAX`]. They are drawn for this node, so that hosts cannot
+/// fill the list by claiming to be the fastest.
+fn hosts_to_ask(me: NodeId, mut hosts: Vec<NodeId>) -> BTreeSet<NodeId> {
+    hosts.retain(|host| *host != me);
+    hosts.sort_by_key(|host| draw(me, host.0));
+    hosts.dedup();
+    hosts.into_iter().take(LISTED_MAX - 1).chain([me]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The registry lists hosts by the speed that they report.
+    #[test]
+    fn reported_speed_wins_no_place_in_the_list_of_models() {
+        let me = NodeId(0);
+        let asked = hosts_to_ask(me, (0..1_000).map(NodeId).collect());
+        assert!(asked.len() == LISTED_MAX && asked.contains(&me));
+        assert_eq!(hosts_to_ask(me, (0..1_000).rev().map(NodeId).collect()), asked);
     }
 }
