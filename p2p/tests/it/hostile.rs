@@ -17,25 +17,29 @@ struct Behaviour {
 }
 
 /// An adversarial peer that is connected to the node under test. Its swarm runs in the background.
-struct Hostile {
+pub(crate) struct Hostile {
     streams: libp2p_stream::Control,
     victim: PeerId,
     id: PeerId,
 }
 
+fn swarm() -> Swarm<Behaviour> {
+    libp2p::SwarmBuilder::with_new_identity()
+        .with_tokio()
+        .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
+        .unwrap()
+        .with_behaviour(|key| Behaviour {
+            identify: identify::Behaviour::new(identify::Config::new("/mesh30k/test/1".into(), key.public())),
+            streams: libp2p_stream::Behaviour::new(),
+        })
+        .unwrap()
+        .with_swarm_config(|c| c.with_idle_connection_timeout(TIMEOUT))
+        .build()
+}
+
 impl Hostile {
-    async fn connected_to(victim: &mut Node) -> Self {
-        let mut swarm = libp2p::SwarmBuilder::with_new_identity()
-            .with_tokio()
-            .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
-            .unwrap()
-            .with_behaviour(|key| Behaviour {
-                identify: identify::Behaviour::new(identify::Config::new("/mesh30k/test/1".into(), key.public())),
-                streams: libp2p_stream::Behaviour::new(),
-            })
-            .unwrap()
-            .with_swarm_config(|c| c.with_idle_connection_timeout(TIMEOUT))
-            .build();
+    pub(crate) async fn connected_to(victim: &mut Node) -> Self {
+        let mut swarm = swarm();
         let streams = swarm.behaviour().streams.new_control();
         let id = *swarm.local_peer_id();
         swarm.dial(victim.address.clone()).unwrap();
@@ -44,8 +48,26 @@ impl Hostile {
         Self { streams, victim: victim.id(), id }
     }
 
+    /// Listens on `address` and lets the victim dial it, so that the victim sees the peer in that address prefix.
+    #[cfg(target_os = "linux")]
+    pub(crate) async fn dialled_at(address: &str, victim: &mut Node) -> Self {
+        let mut swarm = swarm();
+        let streams = swarm.behaviour().streams.new_control();
+        let id = *swarm.local_peer_id();
+        swarm.listen_on(address.parse().unwrap()).unwrap();
+        let bound = loop {
+            if let SwarmEvent::NewListenAddr { address, .. } = swarm.select_next_some().await {
+                break address;
+            }
+        };
+        tokio::spawn(run(swarm));
+        victim.control.dial(bound.with_p2p(id).unwrap()).await.unwrap();
+        victim.up(id).await;
+        Self { streams, victim: victim.id(), id }
+    }
+
     /// Opens a stream on the lane and reads the `Ready` frame.
-    async fn open(&mut self, lane: Lane) -> Stream {
+    pub(crate) async fn open(&mut self, lane: Lane) -> Stream {
         let protocol = StreamProtocol::try_from_owned(lane.to_string()).unwrap();
         let mut stream = self.streams.open_stream(self.victim, protocol).await.unwrap();
         let mut greeting = [0; 13];
@@ -146,7 +168,7 @@ async fn refuses_streams_over_per_peer_limit() {
 }
 
 /// Encodes `count` requests with small bodies and ids starting at 1.
-fn requests(count: u8) -> Vec<u8> {
+pub(crate) fn requests(count: u8) -> Vec<u8> {
     (1..=count).flat_map(|id| [0, 0, 0, 10, 1, 0, 0, 0, 0, 0, 0, 0, id, b'?']).collect()
 }
 

@@ -6,6 +6,7 @@ mod gossip;
 mod hostile;
 mod lanes;
 mod plans;
+mod preemption;
 mod private;
 mod relays;
 mod support;
