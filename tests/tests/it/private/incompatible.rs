@@ -16,6 +16,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use tokio::runtime::Runtime;
 
 use super::Member;
+use super::recovery::refuses;
 
 const LATER: Version = Version { release: Release([9, 0, 0]), oldest_peer: Release([8, 0, 0]) };
 const EARLIER: Version = Version { release: Release([0, 0, 1]), oldest_peer: Release([0, 0, 1]) };
@@ -57,6 +58,16 @@ impl StandIn {
 fn says(output: &CommandOutput, parts: &[&str]) -> bool {
     let said = unwrapped(&format!("{} {}", output.stdout, output.stderr)).to_lowercase();
     parts.iter().all(|part| said.contains(*part))
+}
+
+/// Checks that `operator` refuses a recovery while `validator` runs an incompatible version. Together they must be a
+/// majority. `token` is an invitation to their mesh. Leaves `validator` stopped.
+pub(super) fn validator_is_not_lost(operator: &Member, validator: &mut Member, token: &str) {
+    let context = token.parse::<InvitationToken>().unwrap().context;
+    let name = validator.name;
+    let _later_validator = StandIn::replace(validator, &context);
+    operator.prints("mesh member list", &format!("9.0.0 on {name} (incompatible)"));
+    refuses(operator, "node recover --yes", 4, &format!("validator {name} is reachable"));
 }
 
 #[test]

@@ -2,10 +2,10 @@
 
 use mesh30k_tests::cli::unwrapped;
 
-use super::{Member, three_members};
+use super::{Member, incompatible, three_members};
 
 #[track_caller]
-fn refuses(member: &Member, command: &str, code: i32, words: &str) {
+pub(super) fn refuses(member: &Member, command: &str, code: i32, words: &str) {
     let output = member.shell.run(&command.split(' ').collect::<Vec<_>>());
     assert_eq!(output.code, Some(code), "{output:?}");
     assert!(unwrapped(&output.stderr).contains(words), "{output:?}");
@@ -77,8 +77,8 @@ fn member_that_missed_a_recovery_catches_up_before_it_serves() {
     let [ana, mut ben, mut cleo] = three_members();
     ben.node = None;
     // After this invitation, ana has every block that ben has.
-    ana.invite("");
-    cleo.node = None;
+    let token = ana.invite("");
+    incompatible::validator_is_not_lost(&ana, &mut cleo, &token);
     ana.prints("status", "mesh30k node recover");
     ana.prints("node recover --yes", "recovered: ana is the only validator");
     let removal = ana.shell.run(&["mesh", "member", "remove", "cleo"]);
