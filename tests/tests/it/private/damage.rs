@@ -217,6 +217,31 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
 }
 
 #[test]
+#[ignore = "waits for a stall timeout: make soak"]
+fn only_member_revokes_restored_invitations_after_a_recovery() {
+    let mut ana = Member::init("ana");
+    let token = ana.invite("");
+    ana.shell.run_ok("node backup --out ana.backup");
+    ana.shell.run_ok(&format!("invite --revoke {token}"));
+    ana.node = None;
+    fs::remove_dir_all(ana.dir()).unwrap();
+    // Without `--only-member`, the node makes no block until the recovery.
+    ana.shell.run_ok("node restore ana.backup");
+    ana.resume();
+    wait_until("the invitation of the backup", OUTCOME_TIMEOUT, || match ana.api().get::<MemberList>("/v1/members") {
+        Ok(list) if !list.invitations.is_empty() => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    let mut intruder = Member::new("eve");
+    intruder.start("join", &token);
+    ana.shell.run_ok("node recover --yes");
+    let refused = intruder.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
+    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
+    // A new invitation works.
+    ana.add("ben");
+}
+
+#[test]
 #[ignore = "checks timings: make soak"]
 fn mesh_outlives_the_founders_disk_and_takes_the_founder_back() {
     let [mut ana, ben, cleo] = three_members();
