@@ -227,7 +227,7 @@ test('eight tabs load because hidden tabs release their connection', async () =>
   const hide = () => Object.defineProperty(document, 'hidden', { value: true }).dispatchEvent(new Event('visibilitychange'));
   while (tabs.length < 7) {
     tabs.push(await screen.open(net.api));
-    await shows(tabs.at(-1), '#who', /node 1/);
+    await shows(tabs.at(-1), '#who', /^node 1(?!.*one party)/);
     await tabs.at(-1).evaluate(hide);
   }
   await Promise.all(tabs.map((tab) => tab.close()));

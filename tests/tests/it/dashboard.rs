@@ -94,6 +94,12 @@ fn centiseconds(pid: u32) -> f64 {
     stat.rsplit(") ").next().unwrap().split(' ').skip(11).take(2).map(|ticks| ticks.parse::<f64>().unwrap()).sum()
 }
 
+/// Checks that the dashboard of node 1, whose API is at `url`, says that one party runs the network.
+pub(crate) fn shows_one_party(url: &str) {
+    let Some(mut script) = script("one-party.test.js") else { return };
+    assert!(script.arg(url).status().unwrap().success(), "{script:?} failed; its report is above");
+}
+
 fn script(name: &str) -> Option<Command> {
     let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
     if !cache.is_some_and(|cache| cache.join("mesh30k/browser/complete").is_file()) {

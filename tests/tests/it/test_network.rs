@@ -17,6 +17,7 @@ use mesh30k_tests::guide::{self, Commands};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::Value;
 
+use crate::dashboard;
 use crate::readme::{self, succeeds};
 
 const PAGE: &str = include_str!("../../../docs/guides/founding.md");
@@ -212,6 +213,7 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let [join, join_as_validator, _, _] = printed[..] else { panic!("{said}") };
     founder.sees_powers(&[SolePower::Operator, SolePower::Votes, SolePower::Validator]);
     check_public_port(&public, join);
+    dashboard::shows_one_party(founder.client.base());
     let metrics = founder.client.text("/metrics").unwrap();
     for name in ["mesh30k_public_requests_total", "mesh30k_public_file_expiry_timestamp_seconds"] {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name));
