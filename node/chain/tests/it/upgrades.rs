@@ -1,12 +1,13 @@
 //! Protocol upgrades on a running chain.
 
+use bytes::Bytes;
 use mesh30k_chain::{LedgerHandle, SyncAnswer, SyncRequest};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::features::upgrades::NEWEST_VERSION;
 use mesh30k_ledger::operation::{Operation, SignalVersion};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::Height;
-use mesh30k_p2p::{Control, PeerId};
+use mesh30k_p2p::{Control, MAX_STRIKES, PeerId, RequestError};
 use mesh30k_runtime::lanes;
 
 use super::FINAL;
@@ -53,4 +54,18 @@ async fn private_mesh_upgrades_by_itself_and_a_sync_answer_ends_there() {
     let server = mesh.nodes[0].control.local_peer_id();
     assert_eq!(served_heights(&client, server, Height(1)).await, Vec::from_iter(1..since.0));
     assert_eq!(served_heights(&client, server, since).await.first(), Some(&since.0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_sync_and_transaction_requests_cause_no_ban() {
+    let mesh = Mesh::start_private(NEWEST_VERSION).await;
+    let server = &mesh.nodes[0].control;
+    let later = bare_peer(&mesh, 77).await;
+    for lane in [lanes::SYNC, lanes::TX] {
+        for _ in 0..=MAX_STRIKES {
+            let answer = later.request(server.local_peer_id(), lane, Bytes::from_static(&[u8::MAX]), FINAL).await;
+            assert_eq!(server.counters().node.misbehaviour, 0, "an unknown request on {lane} is a strike");
+            assert_eq!(answer, Err(RequestError::Unsupported), "{lane}");
+        }
+    }
 }
