@@ -210,6 +210,7 @@ fn version_survives_the_loss_of_one_marker_and_is_never_guessed() {
     open(dir.path()).unwrap().mark_database_created().unwrap();
     fs::write(dir.path().join("db/CURRENT"), "x").unwrap();
     let files = snapshot(dir.path());
+    assert_eq!(markers(&files).len(), 2, "a new directory records its version");
     for name in markers(&files) {
         fs::remove_file(dir.path().join(name)).unwrap();
         open(dir.path()).unwrap();

@@ -289,6 +289,27 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn intact_event_or_journal_of_a_later_version_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
+        let first = serde_json::to_string(&Record::Submission(Box::new(submission()))).unwrap();
+        let known = serde_json::to_string(&Record::Event(Box::new((TimeMs(1), fee(1))))).unwrap();
+        let unknown = known.replace("fee_paid", "fee_waived");
+        let load_with = |format: Format, event: &str| {
+            let records = [first.as_str(), event].map(|text| serde_json::from_str::<serde_json::Value>(text).unwrap());
+            Journal::create(path.clone(), format, records.as_slice()).unwrap();
+            let loaded = load(path.clone()).map(|(_, _, events)| events);
+            std::fs::remove_file(&path).unwrap();
+            loaded
+        };
+        assert_eq!(load_with(FORMAT, &known).unwrap(), [(TimeMs(1), fee(1))]);
+        let loaded = load_with(FORMAT, &unknown);
+        assert!(matches!(loaded, Err(JournalError::Damaged { damage: Damage::Undecodable(_), .. })), "{loaded:?}");
+        let loaded = load_with(Format { version: FORMAT.version + 1, ..FORMAT }, &known);
+        assert!(matches!(loaded, Err(JournalError::OtherFormat { .. })), "{loaded:?}");
+    }
+
+    #[test]
     fn mark_covers_only_synced_events_and_is_removed_with_the_journal() {
         let dir = tempfile::tempdir().unwrap();
         let journal = TaskJournal::create(dir.path(), submission()).unwrap().0;
