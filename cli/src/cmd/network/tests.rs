@@ -144,6 +144,20 @@ fn parses_unknown_keys_and_crlf_but_rejects_newer_formats() {
 }
 
 #[test]
+fn network_file_takes_no_parameter_from_the_defaults_of_this_build() {
+    let file = signed(seven(), &[]);
+    for parameter in Parameter::ALL.iter().filter(|parameter| **parameter <= Parameter::LAST_REQUIRED) {
+        let name = parameter.name();
+        let partial = changed(&file, |file| {
+            let listed = file["network"]["genesis"]["parameters"].as_object_mut().unwrap();
+            assert!(listed.remove(name).is_some(), "the file does not list {name}");
+        });
+        let Err(error) = partial else { panic!("{name} was taken from the defaults") };
+        assert!(error.to_string().contains(name), "{name}: {error}");
+    }
+}
+
+#[test]
 fn enforces_validity_period_and_protocol_version() {
     let expires = Some(START.plus_ms(10));
     let ends = Some(START.plus_ms(20));
