@@ -132,3 +132,17 @@ pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> Result<(Sender, T), F
     let (body, rest) = postcard::take_from_bytes(rest).map_err(FrameError::Malformed)?;
     if rest.is_empty() { Ok((sender, body)) } else { Err(FrameError::Trailing { bytes: rest.len() }) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The wire fixtures pin the bodies, but read the version as any byte. This frame is written by hand.
+    #[test]
+    fn frame_of_release_0_1_is_read_and_written() {
+        let sender = Sender { member: 5, store_id: StoreId([7; 32]) };
+        let released = [[1_u8, 5].as_slice(), [7_u8; 32].as_slice(), [9_u8].as_slice()].concat();
+        assert_eq!(decode::<u8>(&released).unwrap(), (sender, 9));
+        assert_eq!(encode(sender, &9_u8).unwrap().to_vec(), released);
+    }
+}
