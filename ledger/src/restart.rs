@@ -1,5 +1,6 @@
 //! State changes between two blocks. A restart command from the operators changes only the validator set, the epoch and
-//! the round. The recovery of a private mesh also makes the survivor an operator and the voter of all sectors.
+//! the round. The recovery of a private mesh also makes the survivor an operator and the voter of all sectors, and
+//! revokes the open invitations.
 
 use crate::codec::encode;
 use crate::features::members::{self, MemberRecord};
@@ -32,9 +33,10 @@ pub fn changes_of(state: &dyn StateRead, change: &ValidatorSetChange) -> Result<
     begin_round(state, changes, (epoch, round), change.validators())
 }
 
-/// Hands the sectors to the survivor, records its validator key and makes it an operator. Nobody is removed, so a
-/// validator that was only cut off can still meet the others and follow them.
+/// Revokes the open invitations, hands the sectors to the survivor, records its validator key and makes it an operator.
+/// Nobody is removed, so a validator that was only cut off can still meet the others and follow them.
 fn hand_over(working: &mut WorkingState<'_>, recovery: &MemberRecovery) -> Result<(), ExecError> {
+    members::invite::on_recovery(working)?;
     let validators = &recovery.terms.validators;
     working.chain.validators = validators.clone();
     topology::follow_validators(working, validators)?;

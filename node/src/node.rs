@@ -184,7 +184,7 @@ impl Node {
         let harness = if config.harness.enabled { Harness::enabled() } else { Harness::default() };
         let grid = mesh30k_grid::start(&config.carbon, region, &metrics.feeds, &stop);
         let findings = reachability::start(&base.ledger, &base.control, &config.p2p, &stop)?;
-        let removal = private::start(&base.ledger, &base.control, data.path(), &stop)?;
+        let removal = private::start(&base.ledger, &base.control, &stop)?;
         let removed = removal.removed.clone();
         let state = ApiState::new(ApiParts {
             removal,

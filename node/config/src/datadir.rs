@@ -36,7 +36,7 @@ pub const GENESIS_FILE: &str = "genesis.json";
 /// The copy of the ledger from which a member of a private mesh rebuilds a lost database.
 pub const LEDGER_COPY_FILE: &str = "spare.d/ledger";
 /// An empty file by which a restore records the owner's word that the mesh has no other member.
-/// The node admits nobody until it has revoked the invitations of the backup, and then deletes the file.
+/// The node deletes it at its first start.
 pub const ONLY_MEMBER_MARKER: &str = "spare.d/only-member";
 /// Maximum number of bytes read from a lock or ID file.
 const MAX_SMALL_FILE_BYTES: u64 = 256;

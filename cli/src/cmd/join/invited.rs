@@ -51,7 +51,7 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
              join again, run the same command"
         ))),
         Some(NodeError::LostFork(_)) => {
-            anyhow!("the mesh {chain} was recovered without this temporary member; to join again, run the same command")
+            anyhow!("the mesh {chain} was recovered without this temporary member; to join again, ask for a new token")
         }
         _ => error,
     })

@@ -111,6 +111,16 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     Ok(())
 }
 
+/// Revokes every invitation that has uses left. The blocks that a recovery drops may have revoked or used any of them.
+pub(crate) fn on_recovery(working: &mut WorkingState<'_>) -> Result<(), StateError> {
+    for invitation in working.invitations()? {
+        if invitation.uses_left > 0 {
+            working.remove(InvitationRecord::key(&invitation.key));
+        }
+    }
+    Ok(())
+}
+
 /// Prunes postdated invitations. If the table is still full, prunes the unusable invitation with the earliest expiry.
 fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     let latest = latest_plausible_expiry(working.now);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use mesh30k_chain_core::{Fence, LedgerStore};
 use mesh30k_config::datadir::{DataDir, LEDGER_COPY_FILE, ONLY_MEMBER_MARKER};
 use mesh30k_consensus::storage::{KvStore, RocksMemory, RocksStore, StoreError};
-use mesh30k_files::{Access, if_present};
+use mesh30k_files::if_present;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::query;
@@ -35,7 +35,8 @@ pub fn open(
     }
     let kv = open_or_rebuild(data, memory)?;
     let store = LedgerStore::new(Arc::clone(&kv));
-    mark_if_restored_alone(data, &store)?;
+    // The stored fence now records what the marker said.
+    if_present(fs::remove_file(data.path().join(ONLY_MEMBER_MARKER)))?;
     if store.fence()?.is_none() {
         let Some(fence) = inspect::needed_fence(&kv, &data.sign_log(), identity)? else { return Ok(kv) };
         if fence == Fence::Blocks {
@@ -50,20 +51,6 @@ pub fn open(
     }
     if_present(fs::remove_file(data.sign_log()))?;
     Ok(kv)
-}
-
-/// Has the invitations revoked also if the owner did not confirm at the restore that the mesh has one machine, because
-/// `node recover` can continue it too. The fence is stored by now, so the marker no longer changes it.
-fn mark_if_restored_alone(data: &DataDir, store: &LedgerStore) -> Result<(), DatabaseError> {
-    if store.fence()? != Some(Fence::Members) {
-        return Ok(());
-    }
-    let marker = data.path().join(ONLY_MEMBER_MARKER);
-    let is_alone = query::members(store)?.iter().filter(|member| !member.is_temporary).count() == 1;
-    if is_alone && !marker.try_exists()? {
-        mesh30k_files::replace(&marker, &[], Access::Owner)?;
-    }
-    Ok(())
 }
 
 fn open_or_rebuild(data: &DataDir, memory: RocksMemory) -> Result<Arc<dyn KvStore>, DatabaseError> {

@@ -211,7 +211,11 @@ pub(crate) async fn recover(
     ledger.branch().update(|record| record.unseen.extend(members));
     ledger.clear_halt();
     ledger.refresh_roster();
-    tracing::warn!(%height, retained = retained.len(), "recovered the mesh; this node is now its only validator");
+    tracing::warn!(
+        %height,
+        retained = retained.len(),
+        "recovered the mesh and revoked its open invitations; this node is now its only validator"
+    );
     Ok(())
 }
 

@@ -17,7 +17,6 @@ mod applicant;
 mod catch_up;
 mod relay;
 mod removal;
-mod restored;
 mod seating;
 mod send;
 mod server;
@@ -27,10 +26,7 @@ mod token;
 mod validator_key;
 mod wire;
 
-use std::path::Path;
-
 use mesh30k_chain::LedgerHandle;
-use mesh30k_config::datadir::ONLY_MEMBER_MARKER;
 use mesh30k_p2p::{AcceptError, Control};
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::supervise::spawn_restarted;
@@ -45,30 +41,23 @@ pub use self::temporary::{LeaveError, leave_if_temporary};
 pub use self::token::{Contact, InvitationToken, TokenError};
 
 /// Starts the admission server, the choice of validators and the check for this node's removal.
-/// On a public network, nothing starts. `dir` is the data directory.
+/// On a public network, nothing starts.
 ///
 /// # Errors
 /// Fails if the admission lane already has a handler.
-pub fn start(
-    ledger: &LedgerHandle,
-    control: &Control,
-    dir: &Path,
-    stop: &CancellationToken,
-) -> Result<RemovalWatch, AcceptError> {
+pub fn start(ledger: &LedgerHandle, control: &Control, stop: &CancellationToken) -> Result<RemovalWatch, AcceptError> {
     let removal = RemovalWatch::default();
     if !ledger.genesis().kind().is_private() {
         return Ok(removal);
     }
-    let marker = dir.join(ONLY_MEMBER_MARKER);
     let inbox = control.accept(lanes::ADMISSION)?;
-    let kept = (ledger.clone(), control.clone(), inbox, removal.clone(), marker, stop.clone());
-    spawn_restarted("private-mesh", kept, |(ledger, control, inbox, removal, marker, stop)| {
+    let kept = (ledger.clone(), control.clone(), inbox, removal.clone(), stop.clone());
+    spawn_restarted("private-mesh", kept, |(ledger, control, inbox, removal, stop)| {
         Box::pin(async {
             let planner = seating::SharedPlanner::default();
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = server::serve(inbox, ledger, &planner, marker.as_path()) => {}
-                () = restored::revoke_invitations(ledger, marker.as_path()) => {}
+                () = server::serve(inbox, ledger, &planner) => {}
                 () = seating::run(ledger, control, &planner) => {}
                 () = split_brain::watch(ledger, control) => {}
                 () = temporary::evict_absent(ledger, control) => {}

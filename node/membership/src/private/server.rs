@@ -1,6 +1,5 @@
 //! The admission server, which every member runs.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_chain::{LedgerHandle, WalletError};
@@ -31,8 +30,6 @@ const CLOCKS_APART_MAX_MS: u64 = 10_000;
 enum Undecided {
     #[error("the mesh cannot admit members now, because too few of its validators are online")]
     NoQuorum,
-    #[error("this member was restored from a backup, and must revoke its old invitations first")]
-    Restored,
     #[error("{PENDING_MAX} other machines are joining")]
     Busy,
     #[error("this member sees no need for that change of validators")]
@@ -50,8 +47,8 @@ enum Undecided {
     Wallet(#[from] WalletError),
 }
 
-/// Serves requests until the network shuts down. Admits nobody while the file `restored_marker` exists.
-pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner, restored_marker: &Path) {
+/// Serves requests until the network shuts down.
+pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &SharedPlanner) {
     let pending = Arc::new(Semaphore::new(PENDING_MAX));
     while let Some(mut inbound) = inbox.recv().await {
         let Some(request) = decode::<Request>(&mut inbound) else { continue };
@@ -66,11 +63,9 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
         let ledger = ledger.clone();
         let pending = Arc::clone(&pending);
         let planner = planner.clone();
-        let is_restored = super::restored::is_pending(restored_marker);
         supervise::spawn("admission", async move {
             let answer = match request {
                 Request::Check => check(&ledger, &inbound.peer),
-                Request::Apply { .. } if is_restored => Err(Undecided::Restored),
                 Request::Apply { admit, clock } => apply(&ledger, &inbound.peer, *admit, clock, &pending).await,
                 Request::Approve { validators } => approve(&ledger, &inbound.peer, &planner, &validators),
             };

@@ -9,6 +9,7 @@ use mesh30k_api::members::MemberList;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 
+use super::recovery::{assert_revoked, intruder_with};
 use super::{Member, three_members};
 
 const TALLY: &str = r#"printf I >> "$MESH30K_WORK_STATE"; cat "$MESH30K_WORK_STATE""#;
@@ -205,11 +206,9 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
             other => Err(format!("{other:?}")),
         }
     });
-    let mut intruder = Member::new("eve");
-    intruder.start("join", &token);
+    let intruder = intruder_with(&token);
     scene.check("a restore");
-    let refused = intruder.node.take().unwrap().ended();
-    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
+    assert_revoked(intruder);
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");
@@ -219,7 +218,18 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
 #[test]
 #[ignore = "waits for a stall timeout: make soak"]
 fn only_member_revokes_restored_invitations_after_a_recovery() {
-    let mut ana = Member::init("ana");
+    recover_from_a_backup_with_a_revoked_invitation(Member::init("ana"));
+}
+
+#[test]
+#[ignore = "waits for a stall timeout: make soak"]
+fn last_of_several_members_revokes_restored_invitations_after_a_recovery() {
+    let ana = Member::init("ana");
+    drop(ana.add("ben"));
+    recover_from_a_backup_with_a_revoked_invitation(ana);
+}
+
+fn recover_from_a_backup_with_a_revoked_invitation(mut ana: Member) {
     let token = ana.invite("");
     ana.shell.run_ok("node backup --out ana.backup");
     ana.shell.run_ok(&format!("invite --revoke {token}"));
@@ -232,13 +242,13 @@ fn only_member_revokes_restored_invitations_after_a_recovery() {
         Ok(list) if !list.invitations.is_empty() => Ok(()),
         other => Err(format!("{other:?}")),
     });
-    let mut intruder = Member::new("eve");
-    intruder.start("join", &token);
-    ana.shell.run_ok("node recover --yes");
-    let refused = intruder.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
-    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
+    let intruder = intruder_with(&token);
+    let recovered = ana.shell.run(&["node", "recover", "--yes"]);
+    let is_told = unwrapped(&recovered.stderr).contains("invitations were revoked");
+    assert!(recovered.code == Some(0) && is_told, "{recovered:?}");
+    assert_revoked(intruder);
     // A new invitation works.
-    ana.add("ben");
+    ana.add("cleo");
 }
 
 #[test]
@@ -326,17 +336,17 @@ fn status_names_an_agent_that_has_lost_its_state() {
 #[ignore = "rebuilds the database: make soak"]
 fn only_member_keeps_its_last_transactions_after_a_clean_stop() {
     let mut ana = Member::init("ana");
-    for _ in 0..3 {
-        ana.invite("");
+    let titles = ["first", "second", "third"];
+    for title in titles {
+        ana.shell.run_ok(&format!("gov propose text {title} --description test"));
     }
-    let invitations = |member: &Member| member.api().get::<MemberList>("/v1/members").unwrap().invitations.len();
-    let before = invitations(&ana);
     ana.node.take().unwrap().interrupt();
     Damage::Deleted.apply(&ana.dir().join("db/CURRENT"));
     ana.resume();
     wait_until_voting(&ana);
     ana.prints("status", "database was rebuilt");
-    assert_eq!(invitations(&ana), before);
+    let proposals = ana.shell.run_ok("gov list");
+    assert!(titles.iter().all(|title| proposals.contains(title)), "{proposals}");
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! `mesh30k node recover`: who may recover a private mesh, and how the sides of a fork reunite.
 
 use mesh30k_tests::cli::unwrapped;
+use mesh30k_tests::wait::OUTCOME_TIMEOUT;
 
 use super::{Member, incompatible, three_members};
 
@@ -9,6 +10,20 @@ pub(super) fn refuses(member: &Member, command: &str, code: i32, words: &str) {
     let output = member.shell.run(&command.split(' ').collect::<Vec<_>>());
     assert_eq!(output.code, Some(code), "{output:?}");
     assert!(unwrapped(&output.stderr).contains(words), "{output:?}");
+}
+
+/// Starts a new machine that tries to join with `token`.
+pub(super) fn intruder_with(token: &str) -> Member {
+    let mut intruder = Member::new("eve");
+    intruder.start("join", token);
+    intruder
+}
+
+/// Waits until the mesh has refused `intruder`, because its invitation is revoked.
+#[track_caller]
+pub(super) fn assert_revoked(mut intruder: Member) {
+    let refused = intruder.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
+    assert!(refused.code == Some(4) && unwrapped(&refused.stderr).contains("revoked"), "{refused:?}");
 }
 
 #[test]
@@ -45,6 +60,7 @@ fn members_replace_their_lost_operator_by_consent() {
 #[test]
 fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     let mut ana = Member::init("ana");
+    let token = ana.invite("");
     drop(ana.add("cleo"));
     let mut ben = Member::new("ben");
     ben.start("join", &ana.invite("--admin"));
@@ -53,6 +69,7 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     // The sides run in turn, which has the effect of a partition.
     ben.node = None;
     ana.shell.run_ok("mesh member remove cleo");
+    ana.shell.run_ok(&format!("invite --revoke {token}"));
     ana.node = None;
     ben.resume();
     ben.prints("status", "mesh30k node recover");
@@ -68,6 +85,7 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     }
     ana.wait_ready();
     ana.run_remote_task("reunited");
+    assert_revoked(intruder_with(&token));
     let mut entries = ana.dir().read_dir().unwrap();
     assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
 }

@@ -63,10 +63,10 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
     if is_new_default && let Err(error) = joined.announce() {
         note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
     }
-    Ok(report(&folder, config.genesis()?.kind().is_private(), manifest.may_be_alone, is_alone))
+    Ok(report(&folder, config.genesis()?.kind().is_private(), is_alone))
 }
 
-fn report(folder: &NodeDir, is_private: bool, was_alone: bool, is_alone: bool) -> Output {
+fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
     let grants = grants::list(folder.path(), TimeMs(clock::wall_ms()))
         .inspect_err(|error| note(format_args!("Warning: cannot list the restored tokens and approvals: {error:#}")))
         .ok();
@@ -87,8 +87,8 @@ fn report(folder: &NodeDir, is_private: bool, was_alone: bool, is_alone: bool) -
     } else {
         "Validator keys are not restored; a validator needs a governance vote to get its seat back."
     });
-    if was_alone {
-        out.line("If it is still the only member, the node revokes all open invitations before it admits anyone.");
+    if is_private {
+        out.line("If the node is the only validator or recovers the mesh, it revokes all open invitations.");
         out.line("Create new ones with `mesh30k invite`.");
     }
     out.line("Once the old node is permanently stopped, run:");

@@ -57,6 +57,7 @@ impl Takeover {
         };
         let mut out = Output::new(&plan);
         out.line(format!("recovered: {} is the only validator", plan.survivor));
+        out.note("All open invitations were revoked. Create new ones with `mesh30k invite`.");
         if plan.becomes_operator {
             out.note(format_args!("On each other member, run `mesh30k node recover --accept {}`.", plan.survivor));
         }
@@ -143,6 +144,7 @@ fn describe(plan: &RecoveryPlan, is_forced: bool) {
         note(format_args!("- take the seats of these validators, which stay members: {}", list(replaced)));
     }
     note(format_args!("- keep every block that {survivor} has, and undo later ones, including removals of members"));
+    note("- revoke all open invitations, because a later block may have revoked or used them");
     note(if *becomes_operator {
         "Each other member must accept this. An operator that returns overrules it, unless you have removed it."
     } else if is_forced {

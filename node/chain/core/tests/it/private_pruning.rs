@@ -180,6 +180,22 @@ fn admit(store: &LedgerStore, genesis: &Genesis, seed: u8) {
     finalise(store, genesis, &key(9), 1, Operation::AdmitMember(signed));
 }
 
+#[test]
+fn recovery_revokes_the_invitations_that_have_uses_left() {
+    let genesis = private_genesis();
+    let store = newcomer(&genesis);
+    invite_members(&store, &genesis, 6);
+    admit(&store, &genesis, 20);
+    admit(&store, &genesis, 21);
+    invite_members(&store, &genesis, 5);
+    invite(&store, &genesis, 9);
+    assert_eq!(query::invitations(&store).unwrap().len(), 3);
+
+    recover_as_member(&store, NodeId(1), &key(8), &key(1), genesis.time, false).unwrap();
+    let kept: Vec<_> = query::invitations(&store).unwrap().iter().map(|it| (it.key, it.uses_left)).collect();
+    assert_eq!(kept, [(key(6).public(), 0)]);
+}
+
 /// Returns the digest that a joining machine with these key numbers computes.
 fn digest_for(store: &LedgerStore, account_seed: u8, transport_seed: u8) -> Hash {
     let pairs = store.scan(&[], &[], usize::MAX).unwrap();

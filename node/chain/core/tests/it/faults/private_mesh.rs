@@ -72,7 +72,8 @@ impl Mesh {
         let world = World::of(seed, plan, genesis, MEMBERS).await;
         let scene = Scene { world, logs: Default::default(), leader: NodeId(1) };
         let mut mesh = Self { scene, nonces: BTreeMap::new(), epoch: Epoch(0) };
-        let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 3, role };
+        // One use is left over, for a recovery to revoke.
+        let invite = CreateInvitation { key: invitation.public(), expires: EXPIRES, uses: 4, role };
         mesh.execute(1, Operation::CreateInvitation(invite)).await;
         for member in 2..=MEMBERS {
             let account_key = key("host", member);
@@ -263,6 +264,7 @@ fn surviving_validator_recovers_with_its_ordered_blocks() {
         let store = mesh.store(2);
         let members: Vec<u64> = query::members(&store).unwrap().iter().map(|member| member.node.0).collect();
         assert_eq!(members, [1, 2, 3, 4]);
+        assert!(query::invitations(&store).unwrap().is_empty());
         assert_eq!(query::operators(&store).unwrap().keys, [1, 2].map(|member| key("host", member).public()));
         replay(genesis, &store, query::tip(&store).unwrap().height);
         comes_back(genesis, &store);
