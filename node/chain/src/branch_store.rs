@@ -45,6 +45,9 @@ pub(crate) struct BranchRecord {
     pub(crate) contacts: Vec<String>,
     /// The members that an abandoned ledger had removed, until the new ledger has caught up.
     pub(crate) removed: Vec<Removal>,
+    /// The base block of a recovery that was undone, until this node has revoked the invitations that are open again.
+    #[serde(default)]
+    pub(crate) undone_recovery_base: Option<Height>,
     /// The members that have not been seen on this branch since this node's own recovery.
     pub(crate) unseen: BTreeMap<NodeId, UnseenMember>,
 }
@@ -77,7 +80,13 @@ impl BranchRecord {
 
     pub(crate) fn switch_to(&mut self, branch: Branch) {
         let shared = self.branch.shared_with(&branch);
-        self.abandoned.extend(self.branch.0.get(shared).map(|point| point.recovery));
+        if let Some(undone) = self.branch.0.get(shared) {
+            self.abandoned.push(undone.recovery);
+            // A winner with a recovery of its own has revoked the invitations from before the fork too.
+            if branch.0.len() == shared {
+                self.undone_recovery_base = Some(undone.base);
+            }
+        }
         self.unconfirmed.extend(branch.0.iter().skip(shared).flat_map(|point| point.replaced.iter().copied()));
         self.branch = branch;
     }
@@ -292,6 +301,7 @@ pub fn set_aside_abandoned_ledger(data: &DataDir) -> Result<Vec<String>, SetAsid
 mod tests {
     use std::fs;
 
+    use mesh30k_chain_core::BranchPoint;
     use mesh30k_keys::identity::NodeIdentity;
 
     use super::*;
@@ -302,6 +312,37 @@ mod tests {
         let mut record = BranchRecord { accepted, ..BranchRecord::default() };
         record.on_caught_up();
         assert_eq!(record.accepted, None);
+    }
+
+    /// Returns a branch with a recovery from each of these blocks.
+    fn recovered_at(bases: &[u8]) -> Branch {
+        let point = |base: &u8| BranchPoint {
+            recovery: Hash([*base; 32]),
+            round: Round(1),
+            signer: PublicKey([1; 32]),
+            is_by_operator: true,
+            operators: Vec::new(),
+            is_forced: false,
+            base: Height(u64::from(*base)),
+            last: Height(u64::from(*base)),
+            kept: Vec::new(),
+            replaced: Vec::new(),
+        };
+        Branch(bases.iter().map(point).collect())
+    }
+
+    #[test]
+    fn invitations_are_revoked_again_only_if_the_winner_has_not_recovered_since_the_fork() {
+        let after_switch = |own: &[u8], winner: &[u8]| {
+            let mut record = BranchRecord { branch: recovered_at(own), ..BranchRecord::default() };
+            record.switch_to(recovered_at(winner));
+            record.undone_recovery_base
+        };
+        assert_eq!(after_switch(&[5], &[]), Some(Height(5)));
+        assert_eq!(after_switch(&[5, 7, 9], &[5]), Some(Height(7)));
+        assert_eq!(after_switch(&[5], &[6]), None);
+        assert_eq!(after_switch(&[5], &[5]), None);
+        assert_eq!(after_switch(&[], &[5]), None);
     }
 
     #[test]

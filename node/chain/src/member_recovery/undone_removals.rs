@@ -1,15 +1,20 @@
-//! Repeats the removals that a lost fork has undone.
+//! Repeats the removals, and the revocations of invitations, that a lost fork has undone.
 //!
 //! A transaction cannot be replayed on another branch, because its nonce and expiry no longer fit. Each operator of the
 //! losing side therefore signs the removal again, if its first signer is still an operator on the winning branch.
+//!
+//! A recovery revokes all open invitations, so a fork can revive one only if the winner has made no recovery. The
+//! operators of the losing side then revoke all that are open, because the ledger does not record their age.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use mesh30k_chain_core::Branch;
 use mesh30k_ledger::keys::PublicKey;
-use mesh30k_ledger::operation::{Operation, RemoveMember};
+use mesh30k_ledger::operation::{Operation, RemoveMember, RevokeInvitation};
 use mesh30k_ledger::query;
+use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_runtime::losses;
 
@@ -18,7 +23,7 @@ use crate::branch_store::{BranchRecord, Removal};
 use crate::handle::LedgerHandle;
 use crate::stall_diagnostics::NO_PROGRESS_MS;
 
-/// Bounds the time for which validators that leave out a removal can delay `mesh30k node recover`.
+/// Bounds the time for which validators that leave out a transaction can delay `mesh30k node recover`.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the removals on this node's ledger, whose branch `own` has lost to `winner`. Blocks.
@@ -57,16 +62,19 @@ fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId,
     Ok(signers)
 }
 
-/// Repeats or reports each undone removal, once this node has caught up with the winning branch. It then also
-/// forgets the members of the abandoned ledger.
+/// Repeats the undone revocations, and repeats or reports each undone removal, once this node has caught up with the
+/// winning branch. It then also forgets the members of the abandoned ledger.
 pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
-    let removed = ledger.branch().record().removed;
+    let BranchRecord { removed, undone_recovery_base, .. } = ledger.branch().record();
     let tip = ledger.read(query::tip)?;
     let is_current = tip.height > Height(0) && ledger.block_age_ms() < NO_PROGRESS_MS;
     if !is_current || ledger.branch().has_ended(tip.round) {
         return Ok(());
     }
     ledger.branch().update(BranchRecord::on_caught_up);
+    if undone_recovery_base.is_some_and(|base| tip.height >= base) {
+        revoke_invitations(ledger).await?;
+    }
     if removed.is_empty() {
         return Ok(());
     }
@@ -99,4 +107,34 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
     }
     ledger.branch().update(|record| record.removed.clear());
     Ok(())
+}
+
+/// Revokes the open invitations if this node is an operator. If one of them stays open, the next call tries again.
+async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
+    let wallet = ledger.wallet();
+    // The roster follows the state a moment later, so read the state.
+    let operators = ledger.read(query::operators)?.keys;
+    let members = ledger.read(query::members)?;
+    if members.iter().any(|member| member.account == wallet.account() && operators.contains(&member.account_key)) {
+        let open = ledger.read(open_invitations)?;
+        let mut revocations = Vec::new();
+        for key in &open {
+            revocations.push(wallet.execute(Operation::RevokeInvitation(RevokeInvitation { key: *key }), |_| {}));
+        }
+        // Another operator may be faster, so the state decides and not the outcomes.
+        tokio::time::timeout(SUBMIT_TIMEOUT, join_all(revocations)).await.ok();
+        if ledger.read(open_invitations)?.iter().any(|key| open.contains(key)) {
+            tracing::warn!(rate_limited = true, "cannot revoke the invitations after a lost fork yet; will retry");
+            return Ok(());
+        }
+        tracing::warn!(count = open.len(), "a fork undid a recovery, so this node revoked the open invitations");
+    }
+    ledger.branch().update(|record| record.undone_recovery_base = None);
+    Ok(())
+}
+
+/// Returns the invitations that have uses left. Includes expired ones, so that the result does not depend on a clock.
+fn open_invitations(state: &dyn StateRead) -> Result<Vec<PublicKey>, StateError> {
+    let invitations = query::invitations(state)?;
+    Ok(invitations.iter().filter(|invitation| invitation.uses_left > 0).map(|invitation| invitation.key).collect())
 }

@@ -1,7 +1,8 @@
 //! `mesh30k node recover`: who may recover a private mesh, and how the sides of a fork reunite.
 
+use mesh30k_api::members::MemberList;
 use mesh30k_tests::cli::unwrapped;
-use mesh30k_tests::wait::OUTCOME_TIMEOUT;
+use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::{Member, incompatible, three_members};
 
@@ -88,6 +89,39 @@ fn losing_side_of_a_fork_stops_and_follows_without_an_invitation() {
     assert_revoked(intruder_with(&token));
     let mut entries = ana.dir().read_dir().unwrap();
     assert!(entries.any(|entry| entry.unwrap().path().join("db/CURRENT").exists()), "the old ledger is kept");
+}
+
+#[test]
+#[ignore = "waits for a stall timeout: make soak"]
+fn operator_revokes_the_invitations_again_if_its_recovery_loses() {
+    let mut ana = Member::init("ana");
+    let token = ana.invite("");
+    let mut ben = Member::new("ben");
+    ben.start("join", &ana.invite("--admin"));
+    ben.wait_ready();
+
+    ana.node = None;
+    ben.shell.run_ok("node recover --yes");
+    let recovered_height = ben.api().status().unwrap().final_height;
+    ben.node = None;
+    // The old chain, on which the invitation is still open, becomes the longer one.
+    ana.resume();
+    ana.wait_ready();
+    while ana.api().status().unwrap().final_height <= recovered_height.next() {
+        ana.invite("");
+    }
+
+    ben.resume();
+    let stopped = ben.node.take().unwrap().ended_within(OUTCOME_TIMEOUT);
+    assert!(unwrapped(&stopped.stderr).contains("branch has lost"), "{stopped:?}");
+    ben.resume();
+    wait_until("no invitation is open", OUTCOME_TIMEOUT, || match ana.api().get::<MemberList>("/v1/members") {
+        Ok(list) if list.invitations.is_empty() => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert_revoked(intruder_with(&token));
+    // A new invitation works.
+    ana.add("cleo");
 }
 
 #[test]
