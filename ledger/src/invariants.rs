@@ -10,7 +10,7 @@ use crate::features::payments::ScheduleRecord;
 use crate::features::staking::BondRecord;
 use crate::query;
 use crate::records::{Account, Totals};
-use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace};
+use crate::state::{ChangeSet, StateError, StateRead, decode_record, keyspace, visit};
 
 /// A violated ledger invariant.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -27,9 +27,6 @@ pub enum InvariantViolation {
     #[error("cannot read the ledger state")]
     State(#[from] StateError),
 }
-
-/// Number of entries read per scan.
-const PAGE: usize = 1_024;
 
 /// Names of the fund categories, in the order of [`Amounts`].
 const PLACES: [&str; 5] = ["balances", "stakes", "escrows", "deposits", "dividends"];
@@ -222,27 +219,6 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
     // A closed escrow must be empty. Count any remainder twice, so that the sum check fails.
     let times = if escrow.status == EscrowStatus::Open { 1 } else { 2 };
     Ok(locked(escrow.locked.0.saturating_mul(times)))
-}
-
-fn visit(
-    state: &dyn StateRead,
-    prefix: &[u8],
-    mut each: impl FnMut(&[u8], &[u8]) -> Result<(), StateError>,
-) -> Result<(), StateError> {
-    let mut from = Vec::new();
-    loop {
-        let page = state.scan(prefix, &from, PAGE)?;
-        for (key, value) in &page {
-            each(key, value)?;
-        }
-        match page.into_iter().next_back() {
-            Some((last, _)) => {
-                from = last;
-                from.push(0);
-            }
-            None => return Ok(()),
-        }
-    }
 }
 
 #[cfg(test)]

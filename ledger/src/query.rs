@@ -2,6 +2,7 @@
 
 mod canaries;
 mod carbon_report;
+mod creators;
 mod earnings;
 mod governance;
 mod intensity;
@@ -14,6 +15,7 @@ mod upgrades;
 
 pub use canaries::{SectorCanary, canary, running_canaries, sector_canaries};
 pub use carbon_report::{CarbonReport, ClimateAwards, FundCheck, Use, UseKey, UseRow};
+pub use creators::{CreatedRecord, temporary_accounts, visit_created_records};
 pub use earnings::{Dividends, dividends, grant};
 pub use governance::{
     constitution, delegations, delegators, effective_vote, findings, holders, proposal_deposit, proposals, tally,

@@ -21,7 +21,7 @@ mod typed;
 pub use memory::MemoryState;
 pub use overlay::Overlay;
 pub(crate) use overlay::merged_scan;
-pub(crate) use typed::{decode_record, read, read_or_corrupt};
+pub(crate) use typed::{decode_record, read, read_or_corrupt, visit};
 
 use std::collections::BTreeMap;
 

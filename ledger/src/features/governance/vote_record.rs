@@ -29,4 +29,9 @@ impl VoteRecord {
     pub(crate) fn key(id: ProposalId, voter: &AccountId) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0.to_be_bytes(), &voter.0])
     }
+
+    /// Returns the voter in a [`Self::key`].
+    pub(crate) fn voter_in(key: &[u8]) -> Option<AccountId> {
+        key.last_chunk::<20>().copied().map(AccountId)
+    }
 }

@@ -31,4 +31,9 @@ impl Purchase {
     pub(crate) fn key(buyer: &AccountId, listing: &Hash) -> Vec<u8> {
         key(Self::PREFIX, &[&buyer.0, &listing.0])
     }
+
+    /// Returns the buyer in a [`Self::key`].
+    pub(crate) fn buyer_in(key: &[u8]) -> Option<AccountId> {
+        key.strip_prefix(Self::PREFIX)?.first_chunk::<20>().copied().map(AccountId)
+    }
 }

@@ -8,7 +8,7 @@ pub(crate) const NODE_OF_TRANSPORT: &[u8] = b"tx";
 /// The transport keys of the members that were removed from a private mesh.
 pub(crate) const REMOVED_TRANSPORT: &[u8] = b"tR";
 /// The last node record of each temporary member that has left.
-const DEPARTED: &[u8] = b"tT";
+pub(crate) const DEPARTED: &[u8] = b"tT";
 /// Each node's declared [`Hardware`](crate::types::Hardware).
 pub(crate) const HARDWARE: &[u8] = b"th";
 /// Each node's attested grid [`Zone`](crate::types::Zone).

@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::block::MAX_BLOCK_WEIGHT;
 use mesh30k_ledger::execute::{Assessment, Urgency};
+use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
 
@@ -398,6 +399,12 @@ impl Mempool {
     #[must_use]
     pub fn holds_nonce(&self, account: &AccountId, nonce: u64) -> bool {
         self.accounts.get(account).is_some_and(|own| own.waiting().contains_key(&nonce))
+    }
+
+    /// Returns the number of pending proposals from `account`.
+    pub(crate) fn pending_proposals(&self, account: &AccountId) -> usize {
+        let pending = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
+        pending.filter(|waiting| matches!(waiting.signed.tx.op, Operation::Propose(_))).count()
     }
 
     /// Returns the pending transaction from `account` with this nonce.

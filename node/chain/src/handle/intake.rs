@@ -3,7 +3,7 @@
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use mesh30k_chain_core::{MemberRates, MempoolError, RateBucket};
+use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota};
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::rejection::Rejection;
@@ -53,7 +53,7 @@ pub(crate) enum Origin {
     Here,
     /// Forwarded by a peer, which is responsible for delivering it to the validators.
     Peer,
-    /// Like `Peer`, but from a validator, which has applied the member's rate limit. A leader that refused such a
+    /// Like `Peer`, but from a validator, which has applied the member's limits. A leader that refused such a
     /// transaction would be accused of censorship.
     Validator,
     /// Sent by an ordinary node that uses this node as its hub. This node must forward it.
@@ -110,30 +110,33 @@ impl LedgerHandle {
             Ok(assessed) => assessed,
             Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
         };
-        let buckets: Vec<_> = batch.iter().map(|signed| self.rate_bucket(signed, origin)).collect();
+        let claim_of = |(signed, assessed): (&SignedTransaction, &Result<Option<Assessment>, SubmitError>)| {
+            if matches!(assessed, Ok(Some(_))) { self.claim(signed, origin) } else { Ok(None) }
+        };
+        let claims: Vec<_> = batch.iter().zip(&assessed).map(claim_of).collect();
         let arrived = clock::monotonic();
         let mut fresh = Vec::new();
         let mut pool = self.pool();
         let mut rates = self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, bucket: Option<RateBucket>| {
+        let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, claim: Option<Claim>| {
             let id = signed.id();
             let Some(assessment) = assessed else { return Ok(id) };
-            if bucket.is_some() {
-                rates.check_room(&signed.tx.op)?;
-            }
-            if bucket.is_some_and(|bucket| !rates.allows(bucket, arrived)) {
-                return Err(SubmitError::Pool(MempoolError::RateLimited));
+            if let Some(claim) = &claim {
+                rates.quota.check(claim, &pool)?;
+                if !rates.allows(claim.share, arrived) {
+                    return Err(SubmitError::Pool(MempoolError::RateLimited));
+                }
             }
             if pool.insert(now, id, signed.clone(), &assessment)? {
-                if let Some(bucket) = bucket {
-                    rates.charge(bucket, assessment.bytes, arrived);
+                if let Some(claim) = claim {
+                    rates.charge(claim.share, assessment.bytes, arrived);
                 }
                 fresh.push(signed);
             }
             Ok(id)
         };
-        let checked = batch.into_iter().zip(assessed).zip(buckets);
-        let answers = checked.map(|((signed, assessed), bucket)| keep(signed, assessed?, bucket?)).collect();
+        let checked = batch.into_iter().zip(assessed).zip(claims);
+        let answers = checked.map(|((signed, assessed), claim)| keep(signed, assessed?, claim?)).collect();
         drop(rates);
         self.0.metrics.count_drops("pool", pool.take_evicted());
         drop(pool);
@@ -147,24 +150,28 @@ impl LedgerHandle {
         answers
     }
 
-    /// Measures the state periodically, for the limit on what plain members may add to it.
+    /// Measures the state periodically, for the limit on what each plain member may add to it.
     pub(crate) async fn watch_state_size(self) {
         loop {
             let store = self.store().clone();
-            // The store logs a failed read, and the last size stays in force.
-            if let Ok(Ok(bytes)) = supervise::spawn_blocking("state-scan", move || MemberRates::measure(&store)).await {
-                self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner).set_state_bytes(bytes);
+            let measure = move || StateQuota::measure(&store, STATE_SHARE_BYTES);
+            match supervise::spawn_blocking("state-scan", measure).await {
+                Ok(Ok(quota)) => self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner).quota = quota,
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "cannot measure the members' shares of the ledger; retrying later");
+                }
+                Err(_) => {}
             }
             shared_tick::sleep(MEASURE_INTERVAL).await;
         }
     }
 
-    /// Returns the rate limit that applies to a transaction, if any.
-    fn rate_bucket(&self, signed: &SignedTransaction, origin: Origin) -> Result<Option<RateBucket>, StateError> {
+    /// Returns what a transaction claims of its sender's share, or `None` if no limit applies to it.
+    fn claim(&self, signed: &SignedTransaction, origin: Origin) -> Result<Option<Claim>, StateError> {
         if origin == Origin::Validator || !self.genesis().kind().is_private() {
             return Ok(None);
         }
-        self.read(|state| RateBucket::of(state, &signed.tx.account))
+        self.read(|state| Claim::of(state, &signed.tx))
     }
 
     /// Validates each transaction against the ledger. The result is `None` for those already in the mempool.

@@ -1,9 +1,11 @@
 //! Mempool admission errors.
 
-use mesh30k_ledger::types::Uftns;
+use mesh30k_ledger::types::{AccountId, Uftns};
 
 use super::{ACCOUNT_TRANSACTIONS_MAX, POOL_TRANSACTIONS_MAX, VALIDITY_MAX_MS};
-use crate::member_rates::{RATE_KB_PER_S, STATE_MIB_MAX};
+use crate::member_rates::RATE_KB_PER_S;
+use crate::share::Share;
+use crate::state_quota::OPEN_PROPOSALS_MAX;
 
 /// Maximum time until a transaction expires, in hours.
 const VALIDITY_MAX_H: u64 = VALIDITY_MAX_MS / 3_600_000;
@@ -26,12 +28,25 @@ pub enum MempoolError {
     /// A plain member of a private mesh has exceeded its byte rate.
     #[error("this member has exceeded its limit of {RATE_KB_PER_S} kB of transactions per second; try again shortly")]
     RateLimited,
-    /// A plain member of a private mesh would add to a state that is too large.
+    /// A plain member of a private mesh has used up its share of the state.
     #[error(
-        "the ledger state has {mib} MiB, and from {STATE_MIB_MAX} MiB on only operators may add to it; ask an \
-         operator to send this transaction, or create a new mesh"
+        "the escrows, schedules, listings and proposals of {share} take {mib} MiB of the ledger state, and the limit \
+         is {mib_max} MiB; cancel scheduled payments, send this transaction from another member, or ask an operator \
+         to invite this machine as a new permanent member"
     )]
-    StateFull { mib: u64 },
+    ShareFull { share: Share, mib: u64, mib_max: u64 },
+    /// A plain member of a private mesh has used up its share of the open proposals.
+    #[error(
+        "{open} proposals of {share} are open, and the limit is {OPEN_PROPOSALS_MAX}; withdraw one, or wait until \
+         one is decided"
+    )]
+    TooManyProposals { share: Share, open: usize },
+    /// A plain member of a private mesh would create an account.
+    #[error(
+        "account {account} does not exist, and in a private mesh only operators may pay a new account; check the \
+         recipient, or wait until it has joined"
+    )]
+    UnknownRecipient { account: AccountId },
     /// Another transaction with this nonce is pending.
     #[error("another transaction from this account with nonce {nonce} is already pending")]
     NonceTaken { nonce: u64 },

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use mesh30k_chain_core::{
-    Branch, LedgerStore, RateBucket, ValidatorSetProof, admission_digest, recover_as_member, undo_admission,
+    Branch, LedgerStore, Share, ValidatorSetProof, admission_digest, recover_as_member, undo_admission,
 };
 use mesh30k_consensus::finality::snapshot::Assembler;
 use mesh30k_ledger::authority::Authority;
@@ -255,6 +255,6 @@ fn only_plain_members_have_a_rate_limit() {
     invite_members(&store, &genesis, 6);
     admit(&store, &genesis, 20);
     let [operator, plain] = [1, 20].map(|seed| KeyPolicy::single(key(seed).public()).account());
-    assert_eq!(RateBucket::of(&store, &operator).unwrap(), None);
-    assert_eq!(RateBucket::of(&store, &plain).unwrap(), Some(RateBucket::Member(plain)));
+    assert_eq!(Share::of_plain_member(&store, &operator).unwrap(), None);
+    assert_eq!(Share::of_plain_member(&store, &plain).unwrap(), Some(Share::Member(plain)));
 }
