@@ -251,11 +251,10 @@ impl LedgerHandle {
             return Ok(TxStatus::Final(height, outcome));
         }
         let failed = |error: mesh30k_consensus::storage::StoreError| StateError::Storage(error.to_string());
-        if let Some((height, index)) = self.0.store.transaction(id).map_err(failed)? {
-            let stored = self.0.store.block(height).map_err(failed)?;
-            if let Some(outcome) = stored.and_then(|stored| stored.outcomes.into_iter().nth(index)) {
-                return Ok(TxStatus::Final(height, outcome));
-            }
+        if let Some((height, index)) = self.0.store.transaction(id).map_err(failed)?
+            && let Some((_, outcome)) = self.0.store.executed(height, index).map_err(failed)?
+        {
+            return Ok(TxStatus::Final(height, outcome));
         }
         if let Some(height) = self.validator().and_then(|side| side.shared.core().ordered(id)) {
             return Ok(TxStatus::Ordered(height));

@@ -14,7 +14,7 @@ use crate::LedgerHandle;
 const PASS_INTERVAL: Duration = Duration::from_secs(60);
 /// Pause between two batches of a pass. It limits the load while a long history is pruned.
 const BATCH_PAUSE: Duration = Duration::from_millis(20);
-/// Maximum size of the old blocks and carbon totals that a member of a private mesh keeps.
+/// Maximum size of the old receipts and carbon totals that a member of a private mesh keeps.
 const HISTORY_BYTES_MAX: u64 = 1 << 30;
 
 impl LedgerHandle {

@@ -227,9 +227,7 @@ pub(super) async fn history(
 fn history_rows(ledger: &LedgerHandle, account: &AccountId, limit: usize) -> Result<Vec<HistoryRow>, StoreError> {
     let mut rows = Vec::new();
     for (height, index) in ledger.store().history(account, limit)? {
-        let Some(stored) = ledger.store().block(height)? else { continue };
-        let signed = stored.block.transactions.get(index);
-        if let (Some(signed), Some(outcome)) = (signed, stored.outcomes.into_iter().nth(index)) {
+        if let Some((signed, outcome)) = ledger.store().executed(height, index)? {
             rows.push(HistoryRow {
                 transaction: transaction_row(signed.id(), TxStatus::Final(height, outcome)),
                 account: signed.tx.account,

@@ -140,8 +140,8 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let whole = load(session, args)?;
     if whole.is_partial_private_mesh() {
         note(format_args!(
-            "The report leaves out {} blocks that this node lacks. Run it on a member that stays online, or see \
-             `mesh30k mesh member list` for the totals of each member.",
+            "The report leaves out all or part of {} blocks that this node lacks. Run it on a member that stays \
+             online, or see `mesh30k mesh member list` for the totals of each member.",
             whole.missing_blocks
         ));
     }

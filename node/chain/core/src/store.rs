@@ -3,7 +3,9 @@
 mod candidate;
 pub(crate) mod carbon;
 mod copy;
+mod history;
 mod import;
+mod index;
 mod pruning;
 mod recovery;
 mod set_changes;
@@ -29,6 +31,7 @@ use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
 
 use crate::restart::{SignedRestart, SignedStatement};
 use crate::state_cache::{RECORDS_BYTES, StateCache};
+use index::{history_place, index_entries};
 use set_changes::put_set_change;
 
 const BLOCK_PREFIX: u8 = b'b';
@@ -444,27 +447,15 @@ fn put_position(batch: &mut WriteBatch, position: LogPosition) {
 fn put_block(batch: &mut WriteBatch, stored: &StoredBlock, transactions: &[TxId]) {
     let height = stored.block.header.height;
     batch.put(Table::Blocks, block_key(height), encode(stored));
-    let mut index_entries = Vec::new();
-    for (index, (id, signed)) in transactions.iter().zip(&stored.block.transactions).enumerate() {
-        let index = u32::try_from(index).unwrap_or(u32::MAX);
-        index_entries.push((prefixed(TRANSACTION_PREFIX, id.as_bytes()), encode(&(height.0, index))));
-        let accounts = touched(signed).into_iter();
-        index_entries.extend(accounts.map(|account| (history_key(&account, height, index), Vec::new())));
+    let mut entries = Vec::new();
+    for (index, (id, signed)) in (0_u32..).zip(transactions.iter().zip(&stored.block.transactions)) {
+        entries.extend(index_entries(signed, id, height, index));
     }
     // RocksDB inserts sorted keys faster, because it can place each key after the previous one without a search.
-    index_entries.sort_unstable();
-    for (key, value) in index_entries {
+    entries.sort_unstable();
+    for (key, value) in entries {
         batch.put(Table::Blocks, key, value);
     }
-}
-
-/// Returns the accounts whose history includes this transaction.
-fn touched(signed: &mesh30k_ledger::transaction::SignedTransaction) -> Vec<AccountId> {
-    let mut accounts = vec![signed.tx.account];
-    accounts.extend(signed.tx.op.receivers());
-    accounts.sort_unstable();
-    accounts.dedup();
-    accounts
 }
 
 fn prefixed(prefix: u8, rest: &[u8]) -> Vec<u8> {
@@ -476,22 +467,6 @@ fn prefixed(prefix: u8, rest: &[u8]) -> Vec<u8> {
 
 fn block_key(height: Height) -> Vec<u8> {
     prefixed(BLOCK_PREFIX, &height.0.to_be_bytes())
-}
-
-/// Returns the key of an entry in an account's history. The bits of the height and index are inverted, so that a
-/// forward scan returns the newest entry first.
-fn history_key(account: &AccountId, height: Height, index: u32) -> Vec<u8> {
-    let mut key = prefixed(ACCOUNT_PREFIX, &account.0);
-    key.extend_from_slice(&(!height.0).to_be_bytes());
-    key.extend_from_slice(&(!index).to_be_bytes());
-    key
-}
-
-fn history_place(key: &[u8]) -> Option<(Height, usize)> {
-    let place = key.get(key.len().checked_sub(12)?..)?;
-    let height = u64::from_be_bytes(place.get(..8)?.try_into().ok()?);
-    let index = u32::from_be_bytes(place.get(8..)?.try_into().ok()?);
-    Some((Height(!height), (!index) as usize))
 }
 
 fn corrupt(what: &str, error: &mesh30k_ledger::codec::CodecError) -> StoreError {

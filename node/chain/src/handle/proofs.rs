@@ -5,6 +5,7 @@ use mesh30k_chain_core::{StoredBlock, ValidatorSetProof};
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::execute::Execution;
+use mesh30k_ledger::finality::Certificate;
 use mesh30k_ledger::finality_proof::FinalityProof;
 use mesh30k_ledger::query;
 use mesh30k_ledger::receipt::Receipt;
@@ -46,7 +47,11 @@ impl LedgerHandle {
     pub fn receipt(&self, id: &TxId) -> Result<Option<Receipt>, StateError> {
         let store = self.store();
         let Some((height, index)) = store.transaction(id).map_err(failed)? else { return Ok(None) };
-        let Some(stored) = store.block(height).map_err(failed)? else { return Ok(None) };
+        let Some(stored) = store.block(height).map_err(failed)? else {
+            let Some(mut receipt) = store.kept_receipt(height, index).map_err(failed)? else { return Ok(None) };
+            receipt.finality.validator_set_changes = self.set_changes_for(&receipt.finality.certificate)?;
+            return Ok(Some(receipt));
+        };
         let finality = self.finality_of(&stored)?;
         let StoredBlock { block, outcomes, due, commitment, .. } = stored;
         let transactions = block.transactions.iter().map(SignedTransaction::id).collect();
@@ -98,10 +103,14 @@ impl LedgerHandle {
     }
 
     fn finality_of(&self, stored: &StoredBlock) -> Result<FinalityProof, StateError> {
-        let all = self.store().validator_set_changes().map_err(failed)?;
         let header = stored.block.header;
         let certificate = stored.certificate.clone();
-        let validator_set_changes = needed_for_certificate(&self.genesis().validators, &all, &certificate).to_vec();
+        let validator_set_changes = self.set_changes_for(&certificate)?;
         Ok(FinalityProof { header, commitment: stored.commitment, certificate, validator_set_changes })
+    }
+
+    fn set_changes_for(&self, certificate: &Certificate) -> Result<Vec<ValidatorSetChange>, StateError> {
+        let all = self.store().validator_set_changes().map_err(failed)?;
+        Ok(needed_for_certificate(&self.genesis().validators, &all, certificate).to_vec())
     }
 }

@@ -49,8 +49,7 @@ pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> R
 fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId, PublicKey>, RecoverError> {
     let mut signers = BTreeMap::new();
     for height in fork.next().0..=ledger.read(query::tip)?.height.0 {
-        let Some(stored) = ledger.store().block(Height(height))? else { continue };
-        for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
+        for (signed, outcome) in ledger.store().executed_in(Height(height))? {
             if let Operation::RemoveMember(removal) = &signed.tx.op
                 && let [signature] = signed.signatures.as_slice()
                 && outcome.is_executed()

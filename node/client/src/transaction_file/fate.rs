@@ -6,7 +6,7 @@ use mesh30k_api::transactions::HistoryRow;
 use mesh30k_ledger::types::{Height, TimeMs, TxId};
 
 use super::{FileError, TransactionFile};
-use crate::ApiClient;
+use crate::{ApiClient, ClientError};
 
 /// Number of history rows to search for the transaction that used a nonce. The API returns no more.
 const HISTORY_ROWS: usize = 200;
@@ -129,7 +129,12 @@ impl TransactionFile {
         let users = rows.into_iter().filter(|row| (row.account, row.nonce) == (tx.account, tx.nonce));
         let first = users.filter_map(|row| Some((row.transaction.height?, row.transaction.id, row.operation))).min();
         let Some((height, by, operation)) = first else { return Ok(Fate::NonceUsed) };
-        if client.block(height)?.time > tx.valid_until {
+        let time = match client.block(height) {
+            // A member of a private mesh keeps only the receipts of its old transactions.
+            Err(ClientError::Refused(problem)) if problem.status == 404 => client.receipt(&by)?.finality.header.time,
+            block => block?.time,
+        };
+        if time > tx.valid_until {
             return Ok(Fate::Expired(tx.valid_until));
         }
         Ok(Fate::Superseded { by, operation, height })

@@ -55,15 +55,10 @@ pub(super) async fn answer(
 
 fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
     for (height, index) in ledger.store().history(&whose.account, HISTORY_MAX)? {
-        let Some(stored) = ledger.store().block(height)? else { continue };
-        if let Some(signed) = stored.block.transactions.get(index)
+        if let Some((signed, outcome)) = ledger.store().executed(height, index)?
             && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == whose.proposal)
         {
-            return Ok(stored.outcomes.into_iter().nth(index).map(|outcome| Attempt {
-                id: signed.id(),
-                height,
-                outcome,
-            }));
+            return Ok(Some(Attempt { id: signed.id(), height, outcome }));
         }
     }
     Ok(None)

@@ -55,7 +55,7 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     let token = ana.invite("");
     ana.node = None;
     let left_at = height(&ben).next();
-    // A member may keep the block that admits dan as its own history, so the gap must come before that block.
+    // The gap must come before the block that admits dan.
     prune_a_common_block_after(&[&ben, &cleo], left_at);
     let _dan = started("dan", "join", &token);
     // While ana has a seat, it would catch up from the Raft log.
@@ -122,7 +122,7 @@ fn prune_a_common_block_after(members: &[&Member], after: Height) {
     };
     let is_pruned = |at: u64| members.iter().all(|member| has_pruned(member, at));
     wait_until("a block is pruned", OUTCOME_TIMEOUT, || {
-        // Free work makes blocks that no member keeps as its own history.
+        // Free work makes blocks.
         members[0].shell.run_ok("run toolbox.wasm --no-cache --text block -- cat");
         let tip = height(members[0]);
         if (after.next().0..tip.0).any(is_pruned) { Ok(()) } else { Err(format!("the last block is {tip}")) }

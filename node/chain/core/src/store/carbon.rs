@@ -2,20 +2,30 @@
 //!
 //! Pruning adds each block to a rollup, in the write that deletes it. A report reads the rollups first, and then the
 //! later blocks. A public network has too many rows for this, and its validators keep all blocks.
+//!
+//! A rollup ends only between two hours, so one member cannot multiply the rows of another by splitting them.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::query::{self, CarbonReport};
+use mesh30k_ledger::query::{self, CarbonReport, UseKey, UseRow};
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::Height;
+use mesh30k_ledger::types::{AgentId, Height, TimeMs};
 
 use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, prefixed};
+use crate::share::{Share, Shares};
 
 /// The rest of a rollup's key is the height after its last block.
-pub(super) const ROLLUP_PREFIX: u8 = b'c';
-/// A rollup with this many rows is not extended, because each extension rewrites it.
+const ROLLUP_PREFIX: u8 = b'c';
+/// A rollup with this many rows ends with its hour, because each extension rewrites it.
 const ROLLUP_ROWS: usize = 256;
+/// The number of one share's rows in an hour from which further rows no longer name their agent.
+const HOUR_ROWS_WITH_AGENT: usize = 1_024;
+/// Maximum number of one share's rows in an hour. A block with further rows counts as missing.
+const HOUR_ROWS_MAX: usize = 2_048;
+const HOUR_MS: u64 = 3_600_000;
 const PAGE_ROLLUPS: ScanLimit = ScanLimit { entries: 16, bytes: usize::MAX };
 const PAGE_BLOCKS: ScanLimit = ScanLimit::entries(500);
 /// Soft limit on the rows that blocks add to a page. A page always ends at a block boundary.
@@ -36,7 +46,7 @@ impl CarbonRange {
         Self { from, next: from, counted_blocks: 0, sums }
     }
 
-    /// Returns the number of blocks in the range that the totals leave out.
+    /// Returns the number of blocks in the range that the totals leave out, wholly or in part.
     #[must_use]
     pub const fn missing_blocks(&self) -> u64 {
         self.next.0.saturating_sub(self.from.0).saturating_sub(self.counted_blocks)
@@ -94,43 +104,110 @@ impl LedgerStore {
         Ok(page)
     }
 
-    /// Adds the writes to `batch` that keep a private mesh's totals of `blocks`, which are the next ones to prune.
-    /// Returns by how many bytes the rollups grow, or `None` if there are no blocks or the network is public.
+    /// Adds the writes to `batch` that keep a private mesh's totals of `blocks`, which are the next ones to prune and
+    /// have the same hour. Returns the bytes of the new rows of each share.
     pub(super) fn roll_up_carbon(
         &self,
         batch: &mut WriteBatch,
         blocks: &[StoredBlock],
-    ) -> Result<Option<usize>, StoreError> {
+        shares: &Shares,
+    ) -> Result<BTreeMap<Share, u64>, StoreError> {
         let _reading = self.reading();
-        let is_private = query::network_kind(self).map_err(bad_state)?.is_private();
-        let Some(first) = blocks.first().filter(|_| is_private) else { return Ok(None) };
+        let mut added_bytes: BTreeMap<Share, u64> = BTreeMap::new();
+        let Some(first) = blocks.first() else { return Ok(added_bytes) };
+        let hour = hour_of(first);
         let newest_key = rollup_key(self.pruned_below()?);
         let newest = self.kv.get(Table::Blocks, &newest_key)?.map(|bytes| decode_rollup(&bytes)).transpose()?;
-        let mut replaced_bytes = 0;
         let mut rollup = match newest {
-            Some(newest) if newest.sums.len() < ROLLUP_ROWS => {
+            Some(newest) if newest.sums.len() < ROLLUP_ROWS || newest.sums.rows().any(|row| row.key.hour == hour) => {
                 batch.delete(Table::Blocks, newest_key);
-                replaced_bytes = encode(&newest).len();
                 newest
             }
             _ => CarbonRange::new(first.block.header.height, CarbonReport::default()),
         };
-        blocks.iter().try_for_each(|stored| rollup.add_block(self, stored))?;
-        let bytes = encode(&rollup);
-        let growth = bytes.len().saturating_sub(replaced_bytes);
-        batch.put(Table::Blocks, rollup_key(rollup.next), bytes);
-        Ok(Some(growth))
+        let mut hour_keys: BTreeMap<Share, BTreeSet<UseKey>> = BTreeMap::new();
+        for row in rollup.sums.rows().filter(|row| row.key.hour == hour) {
+            hour_keys.entry(shares.of(row.key.requester)).or_default().insert(row.key);
+        }
+        for stored in blocks {
+            let mut sums = CarbonReport::default();
+            sums.add_block(self, &stored.block, &stored.outcomes).map_err(bad_state)?;
+            let mut is_complete = true;
+            for row in sums.rows() {
+                let share = shares.of(row.key.requester);
+                let keys = hour_keys.entry(share).or_default();
+                let Some(key) = fitting_key(keys, row.key) else {
+                    is_complete = false;
+                    continue;
+                };
+                let row = UseRow { key, ..row };
+                if keys.insert(key) {
+                    *added_bytes.entry(share).or_default() += row_bytes(&row);
+                }
+                rollup.sums.add_row(&row);
+            }
+            rollup.sums.add_awards(sums.awards());
+            rollup.counted_blocks += u64::from(is_complete);
+            rollup.next = stored.block.header.height.next();
+        }
+        batch.put(Table::Blocks, rollup_key(rollup.next), encode(&rollup));
+        Ok(added_bytes)
     }
+
+    /// Adds the write to `batch` that deletes rows from the rollup that covers `height`. Returns their bytes.
+    pub(super) fn delete_carbon_rows(
+        &self,
+        batch: &mut WriteBatch,
+        height: Height,
+        is_deleted: impl Fn(&UseKey) -> bool,
+    ) -> Result<u64, StoreError> {
+        let from = rollup_key(height.next());
+        let found = self.kv.scan_prefix(Table::Blocks, &[ROLLUP_PREFIX], &from, ScanLimit::entries(1))?.pop();
+        let Some((key, bytes)) = found else { return Ok(0) };
+        let rollup = decode_rollup(&bytes)?;
+        let deleted = rollup.sums.rows().filter(|row| is_deleted(&row.key));
+        let freed_bytes: u64 = deleted.map(|row| row_bytes(&row)).sum();
+        if freed_bytes == 0 {
+            return Ok(0);
+        }
+        let sums = rollup.sums.only(|row_key| !is_deleted(row_key));
+        if sums == CarbonReport::default() {
+            batch.delete(Table::Blocks, key);
+        } else {
+            // The rollup does not record which of its blocks had these rows.
+            batch.put(Table::Blocks, key, encode(&CarbonRange { counted_blocks: 0, sums, ..rollup }));
+        }
+        Ok(freed_bytes)
+    }
+}
+
+/// Returns the key under which a row is kept, given the keys of its share in that hour, or `None` if there is no room.
+fn fitting_key(keys: &BTreeSet<UseKey>, key: UseKey) -> Option<UseKey> {
+    if keys.len() < HOUR_ROWS_WITH_AGENT || keys.contains(&key) {
+        return Some(key);
+    }
+    let without_agent = UseKey { agent: AgentId(0), ..key };
+    (keys.len() < HOUR_ROWS_MAX || keys.contains(&without_agent)).then_some(without_agent)
+}
+
+fn row_bytes(row: &UseRow) -> u64 {
+    encode(&(row.key, row.figures)).len() as u64
+}
+
+/// Returns the start of a block's hour, as in [`UseKey::hour`].
+pub(super) const fn hour_of(stored: &StoredBlock) -> TimeMs {
+    let time_ms = stored.block.header.time.0;
+    TimeMs(time_ms - time_ms % HOUR_MS)
 }
 
 fn rollup_key(next: Height) -> Vec<u8> {
     prefixed(ROLLUP_PREFIX, &next.0.to_be_bytes())
 }
 
-pub(super) fn decode_rollup(bytes: &[u8]) -> Result<CarbonRange, StoreError> {
+fn decode_rollup(bytes: &[u8]) -> Result<CarbonRange, StoreError> {
     decode(bytes, bytes.len()).map_err(|error| corrupt("the carbon totals of pruned blocks", &error))
 }
 
-fn bad_state(error: StateError) -> StoreError {
+pub(super) fn bad_state(error: StateError) -> StoreError {
     StoreError::Corrupt { reason: error.to_string() }
 }

@@ -3,8 +3,7 @@
 //! The state, the last block and the validator-set changes are never pruned, so the node can still serve snapshots and
 //! prove the blocks that it keeps.
 //!
-//! In a private mesh, any member can add to another's history and carbon totals for free. A node there counts the bytes
-//! that pruning leaves behind, and deletes the oldest above a limit.
+//! A member of a private mesh keeps receipts and carbon totals instead of blocks: see [`super::history`].
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -12,16 +11,16 @@ use std::sync::atomic::Ordering;
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, Write, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::operation::Operation;
+use mesh30k_ledger::query;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId};
 
-use super::carbon::{ROLLUP_PREFIX, decode_rollup};
-use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, put_block, touched};
+use super::carbon::{bad_state, hour_of};
+use super::index::touched;
+use super::{BLOCK_PREFIX, LedgerStore, STORED_BLOCK_BYTES_MAX, StoredBlock, block_key, corrupt, put_block};
 
 /// The height at which pruning continues.
 const PRUNED_BELOW_KEY: &[u8] = b"ledger/pruned-below";
-/// The size of the blocks and carbon rollups that pruning has kept. Only a private mesh has it.
-const KEPT_BYTES_KEY: &[u8] = b"ledger/kept-bytes";
 /// Present once this node has been a validator of a public network.
 const KEEPS_ALL_KEY: &[u8] = b"ledger/keeps-all-blocks";
 /// The time up to which a snapshot may have skipped blocks.
@@ -120,7 +119,7 @@ impl LedgerStore {
     }
 
     /// Atomically prunes one batch of blocks that are older than the retention, measured from the last final block.
-    /// Blocks that pay for the work of node `own` are kept. Returns `false` if there was nothing left to do.
+    /// Payments for the work of node `own` are kept. Returns `false` if there was nothing left to do.
     ///
     /// # Errors
     /// Fails on a storage error or corrupt data.
@@ -130,9 +129,7 @@ impl LedgerStore {
             return Ok(false);
         }
         let from = block_key(self.pruned_below()?);
-        let mut entries = WriteBatch::new();
-        let mut kept = WriteBatch::new();
-        let mut expired = Vec::new();
+        let mut expired: Vec<StoredBlock> = Vec::new();
         for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &[BLOCK_PREFIX], &from, BATCH)? {
             let stored: StoredBlock =
                 decode(&bytes, STORED_BLOCK_BYTES_MAX).map_err(|error| corrupt("a block", &error))?;
@@ -141,17 +138,30 @@ impl LedgerStore {
             if depth < self.retained_blocks_min || tip.time.0.abs_diff(stored.block.header.time.0) <= retention_ms {
                 break;
             }
-            list_entries(if self.is_own_history(&stored, own)? { &mut kept } else { &mut entries }, &stored);
+            // A carbon rollup can end only between two hours.
+            if expired.first().is_some_and(|first| hour_of(first) != hour_of(&stored)) {
+                break;
+            }
             expired.push(stored);
         }
         let Some(next) = expired.last().map(|last| last.block.header.height.next()) else { return Ok(false) };
-        let mut batch = WriteBatch::new();
-        if let Some(rollup_growth) = self.roll_up_carbon(&mut batch, &expired)? {
-            let kept_bytes = self.kept_bytes()? + block_bytes(&kept).unsigned_abs() + rollup_growth as u64;
-            batch.put(Table::Misc, KEPT_BYTES_KEY.to_vec(), encode(&kept_bytes));
+        let is_private = query::network_kind(self).map_err(bad_state)?.is_private();
+        let mut entries = WriteBatch::new();
+        let mut own_transactions = Vec::new();
+        for stored in &expired {
+            let indexes = self.own_transactions(stored, own)?;
+            if is_private || indexes.is_empty() {
+                list_entries(&mut entries, stored);
+            }
+            own_transactions.push(indexes);
         }
+        let mut batch = WriteBatch::new();
         for (key, _) in block_entries(&entries) {
             batch.delete(Table::Blocks, key.to_vec());
+        }
+        if is_private {
+            // This follows the deletions, because it writes some of the index entries again.
+            self.keep_history(&mut batch, &expired, &own_transactions)?;
         }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
         // A carbon report must see either a block or its rollup.
@@ -159,51 +169,6 @@ impl LedgerStore {
         self.kv.write(&batch)?;
         self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
         Ok(true)
-    }
-
-    /// Deletes the oldest block or carbon rollup that pruning has kept, if all of them exceed `bytes_max`. Returns
-    /// `false` if there was nothing to do, which is always so on a public network.
-    ///
-    /// # Errors
-    /// Fails on a storage error or corrupt data.
-    pub fn trim_history(&self, bytes_max: u64) -> Result<bool, StoreError> {
-        let kept_bytes = self.kept_bytes()?;
-        if kept_bytes <= bytes_max {
-            return Ok(false);
-        }
-        let oldest = |prefix: u8| self.kv.scan_prefix(Table::Blocks, &[prefix], &[prefix], ScanLimit::entries(1));
-        let block = oldest(BLOCK_PREFIX)?.pop().map(|(_, bytes)| decode::<StoredBlock>(&bytes, STORED_BLOCK_BYTES_MAX));
-        let block = block.transpose().map_err(|error| corrupt("a block", &error))?;
-        let pruned_below = self.pruned_below()?;
-        let rollup = oldest(ROLLUP_PREFIX)?.pop();
-        let rollup_end = rollup.as_ref().map(|(_, bytes)| decode_rollup(bytes)).transpose()?.map(|range| range.next);
-        let mut batch = WriteBatch::new();
-        let mut entries = WriteBatch::new();
-        let mut rollup_bytes = 0;
-        match (block, rollup) {
-            (Some(stored), _) if stored.block.header.height < rollup_end.unwrap_or(pruned_below) => {
-                list_entries(&mut entries, &stored);
-            }
-            (_, Some((key, bytes))) => {
-                rollup_bytes = bytes.len() as u64;
-                batch.delete(Table::Blocks, key);
-            }
-            (_, None) => return Ok(false),
-        }
-        for (key, _) in block_entries(&entries) {
-            batch.delete(Table::Blocks, key.to_vec());
-        }
-        let left = kept_bytes.saturating_sub(block_bytes(&entries).unsigned_abs() + rollup_bytes);
-        batch.put(Table::Misc, KEPT_BYTES_KEY.to_vec(), encode(&left));
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
-        self.kv.write(&batch)?;
-        self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
-        Ok(true)
-    }
-
-    fn kept_bytes(&self) -> Result<u64, StoreError> {
-        let Some(bytes) = self.kv.get(Table::Misc, KEPT_BYTES_KEY)? else { return Ok(0) };
-        decode(&bytes, 64).map_err(|error| corrupt("the size of the kept history", &error))
     }
 
     /// Returns by how many bytes the stored blocks and their indexes have grown since the store was opened, before
@@ -222,19 +187,30 @@ impl LedgerStore {
         Ok(self.kv.get(Table::Misc, &kept_account_key(account))?.is_some())
     }
 
-    fn is_own_history(&self, stored: &StoredBlock, own: Option<NodeId>) -> Result<bool, StoreError> {
-        let transactions = &stored.block.transactions;
-        // A busy member records free work every second, so it would keep almost every block.
-        let lasting = transactions.iter().filter(|signed| !matches!(signed.tx.op, Operation::RecordFreeWork(_)));
-        for account in lasting.flat_map(touched) {
+    /// Returns the indexes of a block's transactions that belong to the history of this node or its clients.
+    fn own_transactions(&self, stored: &StoredBlock, own: Option<NodeId>) -> Result<Vec<usize>, StoreError> {
+        let mut indexes = Vec::new();
+        for (index, signed) in stored.block.transactions.iter().enumerate() {
+            if self.is_own_history(signed, own)? {
+                indexes.push(index);
+            }
+        }
+        Ok(indexes)
+    }
+
+    fn is_own_history(&self, signed: &SignedTransaction, own: Option<NodeId>) -> Result<bool, StoreError> {
+        match &signed.tx.op {
+            // A busy member records free work every second, and the carbon totals already include it.
+            Operation::RecordFreeWork(_) => return Ok(false),
+            Operation::EscrowRelease(release) if Some(release.receipt.report.host) == own => return Ok(true),
+            _ => {}
+        }
+        for account in touched(signed) {
             if self.keeps_history_of(&account)? {
                 return Ok(true);
             }
         }
-        Ok(transactions.iter().any(|signed| match &signed.tx.op {
-            Operation::EscrowRelease(release) => Some(release.receipt.report.host) == own,
-            _ => false,
-        }))
+        Ok(false)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Archive tests: an import reproduces the exporting node's ledger and rejects anything uncertified.
 #![allow(unreachable_pub)]
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use mesh30k_chain_core::{ArchiveError, FinalBlock, History, LedgerStore, StoredBlock};
@@ -22,7 +23,7 @@ use mesh30k_ledger::parameters::Parameters;
 use mesh30k_ledger::query;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::signing::KeyedSignature;
-use mesh30k_ledger::transaction::Transaction;
+use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, ChainId, Epoch, Hash, Height, NodeId, Round, TimeMs, TxId, Uftns};
 use mesh30k_ledger::validator_set_change::{RestartTerms, SignedRestartTerms, ValidatorSetChange};
 use proptest::prelude::*;
@@ -83,12 +84,27 @@ pub fn pay(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, (from,
 
 /// Like `pay`, but for any operation.
 pub fn finalise(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, from: u8, op: Operation) -> TxId {
+    finalise_all(store, genesis, validator, vec![(from, op)])[0]
+}
+
+/// Like `finalise`, but for several operations in one block. Each comes with the key number of its sender.
+pub fn finalise_all(
+    store: &LedgerStore,
+    genesis: &Genesis,
+    validator: &SecretKey,
+    ops: Vec<(u8, Operation)>,
+) -> Vec<TxId> {
     let context = genesis.context();
     let epoch = query::epoch(store).unwrap();
     let validators = query::validator_set(store).unwrap();
     let tip = query::tip(store).unwrap();
-    let nonce = query::next_nonce(store, &account(from)).unwrap();
-    let tx = Transaction::new(&context, account(from), nonce, TimeMs(1_000_000), Uftns::ftns(1), op);
+    let mut nonces = BTreeMap::new();
+    let mut signed = Vec::new();
+    for (from, op) in ops {
+        let nonce = nonces.entry(from).or_insert_with(|| query::next_nonce(store, &account(from)).unwrap());
+        signed.push(sign(genesis, from, *nonce, op));
+        *nonce += 1;
+    }
     let header = Header {
         chain: context.chain,
         epoch,
@@ -103,7 +119,7 @@ pub fn finalise(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, f
         proposer: NodeId(1),
         reset: None,
     };
-    let block = Block::sign(header, vec![tx.sign(&[&key(from)])], &context, validator);
+    let block = Block::sign(header, signed, &context, validator);
     let done = execute(store, &block).unwrap();
     assert!(done.outcomes.iter().all(mesh30k_ledger::outcome::Outcome::is_executed));
     let vote = Vote {
@@ -126,7 +142,12 @@ pub fn finalise(store: &LedgerStore, genesis: &Genesis, validator: &SecretKey, f
     let changes = &done.changes;
     let transactions = done.transactions.as_slice();
     store.commit(&FinalBlock { stored: &stored, changes, transactions, position: None }).unwrap();
-    done.transactions[0]
+    done.transactions
+}
+
+pub fn sign(genesis: &Genesis, from: u8, nonce: u64, op: Operation) -> SignedTransaction {
+    let valid_until = genesis.time.plus_ms(999_999);
+    Transaction::new(&genesis.context(), account(from), nonce, valid_until, Uftns::ftns(1), op).sign(&[&key(from)])
 }
 
 fn archived(store: &LedgerStore) -> Vec<String> {

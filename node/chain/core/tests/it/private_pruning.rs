@@ -1,4 +1,5 @@
 //! What a member of a private mesh can still do without the blocks that it has pruned or skipped.
+#![allow(unreachable_pub)]
 
 use std::collections::BTreeSet;
 
@@ -14,11 +15,11 @@ use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::operation::{CreateInvitation, Operation, RecordFreeWork};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::state::{MemoryState, StateRead as _};
-use mesh30k_ledger::types::{AgentId, Hash, Height, NodeId, Purpose, Round};
+use mesh30k_ledger::types::{AgentId, Hash, Height, NodeId, Purpose, Round, TimeMs};
 
 use crate::archive::{account, finalise, genesis, key, newcomer};
 
-fn private_genesis() -> Genesis {
+pub fn private_genesis() -> Genesis {
     let Genesis { chain, time, mut nodes, regions, .. } = genesis("lab");
     let founder = Founder {
         name: "pc".parse().unwrap(),
@@ -31,7 +32,12 @@ fn private_genesis() -> Genesis {
 
 /// Finalises a block that adds a new row to the carbon report.
 fn record_work(store: &LedgerStore, genesis: &Genesis, batch: u64) {
-    let work = RecordFreeWork {
+    finalise(store, genesis, &key(9), 1, Operation::RecordFreeWork(free_work(batch)));
+}
+
+/// Returns one part of free work, done by an agent with the number of the batch.
+pub fn free_work(batch: u64) -> RecordFreeWork {
+    RecordFreeWork {
         batch,
         host: NodeId(1),
         agent: AgentId(batch),
@@ -44,15 +50,14 @@ fn record_work(store: &LedgerStore, genesis: &Genesis, batch: u64) {
         wall_us: 1_000_000,
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
-    };
-    finalise(store, genesis, &key(9), 1, Operation::RecordFreeWork(work));
+    }
 }
 
 #[test]
 fn pruning_does_not_change_the_carbon_report() {
-    let genesis = private_genesis();
+    // The hour changes after block 256, which ends the first rollup.
+    let genesis = Genesis { time: TimeMs(3_600_000 - 25_650), ..private_genesis() };
     let store = newcomer(&genesis).with_retention(Some(0));
-    // More rows than one rollup holds.
     (1..=300).for_each(|batch| record_work(&store, &genesis, batch));
     let report = |from| {
         let page = store.carbon_page(Height(from), CarbonReport::default()).unwrap();
@@ -80,7 +85,7 @@ fn history_above_the_limit_is_deleted_oldest_first() {
     record_work(&store, &genesis, 1);
     record_work(&store, &genesis, 2);
     while store.prune(None).unwrap() {}
-    let kept = || (1..=12).filter(|height| store.block(Height(*height)).unwrap().is_some()).collect::<Vec<u64>>();
+    let kept = || (1..=12).filter(|height| store.executed(Height(*height), 0).unwrap().is_some()).collect::<Vec<u64>>();
     let parts = || store.carbon_page(Height(1), CarbonReport::default()).unwrap().sums.total().parts;
     assert!(!store.trim_history(1 << 20).unwrap());
     assert_eq!(kept(), [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 12]);
@@ -169,14 +174,18 @@ fn invite_members(store: &LedgerStore, genesis: &Genesis, seed: u8) {
     finalise(store, genesis, &key(9), 1, Operation::CreateInvitation(plain));
 }
 
-/// Admits a machine with invitation 6. All of its keys have the number `seed`.
 fn admit(store: &LedgerStore, genesis: &Genesis, seed: u8) {
+    admit_with(store, genesis, 6, seed);
+}
+
+/// Admits a machine with the invitation that has key number `invitation`. All of its keys have the number `seed`.
+pub fn admit_with(store: &LedgerStore, genesis: &Genesis, invitation: u8, seed: u8) {
     let public = key(seed).public();
     let mut registration = genesis.nodes[0].registration.clone();
     registration.transport_key = public.0.to_vec();
     let node = registration.sign(&genesis.context(), &KeyPolicy::single(public).account(), &key(seed));
     let application = Application { name: "new".parse().unwrap(), account_key: public, validator_key: public, node };
-    let signed = application.sign(&genesis.context(), &key(6), &key(seed), &key(seed));
+    let signed = application.sign(&genesis.context(), &key(invitation), &key(seed), &key(seed));
     finalise(store, genesis, &key(9), 1, Operation::AdmitMember(signed));
 }
 

@@ -1,0 +1,253 @@
+//! The history that a member of a private mesh keeps beyond the retention period.
+//!
+//! Any member can add to another's history and carbon totals for free. Every kept byte therefore counts against the
+//! [`Share`] that caused it, and above the limit the largest share loses its oldest entries. The node keeps the
+//! receipts of its own transactions instead of their blocks, which other members could pad.
+
+use std::collections::BTreeMap;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::finality_proof::FinalityProof;
+use mesh30k_ledger::merkle;
+use mesh30k_ledger::outcome::{DueEvent, Outcome};
+use mesh30k_ledger::receipt::Receipt;
+use mesh30k_ledger::transaction::SignedTransaction;
+use mesh30k_ledger::types::{Hash, Height, TimeMs};
+
+use super::carbon::{bad_state, hour_of};
+use super::index::index_entries;
+use super::{LedgerStore, StoredBlock, corrupt, prefixed};
+use crate::share::{Share, Shares};
+
+/// The rest of a receipt's key is its height and its index in the block.
+const RECEIPT_PREFIX: u8 = b'r';
+/// The rest of the key of a [`Kept`] entry is its share, height and index, so a scan finds a share's oldest entry.
+const QUEUE_PREFIX: u8 = b'q';
+/// The key of the [`Sizes`]. It is in the table of blocks, so that a copy has it only together with the history.
+const SIZES_KEY: &[u8] = b"s";
+/// Maximum number of entries that one call deletes.
+const TRIM_STEPS: usize = 64;
+
+/// The kept bytes of each share.
+type Sizes = BTreeMap<Share, u64>;
+/// Keys and values in the table of blocks.
+type Entries = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// A part of the history that is deleted as a whole.
+#[derive(Clone, Copy, BorshSerialize, BorshDeserialize)]
+enum Kept {
+    Receipt {
+        height: Height,
+        index: u32,
+    },
+    /// A share's carbon totals of one hour, in the rollup that covers `height`.
+    Carbon {
+        height: Height,
+        hour: TimeMs,
+    },
+}
+
+impl Kept {
+    fn queue_entry(self, share: Share) -> (Vec<u8>, Vec<u8>) {
+        let place = match self {
+            Self::Receipt { height, index } => place_key(height, index),
+            Self::Carbon { height, .. } => place_key(height, u32::MAX),
+        };
+        ([queue_prefix(share), place].concat(), encode(&self))
+    }
+}
+
+impl LedgerStore {
+    /// Returns the transaction at `index` of a final block with its outcome, also if only its receipt is left.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn executed(&self, height: Height, index: usize) -> Result<Option<(SignedTransaction, Outcome)>, StoreError> {
+        match self.block(height)? {
+            Some(stored) => Ok(stored.block.transactions.into_iter().zip(stored.outcomes).nth(index)),
+            None => Ok(self.kept_receipt(height, index)?.map(|receipt| (receipt.transaction, receipt.outcome))),
+        }
+    }
+
+    /// Returns the transactions of a final block with their outcomes. Of a pruned block, only those with a kept receipt
+    /// are left.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn executed_in(&self, height: Height) -> Result<Vec<(SignedTransaction, Outcome)>, StoreError> {
+        if let Some(stored) = self.block(height)? {
+            return Ok(stored.block.transactions.into_iter().zip(stored.outcomes).collect());
+        }
+        let prefix = prefixed(RECEIPT_PREFIX, &height.0.to_be_bytes());
+        let all = ScanLimit { entries: usize::MAX, bytes: usize::MAX };
+        let mut executed = Vec::new();
+        for (_, bytes) in self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, all)? {
+            let receipt = decode_receipt(&bytes)?;
+            executed.push((receipt.transaction, receipt.outcome));
+        }
+        Ok(executed)
+    }
+
+    /// Returns the receipt that is left of a pruned block of a private mesh. It lacks the validator-set changes.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn kept_receipt(&self, height: Height, index: usize) -> Result<Option<Receipt>, StoreError> {
+        let Ok(index) = u32::try_from(index) else { return Ok(None) };
+        let Some(bytes) = self.kv.get(Table::Blocks, &receipt_key(height, index))? else { return Ok(None) };
+        decode_receipt(&bytes).map(Some)
+    }
+
+    /// Adds the writes to `batch` that keep the carbon totals of `blocks`, and the receipts of the transactions whose
+    /// indexes `own` lists for each block. The blocks are the next ones to prune, and have the same hour.
+    pub(super) fn keep_history(
+        &self,
+        batch: &mut WriteBatch,
+        blocks: &[StoredBlock],
+        own: &[Vec<usize>],
+    ) -> Result<(), StoreError> {
+        let Some(last) = blocks.last() else { return Ok(()) };
+        let shares = Shares::read(self).map_err(bad_state)?;
+        let mut sizes = self.kept_sizes()?;
+        let mut keep = |batch: &mut WriteBatch, share: Share, entries: Entries, row_bytes: u64| {
+            let bytes = size_of_entries(&entries) + row_bytes;
+            *sizes.entry(share).or_default() += bytes;
+            self.growth_bytes.fetch_add(bytes.cast_signed(), Ordering::Relaxed);
+            for (key, value) in entries {
+                batch.put(Table::Blocks, key, value);
+            }
+        };
+        for (stored, indexes) in blocks.iter().zip(own).filter(|(_, indexes)| !indexes.is_empty()) {
+            for (index, receipt) in receipts(stored, indexes) {
+                let share = shares.of(receipt.transaction.tx.account);
+                let mut entries = receipt_entries(&receipt, index);
+                entries.push(Kept::Receipt { height: stored.block.header.height, index }.queue_entry(share));
+                keep(batch, share, entries, 0);
+            }
+        }
+        let carbon = Kept::Carbon { height: last.block.header.height, hour: hour_of(last) };
+        for (share, row_bytes) in self.roll_up_carbon(batch, blocks, &shares)? {
+            keep(batch, share, vec![carbon.queue_entry(share)], row_bytes);
+        }
+        batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
+        Ok(())
+    }
+
+    /// Deletes some of the oldest entries of the largest share, if the kept history exceeds `bytes_max`. Returns
+    /// `false` if there was nothing to do, which is always so on a public network.
+    ///
+    /// # Errors
+    /// Fails on a storage error or corrupt data.
+    pub fn trim_history(&self, bytes_max: u64) -> Result<bool, StoreError> {
+        let mut sizes = self.kept_sizes()?;
+        if share_to_trim(&sizes, bytes_max).is_none() {
+            return Ok(false);
+        }
+        let shares = Shares::read(self).map_err(bad_state)?;
+        for _ in 0..TRIM_STEPS {
+            let Some((share, bytes)) = share_to_trim(&sizes, bytes_max) else { break };
+            let mut batch = WriteBatch::new();
+            // A size without entries is dropped, so that trimming always ends.
+            let freed_bytes = self.delete_oldest(&mut batch, share, &shares)?.unwrap_or(bytes);
+            sizes.insert(share, bytes.saturating_sub(freed_bytes));
+            sizes.retain(|_, left| *left > 0);
+            batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
+            let _writing = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+            self.kv.write(&batch)?;
+            self.growth_bytes.fetch_sub(freed_bytes.cast_signed(), Ordering::Relaxed);
+        }
+        Ok(true)
+    }
+
+    /// Adds the deletion of a share's oldest entry to `batch`. Returns its size, or `None` if the share has no entry.
+    fn delete_oldest(&self, batch: &mut WriteBatch, share: Share, shares: &Shares) -> Result<Option<u64>, StoreError> {
+        let prefix = queue_prefix(share);
+        let mut entries = self.kv.scan_prefix(Table::Blocks, &prefix, &prefix, ScanLimit::entries(1))?;
+        let Some((_, bytes)) = entries.first() else { return Ok(None) };
+        let oldest: Kept = decode(bytes, bytes.len()).map_err(|error| corrupt("an entry of the history", &error))?;
+        let mut row_bytes = 0;
+        match oldest {
+            Kept::Receipt { height, index } => {
+                if let Some(receipt) = self.kept_receipt(height, index as usize)? {
+                    entries.extend(receipt_entries(&receipt, index));
+                }
+            }
+            Kept::Carbon { height, hour } => {
+                row_bytes = self
+                    .delete_carbon_rows(batch, height, |key| key.hour == hour && shares.of(key.requester) == share)?;
+            }
+        }
+        let freed_bytes = size_of_entries(&entries) + row_bytes;
+        for (key, _) in entries {
+            batch.delete(Table::Blocks, key);
+        }
+        Ok(Some(freed_bytes))
+    }
+
+    fn kept_sizes(&self) -> Result<Sizes, StoreError> {
+        let Some(bytes) = self.kv.get(Table::Blocks, SIZES_KEY)? else { return Ok(Sizes::new()) };
+        decode(&bytes, bytes.len()).map_err(|error| corrupt("the size of the kept history", &error))
+    }
+}
+
+/// Returns the largest share with its size, if all together exceed `bytes_max`.
+fn share_to_trim(sizes: &Sizes, bytes_max: u64) -> Option<(Share, u64)> {
+    let (share, bytes) = sizes.iter().max_by_key(|(_, bytes)| **bytes)?;
+    (sizes.values().sum::<u64>() > bytes_max).then_some((*share, *bytes))
+}
+
+/// Builds the receipts of several transactions. Unlike [`Receipt::build`], it hashes the block's contents only once.
+fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
+    let transactions = &stored.block.transactions;
+    let transaction_leaves: Vec<Hash> = transactions.iter().map(SignedTransaction::leaf).collect();
+    let outcomes = stored.outcomes.iter().zip(transactions).map(|(outcome, signed)| outcome.leaf(&signed.id()));
+    let outcome_leaves: Vec<Hash> = outcomes.chain(stored.due.iter().map(DueEvent::leaf)).collect();
+    let build = |index: usize| {
+        let receipt = Receipt {
+            transaction: transactions.get(index)?.clone(),
+            outcome: stored.outcomes.get(index)?.clone(),
+            transaction_proof: merkle::prove(&transaction_leaves, index)?,
+            outcome_proof: merkle::prove(&outcome_leaves, index)?,
+            finality: FinalityProof {
+                header: stored.block.header,
+                commitment: stored.commitment,
+                certificate: stored.certificate.clone(),
+                validator_set_changes: Vec::new(),
+            },
+        };
+        Some((u32::try_from(index).ok()?, receipt))
+    };
+    indexes.iter().copied().filter_map(build).collect()
+}
+
+/// Returns a receipt's entry, and the same index entries that its block had for it.
+fn receipt_entries(receipt: &Receipt, index: u32) -> Entries {
+    let height = receipt.finality.header.height;
+    let mut entries: Entries = index_entries(&receipt.transaction, &receipt.id(), height, index).collect();
+    entries.push((receipt_key(height, index), encode(receipt)));
+    entries
+}
+
+fn decode_receipt(bytes: &[u8]) -> Result<Receipt, StoreError> {
+    decode(bytes, bytes.len()).map_err(|error| corrupt("a kept receipt", &error))
+}
+
+fn size_of_entries(entries: &[(Vec<u8>, Vec<u8>)]) -> u64 {
+    entries.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum()
+}
+
+fn place_key(height: Height, index: u32) -> Vec<u8> {
+    [height.0.to_be_bytes().as_slice(), index.to_be_bytes().as_slice()].concat()
+}
+
+fn receipt_key(height: Height, index: u32) -> Vec<u8> {
+    prefixed(RECEIPT_PREFIX, &place_key(height, index))
+}
+
+fn queue_prefix(share: Share) -> Vec<u8> {
+    prefixed(QUEUE_PREFIX, &encode(&share))
+}
