@@ -4,6 +4,7 @@
 mod altered_blocks;
 mod archive;
 mod faults;
+mod flooding;
 mod invariant_violation;
 mod private_pruning;
 mod pruning;
