@@ -129,7 +129,7 @@ impl LedgerHandle {
             }
             if pool.insert(now, id, signed.clone(), &assessment)? {
                 if let Some(claim) = claim {
-                    rates.charge(claim.share, assessment.bytes, arrived);
+                    rates.charge(claim.share, assessment.bytes + claim.scheduled_bytes, arrived);
                 }
                 fresh.push(signed);
             }

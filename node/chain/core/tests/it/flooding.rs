@@ -184,6 +184,18 @@ fn deleted_records_free_the_share() {
 }
 
 #[test]
+fn future_payments_count_against_the_share_and_the_rate() {
+    let mesh = Mesh::new();
+    let Operation::Schedule(once) = schedule(VICTIM) else { panic!("not a schedule") };
+    let recurring = Operation::Schedule(Schedule { times: 1_000, every_ms: 60_000, ..once });
+    let claim = Claim::of(&mesh.store, &sign(&mesh.genesis, FLOODER, 0, recurring.clone()).tx).unwrap().unwrap();
+    assert!(claim.scheduled_bytes >= 1_000_000);
+    mesh.send(FLOODER, recurring);
+    assert_eq!(full_share(mesh.verdict(FLOODER, schedule(VICTIM))), Some(Share::Member(account(FLOODER))));
+    assert_eq!(mesh.verdict(VICTIM, schedule(FLOODER)), Ok(()));
+}
+
+#[test]
 fn leaving_neither_frees_a_share_nor_fills_another() {
     let mesh = Mesh::new();
     mesh.block(vec![(FLOODER, escrow()); 20]);
