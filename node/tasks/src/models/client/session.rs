@@ -32,7 +32,7 @@ use super::{ModelCall, Shared};
 use crate::attached::one_line;
 use crate::models::call_log::LoggedCall;
 use crate::models::host::MEASURED_TOKENS_MIN;
-use crate::models::wire::{Batch, CallId, Request, Response};
+use crate::models::wire::{Batch, CallId, Completed, Request, Response};
 use crate::services::now;
 
 /// Maximum number of servers that one call tries.
@@ -326,10 +326,8 @@ impl Attempt<'_> {
                     if self.usage.completion_tokens >= MEASURED_TOKENS_MIN {
                         let agent = self.server.terms.agent;
                         let tokens = self.usage.completion_tokens;
-                        // On a public network, a host could claim any speed.
-                        let is_trusted = session.shared.context.services.is_private();
-                        let observed_us = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
-                        let wall_us = if is_trusted { completed.wall_us } else { observed_us };
+                        let is_private = session.shared.context.services.is_private();
+                        let wall_us = believed_us(&completed, started.elapsed(), is_private);
                         session.shared.router().on_measured(agent, tokens, wall_us);
                         session.shared.context.recent_failures().on_result(agent);
                     }
@@ -431,5 +429,34 @@ impl Attempt<'_> {
             return Err(Failure::unavailable(format!("the host has sent nothing for {}", SpanMs(STALL_MAX_MS))));
         }
         Ok(())
+    }
+}
+
+/// Returns the duration by which a server's speed is judged. On a public network, a host could claim any speed.
+fn believed_us(completed: &Completed, observed: Duration, is_private: bool) -> u64 {
+    let observed_us = u64::try_from(observed.as_micros()).unwrap_or(u64::MAX);
+    if is_private { completed.wall_us } else { observed_us }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_tasks_core::models::Router;
+    use mesh30k_tasks_core::recent_failures::RecentFailures;
+
+    use super::*;
+
+    #[test]
+    fn only_a_private_mesh_believes_a_reported_model_speed() {
+        let boaster = AgentId(1);
+        let faster = AgentId(2);
+        for (is_private, expected) in [(true, boaster), (false, faster)] {
+            let mut router = Router::default();
+            for (agent, wall_us, observed_s) in [(boaster, 1_000, 10), (faster, 1_000_000, 1)] {
+                let completed = Completed { wall_us, flags: Vec::new() };
+                router.on_measured(agent, 100, believed_us(&completed, Duration::from_secs(observed_s), is_private));
+            }
+            let chosen = router.choose(&[boaster, faster], &RecentFailures::default(), None, TimeMs(0));
+            assert_eq!(chosen, Some(expected), "private: {is_private}");
+        }
     }
 }
