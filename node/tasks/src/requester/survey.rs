@@ -7,7 +7,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, Hash, NodeId, Scope, Skill, Uftns};
 use mesh30k_membership_core::health::Demand;
-use mesh30k_membership_core::registry::{Breadth, Shortage};
+use mesh30k_membership_core::registry::{Breadth, Record, Shortage};
 use mesh30k_tasks_core::dispatch::Coverage;
 use mesh30k_tasks_core::order::{AgentCall, Quote, Signed, Work};
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
@@ -329,15 +329,8 @@ impl Surveyor<'_> {
             if self.closes_cycle(survey, record.agent) {
                 continue;
             }
-            let candidate = Candidate {
-                id: CandidateId { host: record.host, agent: Some(record.agent) },
-                rate: Uftns(record.price_uftns),
-                slots: AGENT_SLOTS,
-                queued: record.impedance.queue_depth,
-                // On a public network, a host could claim any response time.
-                latency_ms: if self.context.services.is_private() { record.z_us / 1_000 } else { 0 },
-                ..self.candidate(record.host, None, standing.is_established())?
-            };
+            let host = self.candidate(record.host, None, standing.is_established())?;
+            let candidate = agent_candidate(record, host, self.context.services.is_private());
             self.add(
                 survey,
                 Target { candidate, agent: Some(record.agent), name: record.name, quote: None, fingerprint: None },
@@ -418,6 +411,19 @@ impl Target {
     }
 }
 
+/// Returns an attached agent as a candidate, given the candidate for its `host`.
+const fn agent_candidate(record: &Record, host: Candidate, is_private: bool) -> Candidate {
+    Candidate {
+        id: CandidateId { host: record.host, agent: Some(record.agent) },
+        rate: Uftns(record.price_uftns),
+        slots: AGENT_SLOTS,
+        queued: record.impedance.queue_depth,
+        // On a public network, a host could claim any response time.
+        latency_ms: if is_private { record.z_us / 1_000 } else { 0 },
+        ..host
+    }
+}
+
 /// Returns the class of the agents with a skill, if they are people. That of a program depends on its measured speed.
 pub(super) fn required_class(skill: Skill) -> Option<AgentClass> {
     (skill == Skill::Review).then(|| skill.class())
@@ -451,3 +457,6 @@ impl Survey {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;
