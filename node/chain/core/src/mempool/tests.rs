@@ -240,17 +240,20 @@ fn flood_of_freezes_cannot_empty_full_pool() {
 /// Replaced operators can leave commands in the pool that are behind a nonce gap, or that no block accepts.
 #[test]
 fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
-    let mut pool = Mempool::default();
-    let operator = 100_000;
-    for owner in (operator + 1..).take(2 * POOL_ORDERS_MAX) {
-        assert_eq!(insert_urgent(&mut pool, payment(owner, owner % 2, 15), Urgency::Order), Ok(true));
+    // With nonce 1, the old commands wait behind a gap.
+    for old_nonce in [0, 1] {
+        let mut pool = Mempool::default();
+        let operator = 100_000;
+        for owner in (operator + 1..).take(2 * POOL_ORDERS_MAX) {
+            assert_eq!(insert_urgent(&mut pool, payment(owner, old_nonce, 15), Urgency::Order), Ok(true));
+        }
+        for owner in 0..(POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX) as u64 {
+            assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
+        }
+        let freeze = payment(operator, 0, 15);
+        assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
+        assert!(pool.candidates(BLOCK_ORDERS_MAX, |_| 0).contains(&freeze));
     }
-    for owner in 0..(POOL_TRANSACTIONS_MAX - POOL_ORDERS_MAX) as u64 {
-        assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 0, 150)), Ok(true));
-    }
-    let freeze = payment(operator, 0, 15);
-    assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
-    assert!(pool.candidates(BLOCK_ORDERS_MAX, |_| 0).contains(&freeze));
 }
 
 #[test]
