@@ -17,7 +17,6 @@ use super::pool::{self, PoolAnswer};
 use super::{AgentCounts, label};
 use crate::diagnosis::checks::{paths, pause};
 use crate::output::{from_now, or_dash};
-use crate::units::{carbon, energy};
 
 /// Maximum number of entries in each list of the summary (state changes and proposals).
 const NEWEST: usize = 3;
@@ -213,7 +212,7 @@ impl Summary<'_> {
         } else {
             let income = Uftns(work.income_uftns);
             let parts = count(work.parts as usize, "task");
-            format!("{income} for {parts} {span}; {}, {} CO2e", energy(work.energy_mj), carbon(work.carbon_ug))
+            format!("{income} for {parts} {span}")
         };
         let (balance, grant) =
             self.state.account.as_ref().map(|row| (row.balance_uftns, row.grant_uftns)).unwrap_or_default();

@@ -112,7 +112,8 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
     console.text(&format!(
         "The result {} an independent computation. Bob paid {} for {} parts, after his node had run {} of them \
          again. The ledger holds the hosts' earnings for an hour. Fees were {}. All runs together used an \
-         estimated {} mJ and emitted {} CO2e. {} ledger receipts were verified offline.",
+         estimated {} mJ and emitted {} CO2e (from fuel, uncertain by a factor of about 3). \
+         {} ledger receipts were verified offline.",
         if run.is_correct { "matches" } else { "DIFFERS from" },
         Uftns(run.price_uftns),
         run.paid_parts,

@@ -159,9 +159,11 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
     let mut out = Output::new(&shown);
     if args.csv {
         csv(&mut out, &shown)?;
+        out.note(report::source_note());
     } else if let Some(by) = args.by {
         out.lines(report::table_by(&shown, by, usize::MAX));
-        out.lines(mesh30k_terminal::wrap(report::TABLE_NOTE, "", mesh30k_terminal::columns()));
+        let explanation = format!("{} {}", report::source_note(), report::TABLE_NOTE);
+        out.lines(mesh30k_terminal::wrap(&explanation, "", mesh30k_terminal::columns()));
     } else if is_part {
         out.lines(report::part_lines(&shown));
     } else {

@@ -33,7 +33,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) enum Member {
     /// List the members with their roles, resources, work and carbon, and the open invitations.
     #[command(
-        after_help = "Example: mesh30k mesh member list\n\nRAN and ASKED count parts of tasks since the member joined."
+        after_help = "Example: mesh30k mesh member list\n\nRAN and ASKED count parts of tasks since the member joined.\n\
+            `mesh30k market carbon report` gives the source and the uncertainty of the emissions."
     )]
     List,
     /// Remove a member and disconnect it; an operator can remove any member, and a member can remove itself.
@@ -114,7 +115,7 @@ fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {
         ]
     };
     out.table(
-        &["node", "name", "state", "roles", "ran", "asked", "CO2e caused"],
+        &["node", "name", "state", "roles", "ran", "asked", "est. CO2e caused"],
         &[0, 4, 5, 6],
         members.iter().map(row).collect(),
     );

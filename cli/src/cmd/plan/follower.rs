@@ -166,7 +166,8 @@ pub(super) fn bill(run: &RunRow) -> String {
     let calls = count(run.calls_done as usize, "call");
     let cost = price(run.cost_uftns);
     let carbon = carbon(run.carbon_ug);
-    format!("run {} {state}{}: {calls}{reused}, {cost}, {carbon} CO2e", run.id.short(), time.unwrap_or_default())
+    let time = time.unwrap_or_default();
+    format!("run {} {state}{time}: {calls}{reused}, {cost}, an estimated {carbon} CO2e", run.id.short())
 }
 
 fn progress(detail: &RunDetail) -> String {

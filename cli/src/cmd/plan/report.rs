@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
 use mesh30k_files::confined::{ConfinedDir, Entry, Rules};
+use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_ledger::types::{SpanMs, Uftns};
 use mesh30k_plans_core::api::{Disclosure, Estimate, InputRow, PlanDetail, Simulation};
 use mesh30k_terminal::count;
@@ -112,17 +113,21 @@ fn steps(page: &mut Page, detail: &PlanDetail, simulation: &Simulation) {
     let rows = simulation.steps.iter().map(|step| {
         let action = detail.steps.iter().find(|row| row.path == step.step).and_then(|row| row.action.clone());
         let calls = step.calls.map_or_else(|| "?".to_owned(), |calls| calls.to_string());
-        [[step.step.clone(), action.unwrap_or_default(), calls], amounts(step.estimate)].concat()
+        let [time, cost] = amounts(step.estimate);
+        vec![step.step.clone(), action.unwrap_or_default(), calls, time, cost]
     });
     page.heading("Steps");
-    page.table(&["step", "action", "calls", "time", "cost", "carbon"], &[2, 3, 4, 5], rows.collect());
+    page.table(&["step", "action", "calls", "time", "cost"], &[2, 3, 4], rows.collect());
     if simulation.steps.iter().any(|step| step.calls.is_none()) {
         page.entry("  ", "? means that only the run will know the number of calls. The estimate is for one item.");
     }
+    if simulation.total.carbon_ug > 0 {
+        page.entry("  ", &format!("Emissions: {} CO2e, {ESTIMATE_METHOD}.", carbon(simulation.total.carbon_ug)));
+    }
 }
 
-fn amounts(estimate: Estimate) -> [String; 3] {
-    [SpanMs(estimate.time_ms).to_string(), price(estimate.cost_uftns), carbon(estimate.carbon_ug)]
+fn amounts(estimate: Estimate) -> [String; 2] {
+    [SpanMs(estimate.time_ms).to_string(), price(estimate.cost_uftns)]
 }
 
 fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full: bool) {
@@ -217,7 +222,7 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
     }
     field("hazard", &plan.hazard.to_string());
     match &detail.simulation {
-        Some(simulation) => field("estimate", &format!("{} CO2e", amounts(simulation.total).join(", "))),
+        Some(simulation) => field("estimate", &amounts(simulation.total).join(", ")),
         None => field("estimate", "none, because the plan has not been simulated"),
     }
     field("budget", &format!("{} per run", budget.unwrap_or(plan.budget_uftns)));
@@ -285,6 +290,18 @@ mod tests {
         {
             assert!(shown.contains(words), "no `{words}` in {shown}");
         }
+    }
+
+    #[test]
+    fn emissions_appear_once_with_their_source_and_uncertainty() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut detail = plan_with("a", folder.path());
+        let text = |detail: &PlanDetail| render(detail, None, Purpose::Preview).lines().join(" ");
+        assert!(!text(&detail).contains("CO2e"));
+        detail.simulation.as_mut().unwrap().total.carbon_ug = 5_000;
+        let shown = text(&detail).split_whitespace().collect::<Vec<_>>().join(" ");
+        assert_eq!(shown.matches("CO2e").count(), 1, "{shown}");
+        assert!(shown.contains("5.0 mg CO2e, estimated from fuel and tokens, uncertain by a factor"), "{shown}");
     }
 
     proptest! {

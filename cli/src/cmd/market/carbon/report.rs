@@ -28,9 +28,8 @@ const SECTIONS: [(&str, Grouping, usize); 5] = [
 const COLUMNS: [&str; 9] =
     ["parts", "energy", "CO2e", "avoided", "renewable", "live", "credits", "access hosts", "paid"];
 /// Explains the columns.
-pub(super) const TABLE_NOTE: &str = "Energy, CO2e and avoided emissions are estimated from metered work. Renewable \
-    and live are shares of that energy: attested renewables, and live grid intensity. Access hosts are the \
-    FTNS that went to hosts in access-list regions.";
+pub(super) const TABLE_NOTE: &str = "Renewable and live are shares of the energy: attested renewables, and live grid \
+    intensity. Access hosts are the FTNS that went to hosts in access-list regions.";
 const BASELINE: &str =
     "the same energy at the annual average intensity of the requester's country, or else of all countries";
 
@@ -83,6 +82,19 @@ impl Grouping {
             }
         }
     }
+}
+
+/// States the source and the uncertainty of a total, which may include native jobs.
+fn source() -> String {
+    format!(
+        "{ESTIMATE_METHOD}; native jobs count with the energy that their hosts reported, uncertain by a factor of \
+         1.5 to 10"
+    )
+}
+
+/// Returns [`source`] as a sentence, for output that has no summary.
+pub(super) fn source_note() -> String {
+    format!("Energy and emissions are {}.", source())
 }
 
 fn region(region: Option<Region>) -> String {
@@ -213,7 +225,7 @@ fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
             if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
         rows = vec![
             ("footprint", format!("{} CO2e from {}", carbon(sum.carbon_ug), energy(sum.energy_mj))),
-            ("source", format!("{ESTIMATE_METHOD}; native jobs count with the energy that their hosts reported")),
+            ("source", source()),
             ("omitted", "verification runs, retries and hedged parts; `mesh30k task show` counts them".to_owned()),
             ("baseline", format!("{} CO2e: {BASELINE}", carbon(sum.baseline_ug))),
             ("avoided", format!("{} CO2e: the baseline minus the footprint", avoided(sum))),
