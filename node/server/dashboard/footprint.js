@@ -3,7 +3,7 @@
 import { read } from './client.js';
 import { isPrivate, state } from './directory.js';
 import { poll } from './poll.js';
-import { at, draw, element, energy, facts, mass, minute, percent, plural, say, shape, tiles, tokens } from './text.js';
+import { TOTAL_METHOD, at, draw, element, energy, facts, mass, minute, percent, plural, say, shape, tiles, tokens } from './text.js';
 
 const [HOURS, HOUR_MS] = [24, 3_600_000];
 const CHART_HEIGHT = 60;
@@ -34,7 +34,7 @@ function render({ total, hours, since }) {
   draw(at('footprint-day'), [hours, ago(0)], () => estimated > 0 && [chart(hours, ago),
     element('p', { class: 'hint' }, `Hourly footprint (coloured) against its baseline (grey), with the current hour on the right. ${BASELINE} Avoided emissions are the difference, and can be negative.`)]);
   facts(at('footprint-facts'), [
-    ['Estimated energy', estimated ? `${energy(estimated)}, from fuel, tokens and hosts’ reports of native jobs; uncertain by a factor of 1.5 to 10` : null],
+    ['Estimated energy', estimated ? `${energy(estimated)}, ${TOTAL_METHOD}` : null],
     ['Not included', estimated ? 'verification runs, retries and hedged parts; each task’s page counts them' : null],
     ['Grid intensity', estimated ? `${share(live)} live, ${share(estimated - live - fallback)} annual average, ${share(fallback)} fallback` : null],
     ['Attested location', estimated ? `${share(total.attested_mj)} of the energy` : null],

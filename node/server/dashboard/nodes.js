@@ -5,7 +5,7 @@ import { isPrivate, loadMembers, members, state, status } from './directory.js';
 import { poll } from './poll.js';
 import { onRoute, route, setHeading } from './router.js';
 import { badge, table } from './table.js';
-import { at, count, date, draw, emissions, energy, facts, plural, say } from './text.js';
+import { TOTAL_METHOD, at, count, date, draw, emissions, energy, facts, plural, say } from './text.js';
 
 /** The number of rows in a full page of `/v1/mesh/nodes`. */
 const PAGE = 16;
@@ -78,7 +78,8 @@ poll(['node'], intervalMs, async (isCurrent) => {
       ['Node', member.node], ['Roles', roles(member)], ['Must stay online', member.must_stay ? 'yes, or the mesh stops' : 'no'], ['Reachability', reach(member)],
       ['Region', country(member.region)], ['Joined', date(member.joined)],
       ['Work done', plural(hosted.parts, 'part')], ['Estimated energy', energy(hosted.energy_mj)], ['Estimated carbon', emissions(hosted)],
-      ['Work requested', plural(requested.parts, 'part')], ['Estimated carbon of requested work', emissions(requested)], ['Account', member.account],
+      ['Work requested', plural(requested.parts, 'part')], ['Estimated carbon of requested work', emissions(requested)],
+      ['Estimates', hosted.energy_mj || requested.energy_mj ? TOTAL_METHOD : null], ['Account', member.account],
     ]);
   } else if (row) {
     showOne(`Node ${row.node}`, nodeState(row), [

@@ -2,7 +2,7 @@
 
 import { isPrivate } from './directory.js';
 import { statesOn } from './mesh.js';
-import { amount, at, bytes, count, draw, element, energy, facts, mass, minute, plural, say, sentence, shape, tiles, tokens } from './text.js';
+import { TOTAL_METHOD, amount, at, bytes, count, draw, element, energy, facts, mass, minute, plural, say, sentence, shape, tiles, tokens } from './text.js';
 
 const [HOURS, HOUR_MS] = [24, 3_600_000];
 /** @type {Record<Api['Reachability'], string>} */
@@ -27,7 +27,7 @@ export function show({ status, account, earnings }) {
     ['Balance', account && !isPrivate() ? tokens(account.balance_uftns) : null],
     ['Held earnings', account?.held_uftns ? tokens(account.held_uftns) : null],
     ['Grant for fees', account?.grant_uftns ? tokens(account.grant_uftns) : null],
-    ['Estimated task energy', total?.energy_mj ? energy(total.energy_mj) : null],
+    ['Estimated task energy', total?.energy_mj ? `${energy(total.energy_mj)}, ${TOTAL_METHOD}` : null],
     ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],
     ['Reachability', REACHED[status.reachability ?? 'unknown']],
     ['Peak memory', status.peak_rss_kib === null ? 'unknown' : bytes(status.peak_rss_kib * 1024)],

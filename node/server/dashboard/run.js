@@ -10,7 +10,7 @@ import { time } from './simulation.js';
 import { badge, table } from './table.js';
 import { AUTOMATIC_BYTES, output } from './task.js';
 import { cost } from './tasks.js';
-import { at, clock, count, date, draw, element, facts, notice, plural, say, sentence, short, tokens } from './text.js';
+import { TOTAL_METHOD, at, clock, count, date, draw, element, facts, notice, plural, say, sentence, short, tokens } from './text.js';
 
 const WAIT_MS = 15000;
 /** The most entries in one response, and the most that the view keeps. */
@@ -83,7 +83,7 @@ function show({ run, written }) {
     ['Reused from earlier runs', run.calls_reused ? count(run.calls_reused) : null],
     ['Cost', !isFinal() && !run.cost_uftns ? 'nothing so far' : cost(run.cost_uftns)],
     ['Budget', tokens(run.budget_uftns)],
-    ['Estimated carbon', carbon(run)],
+    ['Estimated carbon', run.carbon_ug ? `${carbon(run)}, ${TOTAL_METHOD}` : carbon(run)],
   ]);
   at('written').hidden = !written.length;
   draw(at('written-list'), written, () => written.map((path) => element('li', {}, path)));

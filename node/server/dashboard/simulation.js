@@ -2,6 +2,7 @@
 
 import { carbon, hazardCell } from './plans.js';
 import { table } from './table.js';
+import { ESTIMATE_METHOD } from './task.js';
 import { cost } from './tasks.js';
 import { at, block, bytes, count, delay, draw, element, say, span, tiles } from './text.js';
 
@@ -31,6 +32,7 @@ const showEstimates = table(at('estimate-list'), {
 /** @param {Api['Simulation']} simulation */
 export function show({ total, steps, effects, writes, disclosures, failures, warnings }) {
   tiles(at('estimate'), [['Time, without waiting for people', time(total.time_ms), ''], ['Cost', cost(total.cost_uftns), ''], ['Estimated carbon', carbon(total), '']]);
+  say(at('estimate-method'), total.carbon_ug ? `Carbon is ${ESTIMATE_METHOD}.` : '');
   const problems = [...failures.map((text) => ['Failure: ', text]), ...warnings.map((text) => ['Warning: ', text])];
   draw(at('warnings'), problems, () => problems.map(([lead, text]) => element('li', { class: 'callout', 'data-severity': 'warn' }, element('b', {}, lead), text)));
   for (const [id, rows] of Object.entries({ effects, writes, disclosures })) say(at(`${id}-sum`), rows.length ? count(rows.length) : 'none');

@@ -16,7 +16,7 @@ const FILES_SHOWN = 100;
 const TIMELINE_SHOWN = 200;
 const SEVERITY = { done: 'none', failed: 'fail', refuted: 'fail', retried: 'warn' };
 // A test in node/server/src/dashboard.rs keeps these texts equal to the ledger's.
-const ESTIMATE_METHOD = 'estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens; this omits compiling and starting a program, which can be most of a short job';
+export const ESTIMATE_METHOD = 'estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens; this omits compiling and starting a program, which can be most of a short job';
 const METHODS = {
   counters: 'measured by energy counters, uncertain by a factor of about 1.5',
   tdp: 'modelled from CPU time and TDP, uncertain by a factor of about 2',

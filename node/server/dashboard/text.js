@@ -145,6 +145,8 @@ export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) 
  * @param {{ parts: number, energy_mj: number, carbon_ug: number }} totals
  */
 export const emissions = ({ parts, energy_mj: mj, carbon_ug: ug }) => (parts && !mj ? 'unmetered' : mass(ug).join(' '));
+/** The source and the uncertainty of a total of energy or emissions. */
+export const TOTAL_METHOD = 'from fuel, tokens and hosts’ reports of native jobs; uncertain by a factor of 1.5 to 10';
 export const energy = (mj) => scaled(mj / 3.6, ['µWh', 'mWh', 'Wh', 'kWh', 'MWh']).join(' ');
 
 export function bytes(number) {

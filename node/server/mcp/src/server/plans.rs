@@ -3,6 +3,7 @@
 //! No tool approves or runs a plan, and the node refuses both to a spending token. A request never names a folder, so a
 //! proposed plan reads only the files that the call carries.
 
+use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
 use mesh30k_plans_core::action::{Action, Parameter};
 use mesh30k_plans_core::api::{CheckAnswer, PlanDetail, PlanRequest};
 use mesh30k_plans_core::catalog::Catalog;
@@ -107,6 +108,7 @@ impl Tool for Simulate {
             "budget_uftns": plan.budget_uftns,
             "folder": plan.folder,
             "simulation": simulation,
+            "carbon_method": ESTIMATE_METHOD,
             "next": next,
         }))
     }

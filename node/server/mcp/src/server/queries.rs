@@ -106,7 +106,8 @@ impl Tool for Balance {
 }
 
 /// Show the carbon intensity of electricity (mg CO2e per kWh) and its data source for each grid zone where the mesh has
-/// nodes, cleanest first. The footprint of an individual task is in its bill. Free.
+/// nodes, cleanest first. A task's footprint is `carbon_ug` in its bill, estimated from fuel, tokens and hosts' reports
+/// of native jobs; uncertain by a factor of 1.5 to 10. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Carbon {
