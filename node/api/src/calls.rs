@@ -145,9 +145,10 @@ pub struct CallBill {
     pub cost_uftns: Uftns,
     /// Energy in millijoules, as the host reported it. It moves no money.
     pub energy_mj: u64,
-    /// Description of how the host measured or estimated the energy.
+    /// The source and the uncertainty of `energy_mj`.
     pub energy_method: String,
-    /// Emissions in micrograms of CO2e, estimated from the tokens and the grid's intensity. 0 for work without tokens.
+    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native jobs;
+    /// uncertain by a factor of 1.5 to 10. 0 for unmetered work.
     pub carbon_ug: u64,
     /// Id of the payment transaction. `None` if the agent is on the caller's own node, where work is free.
     pub payment: Option<TxId>,

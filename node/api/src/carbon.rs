@@ -10,6 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Response of `GET /v1/carbon/report`: totals over a range of final blocks.
+///
+/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of
+/// 1.5 to 10.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CarbonPage {
     /// First block of the range.
@@ -32,6 +35,9 @@ pub struct CarbonPage {
 }
 
 /// Response of `GET /v1/carbon/recent`: totals of the whole mesh for the current hour and the previous 23.
+///
+/// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of
+/// 1.5 to 10.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct RecentCarbon {
     /// Start of the window, in block time. The window is shorter if the node lacks older blocks.

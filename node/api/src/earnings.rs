@@ -45,9 +45,10 @@ pub struct PaidWork {
     pub parts: u64,
     /// The sum of the base prices.
     pub income_uftns: u64,
-    /// The ledger's estimate of the energy, in millijoules.
+    /// Energy in millijoules, estimated from fuel and tokens; uncertain by a factor of about 3 for fuel and 10 for
+    /// tokens.
     pub energy_mj: u64,
-    /// The ledger's estimate of the emissions, in micrograms of CO2e.
+    /// The emissions of that energy in micrograms of CO2e, at least as uncertain.
     pub carbon_ug: u64,
 }
 

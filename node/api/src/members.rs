@@ -49,7 +49,8 @@ pub struct MemberRow {
     pub region: Region,
     /// Number of agents that it hosts.
     pub agents: usize,
-    /// The work that it has run and requested since it joined.
+    /// The work that it has run and requested since it joined. Its energy and emissions are estimated from fuel, tokens
+    /// and hosts' reports of native jobs; uncertain by a factor of 1.5 to 10.
     pub usage: Usage,
 }
 

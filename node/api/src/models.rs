@@ -34,6 +34,7 @@ pub struct ModelBill {
     pub usage: Usage,
     /// The price of the tokens. The carbon charge and the transaction fees are added when the node pays.
     pub cost_uftns: Uftns,
-    /// Emissions in micrograms of CO2e, estimated from the tokens and the grid's intensity.
+    /// Emissions in micrograms of CO2e, estimated from the tokens and the grid's intensity; uncertain by a factor of
+    /// about 10.
     pub carbon_ug: u64,
 }

@@ -202,7 +202,8 @@ pub struct Simulation {
 pub struct Estimate {
     pub time_ms: u64,
     pub cost_uftns: Uftns,
-    /// Emissions in micrograms of CO2e.
+    /// Emissions in micrograms of CO2e, estimated from fuel and tokens; uncertain by a factor of about 3 for fuel and
+    /// 10 for tokens.
     pub carbon_ug: u64,
 }
 
@@ -270,7 +271,8 @@ pub struct RunRow {
     pub ended: Option<TimeMs>,
     pub budget_uftns: Uftns,
     pub cost_uftns: Uftns,
-    /// Estimated emissions in micrograms of CO2e.
+    /// Emissions in micrograms of CO2e, estimated from fuel, tokens and hosts' reports of native jobs;
+    /// uncertain by a factor of 1.5 to 10.
     pub carbon_ug: u64,
     /// Number of finished calls, and how many of them reused an earlier result.
     pub calls_done: u32,

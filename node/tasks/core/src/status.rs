@@ -107,10 +107,11 @@ pub struct Bill {
     pub locked_uftns: Uftns,
     pub fuel: u64,
     /// Energy in millijoules, estimated from fuel or tokens by the ledger's formula, or reported for native jobs.
+    /// It is uncertain by a factor of about 3 for fuel, 10 for tokens, and 1.5 to 10 for native jobs.
     pub energy_mj: u64,
     /// The part of `energy_mj` that the hosts' attested renewable shares cover.
     pub renewable_mj: u64,
-    /// Estimated emissions, in micrograms of CO2e.
+    /// The emissions of `energy_mj` in micrograms of CO2e, at least as uncertain.
     pub carbon_ug: u64,
     /// Number of runs beyond one for each part: verification runs, retries and hedged attempts.
     pub extra_runs: u32,
@@ -125,6 +126,7 @@ pub struct Bill {
     /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a held payment arrive when its hold ends.
     pub credits_ug: u64,
     /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It moves no money.
+    /// It is uncertain by a factor of 1.5 to 10, depending on `energy_method`.
     pub reported_energy_mj: u64,
     /// The emissions of that energy, in micrograms of CO2e.
     pub reported_carbon_ug: u64,
@@ -162,7 +164,8 @@ pub struct PartRun {
     pub cpu_us: u64,
     /// The most memory that the run used, or 0 if the host did not measure it.
     pub peak_memory_bytes: u64,
-    /// Energy in millijoules, as the host reported it. It moves no money.
+    /// Energy in millijoules, as the host reported it. It moves no money. It is uncertain by a factor of 1.5 to 10,
+    /// depending on `energy_method`.
     pub reported_energy_mj: u64,
     pub energy_method: EnergyMethod,
     /// The estimated emissions. `None` if an attached program failed.
