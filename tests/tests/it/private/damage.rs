@@ -246,6 +246,7 @@ fn recover_from_a_backup_with_a_revoked_invitation(mut ana: Member) {
     let recovered = ana.shell.run(&["node", "recover", "--yes"]);
     let is_told = unwrapped(&recovered.stderr).contains("invitations were revoked");
     assert!(recovered.code == Some(0) && is_told, "{recovered:?}");
+    assert!(unwrapped(&recovered.stderr).contains("continue with these members: ana"), "{recovered:?}");
     assert_revoked(intruder);
     // A new invitation works.
     ana.add("cleo");

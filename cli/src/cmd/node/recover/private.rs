@@ -136,7 +136,7 @@ fn with_node<T>(config: Config, work: impl FnOnce(&dyn Fn() -> bool) -> Result<T
 }
 
 fn describe(plan: &RecoveryPlan, is_forced: bool) {
-    let RecoveryPlan { height, survivor, becomes_operator, replaced, .. } = plan;
+    let RecoveryPlan { height, survivor, becomes_operator, replaced, followers } = plan;
     note(format_args!("This machine is at block {height}. Recovery will:"));
     let operator = if *becomes_operator { ", and an operator" } else { "" };
     note(format_args!("- make {survivor} the only validator{operator}"));
@@ -144,6 +144,8 @@ fn describe(plan: &RecoveryPlan, is_forced: bool) {
         note(format_args!("- take the seats of these validators, which stay members: {}", list(replaced)));
     }
     note(format_args!("- keep every block that {survivor} has, and undo later ones, including removals of members"));
+    let members = [std::slice::from_ref(survivor), replaced.as_slice(), followers.as_slice()].concat();
+    note(format_args!("- continue with these members: {}", list(&members)));
     note("- revoke all open invitations, because a later block may have revoked or used them");
     note(if *becomes_operator {
         "Each other member must accept this. An operator that returns overrules it, unless you have removed it."
@@ -152,6 +154,7 @@ fn describe(plan: &RecoveryPlan, is_forced: bool) {
     } else {
         "The other members follow, unless they have kept working without this machine. It then returns to their ledger."
     });
+    note("If the list has a member that you have removed, remove it again right after the recovery.");
     note("If a missing validator is only switched off, start it instead.");
 }
 
