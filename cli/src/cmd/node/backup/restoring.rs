@@ -2,14 +2,14 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::{self, BufReader, IsTerminal as _, Read};
+use std::io::{self, BufReader, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_config::{Layers, datadir};
 use mesh30k_files::journal::OUTDATED_MARKER;
-use mesh30k_files::{Access, if_present};
+use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present};
 use mesh30k_keys::identity::{VALIDATOR_KEY_FILE, renew_validator_key};
 use mesh30k_keys::keystore::SealedReader;
 use mesh30k_ledger::types::TimeMs;
@@ -50,11 +50,14 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
     let ask =
         || if io::stdin().is_terminal() { is_confirmed("Is this the only member of its mesh?") } else { Ok(false) };
     let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
-    fill_empty(folder.path(), || {
-        unpack(&mut reader, folder.path(), &manifest)
-            .and_then(|()| complete(&folder, &manifest, is_alone))
-            .with_context(failed)
-    })?;
+    let fill = |dir: &Path| -> Result<()> {
+        let lock = datadir::lock(dir)?;
+        data_format::record(dir, manifest.data_format)?;
+        archive::extract(&mut reader, dir)?;
+        data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
+        complete(dir, &manifest, is_alone)
+    };
+    fill_empty(folder.path(), fill).with_context(failed)?;
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
     let config = Layers::new().file(&folder.config_file())?.finish()?;
@@ -109,26 +112,17 @@ fn running_original(manifest: &Manifest) -> Result<Option<u32>> {
     Ok(None)
 }
 
-/// Extracts the files, and migrates them to the current data format.
-fn unpack(reader: &mut SealedReader<impl Read>, dir: &Path, manifest: &Manifest) -> Result<()> {
-    let lock = datadir::lock(dir)?;
-    data_format::record(dir, manifest.data_format)?;
-    archive::extract(reader, dir)?;
-    Ok(data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?)
-}
-
 /// Turns the extracted files into a node.
-fn complete(folder: &NodeDir, manifest: &Manifest, is_alone: bool) -> Result<()> {
+fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
     if is_alone {
-        mesh30k_files::create(&folder.path().join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
+        mesh30k_files::create(&dir.join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
     }
-    let keys = datadir::keys_of(folder.path());
+    let keys = datadir::keys_of(dir);
     if !keys.join(VALIDATOR_KEY_FILE).try_exists()? {
         renew_validator_key(&keys)?;
     }
-    mark_outdated(folder.path())?;
-    // Write the configuration last, so that a node whose restore was interrupted cannot be started.
-    Ok(mesh30k_files::create(&folder.config_file(), manifest.config.as_bytes(), Access::Owner)?)
+    mark_outdated(dir)?;
+    Ok(mesh30k_files::create(&dir.join(datadir::CONFIG_FILE), manifest.config.as_bytes(), Access::Owner)?)
 }
 
 /// Marks the runs, schedules and tasks in `data_dir`, because the lost node may have continued them after the backup.
@@ -146,18 +140,38 @@ fn mark_outdated(data_dir: &Path) -> io::Result<()> {
 }
 
 /// Fills a new or empty directory. A failure leaves it empty.
-fn fill_empty(dir: &Path, fill: impl FnOnce() -> Result<()>) -> Result<()> {
+///
+/// `fill` works in a subdirectory, so that no node can start from the files of an interrupted restore.
+fn fill_empty<T>(dir: &Path, fill: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
     archive::make_dir(dir)?;
+    let staging = dir.join(format!("restore{TEMPORARY_SUFFIX}"));
+    if datadir::holder(&staging).is_none() {
+        if_present(fs::remove_dir_all(&staging)).with_context(|| format!("cannot delete {}", staging.display()))?;
+    }
     ensure!(
         entries(dir).with_context(|| format!("cannot list {}", dir.display()))?.is_empty(),
         UsageError(format!("{} is not empty; choose a new or empty directory with --dir", dir.display()))
     );
-    fill().inspect_err(|_| {
+    archive::make_dir(&staging)?;
+    let filled = fill(&staging).and_then(|value| {
+        move_entries(&staging, dir).with_context(|| format!("cannot move the files to {}", dir.display()))?;
+        Ok(value)
+    });
+    filled.inspect_err(|_| {
         let remove = |path: PathBuf| if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) };
         if let Err(error) = entries(dir).and_then(|paths| paths.into_iter().try_for_each(remove)) {
             note(format_args!("Warning: cannot delete the incomplete files in {}: {error}", dir.display()));
         }
     })
+}
+
+/// Moves the content of `from` to `to` durably, and deletes `from`.
+fn move_entries(from: &Path, to: &Path) -> io::Result<()> {
+    for entry in from.read_dir()?.collect::<io::Result<Vec<_>>>()? {
+        fs::rename(entry.path(), to.join(entry.file_name()))?;
+    }
+    fs::remove_dir(from)?;
+    File::open(to)?.sync_all()
 }
 
 /// Lists a directory, without the `lost+found` that the root of a new file system has.
@@ -169,6 +183,8 @@ fn entries(dir: &Path) -> io::Result<Vec<PathBuf>> {
 
 #[cfg(test)]
 mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
     use super::*;
 
     #[test]
@@ -184,10 +200,23 @@ mod tests {
     fn failed_restore_can_be_repeated() {
         let disk = tempfile::tempdir().unwrap();
         fs::create_dir(disk.path().join("lost+found")).unwrap();
-        let write = || archive::make_dir(&disk.path().join("a/b"));
-        assert!(fill_empty(disk.path(), || write().and(Err(anyhow::anyhow!("damaged")))).is_err());
+        let write = |dir: &Path| archive::make_dir(&dir.join("a/b"));
+        assert!(fill_empty(disk.path(), |dir| write(dir).and(Err::<(), _>(anyhow::anyhow!("damaged")))).is_err());
         fill_empty(disk.path(), write).unwrap();
         assert!(fill_empty(disk.path(), write).unwrap_err().is::<UsageError>());
         assert!(disk.path().join("a/b").exists() && disk.path().join("lost+found").exists());
+    }
+
+    #[test]
+    fn interrupted_restore_leaves_no_node_and_can_be_repeated() {
+        let disk = tempfile::tempdir().unwrap();
+        let interrupt = |dir: &Path| -> Result<()> {
+            fs::write(dir.join("first"), "")?;
+            panic!("interrupted");
+        };
+        assert!(catch_unwind(AssertUnwindSafe(|| fill_empty(disk.path(), interrupt))).is_err());
+        assert!(!disk.path().join("first").exists());
+        fill_empty(disk.path(), |dir| Ok(fs::write(dir.join("second"), "")?)).unwrap();
+        assert_eq!(entries(disk.path()).unwrap(), [disk.path().join("second")]);
     }
 }
