@@ -115,6 +115,9 @@ pub(crate) enum Node {
         /// Confirm that the mesh has no other member, so that the node does not wait for one.
         #[arg(long)]
         only_member: bool,
+        /// Tokens and approvals that stay valid: all, none, or a list such as token:editor,agent:notes [default: ask]
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        keep: Vec<String>,
     },
     /// Show a node's peer ID, account and public keys.
     #[command(after_help = "Example: mesh30k node identity")]
@@ -189,8 +192,8 @@ impl Node {
                 rotate::rotate(&config, &keys_of(&config)?)
             }
             Self::Backup { place, out } => backup::backup(session, &place.config_file()?, &out),
-            Self::Restore { backup, dir, only_member } => {
-                backup::restore(session, &backup, dir.as_deref(), only_member)
+            Self::Restore { backup, dir, only_member, keep } => {
+                backup::restore(session, &backup, dir.as_deref(), only_member, &keep)
             }
             Self::Resources { place } => {
                 resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())

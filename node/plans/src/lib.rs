@@ -26,5 +26,5 @@ mod simulation;
 
 pub use error::PlanError;
 pub use run::{Run, Runs};
-pub use service::{Plans, Proposer};
+pub use service::{Plans, Proposer, StoredPlans};
 pub use services::Services;

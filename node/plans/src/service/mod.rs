@@ -8,6 +8,7 @@ mod inputs;
 mod policy;
 mod scheduler;
 mod start;
+mod stopped;
 mod store;
 mod submit;
 
@@ -22,6 +23,7 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::policy::Policy;
+pub use self::stopped::StoredPlans;
 use self::store::{Record, Store};
 pub use self::submit::Proposer;
 use crate::catalog::catalog;

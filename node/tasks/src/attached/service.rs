@@ -32,7 +32,7 @@ use super::handle::Attached;
 use super::tokens::{self, TokenError, TokenId};
 use crate::checkpoints::{Checkpoints, REPLICA_DIR};
 
-const FILE: &str = "agents.json";
+pub(super) const FILE: &str = "agents.json";
 /// Maximum number of concurrent jobs (slots), summed over all agents. Each slot allows two long polls, so this limits
 /// agents to half of the API's concurrent request limit.
 const SLOTS_MAX: u64 = 256;

@@ -93,7 +93,7 @@ fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
     let reports = heal([there], "global --dry-run");
     assert_eq!(saying(&reports, &format!("node:{HOST} not responding")), 1, "{reports:?}");
 
-    paste(here, block("node restore"));
+    paste(here, &format!("{} --keep all", block("node restore")));
     fs::rename(here.home().join("restored"), &mesh.node(HOST).data_dir).unwrap();
     mesh.restart(HOST);
     assert_eq!(ask(mesh, HOST, "counter"), (last + 1).to_string(), "the backup has 1");

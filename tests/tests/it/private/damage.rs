@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_api::members::MemberList;
-use mesh30k_tests::cli::unwrapped;
+use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 
 use super::recovery::{assert_revoked, intruder_with};
@@ -185,18 +185,20 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     fs::write(home.join("right"), "right").unwrap();
     fs::write(home.join("wrong"), "wrong").unwrap();
     let token = scene.member.invite("");
+    let [kept, leaked] =
+        ["kept", "leaked"].map(|name| scene.member.shell.run_ok(&format!("node token add {name} --jobs")));
+    scene.member.shell.run_ok("agent attach notes --manual");
     Damage::Halved.apply(&dir.join("attached/tokens.json"));
     fs::write(home.join("work/ask.plan"), r#"human.confirm(question="Go?");"#).unwrap();
     scene.member.shell.run_ok("plan run work/ask.plan --yes --detach");
     scene.member.shell.run_ok("node backup --out ana.backup --passphrase-file right");
     scene.member.shell.run_ok(&format!("invite --revoke {token}"));
+    scene.member.shell.run_ok("node token revoke leaked");
     scene.member.node = None;
     fs::rename(home.join("data"), home.join("lost")).unwrap();
     let refused = scene.member.shell.run(&["node", "restore", "ana.backup", "--passphrase-file", "wrong"]);
     assert!(unwrapped(&refused.stderr).contains("passphrase is wrong") && !dir.exists(), "{refused:?}");
-    let restored =
-        unwrapped(&scene.member.shell.run_ok("node restore ana.backup --passphrase-file right --only-member"));
-    assert!(restored.contains("token revoke editor") && restored.contains("plan nightly"), "{restored}");
+    let restored = restore_without_leaked_grants(&scene.member);
     assert!(restored.contains("revokes all open invitations"), "{restored}");
     scene.start();
     // The node makes no block in its first 8 s.
@@ -209,10 +211,43 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     let intruder = intruder_with(&token);
     scene.check("a restore");
     assert_revoked(intruder);
+    assert_leaked_grants_are_revoked(&scene.member, &kept, &leaked);
     assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");
     scene.member.prints("plan list", "its journal was restored");
+}
+
+/// Keeps all but the token `leaked`, the agent `notes` and the plan `ask`. Returns what the command prints.
+fn restore_without_leaked_grants(ana: &Member) -> String {
+    let restore = "node restore ana.backup --passphrase-file right --only-member";
+    let undecided = ana.shell.run(&Vec::from_iter(restore.split(' ')));
+    assert!(undecided.code == Some(2) && ana.dir().read_dir().unwrap().count() == 0, "{undecided:?}");
+    let listed = unwrapped(&undecided.stderr);
+    let words = Vec::from_iter(listed.split(' '));
+    let nightly = words.windows(3).filter(|it| it[1] == "(plan" && it[2].starts_with("nightly")).map(|it| it[0]);
+    let keep = Vec::from_iter(nightly.chain(["token:editor", "token:kept"])).join(",");
+    let restored = unwrapped(&ana.shell.run_ok(&format!("{restore} --keep {keep}")));
+    for outcome in ["Kept token:editor", "Kept plan:", "Revoked token:leaked", "Revoked agent:notes", "Revoked plan:"] {
+        assert!(restored.contains(outcome), "{restored}");
+    }
+    // The spare copy must not bring the token back.
+    Damage::Deleted.apply(&ana.dir().join("attached/tokens.json"));
+    restored
+}
+
+fn assert_leaked_grants_are_revoked(ana: &Member, kept: &str, leaked: &str) {
+    let api = format!("http://127.0.0.1:{}", ana.api_port);
+    for (token, is_valid) in [(kept, true), (leaked, false)] {
+        let guest = Shell::new(ana.shell.home()).with("MESH30K_API_TOKEN", token.trim());
+        let answer = guest.run(&["--api", &api, "run", "tally", "--text", "guest"]);
+        assert_eq!(answer.code == Some(0), is_valid, "{answer:?}");
+    }
+    assert!(!fs::read_to_string(ana.dir().join("attached/agents.json")).unwrap().contains("notes"));
+    let plans =
+        ana.dir().join("plans/stored").read_dir().unwrap().map(|entry| fs::read(entry.unwrap().path()).unwrap());
+    let revoked = plans.filter(|plan| String::from_utf8_lossy(plan).contains(r#""is_revoked":true,"approval":null"#));
+    assert_eq!(revoked.count(), 1);
 }
 
 #[test]
@@ -377,7 +412,7 @@ fn restored_schedule_does_not_repeat_a_run() {
     });
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();
-    ana.shell.run_ok("node restore ana.backup --only-member");
+    ana.shell.run_ok("node restore ana.backup --only-member --keep all");
     ana.resume();
     ana.prints("plan list --json", "may have run after the backup");
 }

@@ -99,7 +99,7 @@ fn detached_agent_keeps_its_id_while_its_checkpoint_awaits_the_restore() {
     ana.node.take().unwrap().interrupt();
     fs::rename(ana.shell.home().join("data"), ana.shell.home().join("lost")).unwrap();
     // Without --only-member, the node stays fenced. It then neither adopts a checkpoint nor registers a new id.
-    ana.shell.run_ok("node restore ana.backup");
+    ana.shell.run_ok("node restore ana.backup --keep agent:other");
     ana.resume();
     ana.prints("agent list", "other");
     ana.shell.run_ok("agent attach notes --manual");

@@ -92,7 +92,7 @@ fn backup_and_other_files_of_each_release_are_readable() {
         ana.shell.run_ok("node import ledger.jsonl --dir imported");
 
         fs::remove_dir_all(ana.dir()).unwrap();
-        ana.shell.run_ok("node restore ana.backup --passphrase-file passphrase.txt --only-member");
+        ana.shell.run_ok("node restore ana.backup --passphrase-file passphrase.txt --only-member --keep all");
         start(&mut ana, "");
         check_founder(&ana);
     }

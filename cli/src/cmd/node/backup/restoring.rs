@@ -18,7 +18,7 @@ use mesh30k_runtime::clock;
 use serde_json::json;
 
 use super::archive::{self, Manifest, STORE_ID_FILE};
-use super::grants::{self, PLANS_DIR};
+use super::grants::{self, Grant};
 use crate::claim;
 use crate::confirm::is_confirmed;
 use crate::damage::RUNS_DIR;
@@ -30,7 +30,15 @@ use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
 
-pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_only_member: bool) -> Result<Output> {
+const PLANS_DIR: &str = "plans/stored";
+
+pub(crate) fn restore(
+    session: &Session,
+    backup: &Path,
+    dir: Option<&Path>,
+    is_only_member: bool,
+    keep: &[String],
+) -> Result<Output> {
     let failed = || format!("cannot restore {}", backup.display());
     let file = BufReader::new(File::open(backup).with_context(|| format!("cannot read {}", backup.display()))?);
     let mut reader = SealedReader::open(file, || session.backup_passphrase()).with_context(failed)?;
@@ -50,14 +58,16 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
     let ask =
         || if io::stdin().is_terminal() { is_confirmed("Is this the only member of its mesh?") } else { Ok(false) };
     let is_alone = manifest.may_be_alone && (is_only_member || ask()?);
-    let fill = |dir: &Path| -> Result<()> {
+    let fill = |dir: &Path| -> Result<Vec<Grant>> {
         let lock = datadir::lock(dir)?;
         data_format::record(dir, manifest.data_format)?;
         archive::extract(&mut reader, dir)?;
         data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;
-        complete(dir, &manifest, is_alone)
+        let grants = grants::review(dir, keep, TimeMs(clock::wall_ms()))?;
+        complete(dir, &manifest, is_alone)?;
+        Ok(grants)
     };
-    fill_empty(folder.path(), fill).with_context(failed)?;
+    let grants = fill_empty(folder.path(), fill).with_context(failed)?;
     // Otherwise the next machine that joins from this home directory would adopt the node.
     claim::take(&folder, None)?;
     let config = Layers::new().file(&folder.config_file())?.finish()?;
@@ -66,20 +76,17 @@ pub(crate) fn restore(session: &Session, backup: &Path, dir: Option<&Path>, is_o
     if is_new_default && let Err(error) = joined.announce() {
         note(format_args!("Warning: other commands cannot find this node without --dir: {error:#}"));
     }
-    Ok(report(&folder, config.genesis()?.kind().is_private(), is_alone))
+    Ok(report(&folder, config.genesis()?.kind().is_private(), is_alone, &grants))
 }
 
-fn report(folder: &NodeDir, is_private: bool, is_alone: bool) -> Output {
-    let grants = grants::list(folder.path(), TimeMs(clock::wall_ms()))
-        .inspect_err(|error| note(format_args!("Warning: cannot list the restored tokens and approvals: {error:#}")))
-        .ok();
+fn report(folder: &NodeDir, is_private: bool, is_alone: bool, grants: &[Grant]) -> Output {
     let config = folder.config_file();
     let row = json!({ "config": config.to_string_lossy(), "start": folder.start_command(), "grants": grants });
     let mut out = Output::new(&row);
     out.line("Verified and restored. The node fetches later blocks and agent state from other nodes, if any has them.");
-    out.line("Everything else is as it was at the backup: revoke again any token or approval that you revoked since.");
-    for grant in grants.iter().flatten() {
-        out.line(format!("- {}; to revoke it, run `{}`", grant.description, grant.revoke));
+    out.line("Everything else is as it was at the backup, including settings, saved agents and who may use them.");
+    for grant in grants {
+        out.line(grant.outcome());
     }
     out.line("Unfinished tasks continue, but pay no more hosts, because they could pay twice.");
     out.line("Unfinished runs of plans are paused, because they could repeat effects.");
