@@ -59,7 +59,7 @@ const refresh = poll(['overview'], () => 10000, async () => {
   const start = trends.start + skipped * trends.step_ms;
   const period = !series.length ? 'The first values appear within a minute.' : skipped ? `since ${time(start)}` : `last ${RANGES[range()]}`;
   say(at('trends-sum'), period);
-  at('trends-method').hidden = !series.some(({ unit, values }) => unit.includes('CO2e') && values.some((value) => value > 0));
+  at('trends-method').hidden = !series.some(({ unit, values }) => unit.includes('CO2e') && values.some((value) => value !== null && value > 0));
   draw(at('trends'), trends, () => series.map((one) => chart({ ...one, values: one.values.slice(skipped) }, { ...trends, start })));
 });
 
