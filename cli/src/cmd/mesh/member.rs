@@ -32,10 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Subcommand)]
 pub(crate) enum Member {
     /// List the members with their roles, resources, work and carbon, and the open invitations.
-    #[command(
-        after_help = "Example: mesh30k mesh member list\n\nRAN and ASKED count parts of tasks since the member joined.\n\
-            `mesh30k market carbon report` gives the source and the uncertainty of the emissions."
-    )]
+    ///
+    /// RAN and ASKED count parts of tasks since the member joined.
+    /// `mesh30k market carbon report` gives the source and the uncertainty of the emissions.
+    #[command(after_help = "Example: mesh30k mesh member list")]
     List,
     /// Remove a member and disconnect it; an operator can remove any member, and a member can remove itself.
     #[command(after_help = "Example: mesh30k mesh member remove laptop")]
