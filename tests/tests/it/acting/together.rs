@@ -45,13 +45,13 @@ fn restart_of_the_requester_starts_nothing_twice() {
 fn labels_outputs_and_failures(lab: &Lab) {
     let ana = lab.ana();
     for (member, code) in [("ana", 0), ("ben", 0), ("cleo", 3)] {
-        lab.install(member, "whois", &format!("printf {member} | tee out/name; exit {code}"));
+        lab.install(member, "which-host", &format!("printf {member} | tee out/name; exit {code}"));
     }
-    exits(ana, 3, "mesh30k run --all --out names -- whois >lines", &["(cleo)", "2 of 3 parts succeeded"]);
+    exits(ana, 3, "mesh30k run --all --out names -- which-host >lines", &["(cleo)", "2 of 3 parts succeeded"]);
     assert_eq!(ok(ana, "sort lines"), "ana: ana ben: ben cleo: cleo");
     assert_eq!(read(ana, "names/ben/name"), "ben");
-    exits(ana, 0, "mesh30k run --all --min 60% -- whois", &["the minimum is 2"]);
-    exits(ana, MESH_FAILED, "mesh30k run --all --min 4 -- whois", &["--min is 4"]);
+    exits(ana, 0, "mesh30k run --all --min 60% -- which-host", &["the minimum is 2"]);
+    exits(ana, MESH_FAILED, "mesh30k run --all --min 4 -- which-host", &["--min is 4"]);
     let echoed = ok(ana, "echo hi | mesh30k run builtin:toolbox --all --together -- cat | sort");
     assert_eq!(echoed, "ana: hi ben: hi cleo: hi");
 }

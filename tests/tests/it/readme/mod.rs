@@ -15,7 +15,7 @@ use mesh30k_tests::cli::Shell;
 use mesh30k_tests::guide::{self, Commands};
 use mesh30k_tests::program::program;
 
-use crate::native::started;
+use crate::native::machine;
 use crate::private::Member;
 
 const README: &str = include_str!("../../../../README.md");
@@ -66,10 +66,15 @@ fn install_puts_the_binary_into_cargos_directory() {
     assert!(Command::new(root.path().join("bin/mesh30k")).arg("--version").output().unwrap().status.success());
 }
 
-/// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs also find the programs in `tools`.
+/// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs prefer the programs in `tools`.
 fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
     let (verb, argument) = command.strip_prefix("mesh30k ").unwrap().split_once(' ').unwrap();
-    started(name, verb, &format!("{argument} --native-jobs all --set native.paths={}", tools.display()))
+    let tools = tools.display();
+    let mut member = machine(name);
+    member.shell = member.shell.with("PATH", &format!("{tools}:{}", std::env::var("PATH").unwrap()));
+    member.start(verb, &format!("{argument} --native-jobs all --set native.paths={tools}"));
+    member.wait_ready();
+    member
 }
 
 /// A script stands in for ffmpeg. `native::real_programs` runs the real one.
