@@ -3,6 +3,9 @@
 //! A summary waits for every agent or for its deadline, so one straggler delays it by more than a second. Until then, cluster leads
 //! and coordinators send provisional counts, which let the orchestrator decide the quorum early. Progress reports never replace
 //! the summary or its corrections.
+//!
+//! A summary that is sent at its deadline has only a few milliseconds to spare. If it is late, the parent uses the last progress
+//! report. So from halfway to the deadline, a subtree reports its answers however few they are.
 
 use mesh30k_types::time::MeshTimeUs;
 
@@ -25,22 +28,29 @@ pub fn is_decided(counts: &TrinaryCounts) -> bool {
 #[derive(Debug)]
 pub(super) struct ProgressLimiter {
     target: MeshTimeUs,
+    /// The time from which [`MIN_ANSWERED_PERCENT`] does not apply.
+    halfway: MeshTimeUs,
     next: MeshTimeUs,
     sent: TrinaryCounts,
 }
 
 impl ProgressLimiter {
     /// Creates a limiter that allows no report before `target`, because the event can be cancelled until then.
-    pub(super) fn new(target: MeshTimeUs) -> Self {
-        Self { target, next: target, sent: TrinaryCounts::default() }
+    /// `deadline` is that of the subtree's summary.
+    pub(super) fn new(target: MeshTimeUs, deadline: MeshTimeUs) -> Self {
+        let halfway = target.plus_us(deadline.since_us(target) / 2);
+        Self { target, halfway, next: target, sent: TrinaryCounts::default() }
     }
 
     /// Returns when to report `counts`, or `None` if no report is needed. A report bypasses the rate limit if it is the
     /// first to decide the subtree's quorum.
     pub(super) fn due(&self, counts: &TrinaryCounts) -> Option<MeshTimeUs> {
-        let is_enough = counts.answered().saturating_mul(100) >= counts.enrolled().saturating_mul(MIN_ANSWERED_PERCENT);
-        if !is_enough || counts.answered() <= self.sent.answered() {
+        if counts.answered() <= self.sent.answered() {
             return None;
+        }
+        let is_enough = counts.answered().saturating_mul(100) >= counts.enrolled().saturating_mul(MIN_ANSWERED_PERCENT);
+        if !is_enough {
+            return Some(self.next.max(self.halfway));
         }
         Some(if is_decided(counts) && !is_decided(&self.sent) { self.target } else { self.next })
     }

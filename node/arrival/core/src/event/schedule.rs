@@ -80,7 +80,7 @@ impl ReportSchedule {
             ends: run_end(from, event.target, event.expires()).max(prepare.deadline),
             is_action: event.is_action(),
             has_minimum: event.minimum > 0,
-            progress: ProgressLimiter::new(target),
+            progress: ProgressLimiter::new(target, prepare.deadline),
             summaries: 0,
             change: Change::Nothing,
             last_sent: now,

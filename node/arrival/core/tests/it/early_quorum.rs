@@ -239,6 +239,14 @@ fn summary_keeps_the_progress_of_a_cluster_lead_that_stops_afterwards() {
 }
 
 #[test]
+fn answers_of_a_minority_are_counted_although_their_summary_is_late() {
+    let tree = Tree::run(|agent| (agent % 3 == 0).then_some(WORK_MS), 900);
+    assert_eq!(tree.ready_in_summaries(), [20]);
+    let (after_ms, counts) = tree.progress.last().unwrap();
+    assert!(*after_ms < 900 && counts.tally.trinary().ready == 20, "the coordinator reports before its deadline too");
+}
+
+#[test]
 fn progress_reports_are_rate_limited() {
     // Twelve agents finish 2 ms apart, shortly after the target time.
     let tree = Tree::run(|agent| Some(if agent % 5 == 0 { 150 + agent as i64 * 2 / 5 } else { WORK_MS }), i64::MAX);
