@@ -111,7 +111,7 @@ impl World {
             {
                 let receipt = release.receipt;
                 let payment = receipt.report.payment_id(&self.context);
-                let requester = owner(&query::escrow(&self.state, &part.escrow).unwrap().unwrap().opener);
+                let requester = owner(&part.opener);
                 let host = owner(&part.worker);
                 let is_false = !host.is_honest && !step.is_truthful;
                 let charges = part.price.total.saturating_sub(part.price.base);

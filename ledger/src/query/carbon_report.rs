@@ -305,11 +305,11 @@ impl CarbonReport {
         Self { is_per_task: true, ..Self::default() }
     }
 
-    /// Adds a final block to the report. `state` may be any state after that block; it is used to look up escrows,
+    /// Adds a final block to the report. `state` may be any state after that block; it is used to look up awards,
     /// agents and nodes.
     ///
     /// # Errors
-    /// Fails if the state cannot be read or lacks an escrow or an award that the block refers to.
+    /// Fails if the state cannot be read or lacks an award that the block refers to.
     pub fn add_block(&mut self, state: &dyn StateRead, block: &Block, outcomes: &[Outcome]) -> Result<(), StateError> {
         let time = block.header.time;
         for (signed, outcome) in block.transactions.iter().zip(outcomes) {
@@ -350,16 +350,16 @@ impl CarbonReport {
         report: &TaskReport,
         released: &PartReleased,
     ) -> Result<(), StateError> {
-        let escrow = query::escrow(state, &released.escrow)?.ok_or_else(|| missing("escrow", &released.escrow))?;
         let worker = (report.host, report.agent);
-        let labels = (escrow.purpose, report.energy_method);
-        let key = use_key(state, time, escrow.opener, worker, labels, &released.footprint)?;
+        let labels = (released.purpose, report.energy_method);
+        let key = use_key(state, time, released.opener, worker, labels, &released.footprint)?;
         let mut figures = Use::of_part(report, released, query::hardware(state, report.host)?.as_ref());
         let Location { zone, is_attested } = released.footprint.location;
-        if is_attested && released.worker != escrow.opener && query::regions(state)?.has_access(Some(zone.country())) {
+        if is_attested && released.worker != released.opener && query::regions(state)?.has_access(Some(zone.country()))
+        {
             figures.access_hosts_uftns = figures.base_uftns;
         }
-        self.add_row(&UseRow { key: UseKey { task: self.is_per_task.then_some(escrow.task), ..key }, figures });
+        self.add_row(&UseRow { key: UseKey { task: self.is_per_task.then_some(report.task), ..key }, figures });
         Ok(())
     }
 

@@ -19,7 +19,7 @@ use crate::features::pricing::{Price, PriceInput, price};
 use crate::features::topology::{AgentRecord, NodeRecord};
 use crate::parameters::Parameter;
 use crate::rejection::{Field, Rejection, within};
-use crate::types::{AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Scope, Uftns};
+use crate::types::{AccountId, Capabilities, CarbonMass, ClusterId, EscrowId, Purpose, Scope, Uftns};
 use crate::working::{Call, ExecError, WorkingState};
 
 /// Accepts one part of a task. The sender must be the escrow's opener or manager. Pays the receipt's price and
@@ -46,8 +46,12 @@ pub struct EscrowRelease {
 pub struct PartReleased {
     pub escrow: EscrowId,
     pub part: u32,
+    /// The account that paid.
+    pub opener: AccountId,
     /// The account that was paid.
     pub worker: AccountId,
+    /// The purpose that the escrow declared.
+    pub purpose: Purpose,
     /// The price breakdown.
     pub price: Price,
     pub footprint: Footprint,
@@ -105,9 +109,18 @@ fn assess(
         if is_own { 0 } else { credits::earned_ug(&footprint, deficit_ug, price.unrecoverable(), uftns_per_g) };
     let limit = escrow.amount_per_part.checked_add(reserve);
     let returned = limit.and_then(|limit| limit.checked_sub(price.total)).ok_or(Rejection::AmountOverflow)?;
-    let part = report.part;
-    let worker = host.account;
-    Ok(PartReleased { escrow: id, part, worker, price, footprint, offset_ug, credits_ug, returned })
+    Ok(PartReleased {
+        escrow: id,
+        part: report.part,
+        opener: escrow.opener,
+        worker: host.account,
+        purpose: escrow.purpose,
+        price,
+        footprint,
+        offset_ug,
+        credits_ug,
+        returned,
+    })
 }
 
 /// Pays out or holds one part's price, and returns the rest of its funds to the opener.

@@ -15,7 +15,7 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::records::Regions;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, Scope, TimeMs, TxId, Uftns};
+use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, Purpose, Scope, TimeMs, TxId, Uftns};
 
 use crate::order::Slot;
 use crate::payer::LedgerView;
@@ -212,7 +212,9 @@ fn released(escrow: EscrowId, part: u32, price: Uftns) -> Effect {
     Effect::PartReleased(PartReleased {
         escrow,
         part,
+        opener: AccountId([1; 20]),
         worker: AccountId([2; 20]),
+        purpose: Purpose::default(),
         price: Price { base: price, total: price, ..Price::default() },
         footprint: Footprint::new(0, (location, intensity, 0), None, &Regions::default()),
         offset_ug: 0,
