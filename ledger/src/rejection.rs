@@ -115,9 +115,9 @@ rejections! {
         /// The agent is not registered with the required capability.
         24 "not_capable" NotCapable { agent: AgentId }
             => "agent {agent} lacks the required capability; choose another agent";
-        /// No escrow has this id.
+        /// No escrow has this id. The ledger deletes a closed escrow after 30 days.
         25 "unknown_escrow" UnknownEscrow(escrow: EscrowId)
-            => "escrow {escrow} does not exist; check the id";
+            => "escrow {escrow} does not exist, or was closed more than 30 days ago; check the id";
         /// The escrow has been paid out, refunded or cancelled.
         26 "escrow_closed" EscrowClosed(escrow: EscrowId)
             => "escrow {escrow} is closed; open a new escrow for further work";

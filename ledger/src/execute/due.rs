@@ -1,6 +1,6 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
-use crate::features::escrow::{MandateRecord, close, hold};
+use crate::features::escrow::{Escrow, MandateRecord, close, hold};
 use crate::features::governance::canary;
 use crate::features::governance::{elections, lifecycle};
 use crate::features::payments::schedule;
@@ -60,6 +60,10 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
         Due::Execute(proposal) => lifecycle::execute(working, *proposal, events),
         Due::DecideCanary(proposal) => canary::rollout::decide(working, *proposal, events),
         Due::EscrowDeadline(escrow) => close::expire(working, escrow, events),
+        Due::DeleteEscrow(escrow) => {
+            working.remove(Escrow::key(escrow));
+            Ok(())
+        }
         Due::HoldEnds(payment) => hold::expire(working, payment, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
         Due::Payment(schedule) => schedule::pay_due(working, schedule, events),

@@ -36,6 +36,8 @@ pub enum Due {
     AwardDeadline(Hash),
     /// Pay a held payment to its host, refund it, or forget its refund.
     HoldEnds(Hash),
+    /// Delete the record of a closed escrow.
+    DeleteEscrow(EscrowId),
 }
 
 /// A part of the due queue with its own limit per block.
@@ -51,13 +53,15 @@ pub(crate) enum Lane {
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
+    /// The deletion of old records, which moves no funds.
+    Cleanup,
 }
 
 impl Lane {
-    /// Returns the lanes that a block processes, in order. During a global freeze, those that move users' funds wait.
+    /// Returns the lanes that a block processes, in order. Only the first two run during a global freeze.
     pub(crate) const fn running(is_frozen: bool) -> &'static [Self] {
         use Lane::*;
-        if is_frozen { &[Control, Governance] } else { &[Control, Governance, Refunds, Timelocks, Payments] }
+        if is_frozen { &[Control, Governance] } else { &[Control, Governance, Refunds, Timelocks, Payments, Cleanup] }
     }
 }
 
@@ -70,6 +74,7 @@ impl Due {
             EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
             Payment(_) | HoldEnds(_) => Lane::Payments,
+            DeleteEscrow(_) => Lane::Cleanup,
         }
     }
 }

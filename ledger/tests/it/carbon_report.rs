@@ -1,7 +1,7 @@
 //! Carbon report: its sums must match the submitted receipts and the balance of the carbon pool.
 
 use mesh30k_ledger::features::awards::AwardTerms;
-use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReport};
+use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, EnergyMethod, TaskReport};
 use mesh30k_ledger::operation::{CancelAward, EndorseAward, EscrowOpen, Operation};
 use mesh30k_ledger::query::{self, CarbonReport};
 use mesh30k_ledger::types::{Contribution, Declaration, Hardware, Purpose, Uftns};
@@ -123,4 +123,21 @@ fn carbon_pool_reconciles_at_every_stage_of_an_award() {
         }
     }
     assert_eq!((sums.awards().queued_uftns, sums.awards().returned_uftns), (5, 2));
+}
+
+#[test]
+fn report_of_an_old_block_does_not_need_its_escrow() {
+    let mut world = mesh(World::new());
+    let escrow = open(&mut world, 1, 600_000);
+    let signed = world.signed(&alice(), release(&world, escrow, report(0)));
+    let (block, execution) = world.run(10, vec![signed]);
+    let rows = |world: &World| {
+        let mut sums = CarbonReport::per_task();
+        sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
+        sums.rows().collect::<Vec<_>>()
+    };
+    let before = rows(&world);
+    world.run(CLOSED_ESCROW_MS, vec![]);
+    assert_eq!(query::escrow(&world.state, &escrow).unwrap(), None);
+    assert_eq!(rows(&world), before);
 }

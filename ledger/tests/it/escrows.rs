@@ -3,14 +3,14 @@
 use crate::common::economy::{self, release};
 use crate::common::tasks::{PART, RESERVE, escrow_terms, mandate_terms, mesh, open, open_with, receipt, report};
 use crate::common::{World, alice, bob, id_of, key, operator, register};
-use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReport};
+use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, EscrowStatus, TaskReport};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::features::topology::AgentRegistration;
 use mesh30k_ledger::operation::*;
 use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, EscrowId, Uftns};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, EscrowId, PERIOD_MS, Scope, Uftns};
 
 fn pay(world: &mut World, escrow: EscrowId, report: TaskReport) -> Price {
     economy::pay(world, &alice(), escrow, report).price
@@ -92,15 +92,44 @@ fn cancel_refunds_in_same_transaction() {
 }
 
 #[test]
-fn closed_escrow_leaves_one_record() {
+fn closed_escrow_is_kept_for_30_days_and_then_leaves_no_record() {
     let mut world = mesh(World::new());
-    let settled = open(&mut world, 1, 600_000);
-    let cancelled = open(&mut world, 1, 600_000);
+    let escrows = [600_000, 600_000, 1_000].map(|deadline_ms| open(&mut world, 1, deadline_ms));
+    let [settled, cancelled, _expired] = escrows;
+    let lasting = open(&mut world, 1, 2 * CLOSED_ESCROW_MS);
     pay(&mut world, settled, report(0));
     world.must(&alice(), Operation::EscrowCancel(EscrowCancel { escrow: cancelled }));
-    for escrow in [settled, cancelled] {
-        assert_eq!(world.state.entries().filter(|(key, _)| key.ends_with(&escrow.0)).count(), 1);
+    world.run(1_000, vec![]);
+
+    world.run(CLOSED_ESCROW_MS - 2_000, vec![]);
+    let statuses = escrows.map(|escrow| query::escrow(&world.state, &escrow).unwrap().unwrap().status);
+    assert_eq!(statuses, [EscrowStatus::Settled, EscrowStatus::Refunded, EscrowStatus::Refunded]);
+    world.run(2_000, vec![]);
+    for escrow in escrows {
+        assert_eq!(world.state.entries().filter(|(key, _)| key.ends_with(&escrow.0)).count(), 0);
     }
+    assert_eq!(query::escrow(&world.state, &lasting).unwrap().unwrap().status, EscrowStatus::Open);
+}
+
+#[test]
+fn postponed_deadline_of_a_deleted_escrow_has_no_effect() {
+    let mut world = mesh(World::new());
+    let frozen_days = CLOSED_ESCROW_MS / PERIOD_MS + 2;
+    let escrow = open(&mut world, 1, (frozen_days + 1) * PERIOD_MS);
+    for _ in 0..frozen_days {
+        let until = world.now().plus_ms(PERIOD_MS);
+        world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+        world.run(PERIOD_MS, vec![]);
+    }
+    // This block postpones the deadline.
+    world.run(PERIOD_MS, vec![]);
+    world.must(&alice(), Operation::EscrowCancel(EscrowCancel { escrow }));
+    world.run(CLOSED_ESCROW_MS, vec![]);
+    assert_eq!(query::escrow(&world.state, &escrow).unwrap(), None);
+    let is_queued = |world: &World| world.state.entries().any(|(key, _)| key.ends_with(&escrow.0));
+    assert!(is_queued(&world));
+    world.run(3 * PERIOD_MS, vec![]);
+    assert!(!is_queued(&world));
 }
 
 #[test]

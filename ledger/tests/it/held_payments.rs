@@ -7,7 +7,7 @@ use crate::common::mesh as private;
 use crate::common::tasks::{PART, false_receipt, mesh, receipt, report};
 use crate::common::{World, agent_key, agents, alice, bob, id_of, key, operator, register};
 use mesh30k_ledger::features::escrow::{
-    HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
+    CLOSED_ESCROW_MS, HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
 };
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::*;
@@ -204,6 +204,24 @@ fn refunded_payment_leaves_no_record_and_is_not_paid() {
     assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, TOTAL]);
     assert_eq!(wait(&mut world, REFUND_RECORD_MS), [0, 0]);
     assert_eq!(status(&world, &payment), None);
+}
+
+#[test]
+fn escrow_outlives_its_holds_by_30_days() {
+    for is_revealed in [true, false] {
+        let mut world = mesh(World::new());
+        let payment = hold(&mut world);
+        let escrow = query::held_payment(&world.state, &payment).unwrap().unwrap().escrow;
+        if is_revealed {
+            world.must(&key(1), reveal(&[(payment, KEY)]));
+        }
+        // The hold ends late, because the network has stopped.
+        assert_eq!(wait(&mut world, 2 * CLOSED_ESCROW_MS), if is_revealed { [PRICE, 0] } else { [0, TOTAL] });
+        wait(&mut world, CLOSED_ESCROW_MS - 1);
+        assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().held_parts, 0);
+        wait(&mut world, 1);
+        assert_eq!(query::escrow(&world.state, &escrow).unwrap(), None);
+    }
 }
 
 #[test]

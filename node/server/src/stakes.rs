@@ -9,7 +9,7 @@ use mesh30k_api::schedules::{ScheduleRow, SchedulesPage};
 use mesh30k_api::stakes::{StakeAnswer, StakeRow};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
-use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
+use mesh30k_ledger::rejection::{HOW_TO_GET_FUNDS, Rejection};
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, EscrowId, Hash, NodeId};
 use schemars::JsonSchema;
@@ -120,7 +120,7 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
     }))
 }
 
-/// Returns an open or closed escrow.
+/// Returns an escrow that is open, or has closed within the last 30 days.
 pub(super) async fn escrow(
     State(state): State<ApiState>,
     Segment(id): Segment<EscrowId>,
@@ -136,7 +136,7 @@ pub(super) async fn escrow(
         }))
     });
     let found = read.map_err(|error| ApiError::internal(&error))?;
-    found.map(Json).ok_or_else(|| ApiError::not_found(format!("there is no escrow {id}")))
+    found.map(Json).ok_or_else(|| ApiError::not_found(Rejection::UnknownEscrow(id).to_string()))
 }
 
 /// Lists scheduled payments, optionally for one account.

@@ -1,6 +1,6 @@
-//! Refunding and closing escrows.
+//! Refunding, closing and deleting escrows.
 
-use super::{Escrow, EscrowStatus, mandate_record};
+use super::{CLOSED_ESCROW_MS, Escrow, EscrowStatus, mandate_record};
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::types::{EscrowId, Uftns};
@@ -12,7 +12,8 @@ pub(crate) fn expire(
     id: &EscrowId,
     events: &mut Vec<DueEvent>,
 ) -> Result<(), ExecError> {
-    let escrow: Escrow = working.must_read(&Escrow::key(id))?;
+    // A deadline that a freeze has postponed stays in the queue, and can outlast the escrow.
+    let Some(escrow) = working.read::<Escrow>(&Escrow::key(id))? else { return Ok(()) };
     if escrow.status == EscrowStatus::Open && working.has_passed(escrow.deadline, &Due::EscrowDeadline(*id)) {
         let opener = escrow.opener;
         let amount = close(working, id, escrow, EscrowStatus::Refunded)?;
@@ -39,6 +40,14 @@ pub(super) fn close(
     let amount = escrow.locked;
     refund(working, &escrow, amount)?;
     working.unschedule(escrow.deadline.planned, &Due::EscrowDeadline(*id))?;
-    working.write(Escrow::key(id), &Escrow { status, locked: Uftns::ZERO, mandate: None, ..escrow });
+    store(working, id, &Escrow { status, locked: Uftns::ZERO, mandate: None, ..escrow });
     Ok(amount)
+}
+
+/// Stores a changed escrow. If nothing can change it any more, schedules its deletion.
+pub(super) fn store(working: &mut WorkingState<'_>, id: &EscrowId, escrow: &Escrow) {
+    working.write(Escrow::key(id), escrow);
+    if escrow.status != EscrowStatus::Open && escrow.held_parts == 0 {
+        working.schedule(working.now.plus_ms(CLOSED_ESCROW_MS), &Due::DeleteEscrow(*id));
+    }
 }

@@ -10,7 +10,7 @@
 //! The requester cannot take back a release, so the host may hand over the key as soon as the release is final. See
 //! `docs/adr/0062-encrypt-answers-until-paid.md`.
 
-use super::close::refund as refund_to_opener;
+use super::close::{refund as refund_to_opener, store};
 use super::payout::pay_out;
 use super::release::PartReleased;
 use super::{
@@ -21,7 +21,7 @@ use crate::features::market::rate::reweigh;
 use crate::outcome::DueEvent;
 use crate::records::Due;
 use crate::rejection::{Done, Rejection};
-use crate::types::{AccountId, Hash, Uftns};
+use crate::types::{AccountId, EscrowId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
 
 /// Holds the whole price of a released part. The funds stay in the locked total, and the caller takes them out of the
@@ -104,7 +104,7 @@ fn pay(working: &mut WorkingState<'_>, id: &Hash, payment: &HeldPayment) -> Resu
     change_total(working, &payment.worker, |total| total.checked_sub(price.base))?;
     let totals = &mut working.globals_mut().totals;
     totals.unpaid_carbon = totals.unpaid_carbon.saturating_sub(price.carbon);
-    let escrow: Escrow = working.must_read(&Escrow::key(&payment.escrow))?;
+    let escrow = end_hold(working, &payment.escrow)?;
     pay_out(working, &escrow, &payment.worker, &price, payment.credits_ug)?;
     if let Some(listing) = &escrow.listing {
         reweigh(working, listing, &escrow.opener)?;
@@ -122,13 +122,21 @@ pub(super) fn refund(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
     let deadline = working.set_deadline(working.now.plus_ms(REFUND_RECORD_MS), &Due::HoldEnds(*id));
     working.write(HeldPayment::key(id), &HeldPayment { status: HoldStatus::Refunded, deadline, ..payment });
     change_total(working, &payment.worker, |total| total.checked_sub(payment.price.base))?;
-    let escrow: Escrow = working.must_read(&Escrow::key(&payment.escrow))?;
+    let escrow = end_hold(working, &payment.escrow)?;
     credits::undo_offset(working, &escrow.opener, payment.offset_ug)?;
     if let Some(mandate) = &escrow.mandate {
         let offset = escrow.terms.carbon(payment.offset_ug);
         mandate_record::adjust(working, mandate, |used| used.saturating_sub(offset))?;
     }
     refund_to_opener(working, &escrow, payment.price.total)
+}
+
+/// Counts the end of one of an escrow's holds, and returns the escrow.
+fn end_hold(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<Escrow, ExecError> {
+    let mut escrow: Escrow = working.must_read(&Escrow::key(id))?;
+    escrow.held_parts = escrow.held_parts.saturating_sub(1);
+    store(working, id, &escrow);
+    Ok(escrow)
 }
 
 /// Reads a payment that is neither paid nor refunded.

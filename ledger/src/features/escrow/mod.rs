@@ -6,6 +6,8 @@
 //! on its own, so it keeps the output encrypted until the release. The price and the charges then become a
 //! [`HeldPayment`], which is paid out only if the host reveals the key. A host that signs a false receipt loses that
 //! payment and its bond once a quorum of validators has signed an [`Attestation`].
+//!
+//! The ledger deletes an escrow [`CLOSED_ESCROW_MS`] after it has closed and its last hold has ended.
 
 mod attestation;
 pub(crate) mod cancel;
@@ -27,5 +29,5 @@ pub use attestation::Attestation;
 pub use held_payment::{HeldPayment, HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS};
 pub use mandate::{MAX_MANDATE_MS, Mandate, MandateTerms};
 pub use mandate_record::MandateRecord;
-pub use record::{Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS};
+pub use record::{CLOSED_ESCROW_MS, Escrow, EscrowStatus, MAX_ESCROW_MS, MAX_PARTS};
 pub use task_receipt::{EnergyMethod, FUEL_PER_UNIT, Seal, TaskReceipt, TaskReport, task_units};

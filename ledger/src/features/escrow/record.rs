@@ -14,6 +14,9 @@ use crate::types::{AccountId, Capabilities, EscrowId, Hash, Purpose, Uftns};
 pub const MAX_PARTS: u32 = 4_096;
 /// Maximum lifetime of an escrow: one year, so that funds are never locked indefinitely.
 pub const MAX_ESCROW_MS: u64 = 365 * 24 * 3_600 * 1_000;
+/// How long the record of a closed escrow is kept after its last payment: 30 days. A node that was offline reads it
+/// to learn which parts it has paid.
+pub const CLOSED_ESCROW_MS: u64 = 30 * 24 * 3_600 * 1_000;
 
 /// Funds locked for a task.
 #[derive(Debug, Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
@@ -46,6 +49,8 @@ pub struct Escrow {
     pub released: Vec<u8>,
     /// Number of released parts.
     pub released_parts: u32,
+    /// Number of released parts whose payment the ledger still holds.
+    pub held_parts: u32,
     /// Time at which the remaining funds are refunded.
     pub deadline: Deadline,
     /// The current status.

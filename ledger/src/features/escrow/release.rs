@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::close::{close, refund};
+use super::close::{close, refund, store};
 use super::false_receipt::must_be_unpunished;
 use super::own::managed_open_escrow;
 use super::payout::pay_out;
@@ -71,7 +71,7 @@ impl EscrowRelease {
         check_part(working, &escrow, report)?;
         let host = check_receipt(working, escrow.capability, &self.receipt)?;
         let mut released = assess(working, (id, &escrow), (report, self.deficit_ug), &host)?;
-        pay(working, &escrow, report, &mut released)?;
+        pay(working, &mut escrow, report, &mut released)?;
         working.count_usage(&escrow.opener, &host.account, &WorkTotals::of_part(report, &released.footprint))?;
         let spent = released.price.total.saturating_add(released.returned);
         escrow.locked = escrow.locked.checked_sub(spent).ok_or(Rejection::AmountOverflow)?;
@@ -79,7 +79,7 @@ impl EscrowRelease {
         if escrow.released_parts == escrow.parts {
             close(working, &id, escrow, EscrowStatus::Settled)?;
         } else {
-            working.write(Escrow::key(&id), &escrow);
+            store(working, &id, &escrow);
         }
         Ok(released)
     }
@@ -126,7 +126,7 @@ fn assess(
 /// Pays out or holds one part's price, and returns the rest of its funds to the opener.
 fn pay(
     working: &mut WorkingState<'_>,
-    escrow: &Escrow,
+    escrow: &mut Escrow,
     report: &TaskReport,
     released: &mut PartReleased,
 ) -> Result<(), ExecError> {
@@ -140,6 +140,7 @@ fn pay(
             must_be_unpunished(working, report)?;
             let id = report.payment_id(&working.chain.context);
             hold::begin(working, &id, seal, released)?;
+            escrow.held_parts = escrow.held_parts.saturating_add(1);
         }
         None => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
     }

@@ -31,8 +31,8 @@ pub enum MempoolError {
     /// A plain member of a private mesh has used up its share of the state.
     #[error(
         "the escrows, schedules, listings and proposals of {share} take {mib} MiB of the ledger state, and the limit \
-         is {mib_max} MiB; cancel scheduled payments, send this transaction from another member, or ask an operator \
-         to invite this machine as a new permanent member"
+         is {mib_max} MiB; cancel scheduled payments, wait until closed escrows are deleted after 30 days, or send \
+         this transaction from another member"
     )]
     ShareFull { share: Share, mib: u64, mib_max: u64 },
     /// A plain member of a private mesh has used up its share of the open proposals.
