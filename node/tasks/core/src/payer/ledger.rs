@@ -14,10 +14,10 @@ pub trait LedgerView {
     /// last block decides, because the node's clock says nothing about the blocks that the node has not seen.
     fn has_expired(&self, signed_at: TimeMs) -> Result<bool, StateError>;
 
-    /// Returns an escrow's status, or `None` if it has not been opened.
+    /// Returns an escrow's status, or `None` if it has not been opened, or the ledger has deleted it long after closing it.
     fn status(&self, escrow: &EscrowId) -> Result<Option<EscrowStatus>, StateError>;
 
-    /// Returns whether a slot has paid a host.
+    /// Returns whether a slot of an existing escrow has paid a host.
     fn is_released(&self, slot: &Slot) -> Result<bool, StateError>;
 
     /// Returns a transaction's outcome, or `None` if it is not final or this node has skipped its block. An outcome

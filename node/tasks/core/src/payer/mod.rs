@@ -263,7 +263,8 @@ impl Payer {
         // The slot is read last, so that a block between two reads cannot hide a payment.
         let is_closed = ledger.status(&escrow)?.is_some_and(|status| status != EscrowStatus::Open);
         let have_all_expired = self.candidates.last().map_or(Ok(true), |newest| ledger.has_expired(newest.at))?;
-        if let Some((tx, settlement)) = self.find_payment(Slot { escrow, index: report.part }, ledger)? {
+        let is_decided = is_closed || have_all_expired;
+        if let Some((tx, settlement)) = self.find_payment(Slot { escrow, index: report.part }, is_decided, ledger)? {
             // If the outcome is unknown, the bill omits the charges and the credits.
             let price = Price { base: report.price, total: report.price, ..Price::default() };
             let settlement = settlement.unwrap_or(Settlement { price, footprint: None, credits_ug: 0 });
@@ -271,7 +272,7 @@ impl Payer {
             return Ok(Progress::Reached(tx));
         }
         let failure = match self.rejection.clone() {
-            Some(rejection) if is_closed || have_all_expired => rejection,
+            Some(rejection) if is_decided => rejection,
             Some(_) => return Err(Failure::unavailable("an earlier payment may still execute")),
             None if is_closed => Failure::unavailable(format!("escrow {escrow} is closed")),
             None => return Ok(Progress::Missing(Box::new(Operation::EscrowRelease(release.clone())))),
@@ -297,7 +298,7 @@ impl Payer {
         }
         let progress = match &self.purchase {
             // A late release may have overtaken the cancellation.
-            Some(Purchase::Cancelling { cause }) => match self.find_payment(Slot { escrow, index: 0 }, ledger)? {
+            Some(Purchase::Cancelling { cause }) => match self.find_payment(Slot { escrow, index: 0 }, true, ledger)? {
                 Some((tx, _)) => Progress::Reached(tx),
                 None => Progress::Refused(cause.clone()),
             },
@@ -309,12 +310,18 @@ impl Payer {
 
     /// Returns the release that has paid a slot, and what it cost. If this node has skipped the block or has lost the id
     /// in a power failure, it returns the last transaction that it knows for the slot, without the cost.
+    ///
+    /// `is_decided` says that no release can execute any more. A missing escrow has then been deleted, and a release
+    /// counts as paid unless this node has seen its rejection. The work is therefore never bought twice.
     fn find_payment(
         &self,
         slot: Slot,
+        is_decided: bool,
         ledger: &dyn LedgerView,
     ) -> Result<Option<(TxId, Option<Settlement>)>, StateError> {
-        if !ledger.is_released(&slot)? {
+        let is_paid = ledger.is_released(&slot)?
+            || (is_decided && ledger.status(&slot.escrow)?.is_none() && self.may_have_succeeded(ledger)?);
+        if !is_paid {
             return Ok(None);
         }
         for Signed { tx, .. } in &self.candidates {
@@ -325,6 +332,16 @@ impl Payer {
             }
         }
         Ok(Some((self.candidates.last().map_or(slot.escrow, |newest| newest.tx), None)))
+    }
+
+    /// Returns whether a candidate has executed, or has an unknown outcome.
+    fn may_have_succeeded(&self, ledger: &dyn LedgerView) -> Result<bool, StateError> {
+        for candidate in &self.candidates {
+            if ledger.outcome(&candidate.tx)?.is_none_or(|outcome| outcome.is_executed()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn retry(&mut self, cause: Failure, now: TimeMs) {

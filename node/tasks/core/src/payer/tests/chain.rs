@@ -127,6 +127,10 @@ impl Chain {
         self.escrows.iter().filter(|(_, escrow)| escrow.closed.is_none()).map(|(id, _)| id)
     }
 
+    pub(super) fn delete_closed_escrows(&mut self) {
+        self.escrows.retain(|_, escrow| escrow.closed.is_none());
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pending.is_empty()
     }

@@ -5,6 +5,7 @@ mod node;
 
 use std::panic::catch_unwind;
 
+use mesh30k_ledger::features::escrow::CLOSED_ESCROW_MS;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::types::{Hash, Scope, Uftns};
 
@@ -81,6 +82,40 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
             }
         };
         assert_eq!(result.unwrap_err().code, code);
+    }
+}
+
+#[test]
+fn payment_is_found_after_its_escrow_is_deleted() {
+    for knows_outcome in [true, false] {
+        let mut chain = Chain::new(0);
+        chain.dice.severity = 0;
+        let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
+        let mut receipt = receipt();
+        receipt.report.part = 0;
+        let mut payer = Payer::purchase(opening(size), &receipt);
+        let result = loop {
+            match payer.step(chain.now, &chain) {
+                Action::Submit(operation) => {
+                    let tx = Hash::of(&chain.now.0.to_le_bytes());
+                    payer.on_signed(tx, chain.now);
+                    chain.send(tx, &operation);
+                    chain.advance(1);
+                    // The machine sleeps before the answer arrives.
+                    chain.advance(CLOSED_ESCROW_MS);
+                    chain.delete_closed_escrows();
+                    if !knows_outcome {
+                        chain.finals.remove(&tx);
+                    }
+                    payer.on_answer(Answer::Unresolved(Failure::unavailable("")));
+                }
+                Action::Wait { delay_ms, .. } => chain.advance(delay_ms),
+                Action::Record(_) => {}
+                Action::Finish(result) => break result,
+            }
+        };
+        assert_eq!(chain.paid.len(), 1);
+        assert!(result.is_ok(), "a paid receipt was reported as unpaid: {result:?}");
     }
 }
 
