@@ -28,7 +28,7 @@ pub enum Due {
     Unbonding(AccountId),
     /// End the quarter and reserve its dividend.
     QuarterEnds,
-    /// Remove an expired mandate's record.
+    /// Delete an expired mandate's record, or schedule its deletion.
     MandateExpires(Hash),
     /// Widen a canary or roll it back, if its result is certain.
     DecideCanary(ProposalId),
@@ -38,6 +38,8 @@ pub enum Due {
     HoldEnds(Hash),
     /// Delete the record of a closed escrow.
     DeleteEscrow(EscrowId),
+    /// Delete the record of a mandate that has expired long ago.
+    DeleteMandate(Hash),
 }
 
 /// A part of the due queue with its own limit per block.
@@ -71,10 +73,10 @@ impl Due {
         match self {
             InterimCount(_) | Election(_) | VotingEnds(_) | Execute(_) | DecideCanary(_) => Lane::Governance,
             FreezeEnds(_) | QuarterEnds => Lane::Control,
-            EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
+            EscrowDeadline(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
             Payment(_) | HoldEnds(_) => Lane::Payments,
-            DeleteEscrow(_) => Lane::Cleanup,
+            MandateExpires(_) | DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
         }
     }
 }

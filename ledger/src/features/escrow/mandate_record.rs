@@ -10,8 +10,8 @@ use crate::state::keyspace::key;
 use crate::types::{AccountId, Hash, Uftns};
 use crate::working::{ExecError, WorkingState};
 
-/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires. A private mesh
-/// keeps it, because block time can go back there, and the mandate would then have its whole limit again.
+/// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires, and in a private
+/// mesh for another [`MAX_MANDATE_MS`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct MandateRecord {
     /// Funds that are locked or spent.
@@ -53,10 +53,23 @@ pub(crate) fn draw(
         return Err(Rejection::MandateExceeded { needed: amount, left, limit: terms.limit }.into());
     }
     working.write(MandateRecord::key(&id), &MandateRecord { used: Uftns(used.0.saturating_add(amount.0)) });
-    if before.is_none() && !working.kind().is_private() {
+    if before.is_none() {
         working.schedule(terms.expires, &Due::MandateExpires(id));
     }
     Ok(id)
+}
+
+/// Deletes the record of an expired mandate, now or later.
+///
+/// In a private mesh, a wrong clock can expire a mandate, and block time goes back when the clock is corrected. Without
+/// its record, the mandate would then have its whole limit again. The deletion therefore waits until the mandate
+/// has expired on the correct clock, too. Only a second jump forward before the correction can cut that wait short.
+pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) {
+    if working.kind().is_private() {
+        working.schedule(working.now.plus_ms(MAX_MANDATE_MS), &Due::DeleteMandate(*id));
+    } else {
+        working.remove(MandateRecord::key(id));
+    }
 }
 
 /// Changes the amount that a mandate has used, unless it has expired. Refunds lower it, and the value of the payer's

@@ -7,7 +7,7 @@ use crate::common::{World, id_of, key};
 use crate::governance::set;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::escrow::MandateTerms;
+use mesh30k_ledger::features::escrow::{MAX_MANDATE_MS, MandateTerms};
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::operation::{Operation, Propose, Schedule, Vote};
@@ -79,6 +79,22 @@ fn rewind_does_not_renew_the_limit_of_a_mandate() {
 
     let again = open_with(&world, &mandate, 1);
     assert_eq!(rejection(&mut world, &key(2), again).code(), "mandate_exceeded");
+}
+
+#[test]
+fn expired_mandate_is_deleted_after_the_longest_lifetime() {
+    let mut world = mesh(2);
+    world.must(&key(1), claim());
+    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(&world) };
+    let mandate = terms.sign(&world.context, &[&key(1)]);
+    world.must(&key(2), open_with(&world, &mandate, 3));
+    let has_record = |world: &World| query::mandate(&world.state, &terms.id(&world.context)).unwrap().is_some();
+    // The wait starts when the ledger notices the expiry, however far the clock has jumped.
+    world.run(YEAR_MS, vec![]);
+    world.run(MAX_MANDATE_MS - 1, vec![]);
+    assert!(has_record(&world));
+    world.run(1, vec![]);
+    assert!(!has_record(&world));
 }
 
 #[test]
