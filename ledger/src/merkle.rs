@@ -39,21 +39,34 @@ pub fn root(leaves: &[Hash]) -> Hash {
     finish(leaves.len() as u64, level.first().copied().unwrap_or(Hash::ZERO))
 }
 
-/// Returns the inclusion proof for the leaf at `index`, or `None` if it is out of range.
-#[must_use]
-pub fn prove(leaves: &[Hash], index: usize) -> Option<ListProof> {
-    leaves.get(index)?;
-    let mut siblings = Vec::new();
-    let mut level: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
-    let mut at = index;
-    while level.len() > 1 {
-        if let Some(sibling) = level.get(at ^ 1) {
-            siblings.push(*sibling);
-        }
-        level = parents(&level);
-        at >>= 1;
+/// All hashes of a list's tree, from which any number of proofs can be read.
+#[derive(Debug)]
+pub struct ListTree {
+    /// The levels from the leaves upwards.
+    levels: Vec<Vec<Hash>>,
+}
+
+impl ListTree {
+    /// Builds the tree over `leaves`.
+    #[must_use]
+    pub fn new(leaves: &[Hash]) -> Self {
+        let bottom: Vec<Hash> = leaves.iter().map(leaf_hash).collect();
+        let levels = std::iter::successors(Some(bottom), |level| (level.len() > 1).then(|| parents(level)));
+        Self { levels: levels.collect() }
     }
-    Some(ListProof { index: index as u64, size: leaves.len() as u64, siblings })
+
+    /// Returns the inclusion proof for the leaf at `index`, or `None` if it is out of range.
+    #[must_use]
+    pub fn prove(&self, index: usize) -> Option<ListProof> {
+        let size = self.levels.first().map(Vec::len).filter(|size| index < *size)?;
+        let mut siblings = Vec::new();
+        let mut at = index;
+        for level in &self.levels {
+            siblings.extend(level.get(at ^ 1));
+            at >>= 1;
+        }
+        Some(ListProof { index: index as u64, size: size as u64, siblings })
+    }
 }
 
 impl ListProof {

@@ -8,8 +8,7 @@ use crate::block::Block;
 use crate::execute::Execution;
 use crate::finality_proof::{FinalityProof, FinalityProofError};
 use crate::genesis::Genesis;
-use crate::merkle;
-use crate::merkle::ListProof;
+use crate::merkle::{ListProof, ListTree};
 use crate::outcome::{Outcome, outcome_leaves};
 use crate::transaction::SignedTransaction;
 use crate::types::TxId;
@@ -54,8 +53,8 @@ impl Receipt {
         Some(Self {
             transaction: block.transactions.get(index)?.clone(),
             outcome: execution.outcomes.get(index)?.clone(),
-            transaction_proof: merkle::prove(&leaves(&block.transactions), index)?,
-            outcome_proof: merkle::prove(&outcomes, index)?,
+            transaction_proof: ListTree::new(&leaves(&block.transactions)).prove(index)?,
+            outcome_proof: ListTree::new(&outcomes).prove(index)?,
             finality,
         })
     }

@@ -1,5 +1,6 @@
 //! Checks the sparse Merkle trees against a naive model that recomputes the root after every update.
 
+use mesh30k_ledger::merkle;
 use mesh30k_ledger::smt;
 use mesh30k_ledger::state::{ChangeSet, MemoryState, Overlay, StateRead};
 use mesh30k_ledger::types::Hash;
@@ -162,5 +163,17 @@ proptest! {
             prop_assert_eq!(overlay.get(&[b'x', key]), flat.get(&[b'x', key]));
         }
         prop_assert_eq!(overlay.scan(b"x", &[b'x', from], limit), flat.scan(b"x", &[b'x', from], limit));
+    }
+}
+
+#[test]
+fn list_tree_proves_each_leaf_and_no_other_index() {
+    for size in 0..40_usize {
+        let leaves: Vec<Hash> = (0..size).map(|index| Hash::of(&index.to_le_bytes())).collect();
+        let tree = merkle::ListTree::new(&leaves);
+        for (index, leaf) in leaves.iter().enumerate() {
+            assert_eq!(tree.prove(index).unwrap().root_from(leaf), Some(merkle::root(&leaves)));
+        }
+        assert_eq!(tree.prove(size), None);
     }
 }

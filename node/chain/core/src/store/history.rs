@@ -12,7 +12,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::storage::{ScanLimit, StoreError, Table, WriteBatch};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::finality_proof::FinalityProof;
-use mesh30k_ledger::merkle;
+use mesh30k_ledger::merkle::ListTree;
 use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::receipt::Receipt;
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -206,12 +206,14 @@ fn receipts(stored: &StoredBlock, indexes: &[usize]) -> Vec<(u32, Receipt)> {
     let transaction_leaves: Vec<Hash> = transactions.iter().map(SignedTransaction::leaf).collect();
     let outcomes = stored.outcomes.iter().zip(transactions).map(|(outcome, signed)| outcome.leaf(&signed.id()));
     let outcome_leaves: Vec<Hash> = outcomes.chain(stored.due.iter().map(DueEvent::leaf)).collect();
+    let transaction_tree = ListTree::new(&transaction_leaves);
+    let outcome_tree = ListTree::new(&outcome_leaves);
     let build = |index: usize| {
         let receipt = Receipt {
             transaction: transactions.get(index)?.clone(),
             outcome: stored.outcomes.get(index)?.clone(),
-            transaction_proof: merkle::prove(&transaction_leaves, index)?,
-            outcome_proof: merkle::prove(&outcome_leaves, index)?,
+            transaction_proof: transaction_tree.prove(index)?,
+            outcome_proof: outcome_tree.prove(index)?,
             finality: FinalityProof {
                 header: stored.block.header,
                 commitment: stored.commitment,
