@@ -41,7 +41,7 @@ use crate::finality::ValidatorSet;
 use crate::operators::Operators;
 use crate::parameters::Parameters;
 use crate::query;
-use crate::records::{Account, Globals, Regions, Tip};
+use crate::records::{Account, Globals, LeapTotal, Regions, Tip};
 use crate::signing::ChainContext;
 use crate::state::{ChangeSet, Entry, StateError, StateRead, decode_record, keyspace};
 use crate::types::{Epoch, Hardware, Hash, NetworkKind, Zone};
@@ -256,6 +256,7 @@ forms! {
     keyspace::CONTEXT => "context": ChainContext,
     keyspace::REGIONS => "regions": Regions,
     keyspace::BASE_FEE => "base_fee": BaseFee,
+    keyspace::LEAP_TOTAL => "leap_total": LeapTotal,
     ScheduleRecord::PREFIX => "schedule": ScheduleRecord,
     MandateRecord::PREFIX => "mandate": MandateRecord,
     SectorAttestationRecord::PREFIX => "anchor": SectorAttestationRecord,

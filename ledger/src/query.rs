@@ -50,7 +50,7 @@ use crate::fees::BaseFee;
 use crate::finality::{SigningSlot, ValidatorSet};
 use crate::operators::Operators;
 use crate::parameters::{Parameter, Parameters};
-use crate::records::{Account, Globals, Lane, Regions, Tip, Totals};
+use crate::records::{Account, Globals, Lane, LeapTotal, Regions, Tip, Totals};
 use crate::signing::ChainContext;
 use crate::state::{StateError, StateRead, decode_record, keyspace, read, read_or_corrupt};
 use crate::types::{
@@ -383,10 +383,12 @@ pub fn sector_voters(state: State<'_>, id: SectorId) -> Answer<Vec<NodeId>> {
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn next_due(state: State<'_>) -> Answer<Option<TimeMs>> {
+    let leaps: LeapTotal = read(state, keyspace::LEAP_TOTAL)?.unwrap_or_default();
     let mut firsts = Vec::new();
     for lane in Lane::running(globals(state)?.frozen_since.is_some()) {
         for (key, _) in state.scan(&keyspace::due_lane(*lane), &[], 1)? {
-            firsts.push(keyspace::parse_due(&key)?.0);
+            let (at, _) = keyspace::parse_due(&key)?;
+            firsts.push(if *lane == Lane::Cleanup { leaps.block_time(at) } else { at });
         }
     }
     Ok(firsts.into_iter().min())

@@ -27,9 +27,10 @@ pub(crate) fn run(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, State
 }
 
 fn run_lane(working: &mut WorkingState<'_>, lane: Lane, events: &mut Vec<DueEvent>) -> Result<(), StateError> {
+    let now = if lane == Lane::Cleanup { working.steady_now()? } else { working.now };
     for (key, _) in working.scan(&keyspace::due_lane(lane), MAX_DUE_PER_BLOCK)? {
         let (at, due) = keyspace::parse_due(&key)?;
-        if at > working.now {
+        if at > now {
             break;
         }
         // Remove the entry even if the action fails.
@@ -69,10 +70,7 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
         Due::Payment(schedule) => schedule::pay_due(working, schedule, events),
         Due::QuarterEnds => dividends::end_quarter(working, events),
         Due::AwardDeadline(id) => awards::operations::conclude(working, id, events),
-        Due::MandateExpires(mandate) => {
-            mandate_record::expire(working, mandate);
-            Ok(())
-        }
+        Due::MandateExpires(mandate) => mandate_record::expire(working, mandate),
         Due::DeleteMandate(mandate) => {
             working.remove(MandateRecord::key(mandate));
             Ok(())

@@ -216,6 +216,7 @@ fn begin_block(working: &mut WorkingState<'_>) -> Result<Vec<DueEvent>, StateErr
         members::invite::on_rewind(working)?;
     }
     if let Some(leap) = Leap::of(working) {
+        leap.record(working)?;
         working.shift_freezes(leap)?;
         equal_votes::shift_deadlines(working, leap)?;
         schedule::shift_payments(working, leap)?;

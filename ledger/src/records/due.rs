@@ -55,7 +55,7 @@ pub(crate) enum Lane {
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
-    /// The deletion of old records, which moves no funds.
+    /// The deletion of old records. Its times are on the steady clock: see [`LeapTotal`](super::LeapTotal).
     Cleanup,
 }
 
@@ -73,10 +73,10 @@ impl Due {
         match self {
             InterimCount(_) | Election(_) | VotingEnds(_) | Execute(_) | DecideCanary(_) => Lane::Governance,
             FreezeEnds(_) | QuarterEnds => Lane::Control,
-            EscrowDeadline(_) => Lane::Refunds,
+            EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
             Payment(_) | HoldEnds(_) => Lane::Payments,
-            MandateExpires(_) | DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
+            DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
         }
     }
 }

@@ -5,6 +5,7 @@ mod deadline;
 mod due;
 mod globals;
 mod holding;
+mod leap_total;
 mod regions;
 mod tip;
 
@@ -14,5 +15,6 @@ pub use due::Due;
 pub(crate) use due::Lane;
 pub use globals::{Counters, Globals, Totals};
 pub use holding::{Holding, Quarter};
+pub(crate) use leap_total::LeapTotal;
 pub use regions::{Regions, TableSource};
 pub use tip::Tip;

@@ -40,14 +40,16 @@ pub(super) fn close(
     let amount = escrow.locked;
     refund(working, &escrow, amount)?;
     working.unschedule(escrow.deadline.planned, &Due::EscrowDeadline(*id))?;
-    store(working, id, &Escrow { status, locked: Uftns::ZERO, mandate: None, ..escrow });
+    store(working, id, &Escrow { status, locked: Uftns::ZERO, mandate: None, ..escrow })?;
     Ok(amount)
 }
 
 /// Stores a changed escrow. If nothing can change it any more, schedules its deletion.
-pub(super) fn store(working: &mut WorkingState<'_>, id: &EscrowId, escrow: &Escrow) {
+pub(super) fn store(working: &mut WorkingState<'_>, id: &EscrowId, escrow: &Escrow) -> Result<(), ExecError> {
     working.write(Escrow::key(id), escrow);
     if escrow.status != EscrowStatus::Open && escrow.held_parts == 0 {
-        working.schedule(working.now.plus_ms(CLOSED_ESCROW_MS), &Due::DeleteEscrow(*id));
+        let delete_at = working.steady_now()?.plus_ms(CLOSED_ESCROW_MS);
+        working.schedule(delete_at, &Due::DeleteEscrow(*id));
     }
+    Ok(())
 }

@@ -135,7 +135,7 @@ pub(super) fn refund(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), Ex
 fn end_hold(working: &mut WorkingState<'_>, id: &EscrowId) -> Result<Escrow, ExecError> {
     let mut escrow: Escrow = working.must_read(&Escrow::key(id))?;
     escrow.held_parts = escrow.held_parts.saturating_sub(1);
-    store(working, id, &escrow);
+    store(working, id, &escrow)?;
     Ok(escrow)
 }
 

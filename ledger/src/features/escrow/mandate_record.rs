@@ -63,13 +63,15 @@ pub(crate) fn draw(
 ///
 /// In a private mesh, a wrong clock can expire a mandate, and block time goes back when the clock is corrected. Without
 /// its record, the mandate would then have its whole limit again. The deletion therefore waits until the mandate
-/// has expired on the correct clock, too. Only a second jump forward before the correction can cut that wait short.
-pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) {
+/// has expired on the correct clock, too.
+pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
     if working.kind().is_private() {
-        working.schedule(working.now.plus_ms(MAX_MANDATE_MS), &Due::DeleteMandate(*id));
+        let delete_at = working.steady_now()?.plus_ms(MAX_MANDATE_MS);
+        working.schedule(delete_at, &Due::DeleteMandate(*id));
     } else {
         working.remove(MandateRecord::key(id));
     }
+    Ok(())
 }
 
 /// Changes the amount that a mandate has used, unless it has expired. Refunds lower it, and the value of the payer's

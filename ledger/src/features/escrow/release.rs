@@ -79,7 +79,7 @@ impl EscrowRelease {
         if escrow.released_parts == escrow.parts {
             close(working, &id, escrow, EscrowStatus::Settled)?;
         } else {
-            store(working, &id, &escrow);
+            store(working, &id, &escrow)?;
         }
         Ok(released)
     }

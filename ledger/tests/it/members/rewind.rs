@@ -2,15 +2,15 @@
 
 use super::{freeze, rejection};
 use crate::common::mesh::{admit, claim, invite, mesh};
-use crate::common::tasks::{mandate_terms, open_with};
+use crate::common::tasks::{escrow_terms, mandate_terms, open_with};
 use crate::common::{World, id_of, key};
 use crate::governance::set;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::escrow::{MAX_MANDATE_MS, MandateTerms};
+use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, MAX_MANDATE_MS, MandateTerms};
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
-use mesh30k_ledger::operation::{Operation, Propose, Schedule, Vote};
+use mesh30k_ledger::operation::{EscrowCancel, Operation, Propose, Schedule, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, PERIOD_MS, ProposalId, TimeMs, Uftns};
@@ -89,12 +89,38 @@ fn expired_mandate_is_deleted_after_the_longest_lifetime() {
     let mandate = terms.sign(&world.context, &[&key(1)]);
     world.must(&key(2), open_with(&world, &mandate, 3));
     let has_record = |world: &World| query::mandate(&world.state, &terms.id(&world.context)).unwrap().is_some();
-    // The wait starts when the ledger notices the expiry, however far the clock has jumped.
+    // The wait starts when the ledger notices the expiry, and leaps do not count.
+    world.run(YEAR_MS, vec![]);
     world.run(YEAR_MS, vec![]);
     world.run(MAX_MANDATE_MS - 1, vec![]);
     assert!(has_record(&world));
     world.run(1, vec![]);
     assert!(!has_record(&world));
+}
+
+#[test]
+fn wrong_clock_neither_hastens_nor_delays_the_deletion_of_an_escrow() {
+    for is_corrected in [true, false] {
+        let mut world = mesh(2);
+        world.must(&key(1), claim());
+        let (escrow, _) = world.must(&key(1), Operation::EscrowOpen(escrow_terms(&world, 1, 600_000)));
+        world.must(&key(1), Operation::EscrowCancel(EscrowCancel { escrow }));
+        let exists = |world: &World| query::escrow(&world.state, &escrow).unwrap().is_some();
+        let today = world.now();
+        world.run(YEAR_MS, vec![]);
+        if is_corrected {
+            rewind(&mut world, today);
+        }
+
+        // Each block ends only one of the year's quarters.
+        for elapsed_ms in [1, 1, 1, 1, CLOSED_ESCROW_MS - 5] {
+            world.run(elapsed_ms, vec![]);
+        }
+        assert!(exists(&world));
+        assert_eq!(query::next_due(&world.state).unwrap(), Some(world.now().plus_ms(1)));
+        world.run(1, vec![]);
+        assert!(!exists(&world));
+    }
 }
 
 #[test]
