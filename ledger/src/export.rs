@@ -15,7 +15,7 @@ use crate::features::awards::{Award, AwardPeriod};
 use crate::features::carbon::{CreditRecord, CreditTotals, IntensityRecord};
 use crate::features::dividends::DividendRecord;
 use crate::features::emergency::EmergencyRecord;
-use crate::features::escrow::{Escrow, MandateRecord};
+use crate::features::escrow::{Escrow, MandateRecord, mandate_record};
 use crate::features::faucet::{FaucetPeriod, FaucetRecord};
 use crate::features::freeze::{FreezeBar, FreezeRecord};
 use crate::features::governance::canary::CanaryRecord;
@@ -259,6 +259,7 @@ forms! {
     keyspace::LEAP_TOTAL => "leap_total": LeapTotal,
     ScheduleRecord::PREFIX => "schedule": ScheduleRecord,
     MandateRecord::PREFIX => "mandate": MandateRecord,
+    mandate_record::CLOSED_DAY_PREFIX => "closed_mandate_day": (),
     SectorAttestationRecord::PREFIX => "anchor": SectorAttestationRecord,
     EmergencyRecord::PREFIX => "emergency": EmergencyRecord,
     BondRecord::PREFIX => "bond": BondRecord,

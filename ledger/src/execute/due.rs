@@ -1,6 +1,6 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
-use crate::features::escrow::{Escrow, MandateRecord, close, hold, mandate_record};
+use crate::features::escrow::{Escrow, close, hold, mandate_record};
 use crate::features::governance::canary;
 use crate::features::governance::{elections, lifecycle};
 use crate::features::payments::schedule;
@@ -71,10 +71,7 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
         Due::QuarterEnds => dividends::end_quarter(working, events),
         Due::AwardDeadline(id) => awards::operations::conclude(working, id, events),
         Due::MandateExpires(mandate) => mandate_record::expire(working, mandate),
-        Due::DeleteMandate(mandate) => {
-            working.remove(MandateRecord::key(mandate));
-            Ok(())
-        }
+        Due::DeleteMandate(mandate) => mandate_record::delete(working, mandate),
         Due::Unbonding(account) => bond::release(working, account, events),
     }
 }

@@ -7,15 +7,17 @@ use super::{MAX_MANDATE_MS, Mandate};
 use crate::records::Due;
 use crate::rejection::{MandateFlaw, Rejection};
 use crate::state::keyspace::key;
-use crate::types::{AccountId, Hash, Uftns};
+use crate::types::{AccountId, Hash, TimeMs, Uftns, period_of};
 use crate::working::{ExecError, WorkingState};
 
 /// A mandate's usage. The record exists from the mandate's first escrow until the mandate expires, and in a private
 /// mesh for another [`MAX_MANDATE_MS`].
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
 pub struct MandateRecord {
     /// Funds that are locked or spent.
     pub used: Uftns,
+    /// The expiry time from the mandate's terms.
+    pub expires: TimeMs,
 }
 
 impl MandateRecord {
@@ -25,6 +27,16 @@ impl MandateRecord {
     pub(crate) fn key(id: &Hash) -> Vec<u8> {
         key(Self::PREFIX, &[&id.0])
     }
+}
+
+/// Key prefix of the empty records that mark a closed day: one on which a deleted mandate of a private mesh has expired.
+///
+/// A clock that goes back would make such a mandate valid again, with its whole limit. A mandate without a record is
+/// therefore rejected if it expires on a closed day.
+pub(crate) const CLOSED_DAY_PREFIX: &[u8] = b"cD";
+
+fn closed_day_key(expires: TimeMs) -> Vec<u8> {
+    key(CLOSED_DAY_PREFIX, &[&period_of(expires).to_be_bytes()])
 }
 
 /// Checks that the mandate lets `spender` lock `amount` for `task`, and counts the amount. Returns the mandate's id.
@@ -47,12 +59,15 @@ pub(crate) fn draw(
     mandate.verify(&context, policy.as_ref()).map_err(Rejection::BadMandate)?;
     let id = terms.id(&context);
     let before: Option<MandateRecord> = working.read(&MandateRecord::key(&id))?;
-    let used = before.unwrap_or_default().used;
+    let may_be_deleted = before.is_none() && working.get(&closed_day_key(terms.expires))?.is_some();
+    must(!may_be_deleted, MandateFlaw::Expired(terms.expires))?;
+    let used = before.map_or(Uftns::ZERO, |record| record.used);
     let left = Uftns(terms.limit.0.saturating_sub(used.0));
     if amount > left {
         return Err(Rejection::MandateExceeded { needed: amount, left, limit: terms.limit }.into());
     }
-    working.write(MandateRecord::key(&id), &MandateRecord { used: Uftns(used.0.saturating_add(amount.0)) });
+    let after = MandateRecord { used: Uftns(used.0.saturating_add(amount.0)), expires: terms.expires };
+    working.write(MandateRecord::key(&id), &after);
     if before.is_none() {
         working.schedule(terms.expires, &Due::MandateExpires(id));
     }
@@ -61,15 +76,27 @@ pub(crate) fn draw(
 
 /// Deletes the record of an expired mandate, now or later.
 ///
-/// In a private mesh, a wrong clock can expire a mandate, and block time goes back when the clock is corrected. Without
-/// its record, the mandate would then have its whole limit again. The deletion therefore waits until the mandate
-/// has expired on the correct clock, too.
+/// In a private mesh, a wrong clock can expire a mandate, and block time goes back when the clock is corrected. The
+/// deletion waits for [`MAX_MANDATE_MS`], so that the mandate can then still be used.
 pub(crate) fn expire(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
     if working.kind().is_private() {
         let delete_at = working.steady_now()?.plus_ms(MAX_MANDATE_MS);
         working.schedule(delete_at, &Due::DeleteMandate(*id));
     } else {
         working.remove(MandateRecord::key(id));
+    }
+    Ok(())
+}
+
+/// Deletes the record of a mandate in a private mesh, and closes the day of its expiry.
+pub(crate) fn delete(working: &mut WorkingState<'_>, id: &Hash) -> Result<(), ExecError> {
+    let Some(MandateRecord { expires, .. }) = working.read(&MandateRecord::key(id))? else { return Ok(()) };
+    if period_of(working.now) <= period_of(expires) {
+        // The clock has gone back. Closing this day would reject the new mandates that expire on it.
+        working.schedule(expires, &Due::MandateExpires(*id));
+    } else {
+        working.remove(MandateRecord::key(id));
+        working.write(closed_day_key(expires), &());
     }
     Ok(())
 }
@@ -82,8 +109,8 @@ pub(super) fn adjust(
     change: impl Fn(Uftns) -> Uftns,
 ) -> Result<(), ExecError> {
     let key = MandateRecord::key(id);
-    if let Some(MandateRecord { used }) = working.read(&key)? {
-        working.write(key, &MandateRecord { used: change(used) });
+    if let Some(record) = working.read::<MandateRecord>(&key)? {
+        working.write(key, &MandateRecord { used: change(record.used), ..record });
     }
     Ok(())
 }

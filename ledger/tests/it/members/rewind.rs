@@ -7,10 +7,10 @@ use crate::common::{World, id_of, key};
 use crate::governance::set;
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::execute::execute;
-use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, MAX_MANDATE_MS, MandateTerms};
+use mesh30k_ledger::features::escrow::{CLOSED_ESCROW_MS, MAX_ESCROW_MS, MAX_MANDATE_MS, Mandate, MandateTerms};
 use mesh30k_ledger::features::governance::Choice;
 use mesh30k_ledger::finality::Header;
-use mesh30k_ledger::operation::{EscrowCancel, Operation, Propose, Schedule, Vote};
+use mesh30k_ledger::operation::{EscrowCancel, EscrowOpen, Operation, Propose, Schedule, Vote};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, PERIOD_MS, ProposalId, TimeMs, Uftns};
@@ -66,36 +66,68 @@ fn rewind_admits_no_expired_or_postdated_invitation() {
     assert_eq!(rejection(&mut world, &key(1), postdated).code(), "unknown_invitation");
 }
 
+/// Signs a mandate of member 1, and lets member 2 lock its whole limit for as long as possible.
+fn exhausted_mandate(world: &mut World) -> Mandate {
+    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(world) };
+    let mandate = terms.sign(&world.context, &[&key(1)]);
+    let open = EscrowOpen { mandate: Some(mandate.clone()), ..escrow_terms(world, 3, MAX_ESCROW_MS) };
+    world.must(&key(2), Operation::EscrowOpen(open));
+    mandate
+}
+
+fn has_record(world: &World, mandate: &Mandate) -> bool {
+    query::mandate(&world.state, &mandate.terms.id(&world.context)).unwrap().is_some()
+}
+
 #[test]
-fn rewind_does_not_renew_the_limit_of_a_mandate() {
+fn no_error_of_the_clock_renews_the_limit_of_a_mandate() {
+    for days in [1, 29, 31, 32, 45] {
+        let mut world = mesh(2);
+        world.must(&key(1), claim());
+        let mandate = exhausted_mandate(&mut world);
+        let today = world.now();
+        for _ in 0..days {
+            world.run(PERIOD_MS, vec![]);
+        }
+        rewind(&mut world, today);
+
+        let again = open_with(&world, &mandate, 1);
+        let expected = if has_record(&world, &mandate) { "mandate_exceeded" } else { "bad_mandate" };
+        assert_eq!(rejection(&mut world, &key(2), again).code(), expected, "after {days} days");
+    }
+}
+
+#[test]
+fn mandate_signed_under_a_wrong_clock_keeps_its_record_until_it_expires() {
     let mut world = mesh(2);
     world.must(&key(1), claim());
-    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(&world) };
-    let mandate = terms.sign(&world.context, &[&key(1)]);
-    world.must(&key(2), open_with(&world, &mandate, 3));
     let today = world.now();
-    world.run(terms.expires.since_ms(today), vec![]);
+    world.run(60 * PERIOD_MS, vec![]);
+    let mandate = exhausted_mandate(&mut world);
+    world.run(mandate.terms.expires.since_ms(world.now()), vec![]);
     rewind(&mut world, today);
 
-    let again = open_with(&world, &mandate, 1);
-    assert_eq!(rejection(&mut world, &key(2), again).code(), "mandate_exceeded");
+    while world.now() < mandate.terms.expires {
+        assert!(has_record(&world, &mandate));
+        world.run(PERIOD_MS, vec![]);
+    }
+    world.run(MAX_MANDATE_MS, vec![]);
+    assert!(!has_record(&world, &mandate));
+    exhausted_mandate(&mut world);
 }
 
 #[test]
 fn expired_mandate_is_deleted_after_the_longest_lifetime() {
     let mut world = mesh(2);
     world.must(&key(1), claim());
-    let terms = MandateTerms { payer: id_of(&key(1)), ..mandate_terms(&world) };
-    let mandate = terms.sign(&world.context, &[&key(1)]);
-    world.must(&key(2), open_with(&world, &mandate, 3));
-    let has_record = |world: &World| query::mandate(&world.state, &terms.id(&world.context)).unwrap().is_some();
+    let mandate = exhausted_mandate(&mut world);
     // The wait starts when the ledger notices the expiry, and leaps do not count.
     world.run(YEAR_MS, vec![]);
     world.run(YEAR_MS, vec![]);
     world.run(MAX_MANDATE_MS - 1, vec![]);
-    assert!(has_record(&world));
+    assert!(has_record(&world, &mandate));
     world.run(1, vec![]);
-    assert!(!has_record(&world));
+    assert!(!has_record(&world, &mandate));
 }
 
 #[test]
