@@ -12,6 +12,7 @@ use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::payer::LedgerView;
 use mesh30k_tasks_core::record::{Accepted, Event, PartState, Settlement};
 use mesh30k_tasks_core::spec::{Program, Verify};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
@@ -121,6 +122,11 @@ impl Payment {
                 self.funding.task.log(Event::Dropped { part: self.part, reason: reason.clone() });
                 return Err(Failure::incomplete(format!("node {} was paid {cost}, but {reason}", report.host)));
             }
+            (Err(error), _) if self.may_be_unpaid(execution, &settlement)? => {
+                let reason = format!("the payment is too old to be confirmed, and {error}");
+                self.funding.task.log(Event::Dropped { part: self.part, reason: reason.clone() });
+                return Err(Failure::incomplete(reason));
+            }
             (Err(error), _) => return Err(error.context("an answer is paid but still encrypted")),
         };
         let path = output.path().to_owned();
@@ -157,6 +163,13 @@ impl Payment {
         };
         self.funding.finish(self.part, PartResult { output: output.blob(), exit, run: Some(run) }, output);
         Ok(())
+    }
+
+    /// Returns whether the payment was only presumed: this node has not seen its outcome, and the ledger has deleted its
+    /// escrow. If it never executed, its key will never come.
+    fn may_be_unpaid(&self, execution: &Accepted, settlement: &Settlement) -> Result<bool, Failure> {
+        let is_outcome_unknown = settlement.footprint.is_none();
+        Ok(is_outcome_unknown && self.funding.context.services.status(&execution.slot.escrow)?.is_none())
     }
 
     /// Gets the key and decrypts the output. `Declined` means that trying again is useless.

@@ -311,8 +311,8 @@ impl Payer {
     /// Returns the release that has paid a slot, and what it cost. If this node has skipped the block or has lost the id
     /// in a power failure, it returns the last transaction that it knows for the slot, without the cost.
     ///
-    /// `is_decided` says that no release can execute any more. A missing escrow has then been deleted, and a release
-    /// counts as paid unless this node has seen its rejection. The work is therefore never bought twice.
+    /// `is_decided` says that no release can execute any more. A missing escrow has then been deleted, and a known
+    /// release counts as paid unless this node has seen its rejection.
     fn find_payment(
         &self,
         slot: Slot,
