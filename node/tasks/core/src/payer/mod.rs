@@ -30,8 +30,9 @@ use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReceipt};
 use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::operation::{Effect, EscrowCancel, EscrowOpen, EscrowRelease, Operation};
 use mesh30k_ledger::outcome::Outcome;
+use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{EscrowId, TimeMs, TxId};
+use mesh30k_ledger::types::{EscrowId, Scope, TimeMs, TxId};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::ledger::LedgerView;
@@ -215,10 +216,12 @@ impl Payer {
                 if self.submitted.is_some() {
                     self.record(Event::FeePaid(outcome.fee()));
                 }
-                self.rejection =
-                    outcome.rejection().map(|it| Failure::new(FailureCode::of_rejection(it), it.to_string()));
+                let failure = outcome.rejection().map(|it| Failure::new(FailureCode::of_rejection(it), it.to_string()));
+                // A global freeze also stops the escrow's deadline, so another release can succeed after the thaw.
+                let is_frozen = matches!(outcome.rejection(), Some(Rejection::Frozen { scope: Scope::Global, .. }));
+                self.rejection = failure.clone().filter(|_| !is_frozen);
                 let unseen = || Failure::unavailable("this node's ledger does not show the transaction yet");
-                (outcome.is_executed(), self.rejection.clone().unwrap_or_else(unseen))
+                (outcome.is_executed(), failure.unwrap_or_else(unseen))
             }
         };
         if may_succeed && !matches!(self.goal, Goal::Cancel { .. }) {

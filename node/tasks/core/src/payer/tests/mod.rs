@@ -86,6 +86,37 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
 }
 
 #[test]
+fn release_that_a_global_freeze_has_rejected_is_signed_again() {
+    let mut chain = Chain::new(0);
+    chain.dice.severity = 0;
+    let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
+    let mut receipt = receipt();
+    receipt.report.part = 0;
+    let mut payer = Payer::purchase(opening(size), &receipt);
+    let mut freeze = Some(Rejection::Frozen { scope: Scope::Global, until: TimeMs(1) });
+    let result = loop {
+        match payer.step(chain.now, &chain) {
+            Action::Submit(operation) => {
+                let tx = Hash::of(&chain.now.0.to_le_bytes());
+                payer.on_signed(tx, chain.now);
+                if let Some(rejection) = freeze.take_if(|_| matches!(*operation, Operation::EscrowRelease(_))) {
+                    payer.on_answer(Answer::Final(Box::new(Outcome::Rejected { fee: Uftns(1), rejection })));
+                } else {
+                    chain.send(tx, &operation);
+                    chain.advance(1);
+                    payer.on_answer(Answer::Unresolved(Failure::unavailable("")));
+                }
+            }
+            Action::Wait { delay_ms, .. } => chain.advance(delay_ms),
+            Action::Record(_) => {}
+            Action::Finish(result) => break result,
+        }
+    };
+    assert!(freeze.is_none() && result.is_ok(), "{result:?}");
+    assert_eq!(chain.paid.len(), 1);
+}
+
+#[test]
 fn payment_is_found_after_its_escrow_is_deleted() {
     for knows_outcome in [true, false] {
         let mut chain = Chain::new(0);
