@@ -126,9 +126,24 @@ pub struct Assessment {
     pub urgency: Urgency,
 }
 
+/// The accounts and nonces of those transactions in a batch that a global freeze does not stop.
+struct ExemptNonces(BTreeSet<(AccountId, u64)>);
+
+impl ExemptNonces {
+    fn of(batch: &[SignedTransaction]) -> Self {
+        let exempt = batch.iter().filter(|signed| signed.tx.op.passes_global_freeze());
+        Self(exempt.map(|signed| (signed.tx.account, signed.tx.nonce)).collect())
+    }
+
+    /// Returns whether one of them cannot execute until the nonce of `tx` is used.
+    fn wait_for(&self, tx: &Transaction) -> bool {
+        self.0.range((tx.account, tx.nonce)..=(tx.account, u64::MAX)).next().is_some()
+    }
+}
+
 /// Like [`check`], but checks a batch against one state snapshot and does not verify signatures (see
-/// [`invalid_signatures`]). A future nonce is accepted, because a client may send several transactions in a row. All
-/// other checks still apply.
+/// [`invalid_signatures`]). A future nonce is accepted, because a client may send several transactions in a row. So is
+/// a frozen transaction that holds up an exempt one in the batch (see [`select`]). All other checks still apply.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
@@ -141,7 +156,8 @@ pub fn assess(
     // Prefetch only senders and sponsors. These checks do not read recipient accounts.
     working.fetch(all.iter().flat_map(|signed| iter::once(signed.tx.account).chain(signed.tx.sponsor)))?;
     let mut digester = Digester::new();
-    let assessed = |signed: &SignedTransaction| match assess_one(&working, signed, &digester.digests(signed)) {
+    let exempt = ExemptNonces::of(all);
+    let assessed = |signed: &SignedTransaction| match assess_one(&working, signed, &digester.digests(signed), &exempt) {
         Ok(assessment) => Ok(Ok(assessment)),
         Err(ExecError::Rejected(rejection)) => Ok(Err(rejection)),
         Err(ExecError::State(error)) => Err(error),
@@ -153,6 +169,7 @@ fn assess_one(
     working: &WorkingState<'_>,
     signed: &SignedTransaction,
     digests: &Digests,
+    exempt: &ExemptNonces,
 ) -> Result<Assessment, ExecError> {
     envelope::check_size(signed, digests.bytes)?;
     let tx = &signed.tx;
@@ -162,7 +179,9 @@ fn assess_one(
         Err(ExecError::Rejected(Rejection::NonceAhead { .. })) if tx.sponsor.is_none() => {}
         authorized => authorized?,
     }
-    envelope::not_frozen(working, &tx.op)?;
+    if !exempt.wait_for(tx) {
+        envelope::not_frozen(working, &tx.op)?;
+    }
     let (fee, balance) = envelope::check_fee(working, signed)?;
     let next_nonce = working.peek_account(&tx.account)?.map_or(0, |account| account.nonce);
     let payer = tx.sponsor.unwrap_or(tx.account);
@@ -236,6 +255,9 @@ fn keyed(signed: &SignedTransaction, message: Hash) -> impl Iterator<Item = (Pub
 /// within the block limits. Candidates keep their order, except that a transaction with a future nonce is moved after
 /// the sender's earlier transactions.
 ///
+/// During a global freeze, a frozen transaction waits, unless it holds up one of its sender's exempt transactions, such
+/// as the thaw. It is then selected, so that the ledger rejects it and uses up its nonce.
+///
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn select(
@@ -249,6 +271,7 @@ pub fn select(
     // that candidate would be invalid, and so would every retry.
     begin_block(&mut working)?;
     working.fetch(candidates.iter().flat_map(|signed| signed.tx.accounts()))?;
+    let exempt = ExemptNonces::of(&candidates);
     let mut selection = Selection::default();
     let mut digester = Digester::new();
     let mut room = MAX_BLOCK_BYTES.saturating_sub(HEADER_RESERVE_BYTES);
@@ -259,7 +282,10 @@ pub fn select(
         while let Some(signed) = next.take() {
             let account = signed.tx.account;
             let digests = digester.digests(&signed);
-            let verdict = admit(&working, &signed, &digests)?;
+            let verdict = match admit(&working, &signed, &digests)? {
+                Err(Rejection::Frozen { .. }) if exempt.wait_for(&signed.tx) => Ok(()),
+                verdict => verdict,
+            };
             match verdict.and_then(|()| check_signatures(&signed, &digests.message, oracle)) {
                 Ok(()) => {
                     let Digests { bytes, id, .. } = digests;

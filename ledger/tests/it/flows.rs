@@ -3,7 +3,7 @@
 use crate::common::tasks::{mesh, open, receipt, report};
 use crate::common::{self, World, agents, alice, bob, id_of, key, node_registration, operator, register};
 use mesh30k_ledger::codec::{decode, encode};
-use mesh30k_ledger::execute::{Zip215, select};
+use mesh30k_ledger::execute::{Zip215, assess, select};
 use mesh30k_ledger::features::escrow::{EscrowStatus, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::freeze::{FreezeCommandError, verify_freeze_command};
 use mesh30k_ledger::features::governance::{Choice, ParameterChange, ProposalKind, ProposalStatus};
@@ -288,4 +288,32 @@ fn corrupt(world: &mut World, change: impl FnOnce(&mut Globals)) {
     let mut globals: Globals = decode(&bytes, bytes.len()).unwrap();
     change(&mut globals);
     world.state.apply([(b"cg".to_vec(), Some(encode(&globals)))].into());
+}
+
+/// A payment that was pending when a freeze began held up its sender's thaw until it expired.
+#[test]
+fn frozen_transactions_give_way_to_a_later_thaw_of_their_sender() {
+    let mut world = World::new();
+    let until = world.now().plus_ms(60_000);
+    world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
+    let thaw = Operation::Thaw(Thaw { scope: Scope::Global, reason: "done".into() });
+    let queued = |ahead: u64, op| {
+        let mut tx = world.tx(&operator(), op);
+        tx.nonce += ahead;
+        tx.sign(&[&operator()])
+    };
+    let bystander = world.signed(&alice(), pay(&bob(), 1));
+    let own = vec![queued(0, pay(&bob(), 1)), queued(1, pay(&bob(), 2)), queued(2, thaw)];
+    let candidates = [vec![bystander.clone()], own.iter().rev().cloned().collect()].concat();
+
+    // The leader may first see the payments during the freeze, when they are sent again with the thaw.
+    let accepted: Vec<bool> =
+        assess(&world.state, world.now(), &candidates).unwrap().iter().map(Result::is_ok).collect();
+    assert_eq!(accepted, [false, true, true, true]);
+    let picked = select(&world.state, world.now().plus_ms(1), candidates, &Zip215).unwrap();
+    assert_eq!(picked.included, own);
+    assert!(matches!(picked.refused.as_slice(), [(signed, why)] if *signed == bystander && why.is_premature()));
+    let outcomes = world.run(1, picked.included).1.outcomes;
+    assert!(outcomes[..2].iter().all(|outcome| matches!(rejection(outcome), Rejection::Frozen { .. })));
+    assert!(query::freezes(&world.state).unwrap().is_empty(), "{outcomes:?}");
 }

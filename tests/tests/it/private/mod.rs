@@ -7,6 +7,7 @@ mod damage;
 mod durability;
 mod everyday;
 mod failover;
+mod freezes;
 mod incompatible;
 mod invitations;
 mod models;
