@@ -237,12 +237,21 @@ impl<F: SignFile> Validator<F> {
         let state = core.state().clone();
         let tip = core.tip_header();
         drop(core);
+        let is_whole_pool = candidates.len() < MAX_TRANSACTIONS;
         let chosen = self.shared.work(|| select(&state, time, candidates, signatures)).map_err(failed)?;
         drop_unincludable(&chosen, pool);
         let mut core = self.shared.core();
         if core.tip_header() != tip {
             // The tip changed during selection, so a block on the old tip would be a no-op.
             return pause(Some(now));
+        }
+        // Transactions that wait, for example for a thaw, would otherwise cause one empty block after another.
+        let must_all_wait = chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
+        if is_whole_pool
+            && must_all_wait
+            && let Decision::Wait { until, .. } = core.decide(now, term, may_sign, 0, timing)
+        {
+            return pause(until);
         }
         let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
         core.proposer.proposed(now, term, block.header.height, block.transactions.len());

@@ -6,6 +6,7 @@
 mod archive;
 mod byzantine;
 mod clocks;
+mod empty_blocks;
 mod epochs;
 mod full_disk;
 mod injected_bugs;

@@ -17,8 +17,12 @@ use super::sim::genesis::{START_MS, genesis, validator_key};
 const NOW: TimeMs = TimeMs(START_MS + 10_000);
 const ME: NodeId = NodeId(1);
 
-/// Returns a validator that is the leader of `term` and has applied its whole log. Its disk contains only the genesis.
 fn leader(term: u64, ink: Option<&MemorySignFile>) -> Validator<MemorySignFile> {
+    leader_at(NOW, term, ink)
+}
+
+/// Returns a validator that is the leader of `term` and has applied its whole log. Its disk contains only the genesis.
+pub(super) fn leader_at(now: TimeMs, term: u64, ink: Option<&MemorySignFile>) -> Validator<MemorySignFile> {
     let genesis = genesis(4, 1);
     let store = LedgerStore::new(Arc::new(MemDisk::new(FlushMode::Immediate).open()));
     store.replace_state(&genesis.initial_changes().unwrap(), None).unwrap();
@@ -35,7 +39,7 @@ fn leader(term: u64, ink: Option<&MemorySignFile>) -> Validator<MemorySignFile> 
     let mut core = Core::new(ChainTracker::new(config, tip), proposer, store, Arc::new(SignatureCache::default()));
     core.skip(LogPosition { term, index: 1 });
     let hooks = Hooks {
-        now: Box::new(|| NOW),
+        now: Box::new(move || now),
         wake: Box::new(|| ()),
         work: Box::new(|work| work()),
         storage_failed: Box::new(|error| panic!("{error}")),
