@@ -85,14 +85,19 @@ fn failed_purchase_keeps_the_code_of_its_cause() {
     }
 }
 
-#[test]
-fn release_that_a_global_freeze_has_rejected_is_signed_again() {
+/// Returns a ledger without random faults, and a payer that buys one part on it.
+fn purchase_without_faults() -> (Chain, Payer) {
     let mut chain = Chain::new(0);
     chain.dice.severity = 0;
     let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
     let mut receipt = receipt();
     receipt.report.part = 0;
-    let mut payer = Payer::purchase(opening(size), &receipt);
+    (chain, Payer::purchase(opening(size), &receipt))
+}
+
+#[test]
+fn release_that_a_global_freeze_has_rejected_is_signed_again() {
+    let (mut chain, mut payer) = purchase_without_faults();
     let mut freeze = Some(Rejection::Frozen { scope: Scope::Global, until: TimeMs(1) });
     let result = loop {
         match payer.step(chain.now, &chain) {
@@ -119,12 +124,7 @@ fn release_that_a_global_freeze_has_rejected_is_signed_again() {
 #[test]
 fn payment_is_found_after_its_escrow_is_deleted() {
     for knows_outcome in [true, false] {
-        let mut chain = Chain::new(0);
-        chain.dice.severity = 0;
-        let size = EscrowSize { amount: PRICE, reserve: Uftns::ZERO, slots: 1 };
-        let mut receipt = receipt();
-        receipt.report.part = 0;
-        let mut payer = Payer::purchase(opening(size), &receipt);
+        let (mut chain, mut payer) = purchase_without_faults();
         let result = loop {
             match payer.step(chain.now, &chain) {
                 Action::Submit(operation) => {
