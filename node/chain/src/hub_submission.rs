@@ -1,6 +1,6 @@
 //! Sends an ordinary node's transactions through its hubs. This is the I/O around [`ResendSchedule`].
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use mesh30k_chain_core::{POLL_HOLD_MS, Recipients, ResendSchedule};
 use mesh30k_ledger::transaction::SignedTransaction;
@@ -43,7 +43,7 @@ impl HubSubmission {
     /// Sends the transactions that are due again.
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let is_stalled = ledger.still_ms() > POLL_HOLD_MS;
-        let mut batches: BTreeMap<Recipients, VecDeque<SignedTransaction>> = BTreeMap::new();
+        let mut batches: BTreeMap<Recipients, Vec<SignedTransaction>> = BTreeMap::new();
         let hubs = peers.hubs().peers();
         let pool = ledger.pool();
         self.schedule.retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
@@ -52,9 +52,13 @@ impl HubSubmission {
             let recipients = if may_escalate { recipients } else { recipients.min(Recipients::AllHubs) };
             batches.entry(recipients).or_default().extend(pool.get(&account, nonce).cloned());
         }
+        for batch in batches.values_mut() {
+            let held_up = pool.held_up_by(batch);
+            batch.splice(..0, held_up);
+        }
         drop(pool);
         for (recipients, batch) in batches {
-            send_as(TxMessage::Relay, ledger.control(), &self.peers_of(recipients, ledger, peers), batch);
+            send_as(TxMessage::Relay, ledger.control(), &self.peers_of(recipients, ledger, peers), batch.into());
         }
     }
 

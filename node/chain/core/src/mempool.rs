@@ -45,7 +45,7 @@ const _: () = assert!(BLOCK_ORDERS_MAX as u64 * MAX_TRANSACTION_WEIGHT < MAX_BLO
 /// Fair-share divisor. One payer may use at most `1 / PAYER_SHARE_DIVISOR` of the free capacity, by count and by size.
 /// This stops a few accounts from filling the pool.
 const PAYER_SHARE_DIVISOR: usize = 8;
-/// Maximum number of transactions from one account in each rebroadcast.
+/// Maximum number of overdue transactions from one account in each rebroadcast.
 const RESENT_PER_ACCOUNT_MAX: usize = 8;
 /// Maximum time until a transaction expires, in ms.
 pub const VALIDITY_MAX_MS: u64 = 86_400_000;
@@ -201,19 +201,19 @@ impl Mempool {
         let is_urgent = urgency > Urgency::None;
         let places = POOL_TRANSACTIONS_MAX.saturating_sub(self.ids.len()).div_ceil(PAYER_SHARE_DIVISOR);
         let room = POOL_BYTES_MAX.saturating_sub(self.bytes).div_ceil(PAYER_SHARE_DIVISOR);
+        let account_max = ACCOUNT_TRANSACTIONS_MAX.saturating_add(if is_urgent { ACCOUNT_URGENT_MAX } else { 0 });
         let is_full = if is_urgent {
-            waiting >= ACCOUNT_TRANSACTIONS_MAX.saturating_add(ACCOUNT_URGENT_MAX)
+            waiting >= account_max
         } else {
             // This check always allows a payer's first transaction. If the pool is full, `make_room` then decides by
             // priority.
-            waiting >= ACCOUNT_TRANSACTIONS_MAX.min(places.max(1))
-                || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
+            waiting >= account_max.min(places.max(1)) || kept.saturating_add(bytes) > room.max(MAX_TRANSACTION_BYTES)
         };
         if is_full {
             return Err(MempoolError::AccountFull { waiting });
         }
         let nonce = signed.tx.nonce;
-        if nonce >= next.saturating_add(ACCOUNT_TRANSACTIONS_MAX as u64) {
+        if nonce >= next.saturating_add(account_max as u64) {
             return Err(MempoolError::NonceTooFar { nonce, next });
         }
         let fees = Uftns(fees.0.saturating_add(fee.0));
@@ -351,7 +351,7 @@ impl Mempool {
     /// Returns the pending transaction from `account` with this nonce.
     #[must_use]
     pub fn get(&self, account: &AccountId, nonce: u64) -> Option<&SignedTransaction> {
-        Some(&self.accounts.get(account)?.waiting().get(&nonce)?.signed)
+        self.accounts.get(account)?.get(nonce)
     }
 
     /// Returns whether the next transaction of some account arrived at or before `since`.
@@ -379,6 +379,8 @@ impl Mempool {
     ///
     /// Each call takes a few transactions per account and resumes after the last account of the previous call. This
     /// avoids head-of-line blocking by transactions that cannot be included yet.
+    ///
+    /// Each account's transactions come after the exempt one that they hold up (see [`Self::held_up_by`]).
     pub fn overdue(&mut self, since: TimeMs, limit: usize) -> Vec<SignedTransaction> {
         let mut chosen = Vec::new();
         let from = self.resent_to.take().or_else(|| self.turns.first_key_value().map(|(turn, _)| *turn));
@@ -390,10 +392,29 @@ impl Mempool {
             }
             let own = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
             let old = own.filter(|waiting| waiting.since <= since).take(RESENT_PER_ACCOUNT_MAX);
-            chosen.extend(old.map(|waiting| waiting.signed.clone()));
+            let old: Vec<SignedTransaction> = old.map(|waiting| waiting.signed.clone()).collect();
+            chosen.extend(self.held_up_by(&old));
+            chosen.extend(old);
         }
         chosen.truncate(limit);
         chosen
+    }
+
+    /// Returns, for each account in `batch`, the first exempt transaction that waits behind it and is not in it.
+    ///
+    /// Send these with the batch. During a global freeze, a node accepts a frozen transaction only together with an
+    /// exempt one that it holds up.
+    #[must_use]
+    pub fn held_up_by(&self, batch: &[SignedTransaction]) -> Vec<SignedTransaction> {
+        let mut last_nonces: BTreeMap<AccountId, u64> = BTreeMap::new();
+        for signed in batch {
+            let last = last_nonces.entry(signed.tx.account).or_default();
+            *last = signed.tx.nonce.max(*last);
+        }
+        let held_up = last_nonces.into_iter().filter_map(|(account, last)| {
+            self.accounts.get(&account)?.first_exempt(last).filter(|exempt| exempt.tx.nonce > last)
+        });
+        held_up.cloned().collect()
     }
 
     /// Applies `change` to an account's queue and removes the transactions it returns from all indexes.

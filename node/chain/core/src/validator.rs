@@ -15,7 +15,7 @@ use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs};
 
 use crate::app::SharedCore;
 use crate::block_time::{BLOCK_GAP_DEFAULT_MS, proposed_time, trusts_clock};
@@ -224,8 +224,9 @@ impl<F: SignFile> Validator<F> {
                 return next.map_or_else(|| pause(None), |to| Ok(Proposal::StepDown { to }));
             }
         }
+        let is_frozen = query::freeze(core.state(), &Scope::Global).map_err(failed)?.is_some();
         let candidates = with_next_nonces(core.state(), |next_nonce| {
-            pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, next_nonce)
+            pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
         });
         let candidates = candidates.map_err(failed)?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
@@ -245,7 +246,7 @@ impl<F: SignFile> Validator<F> {
             // The tip changed during selection, so a block on the old tip would be a no-op.
             return pause(Some(now));
         }
-        // Transactions that wait, for example for a thaw, would otherwise cause one empty block after another.
+        // Premature transactions would otherwise cause one empty block after another.
         let must_all_wait = chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
         if is_whole_pool
             && must_all_wait

@@ -58,9 +58,28 @@ impl AccountQueue {
         &self.waiting
     }
 
+    pub(super) fn get(&self, nonce: u64) -> Option<&SignedTransaction> {
+        self.waiting.get(&nonce).map(|waiting| &waiting.signed)
+    }
+
     /// Returns whether `nonce` and all unconsumed nonces before it are in the queue.
     pub(super) const fn is_gapless(&self, nonce: u64) -> bool {
         nonce < self.missing
+    }
+
+    /// Returns the first transaction at or after `nonce` that a global freeze does not stop.
+    pub(super) fn first_exempt(&self, nonce: u64) -> Option<&SignedTransaction> {
+        let mut later = self.waiting.range(nonce..).map(|(_, waiting)| &waiting.signed);
+        later.find(|signed| signed.tx.op.passes_global_freeze())
+    }
+
+    /// Returns the consecutive transactions from `nonce` up to the first exempt one, and that one. It is returned even
+    /// behind a nonce gap, so that those before the gap can make way for it. Returns nothing if there is no exempt
+    /// transaction or if `nonce` is missing.
+    pub(super) fn up_to_exempt(&self, nonce: u64) -> Vec<&SignedTransaction> {
+        let Some(exempt) = self.get(nonce).and_then(|_| self.first_exempt(nonce)) else { return Vec::new() };
+        let frozen = (nonce..exempt.tx.nonce).map_while(|earlier| self.get(earlier));
+        frozen.chain([exempt]).collect()
     }
 
     /// Computes the eviction priority for `nonce`. The transaction need not be in the queue yet.

@@ -39,28 +39,36 @@ impl Mempool {
     ///
     /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are already consumed. The
     /// closure is called only for visited accounts, and for those with a freeze or thaw command.
+    ///
+    /// `is_frozen` says whether a global freeze is in force. A turn then takes the account's next exempt transaction
+    /// together with the frozen ones that hold it up, even if the last turn exceeds `limit`. Other frozen transactions
+    /// are not candidates, so they cannot crowd out a thaw.
     pub fn candidates(
         &mut self,
         limit: usize,
+        is_frozen: bool,
         mut next_nonce: impl FnMut(&AccountId) -> u64,
     ) -> Vec<SignedTransaction> {
         self.assign_order_turns(&mut next_nonce);
         let mut chosen = Vec::new();
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
-        let mut turns = self.turns.iter();
+        let has_exempt = |account| self.accounts.get(account).is_some_and(|own| own.first_exempt(0).is_some());
+        let mut turns = self.turns.values().filter(|account| !is_frozen || has_exempt(*account));
         while chosen.len() < limit {
-            let next = turns.next().map(|(_, account)| {
+            let next = turns.next().map(|account| {
                 served.push(*account);
                 (account, next_nonce(account))
             });
             let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else { break };
-            if let Some(waiting) = self.accounts.get(account).and_then(|own| own.waiting().get(&nonce)) {
-                chosen.push(waiting.signed.clone());
-                queues.push_back((account, nonce.saturating_add(1)));
+            let Some(own) = self.accounts.get(account) else { continue };
+            let taken = if is_frozen { own.up_to_exempt(nonce) } else { own.get(nonce).into_iter().collect() };
+            if let Some(last) = taken.last() {
+                queues.push_back((account, last.tx.nonce.saturating_add(1)));
             }
+            chosen.extend(taken.into_iter().cloned());
         }
-        if served.len() == self.turns.len() {
+        if turns.next().is_none() {
             // Every account was served. Rotate by one so that a different account starts next time.
             served.truncate(usize::from(!chosen.is_empty()));
         }

@@ -1,9 +1,9 @@
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::SecretKey;
-use mesh30k_ledger::operation::{Operation, Transfer};
+use mesh30k_ledger::operation::{Operation, Thaw, Transfer};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::transaction::Transaction;
-use mesh30k_ledger::types::{ChainId, Hash, Uftns};
+use mesh30k_ledger::types::{ChainId, Hash, Scope, Uftns};
 use proptest::prelude::*;
 
 use super::*;
@@ -39,7 +39,74 @@ fn burst_leaves_capacity_for_other_accounts() {
     assert_eq!(insert(&mut pool, TimeMs(0), next), Err(MempoolError::AccountFull { waiting }));
     let other = transaction(2, 0, 9);
     assert_eq!(insert(&mut pool, TimeMs(0), other.clone()), Ok(true));
-    assert!(pool.candidates(2, |_| 0).contains(&other));
+    assert!(pool.candidates(2, false, |_| 0).contains(&other));
+}
+
+fn thaw(owner: u8, nonce: u64) -> SignedTransaction {
+    let mut signed = transaction(owner, nonce, 9);
+    signed.tx.op = Operation::Thaw(Thaw { scope: Scope::Global, reason: "repaired".into() });
+    signed
+}
+
+/// Inserts `frozen` transfers of one account, and then its thaw. Returns the thaw.
+fn insert_held_up_thaw(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTransaction {
+    for nonce in 0..frozen {
+        insert(pool, TimeMs(0), transaction(owner, nonce, 9)).unwrap();
+    }
+    let thaw = thaw(owner, frozen);
+    let urgent = Assessment { urgency: Urgency::Order, ..assessment(&thaw) };
+    pool.insert(TimeMs(0), thaw.id(), thaw.clone(), &urgent).unwrap();
+    thaw
+}
+
+#[test]
+fn frozen_transactions_never_crowd_out_a_thaw() {
+    const LIMIT: usize = 10;
+    for frozen in [0, 1, 9, 10, 11, ACCOUNT_TRANSACTIONS_MAX as u64] {
+        let mut pool = Mempool::default();
+        for owner in 2..30 {
+            insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
+        }
+        assert_eq!(pool.candidates(LIMIT, true, |_| 0), []);
+        let thaw = insert_held_up_thaw(&mut pool, 1, frozen);
+
+        let mut expected: Vec<_> = (0..frozen).map(|nonce| transaction(1, nonce, 9)).collect();
+        expected.push(thaw);
+        assert_eq!(pool.candidates(LIMIT, true, |_| 0), expected);
+    }
+}
+
+#[test]
+fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
+    let mut pool = Mempool::default();
+    let thaw = insert_held_up_thaw(&mut pool, 1, 5);
+    insert(&mut pool, TimeMs(0), transaction(1, 6, 9)).unwrap();
+    pool.remove(&thaw.tx.account, 1);
+    assert_eq!(pool.candidates(10, true, |_| 0), [transaction(1, 0, 9), thaw]);
+    assert_eq!(pool.candidates(10, true, |_| 1), []);
+}
+
+#[test]
+fn accounts_take_turns_to_go_first_during_a_freeze() {
+    let mut pool = Mempool::default();
+    insert(&mut pool, TimeMs(0), transaction(3, 0, 9)).unwrap();
+    for owner in [1, 2] {
+        insert(&mut pool, TimeMs(0), thaw(owner, 0)).unwrap();
+    }
+    assert_eq!(pool.candidates(10, true, |_| 0), [thaw(1, 0), thaw(2, 0)]);
+    assert_eq!(pool.candidates(10, true, |_| 0), [thaw(2, 0), thaw(1, 0)]);
+}
+
+#[test]
+fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_hold_it_up() {
+    for frozen in 0..20 {
+        let mut pool = Mempool::default();
+        let thaw = insert_held_up_thaw(&mut pool, 1, frozen);
+        let resent = pool.overdue(TimeMs(0), 100);
+        assert_eq!(resent.iter().filter(|signed| **signed == thaw).count(), 1, "behind {frozen}");
+        assert!(resent.iter().any(|signed| signed.tx.nonce == 0));
+        assert!(resent.len() <= RESENT_PER_ACCOUNT_MAX + 1);
+    }
 }
 
 #[test]
@@ -112,7 +179,7 @@ fn skipped_accounts_are_served_first_next_time() {
     let mut seen = BTreeSet::new();
     for _ in 0..5 {
         let mut asked = 0;
-        let chosen = pool.candidates(2, |_| {
+        let chosen = pool.candidates(2, false, |_| {
             asked += 1;
             0
         });
@@ -203,7 +270,7 @@ fn urgent_transactions_enter_full_pool_and_go_first() {
         signed
     });
     let [vote, order, evidence] = urgent;
-    assert_eq!(pool.candidates(3, |_| 0), [order, evidence, vote]);
+    assert_eq!(pool.candidates(3, false, |_| 0), [order, evidence, vote]);
 }
 
 fn insert_urgent(pool: &mut Mempool, signed: SignedTransaction, urgency: Urgency) -> Result<bool, MempoolError> {
@@ -224,7 +291,7 @@ fn flood_of_freezes_delays_neither_guardians_nor_votes_nor_payments() {
     assert_eq!(insert_urgent(&mut pool, vote.clone(), Urgency::Vote), Ok(true));
     assert_eq!(insert_urgent(&mut pool, signal.clone(), Urgency::Signal), Ok(true));
     let [first, second, third] = [1_997, 1_998, 1_999].map(|owner| payment(owner, 0, 150));
-    assert_eq!(pool.candidates(6, |_| 0), [signal, first, second, third, vote, ordinary]);
+    assert_eq!(pool.candidates(6, false, |_| 0), [signal, first, second, third, vote, ordinary]);
 }
 
 #[test]
@@ -252,7 +319,7 @@ fn old_commands_and_a_flood_do_not_delay_a_new_freeze() {
         }
         let freeze = payment(operator, 0, 15);
         assert_eq!(insert_urgent(&mut pool, freeze.clone(), Urgency::Order), Ok(true));
-        assert!(pool.candidates(BLOCK_ORDERS_MAX, |_| 0).contains(&freeze));
+        assert!(pool.candidates(BLOCK_ORDERS_MAX, false, |_| 0).contains(&freeze));
     }
 }
 
@@ -265,7 +332,7 @@ fn each_block_takes_the_next_of_several_freezes_during_a_flood() {
     }
     for freeze in freezes {
         let next_nonce = |account: &AccountId| if *account == freeze.tx.account { freeze.tx.nonce } else { 0 };
-        let chosen = pool.candidates(1, next_nonce);
+        let chosen = pool.candidates(1, false, next_nonce);
         assert_eq!(chosen, [freeze]);
     }
     pool.expire(TimeMs(10));
@@ -284,7 +351,7 @@ fn account_loses_priority_with_its_freeze() {
         assert_eq!(insert(&mut pool, TimeMs(0), payment(owner, 1, 150)), Ok(true));
         pool.advance(&account, 1);
     }
-    assert_eq!(pool.candidates(1, |_| 1), [ordinary]);
+    assert_eq!(pool.candidates(1, false, |_| 1), [ordinary]);
 }
 
 #[test]
@@ -343,7 +410,8 @@ proptest! {
             let run = (ordered..).map_while(|nonce| model.get(&(*account, nonce)));
             expected.extend(run.map(SignedTransaction::id));
         }
-        let chosen: BTreeSet<TxId> = pool.candidates(1_000, |_| ordered).iter().map(SignedTransaction::id).collect();
+        let candidates = pool.candidates(1_000, false, |_| ordered);
+        let chosen: BTreeSet<TxId> = candidates.iter().map(SignedTransaction::id).collect();
         prop_assert_eq!(chosen, expected);
         for account in &accounts {
             pool.advance(account, ordered);
