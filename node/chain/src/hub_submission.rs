@@ -53,8 +53,9 @@ impl HubSubmission {
             batches.entry(recipients).or_default().extend(pool.get(&account, nonce).cloned());
         }
         for batch in batches.values_mut() {
-            let held_up = pool.held_up_by(batch);
-            batch.splice(..0, held_up);
+            let mut blocked = pool.blocked_exempt(batch);
+            blocked.retain(|signed| pool.is_gapless(&signed.tx.account, signed.tx.nonce));
+            batch.splice(..0, blocked);
         }
         drop(pool);
         for (recipients, batch) in batches {

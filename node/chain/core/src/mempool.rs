@@ -375,46 +375,45 @@ impl Mempool {
         own.flat_map(|own| own.waiting().values()).map(|waiting| &waiting.signed)
     }
 
-    /// Returns up to `limit` transactions that arrived at or before `since`, for rebroadcast to the validators.
+    /// Returns up to `limit` transactions for rebroadcast to the validators: those that arrived at or before `since`,
+    /// and their [`Self::blocked_exempt`].
     ///
     /// Each call takes a few transactions per account and resumes after the last account of the previous call. This
     /// avoids head-of-line blocking by transactions that cannot be included yet.
-    ///
-    /// Each account's transactions come after the exempt one that they hold up (see [`Self::held_up_by`]).
     pub fn overdue(&mut self, since: TimeMs, limit: usize) -> Vec<SignedTransaction> {
         let mut chosen = Vec::new();
         let from = self.resent_to.take().or_else(|| self.turns.first_key_value().map(|(turn, _)| *turn));
         let turns = from.into_iter().flat_map(|from| self.turns.range(from..).chain(self.turns.range(..from)));
         for (turn, account) in turns {
-            if chosen.len() >= limit {
+            let own = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
+            let old = own.filter(|waiting| waiting.since <= since).take(RESENT_PER_ACCOUNT_MAX);
+            let mut group: Vec<SignedTransaction> = old.map(|waiting| waiting.signed.clone()).collect();
+            group.extend(self.blocked_exempt(&group));
+            if !chosen.is_empty() && chosen.len().saturating_add(group.len()) > limit {
                 self.resent_to = Some(*turn);
                 break;
             }
-            let own = self.accounts.get(account).into_iter().flat_map(|own| own.waiting().values());
-            let old = own.filter(|waiting| waiting.since <= since).take(RESENT_PER_ACCOUNT_MAX);
-            let old: Vec<SignedTransaction> = old.map(|waiting| waiting.signed.clone()).collect();
-            chosen.extend(self.held_up_by(&old));
-            chosen.extend(old);
+            chosen.extend(group);
         }
         chosen.truncate(limit);
         chosen
     }
 
-    /// Returns, for each account in `batch`, the first exempt transaction that waits behind it and is not in it.
+    /// Returns, for each account in `batch`, its first exempt transaction after the batch. Returns none for an account
+    /// whose last transaction in the batch is exempt itself.
     ///
-    /// Send these with the batch. During a global freeze, a node accepts a frozen transaction only together with an
-    /// exempt one that it holds up.
+    /// During a global freeze, the ledger accepts a frozen transaction only together with an exempt one that it blocks.
     #[must_use]
-    pub fn held_up_by(&self, batch: &[SignedTransaction]) -> Vec<SignedTransaction> {
+    pub fn blocked_exempt(&self, batch: &[SignedTransaction]) -> Vec<SignedTransaction> {
         let mut last_nonces: BTreeMap<AccountId, u64> = BTreeMap::new();
         for signed in batch {
             let last = last_nonces.entry(signed.tx.account).or_default();
             *last = signed.tx.nonce.max(*last);
         }
-        let held_up = last_nonces.into_iter().filter_map(|(account, last)| {
+        let blocked = last_nonces.into_iter().filter_map(|(account, last)| {
             self.accounts.get(&account)?.first_exempt(last).filter(|exempt| exempt.tx.nonce > last)
         });
-        held_up.cloned().collect()
+        blocked.cloned().collect()
     }
 
     /// Applies `change` to an account's queue and removes the transactions it returns from all indexes.

@@ -73,15 +73,6 @@ impl AccountQueue {
         later.find(|signed| signed.tx.op.passes_global_freeze())
     }
 
-    /// Returns the consecutive transactions from `nonce` up to the first exempt one, and that one. It is returned even
-    /// behind a nonce gap, so that those before the gap can make way for it. Returns nothing if there is no exempt
-    /// transaction or if `nonce` is missing.
-    pub(super) fn up_to_exempt(&self, nonce: u64) -> Vec<&SignedTransaction> {
-        let Some(exempt) = self.get(nonce).and_then(|_| self.first_exempt(nonce)) else { return Vec::new() };
-        let frozen = (nonce..exempt.tx.nonce).map_while(|earlier| self.get(earlier));
-        frozen.chain([exempt]).collect()
-    }
-
     /// Computes the eviction priority for `nonce`. The transaction need not be in the queue yet.
     pub(super) fn priority(&self, nonce: u64, urgency: Urgency, bid_uftns: u64) -> Priority {
         let before = Reverse(nonce.saturating_sub(self.next));

@@ -7,7 +7,7 @@ use mesh30k_ledger::execute::Urgency;
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::AccountId;
 
-use super::{BLOCK_ORDERS_MAX, Mempool};
+use super::{AccountQueue, BLOCK_ORDERS_MAX, Mempool};
 
 impl Mempool {
     /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait for a block. The
@@ -40,9 +40,8 @@ impl Mempool {
     /// `next_nonce` returns an account's next nonce as of the parent block. Lower nonces are already consumed. The
     /// closure is called only for visited accounts, and for those with a freeze or thaw command.
     ///
-    /// `is_frozen` says whether a global freeze is in force. A turn then takes the account's next exempt transaction
-    /// together with the frozen ones that hold it up, even if the last turn exceeds `limit`. Other frozen transactions
-    /// are not candidates, so they cannot crowd out a thaw.
+    /// If `is_frozen` says that a global freeze is in force, a frozen transaction is a candidate only if it blocks an
+    /// exempt one. The result then ends with [`Self::blocked_exempt`], which does not count towards `limit`.
     pub fn candidates(
         &mut self,
         limit: usize,
@@ -53,20 +52,21 @@ impl Mempool {
         let mut chosen = Vec::new();
         let mut served = Vec::new();
         let mut queues: VecDeque<(&AccountId, u64)> = VecDeque::new();
-        let has_exempt = |account| self.accounts.get(account).is_some_and(|own| own.first_exempt(0).is_some());
-        let mut turns = self.turns.values().filter(|account| !is_frozen || has_exempt(*account));
+        let may_offer = |own: &AccountQueue, nonce: u64| !is_frozen || own.first_exempt(nonce).is_some();
+        // Filter first, so that a pool of frozen transactions causes no reads of the state.
+        let is_eligible = |account: &&AccountId| self.accounts.get(*account).is_some_and(|own| may_offer(own, 0));
+        let mut turns = self.turns.values().filter(is_eligible);
         while chosen.len() < limit {
             let next = turns.next().map(|account| {
                 served.push(*account);
                 (account, next_nonce(account))
             });
             let Some((account, nonce)) = next.or_else(|| queues.pop_front()) else { break };
-            let Some(own) = self.accounts.get(account) else { continue };
-            let taken = if is_frozen { own.up_to_exempt(nonce) } else { own.get(nonce).into_iter().collect() };
-            if let Some(last) = taken.last() {
-                queues.push_back((account, last.tx.nonce.saturating_add(1)));
+            let own = self.accounts.get(account).filter(|own| may_offer(own, nonce));
+            if let Some(signed) = own.and_then(|own| own.get(nonce)) {
+                chosen.push(signed.clone());
+                queues.push_back((account, nonce.saturating_add(1)));
             }
-            chosen.extend(taken.into_iter().cloned());
         }
         if turns.next().is_none() {
             // Every account was served. Rotate by one so that a different account starts next time.
@@ -74,6 +74,9 @@ impl Mempool {
         }
         for account in served {
             self.give_turn(account, Urgency::None);
+        }
+        if is_frozen {
+            chosen.extend(self.blocked_exempt(&chosen));
         }
         chosen
     }

@@ -49,7 +49,7 @@ fn thaw(owner: u8, nonce: u64) -> SignedTransaction {
 }
 
 /// Inserts `frozen` transfers of one account, and then its thaw. Returns the thaw.
-fn insert_held_up_thaw(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTransaction {
+fn insert_blocked_thaw(pool: &mut Mempool, owner: u8, frozen: u64) -> SignedTransaction {
     for nonce in 0..frozen {
         insert(pool, TimeMs(0), transaction(owner, nonce, 9)).unwrap();
     }
@@ -68,9 +68,9 @@ fn frozen_transactions_never_crowd_out_a_thaw() {
             insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
         }
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), []);
-        let thaw = insert_held_up_thaw(&mut pool, 1, frozen);
+        let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
 
-        let mut expected: Vec<_> = (0..frozen).map(|nonce| transaction(1, nonce, 9)).collect();
+        let mut expected: Vec<_> = (0..frozen).take(LIMIT).map(|nonce| transaction(1, nonce, 9)).collect();
         expected.push(thaw);
         assert_eq!(pool.candidates(LIMIT, true, |_| 0), expected);
     }
@@ -79,11 +79,20 @@ fn frozen_transactions_never_crowd_out_a_thaw() {
 #[test]
 fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
     let mut pool = Mempool::default();
-    let thaw = insert_held_up_thaw(&mut pool, 1, 5);
+    let thaw = insert_blocked_thaw(&mut pool, 1, 5);
     insert(&mut pool, TimeMs(0), transaction(1, 6, 9)).unwrap();
     pool.remove(&thaw.tx.account, 1);
     assert_eq!(pool.candidates(10, true, |_| 0), [transaction(1, 0, 9), thaw]);
     assert_eq!(pool.candidates(10, true, |_| 1), []);
+}
+
+/// Followers accuse a leader whose full blocks have several transactions of one account and none of another.
+#[test]
+fn blocked_thaw_does_not_take_the_turn_of_another_account() {
+    let mut pool = Mempool::default();
+    let blocked = insert_blocked_thaw(&mut pool, 1, 50);
+    insert(&mut pool, TimeMs(0), thaw(2, 0)).unwrap();
+    assert_eq!(pool.candidates(2, true, |_| 0), [transaction(1, 0, 9), thaw(2, 0), blocked]);
 }
 
 #[test]
@@ -98,14 +107,27 @@ fn accounts_take_turns_to_go_first_during_a_freeze() {
 }
 
 #[test]
-fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_hold_it_up() {
+fn rebroadcast_sends_a_thaw_once_with_the_transactions_that_block_it() {
     for frozen in 0..20 {
         let mut pool = Mempool::default();
-        let thaw = insert_held_up_thaw(&mut pool, 1, frozen);
+        let thaw = insert_blocked_thaw(&mut pool, 1, frozen);
         let resent = pool.overdue(TimeMs(0), 100);
         assert_eq!(resent.iter().filter(|signed| **signed == thaw).count(), 1, "behind {frozen}");
         assert!(resent.iter().any(|signed| signed.tx.nonce == 0));
         assert!(resent.len() <= RESENT_PER_ACCOUNT_MAX + 1);
+    }
+}
+
+#[test]
+fn rebroadcast_never_separates_a_thaw_from_the_transactions_that_block_it() {
+    for limit in RESENT_PER_ACCOUNT_MAX + 1..30 {
+        let mut pool = Mempool::default();
+        for owner in 2..12 {
+            insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
+        }
+        let thaw = insert_blocked_thaw(&mut pool, 1, 20);
+        let is_complete = |batch: Vec<_>| batch.contains(&thaw) && batch.contains(&transaction(1, 0, 9));
+        assert!((0..3).any(|_| is_complete(pool.overdue(TimeMs(0), limit))), "limit {limit}");
     }
 }
 
