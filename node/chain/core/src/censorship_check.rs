@@ -9,18 +9,19 @@ use mesh30k_consensus::finality::complaint::{Complaint, SignedComplaint};
 use mesh30k_consensus::finality::proposer::PIPELINE_DEPTH;
 use mesh30k_consensus::finality::sign_file::SignFile;
 use mesh30k_consensus::raft::{Group, Leadership, Offence, OffenceKind, SUSPENSION};
-use mesh30k_ledger::execute::select;
+use mesh30k_ledger::execute::{assess, select};
 use mesh30k_ledger::finality::SignedHeader;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs, TxId};
 use openraft::type_config::AsyncRuntime;
 
 use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::{LeaderView, WATCHED_MAX};
 use crate::core::{Core, StorageFailed};
 use crate::mempool::Mempool;
+use crate::mempool::candidates::BlockedOrder;
 use crate::next_nonces::with_next_nonces;
 use crate::signature_cache::SignatureCache;
 use crate::validator::Validator;
@@ -64,7 +65,8 @@ impl<F: SignFile> Validator<F> {
             core.state().clone()
         };
         let Leadership { term, leader, is_leader } = group.leadership();
-        let left_out = if is_leader { Vec::new() } else { self.shared.work(|| fit(&state, now, pool, signatures))? };
+        let overdue =
+            if is_leader { Overdue::default() } else { self.shared.work(|| overdue(&state, now, pool, signatures))? };
         let offences = group.offences();
         let refused = group.refused_entry();
         let heard = group.heard();
@@ -84,13 +86,14 @@ impl<F: SignFile> Validator<F> {
         // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per suspension is enough.
         let mut accused: BTreeMap<NodeId, OffenceKind> = protocol_violations(&offences).chain(refused).collect();
         accused.retain(|node, _| !core.complaints.is_upheld(now, *node, SUSPENSION.as_secs() * 1_000));
-        let accusation = core.censorship.check(now, view, left_out.iter().map(SignedTransaction::id));
+        let accusation = core.censorship.check(now, view, overdue.watched);
         accused.extend(accusation);
         // A leader can send heartbeats to too few validators for a suspension, but to enough to block an election.
         let deserted = accusation.filter(|(node, _)| Some(*node) == followed && unserved.len() >= validators / 2);
         let stays_deserted = core.censorship.stays_deserted(deserted.is_some());
         accused.remove(&self.me);
-        let mut check = CensorshipCheck { left_out, disputed: core.tracker.disputed_header(), ..Default::default() };
+        let disputed = core.tracker.disputed_header();
+        let mut check = CensorshipCheck { left_out: overdue.left_out, disputed, ..Default::default() };
         for (accused, kind) in accused {
             let epoch = core.tracker.config().epoch;
             let height = core.tracker.tip().height;
@@ -216,23 +219,51 @@ fn is_free(core: &Core) -> bool {
     is_following && (core.tracker.unfinal() < PIPELINE_DEPTH || fills_pipeline)
 }
 
-/// Returns the overdue transactions that this validator would include in a block. A transaction is overdue after
-/// `WAITING_MS`.
-fn fit(
+/// The transactions that have waited for `WAITING_MS`, although this validator would include them in a block.
+#[derive(Default)]
+struct Overdue {
+    /// The ids of those that the leader must include.
+    watched: Vec<TxId>,
+    /// The same transactions, and the commands without which the leader would refuse the frozen ones.
+    left_out: Vec<SignedTransaction>,
+}
+
+fn overdue(
     state: &dyn StateRead,
     now: TimeMs,
     pool: &Mutex<Mempool>,
     signatures: &SignatureCache,
-) -> Result<Vec<SignedTransaction>, StorageFailed> {
+) -> Result<Overdue, StorageFailed> {
     let failed = |error: StateError| StorageFailed(error.to_string());
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
-    let overdue = with_next_nonces(state, |next_nonce| {
-        pool.lock().unwrap_or_else(PoisonError::into_inner).next_overdue(since, WATCHED_MAX, next_nonce)
+    let is_frozen = query::freeze(state, &Scope::Global).map_err(failed)?.is_some();
+    let found = with_next_nonces(state, |next_nonce| {
+        let pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let blocked = if is_frozen { pool.blocked_orders(since, &mut *next_nonce) } else { Vec::new() };
+        let waiting = pool.next_overdue(since, WATCHED_MAX.saturating_sub(blocked.len()), next_nonce);
+        (blocked, waiting)
     });
-    let mut waiting = overdue.map_err(failed)?;
+    let (blocked, mut waiting) = found.map_err(failed)?;
     // Skip transactions that a leader with a fast clock may consider expired.
-    waiting.retain(|signed| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS));
-    Ok(select(state, now, waiting, signatures).map_err(failed)?.included)
+    let is_current = |signed: &SignedTransaction| signed.tx.valid_until >= now.plus_ms(MAX_ORDER_AHEAD_MS);
+
+    let mut overdue = Overdue::default();
+    for BlockedOrder { next, order } in blocked {
+        let id = next.id();
+        let pair = vec![next, order];
+        // `select` does not check the fee of a frozen transaction, but the leader's mempool does.
+        let is_admissible = assess(state, now, &pair).map_err(failed)?.iter().all(Result::is_ok);
+        let selection = select(state, now, pair.clone(), signatures).map_err(failed)?;
+        if is_admissible && !selection.included.is_empty() && pair.iter().all(is_current) {
+            overdue.watched.push(id);
+            overdue.left_out.extend(pair);
+        }
+    }
+    waiting.retain(is_current);
+    let included = select(state, now, waiting, signatures).map_err(failed)?.included;
+    overdue.watched.extend(included.iter().map(SignedTransaction::id));
+    overdue.left_out.extend(included);
+    Ok(overdue)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! priority.
 
 mod account_queue;
-mod candidates;
+pub(crate) mod candidates;
 mod refusal;
 
 use std::cmp::Reverse;

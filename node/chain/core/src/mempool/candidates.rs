@@ -5,9 +5,17 @@ use std::collections::VecDeque;
 
 use mesh30k_ledger::execute::Urgency;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::AccountId;
+use mesh30k_ledger::types::{AccountId, TimeMs};
 
 use super::{AccountQueue, BLOCK_ORDERS_MAX, Mempool};
+
+/// A freeze or thaw command that cannot execute until its account's frozen transactions have used their nonces.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct BlockedOrder {
+    /// The frozen transaction with the account's next nonce.
+    pub(crate) next: SignedTransaction,
+    pub(crate) order: SignedTransaction,
+}
 
 impl Mempool {
     /// Gives the places for freeze and thaw commands in the next block to the newest ones that wait for a block. The
@@ -79,5 +87,31 @@ impl Mempool {
             chosen.extend(self.blocked_exempt(&chosen));
         }
         chosen
+    }
+
+    /// Returns the newest commands that wait behind a transaction that a global freeze stops, at most one per account
+    /// and as many as a block has places for. Both transactions arrived at or before `since`.
+    pub(crate) fn blocked_orders(
+        &self,
+        since: TimeMs,
+        mut next_nonce: impl FnMut(&AccountId) -> u64,
+    ) -> Vec<BlockedOrder> {
+        let mut blocked: Vec<BlockedOrder> = Vec::new();
+        for (account, nonce) in self.orders.iter().rev() {
+            if blocked.len() == BLOCK_ORDERS_MAX {
+                break;
+            }
+            let overdue = |nonce| {
+                let waiting = self.accounts.get(account)?.waiting().get(&nonce)?;
+                (waiting.since <= since).then_some(&waiting.signed)
+            };
+            let Some(order) = overdue(*nonce) else { continue };
+            let Some(next) = overdue(next_nonce(account)) else { continue };
+            let is_blocked = next.tx.nonce < *nonce && !next.tx.op.passes_global_freeze();
+            if is_blocked && blocked.iter().all(|other| other.next != *next) {
+                blocked.push(BlockedOrder { next: next.clone(), order: order.clone() });
+            }
+        }
+        blocked
     }
 }

@@ -77,6 +77,29 @@ fn frozen_transactions_never_crowd_out_a_thaw() {
 }
 
 #[test]
+fn followers_watch_the_transaction_that_blocks_a_thaw() {
+    let mut pool = Mempool::default();
+    for owner in 2..30 {
+        insert(&mut pool, TimeMs(0), transaction(owner, 0, 9)).unwrap();
+        // This thaw is not urgent, because it would fail. Anyone can send one.
+        insert(&mut pool, TimeMs(0), thaw(owner, 1)).unwrap();
+    }
+    let order = insert_blocked_thaw(&mut pool, 1, 2);
+    insert(&mut pool, TimeMs(0), transaction(1, 3, 9)).unwrap();
+    let behind = |nonce| [candidates::BlockedOrder { next: transaction(1, nonce, 9), order: order.clone() }];
+    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 0), behind(0));
+    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 1), behind(1));
+    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 2), [], "nothing blocks the thaw");
+    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 3), [], "the thaw has executed");
+
+    pool.remove(&order.tx.account, 0);
+    assert_eq!(pool.blocked_orders(TimeMs(0), |_| 0), [], "no leader can cross the gap");
+    insert(&mut pool, TimeMs(7), transaction(1, 0, 9)).unwrap();
+    assert_eq!(pool.blocked_orders(TimeMs(6), |_| 0), []);
+    assert_eq!(pool.blocked_orders(TimeMs(7), |_| 0), behind(0));
+}
+
+#[test]
 fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
     let mut pool = Mempool::default();
     let thaw = insert_blocked_thaw(&mut pool, 1, 5);
