@@ -292,6 +292,20 @@ impl Mempool {
         self.change(account, |own| own.remove(nonce).into_iter().collect());
     }
 
+    /// Removes the pending transaction with the account and nonce of `signed`, if a global freeze stops that one and
+    /// not `signed`.
+    ///
+    /// During a freeze, a leader must do this for what another validator forwards. Otherwise the sender could give it
+    /// the frozen transaction and the followers the exempt one, and they would accuse it of censorship.
+    pub fn remove_frozen_conflict(&mut self, signed: &SignedTransaction) {
+        let account = &signed.tx.account;
+        let nonce = signed.tx.nonce;
+        let pending = self.accounts.get(account).and_then(|own| own.get(nonce));
+        if signed.tx.op.passes_global_freeze() && pending.is_some_and(|other| !other.tx.op.passes_global_freeze()) {
+            self.remove(account, nonce);
+        }
+    }
+
     /// Removes an account's transactions below `next_nonce`. Final blocks have consumed those nonces.
     pub fn advance(&mut self, account: &AccountId, next_nonce: u64) {
         self.change(account, |own| own.advance(next_nonce).into_values().collect());

@@ -6,10 +6,11 @@ use std::time::Duration;
 use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota};
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::features::upgrades::Outdated;
+use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::SignedTransaction;
-use mesh30k_ledger::types::{AccountId, TimeMs, TxId};
+use mesh30k_ledger::types::{AccountId, Scope, TimeMs, TxId};
 use mesh30k_runtime::{clock, shared_tick, supervise};
 
 use super::LedgerHandle;
@@ -106,8 +107,10 @@ impl LedgerHandle {
             Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
         }
         let now = TimeMs(clock::wall_ms());
-        let assessed = match self.assess(now, &batch, origin) {
-            Ok(assessed) => assessed,
+        let prepared =
+            self.assess(now, &batch, origin).and_then(|assessed| Ok((assessed, self.overrides_frozen(origin)?)));
+        let (assessed, overrides_frozen) = match prepared {
+            Ok(prepared) => prepared,
             Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
         };
         let claim_of = |(signed, assessed): (&SignedTransaction, &Result<Option<Assessment>, SubmitError>)| {
@@ -126,6 +129,9 @@ impl LedgerHandle {
                 if !rates.allows(claim.share, arrived) {
                     return Err(SubmitError::Pool(MempoolError::RateLimited));
                 }
+            }
+            if overrides_frozen {
+                pool.remove_frozen_conflict(&signed);
             }
             if pool.insert(now, id, signed.clone(), &assessment)? {
                 if let Some(claim) = claim {
@@ -164,6 +170,11 @@ impl LedgerHandle {
             }
             shared_tick::sleep(MEASURE_INTERVAL).await;
         }
+    }
+
+    /// Returns whether an exempt transaction from `origin` replaces a frozen one with the same nonce.
+    fn overrides_frozen(&self, origin: Origin) -> Result<bool, StateError> {
+        Ok(origin == Origin::Validator && self.read(|state| query::freeze(state, &Scope::Global))?.is_some())
     }
 
     /// Returns what a transaction claims of its sender's share, or `None` if no limit applies to it.

@@ -100,6 +100,18 @@ fn followers_watch_the_transaction_that_blocks_a_thaw() {
 }
 
 #[test]
+fn only_an_exempt_transaction_replaces_a_frozen_one() {
+    let mut pool = Mempool::default();
+    let pending_thaw = insert_blocked_thaw(&mut pool, 1, 1);
+    for other in [transaction(1, 0, 8), transaction(1, 1, 8), pending_thaw, thaw(2, 0)] {
+        pool.remove_frozen_conflict(&other);
+        assert_eq!(pool.len(), 2);
+    }
+    pool.remove_frozen_conflict(&thaw(1, 0));
+    assert_eq!(insert(&mut pool, TimeMs(0), thaw(1, 0)), Ok(true));
+}
+
+#[test]
 fn frozen_transactions_behind_a_gap_or_a_thaw_are_not_candidates() {
     let mut pool = Mempool::default();
     let thaw = insert_blocked_thaw(&mut pool, 1, 5);
