@@ -2,7 +2,7 @@
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
 #   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
-#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, faketime, iproute2 and nftables
+#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, faketime, iproute2, nftables and xz
 #
 # With SOAK=1, it also checks the system packages that `make soak` needs.
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
@@ -45,6 +45,7 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
 if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has xz; then lacks "xz (for tests of updates)" xz-utils; fi
 if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
 if [ "${SOAK:-}" = 1 ]; then
     [ -x /usr/sbin/sshd ] || lacks "sshd (to compare --together with ssh)" openssh-server
@@ -93,7 +94,7 @@ if [ ${#missing[@]} -gt 0 ]; then
         as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}" >&2
         has_libclang || die "apt installed ${packages[*]}, but libclang is still not found; set LIBCLANG_PATH to its folder"
     elif has dnf; then
-        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign bubblewrap"
+        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign bubblewrap xz"
     elif has brew; then
         die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else

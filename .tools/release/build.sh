@@ -31,7 +31,7 @@ for arch in "$@"; do
 done
 rm -rf $out
 $here/package.sh $out "${programs[@]}"
-for archive in "$out"/*.tar.gz; do
+for archive in "$out"/*.tar.xz; do
     bytes=$(stat -c %s "$archive")
     [ "$bytes" -le $archive_bytes_max ] || die "$archive has $bytes bytes, more than $archive_bytes_max"
 done

@@ -21,7 +21,8 @@ fetch() {
 main() {
     from=${1:-${url:-$(dirname "$0")}}
     platform=$(uname -m)-$(uname -s | tr '[:upper:]' '[:lower:]')
-    entry=$(echo "$archives" | grep -m 1 -e "-$platform.tar.gz$") || die "this release has no program for $platform; build it from source"
+    entry=$(echo "$archives" | grep -m 1 -e "-$platform.tar.xz$") || die "this release has no program for $platform; build it from source"
+    has xz || die "xz is needed to unpack the archive; install the package xz-utils or xz"
     name=${entry##* }
     bin=$HOME/.local/bin
     share=${XDG_DATA_HOME:-$HOME/.local/share}
@@ -35,7 +36,7 @@ main() {
 
     fetch "${from%/}/$name" >"$staged/$name" || die "cannot download $name from $from; download it, and run: sh install.sh FOLDER"
     [ "$(cd "$staged" && sha256sum "$name")" = "$entry" ] || die "$name has the wrong checksum; download it and this script again"
-    tar -xzf "$staged/$name" -C "$staged" --strip-components 1
+    tar -xJf "$staged/$name" -C "$staged" --strip-components 1
     chmod 755 "$staged/mesh30k"
     version=$("$staged/mesh30k" --version) || die "the program does not run here; it needs a 64-bit Linux with glibc 2.28 or later"
     mv -f "$staged/mesh30k" "$bin/mesh30k"

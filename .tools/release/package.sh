@@ -7,7 +7,7 @@ umask 022
 
 die() { printf 'release: %s\n' "$*" >&2; exit 1; }
 
-for tool in cargo dpkg-deb mmdebstrap python3 readelf; do command -v $tool >/dev/null || die "$tool is missing; install it"; done
+for tool in cargo dpkg-deb mmdebstrap python3 readelf xz; do command -v $tool >/dev/null || die "$tool is missing; install it"; done
 [ "${1:-}" != --check-tools ] || exit 0
 [ $# -ge 2 ] || die "usage: package.sh FOLDER BINARY..."
 
@@ -43,8 +43,9 @@ archive() {
     documents "$tree"
     cp -R "$stage/share" "$tree"
     $here/unit.sh user >"$tree/mesh30k.service"
+    # With several threads, xz writes a different file.
     tar -c -C "$stage" --format=ustar --sort=name --mtime="@$SOURCE_DATE_EPOCH" --owner=0 --group=0 --numeric-owner "$name" |
-        gzip -9n >"$out/$name.tar.gz"
+        xz -6 --threads=1 >"$out/$name.tar.xz"
 }
 
 debian_package() {
@@ -55,7 +56,7 @@ debian_package() {
     # Follow Debian's conventions.
     mv "$tree"/usr/share/zsh/{site-functions,vendor-completions}
     gzip -9n "$tree"/usr/share/man/man1/*
-    $here/deb.sh "$out/$name.deb" "$tree" "$program" "$version" "${debian_names[$arch]}" "$(git log -1 --format='%cn <%ce>')" gzip
+    $here/deb.sh "$out/$name.deb" "$tree" "$program" "$version" "${debian_names[$arch]}" "$(git log -1 --format='%cn <%ce>')" xz
 }
 
 container_image() {

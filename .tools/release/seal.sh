@@ -12,7 +12,7 @@ folder=${1:?usage: seal.sh FOLDER [CHECKSUM]}
 url=${MESH30K_RELEASE_URL:-}
 [[ $url =~ ^(https?://[][A-Za-z0-9._~:/%+@-]+)?$ ]] || die "MESH30K_RELEASE_URL is '$url'; expected the plain URL of a folder"
 
-archives=$(cd "$folder" && sha256sum mesh30k-*.tar.gz)
+archives=$(cd "$folder" && sha256sum mesh30k-*.tar.xz)
 script=$(<"$(dirname "${BASH_SOURCE[0]}")/install.sh")
 script=${script/@URL@/$url}
 printf '%s\n' "${script/@ARCHIVES@/$archives}" >"$folder/install.sh"

@@ -16,7 +16,7 @@ build_tree() {
 
 # QEMU and systemd-nspawn are only unpacked, because installing them can replace or remove packages of this machine.
 build_trees() {
-    local packages=systemd-sysv,dbus,dbus-user-session,libpam-systemd,iproute2,kmod,openssh-server,procps,sudo,curl,bubblewrap
+    local packages=systemd-sysv,dbus,dbus-user-session,libpam-systemd,iproute2,kmod,openssh-server,procps,sudo,curl,xz-utils,bubblewrap
     build_tree "$system" --variant=minbase --include=$packages
     case $machine in
     vm) build_tree "$tools" --variant=extract --include=qemu-system-x86,linux-image-cloud-amd64 ;;

@@ -18,7 +18,7 @@ if [ -n "$libraries" ]; then
 fi
 
 "$tools/unit.sh" user >"$name/mesh30k.service"
-tar -c "$name" | gzip -1 >"release/$name.tar.gz"
+tar -c "$name" | xz -0 >"release/$name.tar.xz"
 
 "$tools/deb.sh" "release/$name.deb" deb "$program" "$version" "$(dpkg --print-architecture)" nobody none
 

@@ -27,7 +27,7 @@ publish_next() {
 [ "$1" != --version ] || exec echo mesh30k 99.0.0
 exec ~/.local/share/mesh30k/99.0.0 "$@"
 END
-    tar -czf "next/$name.tar.gz" "$name"
+    tar -cJf "next/$name.tar.xz" "$name"
     minisign -G -W -p next.pub -s next.key >/dev/null
     MESH30K_RELEASE_KEYS='' MESH30K_RELEASE_SECRET_KEY=next.key "$here/../../.tools/release/seal.sh" next &>seal.log
 }
@@ -59,7 +59,7 @@ scratch=$(mktemp -d)
 trap clean_up EXIT
 cd "$scratch"
 if [ -d "$subject" ]; then ln -s "$subject" release; else "$here/pack.sh" "$subject"; fi
-tar -xzf release/*"$(uname -m)"-linux.tar.gz --strip-components 1
+tar -xJf release/*"$(uname -m)"-linux.tar.xz --strip-components 1
 # The nodes outside the fresh system use the original, which finds its libraries here.
 [ -d "$subject" ] || ln -sf "$subject" mesh30k
 publish_next

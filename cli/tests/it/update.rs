@@ -52,7 +52,7 @@ impl Site {
             r#"name=mesh30k-{version}-{ARCH}-linux; rm -rf www; mkdir -p www $name
             printf '#!/bin/sh\n{program}\n' >$name/mesh30k; "$TOOLS/unit.sh" user >$name/mesh30k.service
             mkdir -p $name/share/man/man1; touch $name/share/man/man1/mesh30k-join.1
-            tar -czf www/$name.tar.gz $name; "$TOOLS/seal.sh" www"#
+            tar -cJf www/$name.tar.xz $name; "$TOOLS/seal.sh" www"#
         ));
     }
 
@@ -121,9 +121,9 @@ fn forged_replayed_or_damaged_release_never_runs() {
         ("echo '<html>' >www/SHA256SUMS.minisig", "captive portal"),
         ("rm www/*.minisig", "HTTP status 404"),
         ("truncate -s 1M www/SHA256SUMS", "is larger than the limit"),
-        ("truncate -s +1 www/*.tar.gz", "does not match its signed checksum"),
-        (r#"mv www/*.gz www/mesh30k-99.0.0-vax-linux.tar.gz; "$TOOLS/seal.sh" www"#, "no binary for"),
-        (r#"tar -czf www/*.gz own.pub; "$TOOLS/seal.sh" www"#, "contains no mesh30k binary"),
+        ("truncate -s +1 www/*.tar.xz", "does not match its signed checksum"),
+        (r#"mv www/*.xz www/mesh30k-99.0.0-vax-linux.tar.xz; "$TOOLS/seal.sh" www"#, "no binary for"),
+        (r#"tar -cJf www/*.xz own.pub; "$TOOLS/seal.sh" www"#, "contains no mesh30k binary"),
     ] {
         site.publish("99.0.0", "touch ran; echo mesh30k 99.0.0");
         site.does(harm);
@@ -139,7 +139,7 @@ fn files_that_changed_after_the_build_are_not_signed() {
     let checksum = site.does(r#""$TOOLS/seal.sh" www 2>&1 | sed -n 's/.* has the checksum //p'"#);
     let seal = format!(r#""$TOOLS/seal.sh" www {checksum}"#);
     site.does(&seal);
-    site.does("test -e www/SHA256SUMS.minisig; truncate -s +1 www/*.tar.gz");
+    site.does("test -e www/SHA256SUMS.minisig; truncate -s +1 www/*.tar.xz");
     let (code, _, error) = site.shell(&seal);
     assert!(code == Some(1) && error.contains("differ from those of the build"), "{code:?}: {error}");
     site.does("test ! -e www/SHA256SUMS.minisig");
@@ -170,7 +170,7 @@ fn failed_or_concurrent_update_keeps_old_binary() {
 fn install_script_accepts_only_its_own_archive() {
     let site = Site::new();
     site.publish("99.0.0", "echo mesh30k 99.0.0");
-    site.does("sh www/install.sh www; truncate -s +1 www/*.tar.gz");
+    site.does("sh www/install.sh www; truncate -s +1 www/*.tar.xz");
     let (code, _, error) = site.shell("sh www/install.sh www");
     assert!(code == Some(1) && error.contains("has the wrong checksum"), "{code:?}: {error}");
     assert_eq!(site.does(".local/bin/mesh30k"), "mesh30k 99.0.0\n");
@@ -186,7 +186,7 @@ fn update_and_install_script_choose_their_architecture() {
     site.does(
         r#"for arch in aaa zzz; do
             name=mesh30k-99.0.0-$arch-linux; cp -R mesh30k-99.0.0-$(uname -m)-linux $name
-            echo "echo for $arch" >>$name/mesh30k; tar -czf www/$name.tar.gz $name
+            echo "echo for $arch" >>$name/mesh30k; tar -cJf www/$name.tar.xz $name
         done
         "$TOOLS/seal.sh" www"#,
     );

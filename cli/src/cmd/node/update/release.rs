@@ -8,7 +8,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::output::from_now;
 
-pub(super) const ARCHIVE: &str = "tar.gz";
+pub(super) const ARCHIVE: &str = "tar.xz";
 pub(super) const PACKAGE: &str = "deb";
 /// Prefix of the minisign signature's trusted comment. It is followed by the expiry time in Unix seconds.
 ///

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, anyhow, bail};
-use flate2::read::GzDecoder;
+use lzma_rust2::XzReader;
 use semver::Version;
 
 /// An exclusive lock for replacing an executable.
@@ -46,7 +46,8 @@ impl<'a> Swap<'a> {
     }
 
     fn stage(&self, archive: &[u8]) -> Result<()> {
-        for entry in tar::Archive::new(GzDecoder::new(archive)).entries()? {
+        let allow_multiple_streams = false;
+        for entry in tar::Archive::new(XzReader::new(archive, allow_multiple_streams)).entries()? {
             let mut entry = entry?;
             if entry.header().entry_type().is_file() && entry.path()?.ends_with("mesh30k") {
                 let mut file = File::create(&self.staged)?;
