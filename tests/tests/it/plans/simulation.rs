@@ -13,14 +13,19 @@ use crate::tasks::Requester;
 /// The ratios of the estimate to the bill that count as accurate.
 const ACCURATE: std::ops::RangeInclusive<f64> = 0.8..=1.2;
 
+/// Placement arguments of `wasm.run`.
+const REMOTE: &str = r#"on="remote""#;
+const CLEANEST: &str = r#"on="remote", prefer="green""#;
+const ANY: &str = r#"on="any""#;
+
 #[test]
 fn simulation_predicts_the_bill_and_has_no_effect() {
     let mesh = TestMesh::start(2, 1, 20);
     let user = Requester::at(&mesh, 1);
     // The host takes the two unsampled parts at once, at its idle rate. With more, the cost depends on timing.
-    let (cost, carbon) = accuracy(&mesh, &user, "few", 7, "remote", 100);
+    let (cost, carbon) = accuracy(&mesh, &user, "few", 7, REMOTE, 100);
     assert!(ACCURATE.contains(&cost) && ACCURATE.contains(&carbon), "{cost} {carbon}");
-    let (_, carbon) = accuracy(&mesh, &user, "many", 20, "remote", 100);
+    let (_, carbon) = accuracy(&mesh, &user, "many", 20, REMOTE, 100);
     assert!(ACCURATE.contains(&carbon), "{carbon}");
     only_exact_content_has_a_diff(&user);
     failures_are_reported(&user);
@@ -31,18 +36,31 @@ fn simulation_predicts_the_bill_and_has_no_effect() {
 fn estimates_are_within_a_fifth_on_several_hosts() {
     let mesh = TestMesh::start(4, 4, 40);
     let user = Requester::at(&mesh, 1);
-    let mut ratios = Vec::new();
+    let mut checked = Vec::new();
     for (parts, rows) in [(30, 100), (30, 2_000), (100, 500)] {
-        ratios.push(accuracy(&mesh, &user, &format!("remote{parts}x{rows}"), parts, "remote", rows));
-        // How many parts stay on the node depends on timing, so this is only reported.
-        accuracy(&mesh, &user, &format!("any{parts}x{rows}"), parts, "any", rows);
+        let ratios = |name, placement| accuracy(&mesh, &user, &format!("{name}{parts}x{rows}"), parts, placement, rows);
+        // The hosts' grids differ severalfold. Without a preference, timing decides which host gets a part, and whether
+        // it stays on the node. The ratios that depend on this are only reported.
+        let (cost, any_grid_carbon) = ratios("remote", REMOTE);
+        let (_, carbon) = ratios("cleanest", CLEANEST);
+        let (any_host_cost, _) = ratios("any", ANY);
+        println!("{parts}x{rows}: cost: remote {cost:.2}, any {any_host_cost:.2}");
+        println!("{parts}x{rows}: carbon: cleanest {carbon:.2}, remote {any_grid_carbon:.2}");
+        checked.extend([cost, carbon]);
     }
-    assert!(ratios.iter().all(|(cost, carbon)| ACCURATE.contains(cost) && ACCURATE.contains(carbon)), "{ratios:?}");
+    assert!(checked.iter().all(|ratio| ACCURATE.contains(ratio)), "{checked:?}");
 }
 
-/// Simulates and runs three steps on files whose sizes differ a hundredfold. Returns the ratios of the estimated cost
-/// and carbon to the run's.
-fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &str, rows_min: usize) -> (f64, f64) {
+/// Simulates and runs three steps on files whose sizes differ a hundredfold. Returns the ratio of the estimated cost to
+/// the run's, and that of the estimated carbon to the carbon of the parts that other nodes ran.
+fn accuracy(
+    mesh: &TestMesh,
+    user: &Requester,
+    name: &str,
+    parts: usize,
+    placement: &str,
+    rows_min: usize,
+) -> (f64, f64) {
     for part in 0..parts {
         let mut csv = "NAME,K,V\n".to_owned();
         let rows = rows_min * ((part * 7 % parts) * 10 / parts + 1).pow(2) + part * 13;
@@ -51,14 +69,15 @@ fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &st
     }
     let source = format!(
         r#"files = file.list(from=file("data"));
-        upper = wasm.run(program="builtin:toolbox", args=["upper"], each=files.content, on="{on}");
-        sums = wasm.run(program="builtin:colstats", args=["K", "V"], each=upper, on="{on}");
-        total = wasm.run(program="builtin:colstats", args=["--merge"], stdin=file.join(from=sums), on="{on}");
+        upper = wasm.run(program="builtin:toolbox", args=["upper"], each=files.content, {placement});
+        sums = wasm.run(program="builtin:colstats", args=["K", "V"], each=upper, {placement});
+        total = wasm.run(program="builtin:colstats", args=["--merge"], stdin=file.join(from=sums), {placement});
         file.write(from=total, path="total.csv");"#
     );
     let file = format!("{name}/job.plan");
     let written = user.path(&format!("{name}/total.csv"));
-    let audit = Audit::of(mesh.api(1), user.api().node_account(mesh.id(1)).unwrap());
+    let requester = mesh.id(1);
+    let audit = Audit::of(mesh.api(1), user.api().node_account(requester).unwrap());
     let simulation = simulate(user, &file, &source);
     assert!(audit.finish().escrows.is_empty() && !written.exists(), "the simulation had an effect");
     assert_eq!(std::fs::read_dir(user.path(name)).unwrap().count(), 2);
@@ -66,20 +85,25 @@ fn accuracy(mesh: &TestMesh, user: &Requester, name: &str, parts: usize, on: &st
     assert!(simulation.disclosures.iter().all(|it| it.to == "any host" && it.sources == ["data"]), "{simulation:?}");
 
     // A simulation cannot know which parts will be verified, so it predicts the emissions of the paid runs.
-    let paid_ug = || CarbonTotals::fetch(&mesh.api(1)).unwrap().report().total().carbon_ug;
-    let before_ug = paid_ug();
+    let paid = || {
+        let uses = CarbonTotals::fetch(&mesh.api(1)).unwrap().uses;
+        let remote = uses.iter().filter(|row| row.key.host != requester);
+        remote.fold((0, 0), |(ug, mj), row| (ug + row.figures.carbon_ug, mj + row.figures.energy_mj))
+    };
+    let (before_ug, before_mj) = paid();
     // Hosts run other nodes' jobs at the lowest priority, so a busy machine delays them for long.
     let ran = user.start("run", &format!("--json plan run --yes {file}")).ended_within(Duration::from_secs(600));
     let RunDetail { run, .. } = serde_json::from_str(&ran.stdout).unwrap_or_else(|_| panic!("{ran:?}"));
     assert!(written.exists());
     let cost = simulation.total.cost_uftns.0 as f64;
     let carbon = simulation.total.carbon_ug as f64;
-    let emitted_ug = paid_ug() - before_ug;
+    let (after_ug, after_mj) = paid();
+    let emitted_ug = after_ug - before_ug;
     assert!(run.carbon_ug >= emitted_ug, "{} is less than {emitted_ug}", run.carbon_ug);
-    let ratios = (cost / run.cost_uftns.0 as f64, carbon / emitted_ug as f64);
-    let time_ms = (simulation.total.time_ms, run.ended.unwrap().since_ms(run.started));
-    println!("{name}: estimate / bill {ratios:.2?} of {} and {} ug; ms {time_ms:?}", run.cost_uftns, run.carbon_ug);
-    ratios
+    let run_ms = run.ended.unwrap().since_ms(run.started);
+    println!("{name}: estimated {} ms and {carbon} ug", simulation.total.time_ms);
+    println!("{name}: took {run_ms} ms, {emitted_ug} ug and {} mJ", after_mj - before_mj);
+    (cost / run.cost_uftns.0 as f64, carbon / emitted_ug as f64)
 }
 
 fn only_exact_content_has_a_diff(user: &Requester) {
