@@ -133,6 +133,25 @@ fn higher_target_probability_meets_more_deadlines() {
 }
 
 #[test]
+fn default_lead_time_is_sufficient_and_short_on_recorded_delays() {
+    for (agents, waves) in [(600, 20), (3_000, 5)] {
+        let strategies = vec![StrategyKind::HoldHedge];
+        let config = SimConfig { waves, scenario: Scenario::Replayed, strategies, ..SimConfig::of_size(agents) };
+        let run_with = |lead_us| {
+            let mut report = run(&SimConfig { lead_us: Some(lead_us), ..config.clone() }).unwrap();
+            report.strategies.remove(&StrategyKind::HoldHedge).unwrap()
+        };
+        let on_time = |lead_us| {
+            let counts = run_with(lead_us).counts;
+            counts.within_10ms as f64 / counts.enrolled as f64
+        };
+        let planned_us = run_with(10_000_000).planned_lead_us;
+        assert!(on_time(planned_us) >= 0.99, "{planned_us} us is too short for {agents} agents");
+        assert!(on_time(planned_us * 5 / 6) < 0.99, "{planned_us} us is a fifth longer than {agents} agents need");
+    }
+}
+
+#[test]
 fn immediate_cascade_latency_is_near_link_latency() {
     let report = run_cascades(&small(11), &|_| {}).unwrap();
     assert_eq!(report, run_cascades(&small(11), &|_| {}).unwrap());

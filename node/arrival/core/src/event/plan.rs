@@ -14,8 +14,8 @@ pub const DEFAULT_CONFIDENCE_PPM: u32 = 990_000;
 /// 100 % in parts per million. With this value, the plan allows time for the slowest agent and then for its standby.
 pub const ALL_AGENTS_PPM: u32 = 1_000_000;
 /// Fraction of the error budget (the allowed misses) allocated to insufficient lead time. The rest is reserved for
-/// clock errors, late timers and message loss.
-const LATE_SHARE: f64 = 0.6;
+/// clock errors, late timers and message loss. The simulator's `lead` example shows the effect on recorded delays.
+const LATE_SHARE: f64 = 0.75;
 
 /// The requirements that an event plan must meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
