@@ -13,6 +13,7 @@ BINDIR ?= $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO := .tools/with-rocksdb.sh cargo
 CARGO_STATIC := .tools/with-rocksdb.sh --static cargo
+BUILD_BINARY := .tools/build-binary.sh
 STAGE := .tools/stage.sh
 CPUS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
@@ -32,14 +33,14 @@ build: ## install missing build tools (asks first) and build the development bin
 	@.tools/setup.sh
 	@.tools/dependency-cache.sh restore
 	@echo "Building mesh30k. The first build compiles all dependencies, and takes several minutes."
-	@started=$$(date +%s); $(CARGO) build --locked --package mesh30k; echo "Built in $$(($$(date +%s) - started)) s: $(MESH30K)"
+	@$(STAGE) build $(BUILD_BINARY)
 	@.tools/dependency-cache.sh save
 
 .PHONY: install
 install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bin)
 	@.tools/setup.sh
 	@echo "Building an optimised mesh30k. The first build compiles RocksDB and all dependencies, and takes a while."
-	@$(STAGE) 'optimised build' $(CARGO_STATIC) build --locked --profile optimised --package mesh30k
+	@$(STAGE) 'optimised build' $(BUILD_BINARY) --static --profile optimised
 	@.tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test

@@ -2,7 +2,7 @@
 # Builds RocksDB from the pinned librocksdb-sys crate once, as a static library in the user's cache directory.
 #
 #   .tools/rocksdb-compile.sh          builds it unless it is cached; prints progress to stderr
-#   .tools/rocksdb-compile.sh --env    also prints the variables that cargo needs; use: eval "$(... --env)"
+#   .tools/rocksdb-compile.sh --path   prints the library's directory, without building it
 #
 # The crate compiles more than 300 files one by one. This unity build puts many sources into each unit, so it parses each header far less
 # often. Defines and flags match the crate's build.rs for Linux with the lz4 feature. `cargo build` also works without this script.
@@ -38,17 +38,14 @@ if [ "${1:-}" = --compile-unit ]; then
     exit 0
 fi
 
-want_env=no
+action=build
 case "${1:-}" in
 '') ;;
---env) want_env=yes ;;
-*) die "unknown argument $1; usage: rocksdb-compile.sh [--env]" ;;
+--path) action=print-path ;;
+*) die "unknown argument $1; usage: rocksdb-compile.sh [--path]" ;;
 esac
 
-if [ "$(uname -s)" != Linux ]; then
-    say "no prebuilt library on $(uname -s): cargo compiles RocksDB itself"
-    exit 0
-fi
+[ "$(uname -s)" = Linux ] || die "this script supports only Linux"
 command -v "$cxx" >/dev/null || die "no C++ compiler '$cxx'; run .tools/setup.sh"
 
 version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); print }' "$root/Cargo.lock")
@@ -56,18 +53,13 @@ version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/version = |"/, ""); 
 # The cache path includes the compiler's name, version and target, so that another compiler's library is never linked.
 compiler_id=$("$cxx" --version | head -n 1 | tr -cs 'A-Za-z0-9._' '-' | cut -c 1-48 | sed 's/-*$//')-$("$cxx" -dumpmachine)
 cache="${XDG_CACHE_HOME:-$HOME/.cache}/mesh30k"
-target="$cache/rocksdb-$version-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}${MESH30K_OPTIMISE:+-O$MESH30K_OPTIMISE}"
+target="$cache/rocksdb-$version-lz4-$compiler_id${MESH30K_MARCH:+-$MESH30K_MARCH}${MESH30K_OPTIMISE:+-O$MESH30K_OPTIMISE}"
 
-print_env() {
-    if [ "$want_env" = yes ]; then
-        printf 'export ROCKSDB_LIB_DIR=%q ROCKSDB_STATIC=1\n' "$target"
-    fi
-}
-
-if [ -f "$target/librocksdb.a" ]; then
-    print_env
+if [ "$action" = print-path ]; then
+    echo "$target"
     exit 0
 fi
+[ ! -f "$target/librocksdb.a" ] || exit 0
 
 mkdir -p "$cache"
 exec 9>"$cache/.lock"
@@ -75,10 +67,7 @@ if ! flock --nonblock 9; then
     say "another run is building it; waiting"
     flock 9
 fi
-if [ -f "$target/librocksdb.a" ]; then
-    print_env
-    exit 0
-fi
+[ ! -f "$target/librocksdb.a" ] || exit 0
 
 crate_dir() {
     cargo metadata --locked --format-version 1 --manifest-path "$root/Cargo.toml" |
@@ -120,13 +109,17 @@ grep -v '^util/build_version.cc$' "$source_dir/rocksdb_lib_sources.txt" | grep .
         printf "#include \"%s/%s\"\n", src, $1 > sprintf("%s/unit%02d.cc", dir, unit)
     }'
 printf '#include "%s/build_version.cc"\n' "$source_dir" >"$BUILD_DIR/version.cc"
+# GNU ld reads this library after all crates, and does not go back to lz4-sys. The library therefore has its own LZ4.
+for name in lz4 lz4hc; do
+    printf '#include "%s/liblz4/lib/%s.c"\n' "$lz4_dir" "$name" >"$BUILD_DIR/$name.cc"
+done
 
-# A unit takes up to about 1.5 GiB of memory while it compiles.
+# A unit takes up to about 1.5 GiB of memory while it compiles. Leave as much again for cargo, which may run beside it.
 jobs=${MESH30K_JOBS:-$(nproc)}
-memory_jobs=$(awk '/^MemAvailable/ { print int($2 / 1572864) }' /proc/meminfo)
+memory_jobs=$(awk '/^MemAvailable/ { print int($2 / 3145728) }' /proc/meminfo)
 [ "$jobs" -le "$memory_jobs" ] || jobs=$memory_jobs
 [ "$jobs" -ge 1 ] || jobs=1
-UNITS=$((chunks + 1))
+UNITS=$((chunks + 3))
 STARTED=$(date +%s)
 FAILED_LOG="$cache/rocksdb-failed.log"
 CXX_COMMAND=$cxx
@@ -146,4 +139,3 @@ mkdir "$BUILD_DIR/out"
 rm -rf "$target"
 mv "$BUILD_DIR/out" "$target"
 say "built in $(($(date +%s) - STARTED)) s"
-print_env

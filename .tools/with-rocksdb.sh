@@ -17,8 +17,9 @@ fi
 if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
     if [ "$allow_shared" = yes ] && variables=$("$tools/rocksdb-download.sh"); then
         eval "$variables"
-    elif variables=$("$tools/rocksdb-compile.sh" --env); then
-        eval "$variables"
+    elif "$tools/rocksdb-compile.sh"; then
+        ROCKSDB_LIB_DIR=$("$tools/rocksdb-compile.sh" --path)
+        export ROCKSDB_LIB_DIR
     else
         echo "rocksdb: no prebuilt library; cargo compiles RocksDB itself, which takes longer" >&2
     fi

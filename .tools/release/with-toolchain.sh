@@ -43,7 +43,7 @@ cargo_home=${CARGO_HOME:-$HOME/.cargo}
 prefixes=("$root=." "$cargo_home=/cargo" "$(rustc --print sysroot)/lib/rustlib/src/rust=/rustc/$(rustc_says commit-hash)")
 tool=$arch-conda-linux-gnu
 unset ROCKSDB_LIB_DIR CARGO_ENCODED_RUSTFLAGS CXXFLAGS "${!CARGO_PROFILE_@}"
-export LC_ALL=C PATH=$toolchain/bin:$PATH CC=$tool-gcc CXX=$tool-g++ AR=$tool-ar MESH30K_MARCH=$march
+export LC_ALL=C PATH=$toolchain/bin:$PATH CC=$tool-gcc CXX=$tool-g++ AR=$tool-ar MESH30K_MARCH=$march ROCKSDB_STATIC=1
 export CFLAGS="-march=$march ${prefixes[*]/#/-ffile-prefix-map=}"
 export RUSTFLAGS="-Clinker=$CC ${prefixes[*]/#/--remap-path-prefix=}" CARGO_INCREMENTAL=0
 export CARGO_BUILD_TARGET=$target CARGO_TARGET_DIR=$root/target
