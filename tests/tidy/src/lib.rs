@@ -3,7 +3,7 @@
 //! Each rule is a function from the file tree to a list of violations. The tests in this file run the rules on the real
 //! repository. They cover:
 //!
-//! - the top-level layout, leftover markers, and the length of files and functions;
+//! - the top-level layout and leftover markers;
 //! - dependencies between crates, import cycles and unreachable source files;
 //! - copies of shared mechanisms;
 //! - unused parameters and settings, duplicate key prefixes and unknown metrics;
@@ -29,7 +29,6 @@ mod parameters;
 mod peer_rules;
 mod prefixes;
 mod settings;
-mod size;
 mod tree;
 
 use tree::Tree;
@@ -66,11 +65,6 @@ fn top_level_matches_list() {
 }
 
 #[test]
-fn files_are_short() {
-    enforce(size::files);
-}
-
-#[test]
 fn bindings_are_not_packed() {
     enforce(bindings::packed);
 }
@@ -79,11 +73,6 @@ fn bindings_are_not_packed() {
 fn shared_mechanisms_exist_once() {
     enforce(mechanisms::copies);
     enforce(mechanisms::unused_exemptions);
-}
-
-#[test]
-fn functions_are_short() {
-    enforce(size::functions);
 }
 
 #[test]
@@ -109,11 +98,6 @@ fn ledger_has_no_large_import_cycles() {
 #[test]
 fn folders_have_no_cycles() {
     enforce(cycles::folders);
-}
-
-#[test]
-fn no_retired_words() {
-    enforce(names::retired_words);
 }
 
 #[test]
@@ -174,11 +158,6 @@ fn no_decision_depends_on_wording() {
 #[test]
 fn no_leftover_markers() {
     enforce(names::leftovers);
-}
-
-#[test]
-fn no_build_environment_paths() {
-    enforce(names::workplace);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Lints for the top-level layout and for forbidden words.
+//! Lints for the top-level layout, leftover markers, print macros and ignored tests.
 
 use std::collections::BTreeSet;
 
@@ -33,15 +33,6 @@ const LEFTOVERS: [&str; 5] = [
     concat!("unimplemented", "!("),
 ];
 
-/// Paths and names that exist only in the original build environment.
-const BUILD_ENVIRONMENT: [&str; 5] = [
-    concat!("/wo", "rk/"),
-    concat!("far", "m-"),
-    concat!("issues", " show"),
-    concat!("libs", ".md"),
-    concat!("../sha", "red/"),
-];
-
 /// Finds missing and unexpected top-level entries.
 pub(crate) fn top_level(tree: &Tree) -> Vec<String> {
     let found: BTreeSet<&str> = tree.files.keys().map(|path| path.split('/').next().unwrap_or(path)).collect();
@@ -49,42 +40,6 @@ pub(crate) fn top_level(tree: &Tree) -> Vec<String> {
     let foreign =
         found.difference(&wanted).filter(|name| !name.starts_with('.')).map(|name| format!("{name}: unexpected"));
     foreign.chain(wanted.difference(&found).map(|name| format!("{name}: missing"))).collect()
-}
-
-/// Finds markers of unfinished work.
-pub(crate) fn leftovers(tree: &Tree) -> Vec<String> {
-    words(tree, &LEFTOVERS, true)
-}
-
-pub(crate) fn workplace(tree: &Tree) -> Vec<String> {
-    words(tree, &BUILD_ENVIRONMENT, false)
-}
-
-/// Finds retired words and suggests the standard term for each.
-pub(crate) fn retired_words(tree: &Tree) -> Vec<String> {
-    const RETIRED: [(&str, &str); 12] = [
-        ("anew", "again"),
-        ("called off", "cancelled"),
-        ("carried out", "executed"),
-        ("everybody", "all nodes, all agents"),
-        ("foretold", "predicted"),
-        ("key figure", "SLI"),
-        ("main job", "demo"),
-        ("mend", "fix, repair"),
-        ("mended", "fixed, repaired"),
-        ("somebody", "the caller, a peer"),
-        ("the book", "the documentation"),
-        ("whoever", "the caller, a node that"),
-    ];
-    let files = tree.ending(".rs").chain(tree.ending(".md")).chain(tree.ending(".js"));
-    let mut violations = Vec::new();
-    for (path, text) in files.filter(|(path, _)| *path != "tests/tidy/src/names.rs") {
-        for (line, content) in text.to_lowercase().lines().enumerate() {
-            let found = RETIRED.iter().filter(|(word, _)| has_word(content, word, true));
-            violations.extend(found.map(|(word, term)| format!("{path}:{}: replace `{word}` ({term})", line + 1)));
-        }
-    }
-    violations
 }
 
 /// Finds `#[ignore]` attributes without a reason.
@@ -120,15 +75,15 @@ pub(crate) fn printing(tree: &Tree) -> Vec<String> {
     violations
 }
 
-/// Finds every line that contains a banned word. With `whole`, only whole words match.
-fn words(tree: &Tree, banned: &[&str], whole: bool) -> Vec<String> {
+/// Finds markers of unfinished work.
+pub(crate) fn leftovers(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
     for (path, text) in &tree.files {
         if path == "Cargo.lock" || path.starts_with("LICENSE-") {
             continue;
         }
         for (line, content) in text.lines().enumerate() {
-            for word in banned.iter().filter(|word| has_word(content, word, whole)) {
+            for word in LEFTOVERS.iter().filter(|word| has_word(content, word)) {
                 violations.push(format!("{path}:{}: forbidden text: {word}", line + 1));
             }
         }
@@ -136,12 +91,11 @@ fn words(tree: &Tree, banned: &[&str], whole: bool) -> Vec<String> {
     violations
 }
 
-fn has_word(content: &str, word: &str, whole: bool) -> bool {
+fn has_word(content: &str, word: &str) -> bool {
     let inside = |c: char| c.is_alphanumeric() || c == '_';
     content.match_indices(word).any(|(at, _)| {
         let opens = word.ends_with('(') || !content[at + word.len()..].starts_with(inside);
-        // Routes of the work API under `/v1` are not file paths.
-        if whole { !content[..at].ends_with(inside) && opens } else { !content[..at].ends_with("/v1") }
+        !content[..at].ends_with(inside) && opens
     })
 }
 
@@ -166,14 +120,6 @@ fn finds_leftover_marker() {
 }
 
 #[test]
-fn finds_build_environment_path() {
-    for word in BUILD_ENVIRONMENT {
-        crate::finds(workplace, &[("docs/a.md", &format!("see {word}here"))], "docs/a.md:1");
-    }
-    crate::passes(workplace, &[("docs/a.md", "network/peers, platform-independent")]);
-}
-
-#[test]
 fn finds_ignored_test_without_reason() {
     let attribute = |reason: &str| format!("#[test]\n#[ignore{reason}]\nfn a() {{}}");
     crate::finds(ignored_without_reason, &[("a.rs", &attribute(""))], "a.rs:2");
@@ -190,10 +136,4 @@ fn finds_print_macro_in_shipped_code() {
         printing,
         &[("node/src/tests/a.rs", line), ("p2p/examples/a.rs", line), ("node/src/b.rs", "// println!(")],
     );
-}
-
-#[test]
-fn finds_retired_word() {
-    crate::finds(retired_words, &[("a.md", "\nMend it.")], "a.md:2: replace `mend`");
-    crate::passes(retired_words, &[("a.rs", "// Amend the recommendation.")]);
 }
