@@ -9,7 +9,8 @@ use curve25519_dalek::scalar::Scalar;
 use curve25519_dalek::traits::{IsIdentity as _, VartimeMultiscalarMul as _};
 use sha2::{Digest as _, Sha512};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::keys::{PublicKey, Signature};
 
@@ -92,7 +93,7 @@ impl KeyPointCache {
         let mut keys = BTreeMap::new();
         let mut unknown = Vec::new();
         {
-            let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.0.lock();
             for (key, ..) in items {
                 match known.get(key) {
                     Some(point) => drop(keys.insert(*key, KeyTerm { point, coefficient: Scalar::ZERO })),
@@ -106,7 +107,7 @@ impl KeyPointCache {
         for key in unknown {
             found.push((key, CompressedEdwardsY(key.0).decompress()?));
         }
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.lock();
         for (key, point) in found {
             known.keep(key, point);
             keys.insert(key, KeyTerm { point, coefficient: Scalar::ZERO });
@@ -242,14 +243,14 @@ mod tests {
         for n in 1..=2 * MAX_CACHED_KEYS as u64 {
             let mut other = [2; 32];
             other[..8].copy_from_slice(&n.to_le_bytes());
-            let mut held = remembered.0.lock().unwrap();
+            let mut held = remembered.0.lock();
             held.keep(PublicKey(other), point);
             drop(held);
             if n % 1_000 == 0 {
                 assert!(remembered.verify_batch(&[often]));
             }
         }
-        let mut held = remembered.0.lock().unwrap();
+        let mut held = remembered.0.lock();
         assert!(held.young.len() + held.old.len() <= MAX_CACHED_KEYS);
         assert_eq!(held.get(&often.0), Some(point));
     }

@@ -1,11 +1,10 @@
 //! Tracks which peers have lane traffic, so that the swarm task can close the connections that have none.
 
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use libp2p::PeerId;
-
-use crate::counters::locked;
+use parking_lot::Mutex;
 
 /// Maps each recently active peer to its number of requests in flight, in either direction.
 #[derive(Clone, Debug, Default)]
@@ -18,12 +17,12 @@ pub(crate) struct InFlight(Activity, PeerId);
 impl Activity {
     /// Marks a peer as active until the next [`Self::take`].
     pub(crate) fn touch(&self, peer: PeerId) {
-        locked(&self.0).entry(peer).or_default();
+        self.0.lock().entry(peer).or_default();
     }
 
     /// Records a request.
     pub(crate) fn begin(&self, peer: PeerId) -> InFlight {
-        let mut peers = locked(&self.0);
+        let mut peers = self.0.lock();
         let requests = peers.entry(peer).or_default();
         *requests = requests.saturating_add(1);
         InFlight(self.clone(), peer)
@@ -31,12 +30,12 @@ impl Activity {
 
     /// Returns whether a peer has a request in flight.
     pub(crate) fn is_busy(&self, peer: &PeerId) -> bool {
-        locked(&self.0).get(peer).is_some_and(|requests| *requests > 0)
+        self.0.lock().get(peer).is_some_and(|requests| *requests > 0)
     }
 
     /// Returns the peers that have been active since the previous call.
     pub(crate) fn take(&self) -> HashSet<PeerId> {
-        let mut peers = locked(&self.0);
+        let mut peers = self.0.lock();
         let active = peers.keys().copied().collect();
         peers.retain(|_, requests| *requests > 0);
         active
@@ -45,7 +44,7 @@ impl Activity {
 
 impl Drop for InFlight {
     fn drop(&mut self) {
-        if let Some(requests) = locked(&self.0.0).get_mut(&self.1) {
+        if let Some(requests) = self.0.0.lock().get_mut(&self.1) {
             *requests = requests.saturating_sub(1);
         }
     }

@@ -1,8 +1,10 @@
 //! Atomic counters of traffic, drops and rejections.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// A monotonic counter.
 #[derive(Debug, Default)]
@@ -162,16 +164,11 @@ pub(crate) struct Live {
 
 impl Live {
     pub(crate) fn lane(&self, name: &'static str) -> Arc<LiveLane> {
-        Arc::clone(locked(&self.lanes).entry(name).or_default())
+        Arc::clone(self.lanes.lock().entry(name).or_default())
     }
 
     pub(crate) fn snapshot(&self) -> Counters {
-        let lanes = locked(&self.lanes).iter().map(|(name, live)| (*name, live.snapshot())).collect();
+        let lanes = self.lanes.lock().iter().map(|(name, live)| (*name, live.snapshot())).collect();
         Counters { node: self.node.snapshot(), lanes }
     }
-}
-
-/// Locks a mutex, ignoring poisoning. Lock holders never leave the data inconsistent, so a panic need not propagate.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,15 +1,14 @@
 //! The peer directory: shared connection state. The swarm task writes it, and other tasks read or watch it.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::address::is_relayed;
 use crate::address_prefix::AddressPrefix;
-use crate::counters::locked;
 use crate::version::Version;
 
 /// The side that initiated a connection.
@@ -79,12 +78,12 @@ impl Directory {
     /// done.
     pub(crate) fn watch(&self, peer: PeerId) -> watch::Receiver<Reach> {
         let first = if self.is_closed() { Reach::Closed } else { Reach::Down { failures: 0 } };
-        locked(&self.reach).entry(peer).or_insert_with(|| watch::Sender::new(first)).subscribe()
+        self.reach.lock().entry(peer).or_insert_with(|| watch::Sender::new(first)).subscribe()
     }
 
     /// Drops a subscription. Removes the peer's entry if the peer is disconnected and no subscribers remain.
     pub(crate) fn release(&self, peer: PeerId, view: watch::Receiver<Reach>) {
-        let mut reach = locked(&self.reach);
+        let mut reach = self.reach.lock();
         drop(view);
         if reach.get(&peer).is_some_and(|s| s.receiver_count() == 0 && *s.borrow() != Reach::Up) {
             reach.remove(&peer);
@@ -93,19 +92,19 @@ impl Directory {
 
     pub(crate) fn set_up(&self, info: PeerInfo) {
         let peer = info.peer;
-        locked(&self.infos).insert(peer, info);
+        self.infos.lock().insert(peer, info);
         self.set_reach(peer, |_| Reach::Up);
         self.changes.send_replace(());
     }
 
     pub(crate) fn set_down(&self, peer: PeerId) {
-        locked(&self.infos).remove(&peer);
+        self.infos.lock().remove(&peer);
         self.changes.send_replace(());
         self.set_reach(peer, |before| match before {
             Reach::Up => Reach::Down { failures: 0 },
             other => other,
         });
-        let mut reach = locked(&self.reach);
+        let mut reach = self.reach.lock();
         if reach.get(&peer).is_some_and(|s| s.receiver_count() == 0) {
             reach.remove(&peer);
         }
@@ -113,7 +112,7 @@ impl Directory {
 
     /// Notifies the tasks waiting for this peer that a dial failed.
     pub(crate) fn dial_failed(&self, peer: PeerId) {
-        if let Some(sender) = locked(&self.reach).get(&peer) {
+        if let Some(sender) = self.reach.lock().get(&peer) {
             sender.send_modify(|reach| {
                 if let Reach::Down { failures } = reach {
                     *failures = failures.saturating_add(1);
@@ -123,7 +122,7 @@ impl Directory {
     }
 
     fn set_reach(&self, peer: PeerId, change: impl FnOnce(Reach) -> Reach) {
-        let mut reach = locked(&self.reach);
+        let mut reach = self.reach.lock();
         let sender = reach.entry(peer).or_insert_with(|| watch::Sender::new(Reach::Down { failures: 0 }));
         sender.send_if_modified(|reach| {
             let before = *reach;
@@ -133,39 +132,39 @@ impl Directory {
     }
 
     pub(crate) fn update(&self, peer: PeerId, change: impl FnOnce(&mut PeerInfo)) {
-        if let Some(info) = locked(&self.infos).get_mut(&peer) {
+        if let Some(info) = self.infos.lock().get_mut(&peer) {
             change(info);
         }
     }
 
     pub(crate) fn infos(&self) -> Vec<PeerInfo> {
-        locked(&self.infos).values().cloned().collect()
+        self.infos.lock().values().cloned().collect()
     }
 
     pub(crate) fn info(&self, peer: &PeerId) -> Option<PeerInfo> {
-        locked(&self.infos).get(peer).cloned()
+        self.infos.lock().get(peer).cloned()
     }
 
     /// Returns the address prefix of a connected peer.
     pub(crate) fn prefix(&self, peer: &PeerId) -> AddressPrefix {
-        locked(&self.infos).get(peer).map_or(AddressPrefix::Other, |info| AddressPrefix::of(&info.address))
+        self.infos.lock().get(peer).map_or(AddressPrefix::Other, |info| AddressPrefix::of(&info.address))
     }
 
     pub(crate) fn is_up(&self, peer: &PeerId) -> bool {
-        locked(&self.infos).contains_key(peer)
+        self.infos.lock().contains_key(peer)
     }
 
     /// Returns whether a peer is up, and works with a node of the version `own`.
     pub(crate) fn is_usable(&self, peer: &PeerId, own: Version) -> bool {
-        locked(&self.infos).get(peer).is_some_and(|info| info.works_with(own))
+        self.infos.lock().get(peer).is_some_and(|info| info.works_with(own))
     }
 
     pub(crate) fn set_listening(&self, addresses: Vec<Multiaddr>) {
-        *locked(&self.listening) = addresses;
+        *self.listening.lock() = addresses;
     }
 
     pub(crate) fn listening(&self) -> Vec<Multiaddr> {
-        locked(&self.listening).clone()
+        self.listening.lock().clone()
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -175,9 +174,9 @@ impl Directory {
     /// Permanently closes the directory and wakes all waiting tasks.
     pub(crate) fn close(&self) {
         self.closed.store(true, std::sync::atomic::Ordering::Release);
-        locked(&self.infos).clear();
+        self.infos.lock().clear();
         self.changes.send_replace(());
-        for sender in locked(&self.reach).values() {
+        for sender in self.reach.lock().values() {
             sender.send_replace(Reach::Closed);
         }
     }

@@ -6,14 +6,14 @@
 //!
 //! Once the dropped messages have left gossipsub's cache, the ids are again those that all other nodes compute.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use libp2p::gossipsub::{Message, MessageId};
+use parking_lot::Mutex;
 
 use crate::clock::Instant;
 use crate::config::Config;
-use crate::counters::locked;
 use crate::gossip::ChainTopics;
 use crate::topology::Topology;
 
@@ -51,7 +51,7 @@ impl MessageIds {
         hasher.update(topic.as_bytes());
         hasher.update(&message.data);
         let mut id = hasher.finalize().as_bytes().to_vec();
-        let drops = locked(&self.drops);
+        let drops = self.drops.lock();
         let is_recent = drops.last_at.is_some_and(|at| now.saturating_duration_since(at) <= DUPLICATE_CACHE_TIME);
         if is_recent && self.is_urgent(message) {
             id.extend(drops.count.to_be_bytes());
@@ -62,7 +62,7 @@ impl MessageIds {
     /// Records that the application will not see this copy of `message`.
     pub(crate) fn on_dropped(&self, now: Instant, message: &Message) {
         if self.is_urgent(message) {
-            let mut drops = locked(&self.drops);
+            let mut drops = self.drops.lock();
             drops.count = drops.count.wrapping_add(1);
             drops.last_at = Some(now);
         }

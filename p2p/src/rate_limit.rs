@@ -1,11 +1,12 @@
 //! Rate and concurrency limits per message kind.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::clock::{self, Instant};
-use crate::counters::locked;
 use crate::lane::Undecodable;
 use crate::remote::{PeerClass, Remote};
 use crate::shares::{Pool, Shares};
@@ -128,7 +129,7 @@ pub(crate) struct RateLimits(Arc<Mutex<Uses>>);
 
 impl RateLimits {
     pub(crate) fn admit(&self, rate_limit: &RateLimit, remote: Remote) -> Result<Permit, RateLimitError> {
-        locked(&self.0).admit(clock::now(), rate_limit, &remote)?;
+        self.0.lock().admit(clock::now(), rate_limit, &remote)?;
         Ok(Permit { rate_limits: self.clone(), name: rate_limit.name, remote, bytes: 0 })
     }
 
@@ -160,7 +161,7 @@ pub struct Permit {
 impl Permit {
     /// Also counts the size of the request until the permit is dropped.
     pub(crate) fn with_bytes(mut self, bytes: usize) -> Result<Self, RateLimitError> {
-        let mut uses = locked(&self.rate_limits.0);
+        let mut uses = self.rate_limits.0.lock();
         let fits = uses.by_name.get_mut(self.name).is_some_and(|one| one.bytes_in_work.take(&self.remote, bytes));
         drop(uses);
         if !fits {
@@ -173,7 +174,7 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        locked(&self.rate_limits.0).done(self.name, &self.remote, self.bytes);
+        self.rate_limits.0.lock().done(self.name, &self.remote, self.bytes);
     }
 }
 

@@ -3,7 +3,9 @@
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The storage interface of a sign-log. Appends are not durable until `sync` returns.
 pub trait SignFile: Send {
@@ -178,7 +180,7 @@ impl MemorySignFile {
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut MemoryBytes) -> T) -> T {
-        act(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut self.0.lock())
     }
 }
 

@@ -11,10 +11,11 @@
 //! - A member that has just won a majority of pre-votes grants none for that term.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::keys::{PublicKey, Signature, verify};
+use parking_lot::Mutex;
 
 use crate::group::{GroupId, MemberId};
 use crate::raft::conduct::{Conduct, Offence, OffenceKind};
@@ -120,7 +121,7 @@ impl Elections {
 
     /// Calls `action` with the members' conduct and the current time.
     pub(crate) fn conduct<T>(&self, action: impl FnOnce(&mut Conduct, Duration) -> T) -> T {
-        action(&mut self.lock().conduct, self.now())
+        action(&mut self.state.lock().conduct, self.now())
     }
 
     /// Suspends a voter. `evidence` describes the offence to the operator.
@@ -145,7 +146,7 @@ impl Elections {
 
     /// Returns the proof of the highest known term.
     pub(crate) fn highest(&self) -> Option<Proof> {
-        self.lock().highest.clone()
+        self.state.lock().highest.clone()
     }
 
     /// Keeps a peer's proof if it is valid and opens a higher term, or says more about the same term.
@@ -154,12 +155,12 @@ impl Elections {
         let rank = |proof: &Proof| Some((proof.opens(), proof.stage, proof.resignation.is_none()));
         let is_higher = |state: &State| rank(proof) > state.highest.as_ref().and_then(rank);
         // The lock is not held while signatures are verified.
-        let is_new = is_higher(&self.lock());
+        let is_new = is_higher(&self.state.lock());
         if !is_new || !self.is_valid(proof) {
             return;
         }
         let voters = self.electorate.voters();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if is_higher(&state) {
             // The store's next durable write is the vote for this term, and it makes this write durable too.
             let mut batch = WriteBatch::new();
@@ -182,7 +183,7 @@ impl Elections {
 
     /// Returns the signatures for this member's candidacy in `term`, including its own.
     pub(crate) fn own_proof(&self, stage: Stage, term: u64) -> Proof {
-        let received = self.lock().received.get(&stage).filter(|(latest, _)| *latest == term).cloned();
+        let received = self.state.lock().received.get(&stage).filter(|(latest, _)| *latest == term).cloned();
         let (_, mut grants) = received.unwrap_or_default();
         grants.insert(self.me, self.sign(stage, term, self.me));
         Proof { stage, term, candidate: self.me, grants, resignation: None }
@@ -198,7 +199,7 @@ impl Elections {
 
     /// Returns whether the leader of the previous term has resigned.
     pub(crate) fn follows_resignation(&self, term: u64) -> bool {
-        self.lock().resigned_before(term).is_some()
+        self.state.lock().resigned_before(term).is_some()
     }
 
     /// Verifies and keeps a member's vote or pre-vote for this member, which requested it at `sent_at`.
@@ -215,7 +216,7 @@ impl Elections {
             return Err(RpcError::UnsignedVote { from });
         };
         {
-            let state = &mut *self.lock();
+            let state = &mut *self.state.lock();
             let has_crossed = state.pre_voted_at.get(&from).is_some_and(|at| *at >= sent_at);
             if stage == Stage::PreVote && has_crossed && from < self.me {
                 return Err(RpcError::LostTieBreak { from });
@@ -263,7 +264,7 @@ impl Elections {
         if stage == Stage::Vote && term > known {
             return Err(self.unproven(candidate, term, proof, TermClaim::VoteRequest));
         }
-        let state = self.lock();
+        let state = self.state.lock();
         if state.is_limited(candidate, term) && !state.conduct.may_begin(self.now(), candidate, term) {
             return Err(RpcError::TooManyTerms { candidate });
         }
@@ -282,7 +283,7 @@ impl Elections {
     ) -> Result<(), RpcError> {
         let is_running = if term > own_term.saturating_add(1) {
             // This member has only seen a proof, so the election may not even have started.
-            self.now() < self.lock().opened_at + Duration::from_millis(2 * self.timing.election_max_ms)
+            self.now() < self.state.lock().opened_at + Duration::from_millis(2 * self.timing.election_max_ms)
         } else {
             term > own_term && vote_age.is_some_and(|age| age < Duration::from_millis(self.timing.election_min_ms))
         };
@@ -291,7 +292,7 @@ impl Elections {
 
     /// Signs a vote or a pre-vote that Raft has granted.
     pub(crate) fn grant(&self, stage: Stage, term: u64, candidate: MemberId) -> Result<Signature, RpcError> {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let now = self.now();
         let timeout = Duration::from_millis(self.timing.election_min_ms);
         // Raft may have granted the pre-vote just before it learned of this member's own majority.
@@ -310,7 +311,7 @@ impl Elections {
     }
 
     pub(crate) fn has_voted(&self, term: u64, candidate: MemberId) -> bool {
-        self.lock().voted == Some((term, candidate))
+        self.state.lock().voted == Some((term, candidate))
     }
 
     /// Checks that a majority has elected `leader` in `term`.
@@ -320,7 +321,7 @@ impl Elections {
             return Err(self.unproven(leader, term, proof, TermClaim::Leadership));
         };
         self.learn(proof);
-        self.lock().conduct.on_elected(leader);
+        self.state.lock().conduct.on_elected(leader);
         Ok(())
     }
 
@@ -364,7 +365,7 @@ impl Elections {
     fn trust(&self, term: u64, from: MemberId) -> bool {
         let voters = self.electorate.voters();
         let now = self.now();
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.voters != voters {
             state.voters = voters;
             state.conduct.on_voters_changed(now);
@@ -386,7 +387,7 @@ impl Elections {
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
         proof.into_iter().for_each(|proof| self.learn(proof));
-        let state = self.lock();
+        let state = self.state.lock();
         state.proven_term().max(state.trusted_term).max(own_term)
     }
 
@@ -403,10 +404,6 @@ impl Elections {
 
     fn sign(&self, stage: Stage, term: u64, candidate: MemberId) -> Signature {
         self.electorate.sign(&stage.signing_hash(&self.electorate.context, self.group, term, candidate))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

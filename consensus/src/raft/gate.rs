@@ -2,12 +2,12 @@
 //! that leader's entries. An example is a block whose timestamp is far in the future.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use openraft::type_config::AsyncRuntime;
 use openraft::{EmptyNode, EntryPayload, Membership};
+use parking_lot::Mutex;
 
 use crate::app::EntryPolicy;
 use crate::group::{GroupId, MemberId};
@@ -102,7 +102,7 @@ impl Gate {
     }
 
     pub(crate) fn refused_entry(&self) -> Option<RefusedEntry> {
-        let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let refused = self.refused.lock();
         let Refused { leader: Vote { leader_id, .. }, entry, reason } = refused.as_ref()?;
         let EntryPayload::Normal(bytes) = &entry.payload else { return None };
         let leader = leader_id.voted_for;
@@ -123,7 +123,7 @@ impl Gate {
             (EntryPayload::Membership(membership), _) => admit_membership(membership, &append.vote, local, elections),
             (EntryPayload::Normal(_) | EntryPayload::Blank, _) => Ok(()),
         };
-        let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut refused = self.refused.lock();
         if let Some(known) = refused.as_ref().filter(|known| known.leader == append.vote) {
             check(&known.entry)?;
         }

@@ -1,12 +1,13 @@
 //! The set of Raft groups in a process.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 use futures::future::join_all;
 use openraft::type_config::AsyncRuntime;
+use parking_lot::RwLock;
 
 use crate::app::Application;
 use crate::group::{GroupId, MemberId, StoreId};
@@ -174,7 +175,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Returns a group if it is running.
     #[must_use]
     pub fn get(&self, id: GroupId) -> Option<Group<RT>> {
-        match self.groups.read().unwrap_or_else(PoisonError::into_inner).get(&id) {
+        match self.groups.read().get(&id) {
             Some(Slot::Running(group)) => Some(group.clone()),
             Some(Slot::Starting) | None => None,
         }
@@ -183,7 +184,7 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Returns the ids of the running groups.
     #[must_use]
     pub fn ids(&self) -> Vec<GroupId> {
-        let groups = self.groups.read().unwrap_or_else(PoisonError::into_inner);
+        let groups = self.groups.read();
         let running = groups.iter().filter(|(_, slot)| matches!(slot, Slot::Running(_)));
         running.map(|(id, _)| *id).collect()
     }
@@ -201,6 +202,6 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     }
 
     fn write<T>(&self, change: impl FnOnce(&mut BTreeMap<GroupId, Slot<RT>>) -> T) -> T {
-        change(&mut self.groups.write().unwrap_or_else(PoisonError::into_inner))
+        change(&mut self.groups.write())
     }
 }

@@ -1,10 +1,11 @@
 //! The Raft log of one group in the shared store. Entries are hash-chained to detect gaps and corruption.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::EntryPayload;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use crate::app::LogPosition;
@@ -371,7 +372,7 @@ impl RaftLog {
     }
 
     fn lock(&self) -> MutexGuard<'_, Head> {
-        self.head.lock().unwrap_or_else(PoisonError::into_inner)
+        self.head.lock()
     }
 }
 

@@ -7,7 +7,7 @@
 
 use std::io;
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::app::{Application, CapacityCheck, LogPosition, RestoreRefused};
@@ -89,11 +90,7 @@ impl<RT> StateMachine<RT> {
 
     /// Checks whether the application would accept a snapshot.
     pub(crate) fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
-        self.lock().app.admits(position, bytes)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Core> {
-        self.core.lock().unwrap_or_else(PoisonError::into_inner)
+        self.core.lock().app.admits(position, bytes)
     }
 }
 
@@ -220,7 +217,7 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
-        let core = self.lock();
+        let core = self.core.lock();
         Ok((core.applied.map(log_id), core.membership_at(core.applied)))
     }
 
@@ -232,7 +229,7 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
             while self.capacity_check.as_ref().is_some_and(|has_room| !has_room()) {
                 RaftConfig::<RT>::sleep(CAPACITY_POLL).await;
             }
-            let response = self.lock().apply(position(&entry.log_id), entry.payload)?;
+            let response = self.core.lock().apply(position(&entry.log_id), entry.payload)?;
             if let Some(responder) = responder {
                 responder.send(response);
             }
@@ -245,11 +242,11 @@ impl<RT: AsyncRuntime> RaftStateMachine<RaftConfig<RT>> for StateMachine<RT> {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> Result<(), io::Error> {
-        self.lock().install(meta, snapshot)
+        self.core.lock().install(meta, snapshot)
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        Ok(self.lock().current()?)
+        Ok(self.core.lock().current()?)
     }
 }
 
@@ -257,6 +254,6 @@ impl<RT: AsyncRuntime> RaftSnapshotBuilder<RaftConfig<RT>> for StateMachine<RT> 
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        self.lock().build()
+        self.core.lock().build()
     }
 }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::storage::{DurableCallback, FrozenScan, KeyValue, KvStore, ScanLimit, StoreError, Table, Write, WriteBatch};
 
@@ -168,7 +170,7 @@ impl MemDisk {
     }
 
     fn lock(&self) -> MutexGuard<'_, Disk> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -4,10 +4,11 @@
 //! are atomic, so that the thread never waits for a lock that a thread of lower priority holds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh30k_ledger::types::NodeId;
+use parking_lot::Mutex;
 
 const PEER_BYTES_MAX: usize = 64 << 20;
 const TOTAL_BYTES_MAX: usize = 512 << 20;
@@ -28,7 +29,7 @@ pub(super) struct FramePermit {
 impl FrameBudget {
     /// Reserves `bytes` for a frame from `peer`. Returns `None` if that would exceed a limit.
     pub(super) fn try_acquire(&self, peer: NodeId, bytes: usize) -> Option<FramePermit> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if !peers.contains_key(&peer) {
             peers.retain(|_, waiting| Arc::strong_count(waiting) > 1);
         }

@@ -4,13 +4,14 @@
 //! The mesh protocol never reads the ground truth.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use hashlink::LinkedHashMap;
 use mesh30k_api::harness::{Fault, PauseRow, ReleaseRow};
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_arrival_core::hosted::HarnessRecord;
 use mesh30k_ledger::types::{AgentId, Hash};
+use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of events kept.
 const EVENTS_MAX: usize = 32;
@@ -135,7 +136,7 @@ impl Harness {
     }
 
     fn lock(&self) -> Option<MutexGuard<'_, Records>> {
-        Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.0.as_ref()?.lock())
     }
 }
 

@@ -6,9 +6,11 @@
 //! lock before it wakes the receiver.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 struct Queue<T> {
     waiting: VecDeque<T>,
@@ -23,7 +25,7 @@ struct Mailbox<T> {
 
 impl<T> Mailbox<T> {
     fn queue(&self) -> MutexGuard<'_, Queue<T>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     fn wake(&self) {

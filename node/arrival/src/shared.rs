@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwap;
 use mesh30k_api::events::{EventAgentsPage, EventReport};
@@ -15,6 +15,7 @@ use mesh30k_membership_core::reliability::Outcomes;
 use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_types::time::TimeUs;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::harness::Harness;
@@ -48,10 +49,6 @@ pub(super) struct Shared {
     measured: Mutex<(Hash, HostedMeasurements)>,
     outcomes: Mutex<BTreeMap<AgentId, Outcomes>>,
     counts: Mutex<BTreeMap<&'static str, u64>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Shared {
@@ -105,7 +102,7 @@ impl Shared {
     }
 
     pub(super) fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        lock(&self.suspicions)
+        self.suspicions.lock()
     }
 
     pub(super) fn stop(&self) {
@@ -119,7 +116,7 @@ impl Shared {
     /// Increments the counter `name` for a dropped or refused item.
     pub(super) fn count(&self, name: &'static str) {
         self.metrics.count_refusal(name);
-        let mut counts = lock(&self.counts);
+        let mut counts = self.counts.lock();
         let slot = counts.entry(name).or_default();
         *slot = slot.saturating_add(1);
     }
@@ -135,52 +132,52 @@ impl Shared {
     }
 
     pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {
-        lock(&self.counts).clone()
+        self.counts.lock().clone()
     }
 
     pub(super) fn set_warm(&self, warm: WarmUp) {
-        *lock(&self.warm) = warm;
+        *self.warm.lock() = warm;
     }
 
     pub(super) fn warm(&self) -> WarmUp {
-        *lock(&self.warm)
+        *self.warm.lock()
     }
 
     pub(super) fn set_measured(&self, context: Hash, agents: HostedMeasurements) {
-        lock(&self.outcomes).retain(|agent, _| agents.contains_key(agent));
-        *lock(&self.measured) = (context, agents);
+        self.outcomes.lock().retain(|agent, _| agents.contains_key(agent));
+        *self.measured.lock() = (context, agents);
     }
 
     pub(super) fn note_outcome(&self, agent: AgentId, is_success: bool) {
-        lock(&self.outcomes).entry(agent).or_default().push(monotonic_us(), is_success);
+        self.outcomes.lock().entry(agent).or_default().push(monotonic_us(), is_success);
     }
 
     pub(super) fn reliability_ppm(&self, agent: AgentId) -> Option<u32> {
-        lock(&self.outcomes).get(&agent)?.reliability_ppm(monotonic_us())
+        self.outcomes.lock().get(&agent)?.reliability_ppm(monotonic_us())
     }
 
     pub(super) fn measured(&self) -> (Hash, HostedMeasurements) {
-        lock(&self.measured).clone()
+        self.measured.lock().clone()
     }
 
     /// Returns whether there is room for another report. An expired report counts as free space.
     pub(super) fn has_capacity(&self, now: TimeUs) -> bool {
-        lock(&self.reports).has_capacity(now)
+        self.reports.lock().has_capacity(now)
     }
 
     pub(super) fn open_report(&self, event: EventId, entry: ReportEntry, now: TimeUs) {
         self.expect(event, entry.target, now);
-        lock(&self.reports).open(event, entry, now);
+        self.reports.lock().open(event, entry, now);
         self.bump();
     }
 
     pub(super) fn has_report(&self, event: EventId) -> bool {
-        lock(&self.reports).get(event).is_some()
+        self.reports.lock().get(event).is_some()
     }
 
     pub(super) fn update_report(&self, event: EventId, update: impl FnOnce(&mut ReportEntry)) -> bool {
-        let known = lock(&self.reports).get_mut(event).map(update).is_some();
-        let is_cancelled_switch = lock(&self.reports).get(event).is_some_and(|it| it.cancelled && it.switches_context);
+        let known = self.reports.lock().get_mut(event).map(update).is_some();
+        let is_cancelled_switch = self.reports.lock().get(event).is_some_and(|it| it.cancelled && it.switches_context);
         if let Some(programs) = self.programs.get().filter(|_| is_cancelled_switch) {
             programs.cancel_context(event);
         }
@@ -190,7 +187,7 @@ impl Shared {
 
     pub(super) fn report(&self, event: EventId) -> Option<EventReport> {
         let now = self.clock.now().mesh;
-        lock(&self.reports).get(event).map(|entry| entry.report(event, now))
+        self.reports.lock().get(event).map(|entry| entry.report(event, now))
     }
 
     /// Adds an event's first summary to the metrics.
@@ -207,7 +204,8 @@ impl Shared {
     /// Returns up to `limit` matching reports of events started on this node, newest first.
     pub(super) fn newest_reports(&self, limit: usize, matches: impl Fn(&EventReport) -> bool) -> Vec<EventReport> {
         let now = self.clock.now().mesh;
-        lock(&self.reports)
+        self.reports
+            .lock()
             .newest(REPORTS_MAX)
             .map(|(event, entry)| entry.report(event, now))
             .filter(matches)
@@ -217,25 +215,25 @@ impl Shared {
 
     /// Records the target time of an event that involves this node.
     pub(super) fn expect(&self, event: EventId, target: TimeUs, now: TimeUs) {
-        lock(&self.upcoming).expect(event, target, now);
+        self.upcoming.lock().expect(event, target, now);
     }
 
     /// Removes a cancelled event from the upcoming events and the participation records.
     pub(super) fn forget(&self, event: EventId) {
-        lock(&self.upcoming).forget(event);
+        self.upcoming.lock().forget(event);
         self.participation().forget(event);
     }
 
     pub(super) fn participation(&self) -> MutexGuard<'_, ParticipationLog> {
-        lock(&self.participation)
+        self.participation.lock()
     }
 
     pub(super) fn targets_after(&self, since: TimeUs) -> Vec<TimeUs> {
-        lock(&self.upcoming).after(since)
+        self.upcoming.lock().after(since)
     }
 
     pub(super) fn agents(&self, event: EventId, after: Option<AgentId>, limit: usize) -> Option<EventAgentsPage> {
-        lock(&self.reports).get(event)?.page(after, limit)
+        self.reports.lock().get(event)?.page(after, limit)
     }
 
     fn bump(&self) {

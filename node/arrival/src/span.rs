@@ -31,11 +31,12 @@ impl Message {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use mesh30k_ledger::types::Scope;
     use mesh30k_runtime::telemetry::subscriber;
     use mesh30k_types::time::TimeUs;
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -44,7 +45,7 @@ mod tests {
 
     impl io::Write for Captured {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -60,7 +61,7 @@ mod tests {
             let log = Captured::default();
             let logger = subscriber("debug", is_json, false, log.clone()).unwrap();
             tracing::dispatcher::with_default(&logger, || message.span().in_scope(|| tracing::debug!("inside")));
-            let line = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
+            let line = String::from_utf8(log.0.lock().clone()).unwrap();
             assert!(line.contains("inside") && line.contains(&field), "{line}");
         }
     }

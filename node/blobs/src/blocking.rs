@@ -1,7 +1,5 @@
 //! Helpers that keep disk I/O and hashing off the async worker threads.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 use mesh30k_runtime::supervise::spawn_blocking;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -20,9 +18,4 @@ pub(crate) fn in_place<T>(work: impl FnOnce() -> T) -> T {
         Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
         _ => work(),
     }
-}
-
-/// Locks a mutex, ignoring poisoning.
-pub(crate) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

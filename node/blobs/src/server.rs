@@ -1,7 +1,7 @@
 //! The serving side of the blob lane, including all access checks.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashlink::LruCache;
@@ -13,9 +13,10 @@ use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{access, clock, supervise};
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use crate::blocking::{locked, on_pool};
+use crate::blocking::on_pool;
 use crate::replication::{HostedReplicas, Pins, Providers};
 use crate::store::{BLOCK_BYTES, Lease, Store};
 use crate::ticket::{ANY_NODE, Ticket, Tickets, file_only};
@@ -162,12 +163,12 @@ impl Server {
     }
 
     fn files(&self, owner: NodeId, tree: &BlobRef) -> Option<Arc<[BlobRef]>> {
-        if let Some(files) = locked(&self.trees).get(&(owner, tree.hash)) {
+        if let Some(files) = self.trees.lock().get(&(owner, tree.hash)) {
             return Some(Arc::clone(files));
         }
         let files: Arc<[BlobRef]> =
             self.store.reported(self.store.files(&self.store.peek(owner, tree)?))?.into_iter().flatten().collect();
-        let mut trees = locked(&self.trees);
+        let mut trees = self.trees.lock();
         trees.insert((owner, tree.hash), Arc::clone(&files));
         while trees.len() > 1 && trees.iter().map(|(_, files)| files.len()).sum::<usize>() > CACHED_FILES_MAX {
             trees.remove_lru();
@@ -198,7 +199,7 @@ impl Server {
     /// later one, so downloads cannot wait for each other in a cycle.
     fn locate(&self, sender: NodeId, claim: &Claim) -> Option<Response> {
         self.authorise(sender, claim).filter(|lease| lease.owner() == self.store.me)?;
-        let mut downloaders = locked(&self.downloaders);
+        let mut downloaders = self.downloaders.lock();
         let mut nodes = downloaders.remove(&claim.blob.hash).unwrap_or_default();
         if !nodes.contains(&sender) {
             nodes.drain(..nodes.len().saturating_sub(DOWNLOADERS_MAX - 1));

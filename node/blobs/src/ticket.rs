@@ -1,6 +1,6 @@
 //! Tickets: signed capabilities to read blobs.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hashlink::LruCache;
@@ -10,8 +10,8 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::roster::SharedRoster;
+use parking_lot::Mutex;
 
-use crate::blocking::locked;
 pub use crate::wire::Ticket;
 
 /// The grantee of a ticket that every registered node may use. Real node ids start at 1.
@@ -76,12 +76,12 @@ impl Tickets {
         };
         let hash = self.signing_hash(ticket.owner, ticket.grantee, &ticket.blobs, ticket.expires);
         let check = Hash::of(&encode(&(hash, key, ticket.signature)));
-        if locked(&self.checked).get(&check).is_some() {
+        if self.checked.lock().get(&check).is_some() {
             return true;
         }
         let is_valid = verify(&key, hash.as_bytes(), &ticket.signature);
         if is_valid {
-            locked(&self.checked).insert(check, ());
+            self.checked.lock().insert(check, ());
         }
         is_valid
     }

@@ -2,7 +2,7 @@
 //! certificate.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_ledger::block::Block;
 use mesh30k_ledger::codec::decode;
@@ -13,6 +13,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Hash, Height, NodeId};
 use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
 use mesh30k_runtime::inbound::gossip_verdict;
+use parking_lot::Mutex;
 
 use super::handle::LedgerHandle;
 use super::observer::AnnouncementSink;
@@ -75,7 +76,7 @@ impl Announcer {
     }
 
     fn relayed<T>(&self, access: impl FnOnce(&mut RelayedBlocks) -> T) -> T {
-        access(&mut self.relayed.lock().unwrap_or_else(PoisonError::into_inner))
+        access(&mut self.relayed.lock())
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use mesh30k_chain_core::{Branch, InvitedBranch, LedgerStore, MemberListAcks};
@@ -15,6 +15,7 @@ use mesh30k_ledger::types::{Hash, Height, MemberName, NodeId, Round};
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_runtime::losses;
 use mesh30k_runtime::private_file::{self, FileError};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -217,7 +218,7 @@ impl BranchStore {
     }
 
     pub(crate) fn acks(&self) -> MutexGuard<'_, MemberListAcks> {
-        self.acks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.acks.lock()
     }
 
     pub(crate) fn refused_snapshot(&self) -> Option<Arc<RefusedSnapshot>> {

@@ -19,8 +19,8 @@ pub use proofs::StateProofError;
 pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -42,6 +42,7 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{clock, lanes};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use self::wallet::WalletState;
@@ -370,7 +371,7 @@ impl LedgerHandle {
     }
 
     pub(crate) fn pool(&self) -> MutexGuard<'_, Mempool> {
-        self.0.pool.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.pool.lock()
     }
 
     /// Waits until a transaction is added to the mempool.

@@ -4,9 +4,9 @@
 //! Only the other validators receive every vote, so they track which votes are missing.
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
 
 use mesh30k_ledger::types::{NodeId, TimeMs};
+use parking_lot::MutexGuard;
 
 use super::handle::{LedgerHandle, ValidatorSide};
 
@@ -51,7 +51,7 @@ impl MissedVoteTracker {
 
 impl ValidatorSide {
     pub(crate) fn vote_tracker(&self) -> MutexGuard<'_, MissedVoteTracker> {
-        self.vote_tracker.lock().unwrap_or_else(PoisonError::into_inner)
+        self.vote_tracker.lock()
     }
 }
 

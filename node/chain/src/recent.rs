@@ -4,10 +4,10 @@
 //! a new block wakes only the waiters for its own transactions.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::types::{Height, TxId};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 /// The block height and the outcome of a final transaction.
@@ -100,7 +100,7 @@ impl RecentFinals {
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

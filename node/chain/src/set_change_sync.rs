@@ -1,11 +1,10 @@
 //! Fetches the validator-set changes that lead to the signers of a snapshot.
 
-use std::sync::{Mutex, PoisonError};
-
 use mesh30k_ledger::authority::Authority;
 use mesh30k_ledger::finality::ValidatorSet;
 use mesh30k_ledger::validator_set_change::ValidatorSetChange;
 use mesh30k_p2p::{Control, PeerId};
+use parking_lot::Mutex;
 
 use super::handle::LedgerHandle;
 use super::snapshot_sync::{SnapshotSyncError, authority_here};
@@ -21,7 +20,7 @@ pub(crate) async fn follow_set_changes(
     peer: PeerId,
     followed: &Mutex<Option<Authority>>,
 ) -> Result<(Authority, Vec<ValidatorSetChange>), SnapshotSyncError> {
-    let known = followed.lock().unwrap_or_else(PoisonError::into_inner).clone();
+    let known = followed.lock().clone();
     let mut authority = match known {
         Some(known) => known,
         None => authority_here(ledger).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?,
@@ -54,7 +53,7 @@ pub(crate) async fn follow_set_changes(
             ));
         }
         ledger.store().store_set_changes(&last).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
-        let mut followed = followed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut followed = followed.lock();
         if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
             *followed = Some(authority);
         }

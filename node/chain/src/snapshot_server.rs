@@ -4,7 +4,7 @@
 //! chunk at a time. Under overload the server answers "busy", and requesters retry.
 
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use mesh30k_ledger::types::{Epoch, Height, Round, TimeMs};
 use mesh30k_p2p::{AddressPrefix, PeerId, Permit, Reply};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::handle::LedgerHandle;
 use super::manifest_parts;
@@ -137,7 +138,7 @@ impl SendingBudget {
     /// Reserves `bytes` until the returned permit is dropped. Returns `None` if the total would exceed the limit that
     /// applies to `peer`, or if it already holds as many chunks as an honest node requests at once.
     fn reserve(&self, peer: PeerId, prefix: AddressPrefix, bytes: usize) -> Option<Arc<()>> {
-        let mut held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = self.0.lock();
         held.retain(|chunk| chunk.permit.strong_count() > 0);
         let total_bytes = held.iter().map(|chunk| chunk.bytes).fold(bytes, usize::saturating_add);
         let of_peer = held.iter().filter(|chunk| chunk.peer == peer).count();
@@ -157,7 +158,7 @@ impl SendingBudget {
     }
 
     fn is_sending_to(&self, prefix: AddressPrefix) -> bool {
-        let held = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let held = self.0.lock();
         held.iter().any(|chunk| chunk.prefix == prefix && chunk.permit.strong_count() > 0)
     }
 }
@@ -218,7 +219,7 @@ impl SnapshotServer {
     }
 
     fn available(&self) -> MutexGuard<'_, ServedSnapshots> {
-        self.available.lock().unwrap_or_else(PoisonError::into_inner)
+        self.available.lock()
     }
 
     fn remove_snapshot(&self, height: Height) {

@@ -1,7 +1,7 @@
 //! Snapshot sync: downloads a certified snapshot from several peers in parallel. This is the I/O loop around `Offers`
 //! and `ChunkPlan`.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use mesh30k_p2p::{Control, PeerId, RequestError};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::lanes;
+use parking_lot::Mutex;
 
 use super::handle::LedgerHandle;
 use super::peers::Peers;

@@ -1,7 +1,6 @@
 //! Transaction propagation: forwards local transactions to the validators and receives those of peers.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{clock, lanes, shared_tick};
+use parking_lot::Mutex;
 
 use super::handle::{LedgerHandle, Origin, SubmitError};
 use super::hub_submission::HubSubmission;
@@ -39,7 +39,7 @@ pub(crate) struct Outbox(Mutex<VecDeque<SignedTransaction>>);
 impl Outbox {
     /// Appends new transactions.
     pub(crate) fn put(&self, fresh: Vec<SignedTransaction>) {
-        let mut waiting = self.lock();
+        let mut waiting = self.0.lock();
         waiting.extend(fresh);
         // Drop the oldest transactions on overflow. They are still in the mempool and are rebroadcast from there.
         let surplus = waiting.len().saturating_sub(OUTBOX_MAX);
@@ -47,11 +47,7 @@ impl Outbox {
     }
 
     pub(super) fn take(&self) -> VecDeque<SignedTransaction> {
-        std::mem::take(&mut self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<SignedTransaction>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.0.lock())
     }
 }
 

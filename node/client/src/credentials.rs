@@ -5,10 +5,11 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::problem::{Problem, UNAUTHORIZED};
 use mesh30k_api::tokens::{API_TOKEN_VARIABLE, HOW_TO_GET_ACCESS, OWNER_TOKEN_FILE, OwnerAnswer, OwnerToken};
+use parking_lot::Mutex;
 use ureq::RequestBuilder;
 use ureq::http::StatusCode;
 use ureq::typestate::{WithBody, WithoutBody};
@@ -110,7 +111,7 @@ impl ApiClient {
     fn known_token(&self) -> Option<String> {
         match &self.credentials {
             Credentials::Fixed(token) => token.clone(),
-            Credentials::Owner(cached) => cached.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            Credentials::Owner(cached) => cached.lock().clone(),
         }
     }
 
@@ -135,7 +136,7 @@ impl ApiClient {
             return Err(no_token(&format!("{path} belongs to the node at {}, not to {base}", owner.api)));
         }
         self.require_server_uid(uid)?;
-        *cached.lock().unwrap_or_else(PoisonError::into_inner) = Some(owner.token.clone());
+        *cached.lock() = Some(owner.token.clone());
         Ok(owner.token)
     }
 }

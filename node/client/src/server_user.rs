@@ -3,11 +3,12 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::tokens::issuer_uid;
 use mesh30k_platform::process::own_uid;
 use mesh30k_platform::sockets::tcp_tables;
+use parking_lot::Mutex;
 use ureq::unversioned::transport::{ConnectionDetails, Connector, Transport};
 
 use crate::{ApiClient, ClientError};
@@ -35,13 +36,13 @@ impl ApiClient {
     /// Fails if another user serves the address now.
     pub fn require_server_uid(&self, uid: u32) -> Result<(), ClientError> {
         self.addresses().and_then(|addresses| check(&addresses, uid)).map_err(|error| self.unchecked(&error))?;
-        *self.server_user.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(uid);
+        *self.server_user.0.lock() = Some(uid);
         Ok(())
     }
 
     /// Returns a client that expects the user whom `token` names, unless it already expects one.
     pub(crate) fn expecting_issuer_of(self, token: &str) -> Self {
-        let is_known = self.server_user.0.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_known = self.server_user.0.lock().is_some();
         let is_remote = || self.addresses().is_ok_and(|all| !all.iter().any(|address| address.ip().is_loopback()));
         let Some(uid) = issuer_uid(token).filter(|_| !is_known && !is_remote()) else { return self };
         // The pooled connections have not been checked, so the client needs a new pool.
@@ -67,7 +68,7 @@ impl<In: Transport> Connector<In> for ServerUser {
     type Out = In;
 
     fn connect(&self, details: &ConnectionDetails<'_>, chained: Option<In>) -> Result<Option<In>, ureq::Error> {
-        let required = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let required = *self.0.lock();
         if let Some(uid) = required {
             check(&details.addrs, uid)?;
         }

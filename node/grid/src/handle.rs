@@ -1,7 +1,7 @@
 //! The tasks that poll the feeds, and the handle through which the node reads them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::feeds::IntensityFeed;
@@ -10,6 +10,7 @@ use mesh30k_ledger::features::carbon::HourlyIntensity;
 use mesh30k_ledger::types::{Region, TimeMs, Zone};
 use mesh30k_runtime::telemetry::FeedMetrics;
 use mesh30k_runtime::{clock, supervise};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -112,7 +113,7 @@ pub fn start(
         let known = Mutex::new(BTreeMap::new());
         let parse = move |bytes: &[u8], now| {
             let mut intensities = read_intensities(bytes, zone, now)?;
-            intensities.accumulate(&mut known.lock().unwrap_or_else(PoisonError::into_inner));
+            intensities.accumulate(&mut known.lock());
             Ok((intensities.latest.at, intensities))
         };
         let source = Source::intensity(settings, zone);
@@ -209,7 +210,7 @@ impl Shared {
 
 impl<T> Poller<T> {
     fn feed(&self) -> MutexGuard<'_, Feed<T>> {
-        self.feed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.feed.lock()
     }
 
     /// Polls once. Every failure is logged, because the backoff limits their rate.

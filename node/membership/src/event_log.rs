@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::event_log::{Change, ChangeKind};
 use mesh30k_ledger::types::{TimeMs, plain_line};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
+use parking_lot::Mutex;
 
 /// Number of entries kept per kind, so that a flood of one kind cannot evict the others.
 const KEPT_PER_KIND: usize = 128;
@@ -41,7 +42,7 @@ impl EventLog {
     /// Returns up to `limit` entries, newest first.
     #[must_use]
     pub fn newest(&self, limit: usize) -> Vec<Change> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).iter().take(limit).cloned().collect()
+        self.changes.lock().iter().take(limit).cloned().collect()
     }
 
     fn note(&self, kind: ChangeKind, is_warning: bool, texts: [&dyn Display; 3]) {
@@ -52,7 +53,7 @@ impl EventLog {
             tracing::info!(kind = kind.name(), subject, state, reason, "state changed");
         }
         self.metrics.health.count_change(kind.name());
-        let mut changes = self.changes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.changes.lock();
         let sequence = changes.front().map_or(1, |newest| newest.sequence + 1);
         changes.push_front(Change { sequence, at: TimeMs(clock::wall_ms()), kind, subject, state, reason, is_warning });
         let mut of_kind = 0;

@@ -1,10 +1,9 @@
 //! Connects the sensors, the owner's limits and the policy.
 
-use std::sync::{Mutex, PoisonError};
-
 use mesh30k_api::resources::{OwnerLimits, Readings, Resources};
 use mesh30k_config::{Config, ResourceSettings};
 use mesh30k_ledger::types::TimeMs;
+use parking_lot::Mutex;
 
 use crate::policy::Policy;
 use crate::sensors::Sensors;
@@ -39,20 +38,20 @@ impl Monitor {
 
     /// Reads the sensors and updates the offer. This may block. The load is the average since the previous sample.
     pub fn sample(&self, now: TimeMs) -> Resources {
-        let mut sampler = self.sampler.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sampler = self.sampler.lock();
         let (sensors, policy) = &mut *sampler;
         sensors.refresh(now);
         let readings = sensors.readings().clone();
         let limits = self.limits;
         let resources = Resources { offer: policy.offer(&readings, &limits, now), readings, limits };
-        *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = resources.clone();
+        *self.latest.lock() = resources.clone();
         resources
     }
 
     /// Returns the latest sample.
     #[must_use]
     pub fn latest(&self) -> Resources {
-        self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.latest.lock().clone()
     }
 }
 

@@ -12,12 +12,13 @@
 
 mod discipline;
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_platform::launch::BootTimeUs;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::discipline::Discipline;
 pub use self::discipline::Restart;
@@ -40,7 +41,7 @@ struct NodeClock {
 
 impl NodeClock {
     fn discipline(&self) -> MutexGuard<'_, Discipline> {
-        self.discipline.lock().unwrap_or_else(PoisonError::into_inner)
+        self.discipline.lock()
     }
 
     fn update(&self, change: impl FnOnce(&mut Discipline)) {

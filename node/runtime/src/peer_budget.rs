@@ -4,9 +4,10 @@
 //! for its own earlier work, and takes no place in the queues that it shares with other peers.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use mesh30k_ledger::types::NodeId;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Limits how much of a resource each peer holds at a time. The caller chooses the unit. `K` identifies a peer,
@@ -38,7 +39,7 @@ impl<K: Ord> PeerBudget<K> {
     }
 
     fn semaphore(&self, peer: K) -> Arc<Semaphore> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         if let Some(semaphore) = peers.get(&peer).and_then(Weak::upgrade) {
             return semaphore;
         }
@@ -65,6 +66,6 @@ mod tests {
         assert!(acquire(2, 10).is_some());
         drop(held);
         assert!(acquire(1, u64::MAX).is_some());
-        assert_eq!(budget.peers.lock().unwrap().len(), 1, "idle peers are forgotten");
+        assert_eq!(budget.peers.lock().len(), 1, "idle peers are forgotten");
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::extract::State;
@@ -16,6 +16,7 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{AddressPrefix, Multiaddr};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::telemetry::public_port;
+use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -37,11 +38,11 @@ pub struct PublicFiles(Arc<Mutex<BTreeMap<&'static str, Bytes>>>);
 impl PublicFiles {
     /// Adds or replaces the file at `/NAME`. The file `index.html` is also served at `/`.
     pub fn insert(&self, name: &'static str, text: String) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(name, Bytes::from(text));
+        self.0.lock().insert(name, Bytes::from(text));
     }
 
     fn get(&self, name: &str) -> Option<Bytes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned()
+        self.0.lock().get(name).cloned()
     }
 }
 

@@ -12,11 +12,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use mesh30k_api::permissions::Scope;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks::gate::Gate;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::problem::ApiError;
@@ -126,7 +127,7 @@ impl Shares {
     }
 
     fn holdings(&self) -> MutexGuard<'_, BTreeMap<Holder, Holding>> {
-        self.holdings.lock().unwrap_or_else(PoisonError::into_inner)
+        self.holdings.lock()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::TcpListener;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -11,6 +11,7 @@ use axum::routing::get;
 use mesh30k_api::problem::StartingAnswer;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::supervise;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::connections::{self, Limits};
@@ -52,7 +53,7 @@ impl Starting {
     /// Sets and logs the current startup step.
     pub fn step(&self, step: &str) {
         tracing::info!("starting: {step}");
-        step.clone_into(&mut self.0.step.lock().unwrap_or_else(PoisonError::into_inner));
+        step.clone_into(&mut self.0.step.lock());
     }
 
     /// Stops the placeholder server, so that the real API can take over.
@@ -61,7 +62,7 @@ impl Starting {
     }
 
     fn shown(&self) -> StartingAnswer {
-        let step = self.0.step.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let step = self.0.step.lock().clone();
         let elapsed_ms = clock::monotonic_us().saturating_sub(self.0.since_us) / 1_000;
         let detail = format!(
             "the node is starting ({}.{} s so far): {step}; retry shortly",

@@ -1,7 +1,7 @@
 //! Shared state of the API handlers.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 use mesh30k_arrival::{ArrivalHandle, Harness};
@@ -23,6 +23,7 @@ use mesh30k_repair::heal::Healer;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents, Tokens};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::gov::RankingCache;
 use super::hosts::AllowedHosts;
@@ -116,7 +117,7 @@ impl ApiState {
     }
 
     pub(super) fn usage(&self) -> MutexGuard<'_, UsageWindow> {
-        self.2.lock().unwrap_or_else(PoisonError::into_inner)
+        self.2.lock()
     }
 
     pub(super) fn control(&self) -> &Control {

@@ -12,7 +12,7 @@ mod token_jobs;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
@@ -32,6 +32,7 @@ use mesh30k_types::blob::Tree;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
+use parking_lot::Mutex;
 
 use self::calls::WaitingCalls;
 use self::holds::Holds;

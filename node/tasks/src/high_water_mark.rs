@@ -7,9 +7,9 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use mesh30k_files::if_present;
+use parking_lot::Mutex;
 
 /// The only writer of a mark. All methods block.
 #[derive(Debug)]
@@ -46,7 +46,7 @@ impl HighWaterMark {
 
     /// Records a length that has been synced. An error is only logged, because the journal's write has succeeded.
     pub fn raise(&self, length: u64) {
-        let mut recorded = self.length.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.length.lock();
         if recorded.is_none_or(|recorded| recorded >= length) {
             return;
         }
@@ -62,7 +62,7 @@ impl HighWaterMark {
 
     /// Deletes the mark, and ignores later syncs. Call this before deleting the journal, or that looks lost.
     pub fn remove(&self) {
-        *self.length.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.length.lock() = None;
         if let Err(error) = if_present(fs::remove_file(&self.path)) {
             tracing::warn!(path = %self.path.display(), %error, "cannot delete the high-water mark of a journal");
         }

@@ -1,9 +1,10 @@
 //! Counts the parts that each agent is working on, for its heartbeats.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_ledger::types::AgentId;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The number of parts in progress on this host, by agent. Clones share the same state.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +26,7 @@ impl RunningParts {
     }
 
     fn counts(&self) -> MutexGuard<'_, BTreeMap<AgentId, u32>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,5 +1,7 @@
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -7,7 +9,7 @@ use super::*;
 fn registered() -> (Arc<Mutex<BTreeSet<PeerId>>>, PeerClassifier) {
     let members: Arc<Mutex<BTreeSet<PeerId>>> = Arc::default();
     let known = Arc::clone(&members);
-    let is_known = move |peer: &PeerId| known.lock().unwrap().contains(peer);
+    let is_known = move |peer: &PeerId| known.lock().contains(peer);
     (members, PeerClassifier::new(move |peer| if is_known(peer) { PeerClass::Member } else { PeerClass::Unregistered }))
 }
 
@@ -25,13 +27,13 @@ fn unregistered_peers_are_limited_per_prefix_and_overall() {
     assert_eq!((0..99).filter(|_| connect(PeerId::random(), 1)).count(), 6);
     assert_eq!((2..99).filter(|range| connect(PeerId::random(), *range)).count(), 30);
     let member = PeerId::random();
-    members.lock().unwrap().insert(member);
+    members.lock().insert(member);
     assert!(connect(member, 1), "a place was kept");
     // When a connected peer registers, it no longer counts towards the limit for unregistered peers.
     let late = PeerId::random();
     assert!(!connect(late, 200));
     let unregistered = inbound_slots.connections.values().find(|connection| connection.0 != member).unwrap().0;
-    members.lock().unwrap().insert(unregistered);
+    members.lock().insert(unregistered);
     let id = ConnectionId::new_unchecked(10_000);
     assert!(inbound_slots.on_connection(id, late, AddressPrefix::V4([200; 3]), &classifier).is_ok());
 }

@@ -3,11 +3,12 @@
 //! Slow peers hold their buffers for a long time. Each peer therefore has a small budget that no other peer can use, and
 //! on a public network, at least half of the shared budget is kept for address prefixes that hold none of it.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::shared_buffers::{SharedBuffers, StreamProgress};
 use crate::clock;
-use crate::counters::locked;
 use crate::remote::Remote;
 use crate::shares::{Pool, Shares};
 
@@ -39,16 +40,16 @@ impl BufferBudget {
         bytes: usize,
     ) -> Option<BufferReservation> {
         let reservation = |origin| BufferReservation { origin, remote: *remote, bytes };
-        if locked(&self.own).take(remote, bytes) {
+        if self.own.lock().take(remote, bytes) {
             return Some(reservation(Origin::Own(Arc::clone(&self.own))));
         }
-        let has_room = locked(&self.shared).take(clock::now(), stream, remote, bytes);
+        let has_room = self.shared.lock().take(clock::now(), stream, remote, bytes);
         has_room.then(|| reservation(Origin::Shared(Arc::clone(&self.shared), Arc::clone(stream))))
     }
 
     /// Closes slow streams that hold at least `bytes`, if this peer may preempt them. Returns whether it did.
     pub(super) fn preempt(&self, remote: &Remote, bytes: usize) -> bool {
-        locked(&self.shared).preempt(clock::now(), remote, bytes)
+        self.shared.lock().preempt(clock::now(), remote, bytes)
     }
 }
 
@@ -69,10 +70,8 @@ pub(crate) struct BufferReservation {
 impl Drop for BufferReservation {
     fn drop(&mut self) {
         match &self.origin {
-            Origin::Own(pool) => locked(pool).give_back(&self.remote, self.bytes),
-            Origin::Shared(buffers, stream) => {
-                locked(buffers).give_back(clock::now(), stream, &self.remote, self.bytes)
-            }
+            Origin::Own(pool) => pool.lock().give_back(&self.remote, self.bytes),
+            Origin::Shared(buffers, stream) => buffers.lock().give_back(clock::now(), stream, &self.remote, self.bytes),
         }
     }
 }

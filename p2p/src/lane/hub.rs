@@ -2,11 +2,12 @@
 //! protocol violations to the swarm task.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use libp2p::PeerId;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -15,7 +16,7 @@ use super::queue::{Outgoing, QueueReceiver, QueueSender, queue};
 use super::{Lane, inbound};
 use crate::activity::Activity;
 use crate::command::{Command, Report, Violation};
-use crate::counters::{Live, locked};
+use crate::counters::Live;
 use crate::directory::Directory;
 use crate::error::{AcceptError, NotifyError, RequestError};
 use crate::lane::buffer_budget::BufferBudget;
@@ -110,7 +111,7 @@ impl Hub {
     /// Queues a message, starting a worker if needed. The lock is held throughout, so that the worker cannot exit
     /// between the lookup and the send.
     fn send(self: &Arc<Self>, peer: PeerId, lane: Lane, outgoing: Outgoing) -> Result<(), Refused> {
-        let mut workers = locked(&self.workers);
+        let mut workers = self.workers.lock();
         if self.directory.is_closed() {
             return Err(Refused::Closed);
         }
@@ -130,7 +131,7 @@ impl Hub {
 
     /// Removes an idle worker. Returns `false` if new work has arrived in the meantime.
     pub(crate) fn retire(&self, peer: PeerId, lane: Lane, receiver: &QueueReceiver) -> bool {
-        let mut workers = locked(&self.workers);
+        let mut workers = self.workers.lock();
         if !receiver.is_empty() {
             return false;
         }
@@ -170,6 +171,6 @@ impl Hub {
     /// Stops all workers and fails their pending requests.
     pub(crate) fn close(&self) {
         self.directory.close();
-        locked(&self.workers).clear();
+        self.workers.lock().clear();
     }
 }

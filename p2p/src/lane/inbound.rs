@@ -3,13 +3,14 @@
 use std::collections::{HashMap, VecDeque};
 use std::fmt;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use libp2p::PeerId;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -23,7 +24,7 @@ use super::{Lane, MAX_IN_FLIGHT, MAX_REASON_BYTES, NOT_A_MEMBER};
 use crate::activity::InFlight;
 use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
-use crate::counters::{LiveLane, locked};
+use crate::counters::LiveLane;
 use crate::directory::Reach;
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
@@ -220,7 +221,7 @@ struct Slot {
 
 impl Slot {
     fn take(open: &Open, peer: PeerId) -> Option<Self> {
-        let mut peers = locked(open);
+        let mut peers = open.lock();
         let of_peer = peers.entry(peer).or_default();
         if of_peer.streams >= MAX_STREAMS_PER_PEER {
             return None;
@@ -232,7 +233,7 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut peers = locked(&self.open);
+        let mut peers = self.open.lock();
         if let Some(of_peer) = peers.get_mut(&self.peer) {
             of_peer.streams = of_peer.streams.saturating_sub(1);
             if of_peer.streams == 0 {

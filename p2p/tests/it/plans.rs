@@ -1,7 +1,7 @@
 //! Tests of connection plans and the topology: ordinary nodes, their hubs, and the limits that apply to them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use mesh30k_p2p::{
     Config, ConnectionPlan, Event, Lane, Multiaddr, PeerId, Topology, TransportKind, ValidationResult,
     through_any_relay,
 };
+use parking_lot::Mutex;
 
 use crate::support::{Node, TIMEOUT, config, connect, eventually, start};
 
@@ -43,7 +44,7 @@ impl Topology for Ledger {
 
 impl Ledger {
     fn record(&self, peer: &PeerId) -> Option<Record> {
-        self.0.lock().unwrap().get(peer).cloned()
+        self.0.lock().get(peer).cloned()
     }
 
     async fn node(self: &Arc<Self>, n: u8, change: impl FnOnce(&mut Config)) -> Node {
@@ -52,13 +53,13 @@ impl Ledger {
         change(&mut config);
         let node = start(config).await;
         let record = Record { addresses: vec![node.address.clone()], ..Record::default() };
-        self.0.lock().unwrap().insert(node.id(), record);
+        self.0.lock().insert(node.id(), record);
         node
     }
 
     /// Makes a node ordinary, and waits until its hubs are connected.
     async fn assign(&self, node: &Node, hubs: &[&Node]) {
-        self.0.lock().unwrap().get_mut(&node.id()).unwrap().is_ordinary = true;
+        self.0.lock().get_mut(&node.id()).unwrap().is_ordinary = true;
         let kept: BTreeSet<PeerId> = hubs.iter().map(|hub| hub.id()).collect();
         let relays = kept.clone();
         node.control.set_plan(ConnectionPlan {
@@ -167,7 +168,7 @@ async fn unreachable_node_is_dialled_through_its_own_hub() {
     let hidden = ledger.node(2, |_| {}).await;
     let caller = ledger.node(3, |_| {}).await;
     let record = Record { addresses: vec![through_any_relay()], relays: vec![hub.id()], is_ordinary: true };
-    ledger.0.lock().unwrap().insert(hidden.id(), record);
+    ledger.0.lock().insert(hidden.id(), record);
     hidden.control.listen_at_relays(true).unwrap();
     ledger.assign(&hidden, &[&hub]).await;
     // The hub learns its role after the node has connected.

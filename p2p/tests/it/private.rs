@@ -1,6 +1,6 @@
 //! Tests of private meshes: guests, admission, removal, outdated member lists and relaying between members.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use mesh30k_p2p::{
     Config, Control, Event, Lane, MemberAddresses, NOT_A_MEMBER, PeerClass, PeerClassifier, PeerId, RequestError,
     Timing, TransportKind, through_any_relay,
 };
+use parking_lot::Mutex;
 
 use crate::support::{Node, TIMEOUT, config, eventually, start};
 
@@ -37,7 +38,7 @@ impl Member {
         config.is_private = true;
         config.timing = Timing { gossip_heartbeat: config.timing.gossip_heartbeat, ..Timing::private() };
         config.classifier = PeerClassifier::new(move |peer| {
-            if list.lock().unwrap().contains_key(peer) { PeerClass::Member } else { PeerClass::Unregistered }
+            if list.lock().contains_key(peer) { PeerClass::Member } else { PeerClass::Unregistered }
         });
         change(&mut config);
         let node = start(config).await;
@@ -61,7 +62,7 @@ impl Member {
     fn knows(&self, reachable: &[&Self], behind_nat: &[&Self]) {
         let reachable = reachable.iter().map(|member| (member.id(), vec![member.node.address.clone()]));
         let members: MemberAddresses = reachable.chain(behind_nat.iter().map(|it| (it.id(), Vec::new()))).collect();
-        self.known.lock().unwrap().clone_from(&members);
+        self.known.lock().clone_from(&members);
         self.control.set_members(members);
     }
 

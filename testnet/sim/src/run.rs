@@ -1,7 +1,8 @@
 //! Runs each strategy in a separate simulated mesh.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+
+use parking_lot::Mutex;
 
 use crate::config::{SimConfig, SimError};
 use crate::report::{SimReport, StrategyReport};
@@ -32,17 +33,15 @@ pub fn run_with(config: &SimConfig, progress: &(dyn Fn(StrategyKind, u32) + Sync
         for _ in 0..config.threads.clamp(1, StrategyKind::ALL.len()) {
             scope.spawn(|| {
                 loop {
-                    let next = waiting.lock().ok().and_then(|mut kinds| kinds.pop());
+                    let next = waiting.lock().pop();
                     let Some(kind) = next else { break };
                     let result = one(config, kind, progress);
-                    if let Ok(mut done) = done.lock() {
-                        done.insert(kind, result);
-                    }
+                    done.lock().insert(kind, result);
                 }
             });
         }
     });
-    let results = done.into_inner().unwrap_or_default();
+    let results = done.into_inner();
     let mut strategies = BTreeMap::new();
     let mut trace = blake3::Hasher::new();
     for (kind, result) in results {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use mesh30k_platform::launch::QUIET_TIME;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::{LeaseId, Offer};
 use mesh30k_tasks_core::models::Head;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::gate::{Gate, Hold, NoStart};
 
@@ -154,7 +155,7 @@ impl Attempt {
 
     /// Locks the agent's saved state. The node sends the initial value with the job, and the backend may change it.
     pub(super) fn state(&self) -> MutexGuard<'_, String> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(super) fn end(&self) {
@@ -190,11 +191,11 @@ impl Attempt {
     }
 
     pub(super) fn log(&self, bytes: &[u8]) {
-        keep_tail(&mut self.log.lock().unwrap_or_else(PoisonError::into_inner), bytes, LOG_BYTES_MAX);
+        keep_tail(&mut self.log.lock(), bytes, LOG_BYTES_MAX);
     }
 
     pub(super) fn take_log(&self) -> String {
-        let log = std::mem::take(&mut *self.log.lock().unwrap_or_else(PoisonError::into_inner));
+        let log = std::mem::take(&mut *self.log.lock());
         String::from_utf8_lossy(&log).into_owned()
     }
 }

@@ -8,8 +8,8 @@ mod residency;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::{AllowList, Caller};
 use mesh30k_terminal::millis;
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 use self::demand::Demand;
@@ -116,12 +117,12 @@ impl ModelAgent {
 
     /// Takes the right to report and to reserve, if it is free. An agent either runs its model or lends memory for it.
     pub(in crate::cmd) fn take_turn(&self) -> Option<MutexGuard<'_, ()>> {
-        self.turn.try_lock().ok()
+        self.turn.try_lock()
     }
 
     /// Returns the node's answer to the last report.
     pub(in crate::cmd) fn last_orders(&self) -> Option<ModelOrders> {
-        *self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.orders.lock()
     }
 
     pub(in crate::cmd) fn detach(&self) {
@@ -144,7 +145,7 @@ impl ModelAgent {
     /// Reports the model's state. A model that is not loading, loaded or lending gives up its reservation.
     pub(in crate::cmd) fn report(&self, report: &ModelReport) -> Result<ModelOrders, ClientError> {
         let orders: ModelOrders = self.server.client.post("/v1/work/model", report)?;
-        *self.orders.lock().unwrap_or_else(PoisonError::into_inner) = Some(orders);
+        *self.orders.lock() = Some(orders);
         if report.state != ModelState::Loaded {
             self.demand.state().on_released();
         }

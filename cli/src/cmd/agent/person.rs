@@ -4,12 +4,12 @@
 
 use std::io::{IsTerminal as _, stdin};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 
 use mesh30k_api::work::{DoneRequest, FailRequest};
 use mesh30k_tasks_core::attached::{Offer, OfferKind};
 use mesh30k_terminal::wrap;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::attempt::{Answer, Attempt, Backend, permanent_failure, retryable_failure};
 use super::gate::Gate;
@@ -58,7 +58,7 @@ impl Person {
 
     /// Waits until no earlier question or event needs the keyboard.
     fn take_keyboard(&self) -> MutexGuard<'_, Receiver<String>> {
-        let typed = self.typed.lock().unwrap_or_else(PoisonError::into_inner);
+        let typed = self.typed.lock();
         if stdin().is_terminal() {
             // Discard input that was typed before the prompt was shown.
             typed.try_iter().for_each(drop);

@@ -3,8 +3,8 @@
 use std::io::{self, Read as _, Write as _};
 use std::ops::ControlFlow;
 use std::process::{Child, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::RestartDelay;
 use mesh30k_terminal::{ByteStream, Escapes};
+use parking_lot::Mutex;
 
 use super::attempt::{LOG_BYTES_MAX, keep_tail};
 use super::program::{Program, has_exited, stop};
@@ -75,7 +76,7 @@ impl<'a> Resident<'a> {
         thread::spawn(move || {
             let mut bytes = [0; 4_096];
             while let Ok(count @ 1..) = output.read(&mut bytes) {
-                keep_tail(&mut log.lock().unwrap_or_else(PoisonError::into_inner), &bytes[..count], LOG_BYTES_MAX);
+                keep_tail(&mut log.lock(), &bytes[..count], LOG_BYTES_MAX);
                 let _ = stderr.write_all(&bytes[..count]);
             }
         });
@@ -111,7 +112,7 @@ impl<'a> Resident<'a> {
 
     /// Polls the node for instructions. If the node is unreachable, the program keeps running.
     fn ask(&self, ended: Option<String>) -> ControlFlow<(), SuperviseAnswer> {
-        let log = std::mem::take(&mut *self.log.lock().unwrap_or_else(PoisonError::into_inner));
+        let log = std::mem::take(&mut *self.log.lock());
         let log = String::from_utf8_lossy(&log).into_owned();
         match self.client.post("/v1/work/supervise", &SuperviseRequest { ended, log }) {
             _ if self.is_stopping.load(Ordering::Relaxed) => ControlFlow::Break(()),

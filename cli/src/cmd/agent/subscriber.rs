@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -19,6 +19,7 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{AgentId, SpanMs};
 use mesh30k_runtime::clock::{monotonic, wall_us};
 use mesh30k_tasks_core::attached::{EventTarget, payload};
+use parking_lot::Mutex;
 
 use super::action::{Actor, Step};
 use super::attempt::Attempt;
@@ -119,7 +120,7 @@ impl Subscriber {
     /// Cancels the actions that wait, and stops those that run.
     pub(super) fn stop(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
-        for controls in self.events().values().filter_map(|known| known.controls.as_ref()) {
+        for controls in self.events.lock().values().filter_map(|known| known.controls.as_ref()) {
             controls.cancel();
             controls.attempt.end();
         }
@@ -127,10 +128,6 @@ impl Subscriber {
 
     fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
-    }
-
-    fn events(&self) -> MutexGuard<'_, BTreeMap<EventId, Known>> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the next notices, or `None` once the agent is detached.
@@ -153,8 +150,8 @@ impl Subscriber {
 
     /// Returns a new part to run, or fails with the report that declines it.
     fn handle(&self, notice: Notice) -> Result<Option<Part>, Step> {
-        let controls = self.events().get(&notice.event).and_then(|known| known.controls.clone());
-        let is_ready = self.events().get(&notice.event).is_some_and(|known| known.is_ready);
+        let controls = self.events.lock().get(&notice.event).and_then(|known| known.controls.clone());
+        let is_ready = self.events.lock().get(&notice.event).is_some_and(|known| known.is_ready);
         match (notice.kind, controls) {
             // A restarted node asks again.
             (NoticeKind::Prepare { .. }, Some(_)) if is_ready => {
@@ -175,7 +172,7 @@ impl Subscriber {
     }
 
     fn admit(&self, event: EventTarget, payload: Vec<u8>, context: Option<PathBuf>) -> Result<Option<Part>, Step> {
-        let mut events = self.events();
+        let mut events = self.events.lock();
         let forgotten_before_us = wall_us().saturating_sub(REMEMBER_US);
         events.retain(|_, known| known.controls.is_some() || known.at_us >= forgotten_before_us);
         if events.contains_key(&event.id) || self.is_stopping() {
@@ -234,7 +231,7 @@ impl Subscriber {
     ) -> Result<i64, NoStart> {
         let mut has_expired = false;
         let start = controls.attempt.release(&controls.hold, || {
-            self.events().entry(event.id).and_modify(|known| known.is_ready = true);
+            self.events.lock().entry(event.id).and_modify(|known| known.is_ready = true);
             self.report(event.id, Step::new(ReportState::Ready));
             let wait_us = event.at_us.saturating_add(REMEMBER_US).saturating_sub(wall_us());
             let cue = cues.recv_timeout(Duration::from_micros(wait_us.max(0).cast_unsigned()));
@@ -252,7 +249,7 @@ impl Subscriber {
             (_, None) => "cancelled".to_owned(),
         };
         self.report(id, last);
-        if let Some(known) = self.events().get_mut(&id) {
+        if let Some(known) = self.events.lock().get_mut(&id) {
             known.controls = None;
         }
         note(format_args!("  event {id}  {outcome}"));

@@ -9,8 +9,8 @@
 mod connection;
 
 use std::num::NonZeroU8;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -24,11 +24,12 @@ use mesh30k_runtime::supervise::RestartDelay;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Offer, OfferKind, Tool, ToolCall};
 use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
+use parking_lot::Mutex;
 use rmcp::ServiceError;
 use rmcp::model::{CallToolResponse, CallToolResult, ContentBlock, ErrorCode, ResourceContents};
 use serde_json::Value;
 
-use self::connection::{Connection, IsOver, lock};
+use self::connection::{Connection, IsOver};
 use super::attempt::{Answer, Attempt, Backend, permanent_failure};
 use super::program::Program;
 use crate::exit::UsageError;
@@ -79,7 +80,7 @@ impl ToolServer {
     }
 
     pub(super) fn tools(&self) -> Vec<Tool> {
-        lock(&self.state).declared.clone()
+        self.state.lock().declared.clone()
     }
 
     /// Restarts the server when it exits and follows changes of its tools, until `is_stopping`. Then stops the server.
@@ -89,7 +90,7 @@ impl ToolServer {
         let mut next_try = monotonic();
         let mut has_failed = false;
         while !is_over() {
-            let connection = Arc::clone(&lock(&self.state).connection);
+            let connection = Arc::clone(&self.state.lock().connection);
             let is_alive = connection.is_alive();
             if monotonic() >= next_try && (has_failed || !is_alive || connection.has_new_tools()) {
                 has_failed = self.refresh(&is_over).inspect_err(|error| note(format_args!("{error:#}"))).is_err();
@@ -100,12 +101,12 @@ impl ToolServer {
             }
             thread::sleep(POLL_INTERVAL);
         }
-        lock(&self.state).connection.stop();
+        self.state.lock().connection.stop();
     }
 
     /// Restarts the server if it has stopped, and declares its tools if they have changed. Returns both.
     fn refresh(&self, is_over: IsOver) -> Result<(Arc<Connection>, Vec<Tool>)> {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if !state.connection.is_alive() {
             state.connection.stop();
             note("The MCP server has stopped; restarting it.");

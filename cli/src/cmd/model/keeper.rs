@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use mesh30k_client::ClientError;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_types::failure::FailureCode;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::borrower::{Lenders, Split};
 use super::footprint::{Footprint, shapes};
@@ -95,7 +96,7 @@ impl Shared {
 
     /// Locks the attached agents, by model.
     pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<String, Arc<ModelAgent>>> {
-        self.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.agents.lock()
     }
 
     /// Returns what one model may use. The node chooses its GPUs later, so the smallest ones count.
@@ -121,7 +122,7 @@ impl Shared {
             if problem.failure_code != Some(FailureCode::Busy) || monotonic().since_ms(begun) >= ROOM_WAIT_MS {
                 return Err(NoRoom(problem.detail).into());
             }
-            *self.lacked_room_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(monotonic());
+            *self.lacked_room_at.lock() = Some(monotonic());
             let agents: Vec<_> = self.agents().values().cloned().collect();
             ModelAgent::evict_one(&agents);
             thread::sleep(TICK);
@@ -129,7 +130,7 @@ impl Shared {
     }
 
     pub(super) fn has_lacked_room_since(&self, since: TimeMs) -> bool {
-        self.lacked_room_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|at| at >= since)
+        self.lacked_room_at.lock().is_some_and(|at| at >= since)
     }
 
     /// Returns whether this node could split a model, if other members lend it memory.
@@ -190,7 +191,7 @@ impl Keeper {
     fn predict_context_tokens(&self, room: Room) -> Option<u32> {
         let Shared { session, settings, data_dir, predicting, .. } = &*self.shared;
         let _turn = loop {
-            if let Ok(turn) = predicting.try_lock() {
+            if let Some(turn) = predicting.try_lock() {
                 break turn;
             }
             if self.agent.is_detached() || self.agent.await_request(TICK) {

@@ -2,8 +2,8 @@
 //! running.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, LogPosition, RestoreRefused};
@@ -12,6 +12,7 @@ use mesh30k_consensus::raft::{Group, GroupSet, GroupSetConfig, accept_any_peer};
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};
@@ -91,17 +92,17 @@ fn starts_under_backpressure_and_replays_later() {
         for n in 0..ENTRIES {
             first.group.propose(vec![u8::try_from(n).unwrap(); 4]).await.unwrap();
         }
-        let applied = first.applied.lock().unwrap().clone();
+        let applied = first.applied.lock().clone();
         assert_eq!(applied.len(), ENTRIES);
         first.set.stop_all().await;
 
         let second = start(&disk, false).await;
         SimRuntime::sleep(Duration::from_secs(5)).await;
-        assert!(second.group.is_leader() && second.applied.lock().unwrap().is_empty(), "it leads, and waits");
+        assert!(second.group.is_leader() && second.applied.lock().is_empty(), "it leads, and waits");
         second.has_room.store(true, Ordering::Relaxed);
         while !second.group.is_ready_leader() {
             SimRuntime::sleep(Duration::from_millis(10)).await;
         }
-        assert_eq!(*second.applied.lock().unwrap(), applied);
+        assert_eq!(*second.applied.lock(), applied);
     });
 }

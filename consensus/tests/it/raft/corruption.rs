@@ -1,7 +1,7 @@
 //! Tests of metadata corruption. After any bit flip, the group must refuse to start with a clear error and must not
 //! panic.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, StoreId};
@@ -9,6 +9,7 @@ use mesh30k_consensus::raft::{Group, GroupError, GroupSet, GroupSetConfig, LogEr
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk, ScanLimit, Table};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use crate::raft::keys::electorate;
 use crate::raft::recorder::{History, Keeps, Recorder};

@@ -1,7 +1,7 @@
 //! Tests of how a group responds to untrusted peers, on a network without delay.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,6 +11,7 @@ use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{MAX_ENTRY_BYTES, RaftLane};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use crate::raft::keys::electorate;
 use crate::raft::recorder::{Keeps, Recorder};
@@ -42,7 +43,7 @@ async fn three(wiped: Option<MemberId>) -> (Vec<Group<SimRuntime>>, Sets, Arc<Mu
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         all.push(GroupSet::new(GroupSetConfig { me, store_id: disk, store, transport, check: Arc::clone(&check) }));
     }
-    sets.lock().unwrap().clone_from(&all);
+    sets.lock().clone_from(&all);
     for set in &all {
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         let app = Recorder::open(store, Keeps::Nothing, Arc::default());
@@ -93,8 +94,8 @@ fn invalid_requests_are_refused_with_reason() {
         let (groups, sets, last) = three(None).await;
         groups[0].initialize(&BTreeSet::from([1, 2, 3])).await.unwrap();
         leader(&groups).await;
-        let set = sets.lock().unwrap()[1].clone();
-        let genuine = last.lock().unwrap().clone().unwrap();
+        let set = sets.lock()[1].clone();
+        let genuine = last.lock().clone().unwrap();
         let says = async |from, group, lane, bytes: &[u8]| {
             String::from_utf8_lossy(&set.handle(from, group, lane, bytes).await).into_owned()
         };
@@ -147,7 +148,7 @@ fn ignores_non_voters_and_forged_leader_claims() {
         let at = usize::from(others[0]) - 1;
         let voter = others[1];
         let node_on_the_ledger = 5;
-        let set = sets.lock().unwrap()[at].clone();
+        let set = sets.lock()[at].clone();
         let follower = groups[at].clone();
         let term = follower.term();
         for (from, term, named, because) in [
@@ -184,7 +185,7 @@ fn invalid_proposals_and_starts_return_specific_errors() {
         assert_eq!(leader.propose(vec![0; bytes]).await, Err(ProposeError::TooLarge { bytes, limit }));
         assert_eq!(leader.propose(vec![0; limit]).await.unwrap().response.len(), 8);
 
-        let set = sets.lock().unwrap()[0].clone();
+        let set = sets.lock()[0].clone();
         let app = Recorder::open(Arc::new(MemDisk::new(FlushMode::Immediate).open()), Keeps::Nothing, Arc::default());
         let again = set.start(set.preset(GROUP), electorate(1, 1..=3), Box::new(app)).await.map(|_| ());
         assert_eq!(again, Err(GroupError::Running { group: GROUP }));

@@ -32,7 +32,7 @@ async fn start(folder: &Path) -> Run {
         let check = accept_any_peer();
         all.push((GroupSet::new(GroupSetConfig { me, store_id, store: store.clone(), transport, check }), store));
     }
-    *sets.lock().unwrap() = all.iter().map(|(set, _)| set.clone()).collect();
+    *sets.lock() = all.iter().map(|(set, _)| set.clone()).collect();
     for (set, store) in &all {
         for id in GROUPS {
             // Both groups share a database, and their applications would write the same key. Only the first one
@@ -98,7 +98,7 @@ fn groups_share_database_and_survive_restart() {
             for set in &sets {
                 set.stop_all().await;
             }
-            wire.lock().unwrap().clear();
+            wire.lock().clear();
             drop(sets);
         }
     });

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use mesh30k_consensus::app::{AppSnapshot, Application, LogPosition, RestoreRefused};
 use mesh30k_consensus::storage::{KvStore, Table, WriteBatch};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 const KEY: &[u8] = b"recorder";
@@ -76,8 +77,8 @@ impl Recorder {
             assert!(at.term >= last.term);
         }
         self.last = Some(at);
-        self.history.lock().unwrap().record(at, entry);
-        self.applied.lock().unwrap().extend(entry.map(<[u8]>::to_vec));
+        self.history.lock().record(at, entry);
+        self.applied.lock().extend(entry.map(<[u8]>::to_vec));
         self.pending.push_back((at, entry.map(<[u8]>::to_vec)));
         let lag = match self.keeps {
             Keeps::State { lag } => lag,
@@ -104,7 +105,7 @@ impl Recorder {
 impl Application for Recorder {
     fn apply(&mut self, position: LogPosition, entry: &[u8]) -> Vec<u8> {
         self.step(position, Some(entry));
-        (self.applied.lock().unwrap().len() as u64).to_be_bytes().to_vec()
+        (self.applied.lock().len() as u64).to_be_bytes().to_vec()
     }
 
     fn skip(&mut self, position: LogPosition) {
@@ -134,7 +135,7 @@ impl Application for Recorder {
         self.durable = postcard::from_bytes(bytes).unwrap();
         self.pending.clear();
         self.last = self.durable.position;
-        self.applied.lock().unwrap().clone_from(&self.durable.entries);
+        self.applied.lock().clone_from(&self.durable.entries);
         self.persist();
         Ok(())
     }

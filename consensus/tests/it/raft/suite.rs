@@ -1,6 +1,6 @@
 //! Runs openraft's storage test suite on the in-memory store and on RocksDB.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use mesh30k_consensus::group::GroupId;
 use mesh30k_consensus::raft::{Durability, LogStore, RaftConfig, RaftLog, StateMachine};
@@ -9,6 +9,7 @@ use openraft::StorageError;
 use openraft::impls::TokioRuntime;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
+use parking_lot::Mutex;
 
 use crate::raft::recorder::{History, Keeps, Recorder};
 

@@ -1,6 +1,6 @@
 //! A zero-latency transport that works on any runtime.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +9,7 @@ use mesh30k_consensus::group::{GroupId, MemberId};
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::type_config::AsyncRuntime;
+use parking_lot::Mutex;
 
 /// The members' group sets in id order, starting at id 1. The sets and their transports form a reference cycle, so a
 /// test that restarts members must clear this list.
@@ -31,9 +32,9 @@ impl<RT: AsyncRuntime> Transport for Wire<RT> {
         request: Bytes,
         _: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let set = self.sets.lock().unwrap().get(target as usize - 1).cloned();
+        let set = self.sets.lock().get(target as usize - 1).cloned();
         let me = self.me;
-        *self.last.lock().unwrap() = Some(request.clone());
+        *self.last.lock() = Some(request.clone());
         Box::pin(async move {
             let set = set.ok_or_else(|| TransportError::Unreachable("down".into()))?;
             Ok(set.handle(me, group, lane, &request).await)

@@ -83,7 +83,7 @@ async fn margin_shifts_plan_and_dead_host_stays_enrolled() {
     let trio = Trio::start();
     trio.warm().await;
     let before = trio.plan().await;
-    trio.rules.lock().unwrap().params = ArrivalParams::from_ledger(990_000, 3_000);
+    trio.rules.lock().params = ArrivalParams::from_ledger(990_000, 3_000);
     // Planning makes each node reload the rules. In a real node, a task does this after every final block.
     for node in &trio.nodes {
         let ask = PlanRequest::default();
@@ -99,7 +99,7 @@ async fn margin_shifts_plan_and_dead_host_stays_enrolled() {
     }
     let moved_us = after.needs_us - before.needs_us;
     assert!((2_000_000..4_000_000).contains(&moved_us), "a 3 s hold margin moved the plan by {moved_us} us");
-    trio.rules.lock().unwrap().params = ArrivalParams::from_ledger(990_000, 0);
+    trio.rules.lock().params = ArrivalParams::from_ledger(990_000, 0);
 
     let listing = PlanRequest { list_selected: true, ..PlanRequest::default() };
     let listed = trio.nodes[0].plan(&listing, Directory::default()).await.unwrap();

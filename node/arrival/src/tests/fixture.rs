@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,6 +23,7 @@ use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::{Roster, RosterNode, SharedRoster};
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Envelope, MAX_BODY_BYTES};
+use parking_lot::Mutex;
 
 use super::super::wire::Message;
 use super::super::*;
@@ -95,7 +96,7 @@ impl MeshView for FixedView {
     }
 
     fn is_gone(&self, _: SectorId, host: NodeId, _: TimeUs) -> bool {
-        !self.1.lock().unwrap().contains_key(&host)
+        !self.1.lock().contains_key(&host)
     }
 
     fn health(&self) -> Arc<HealthView> {
@@ -176,7 +177,7 @@ impl Link for DirectLink {
         {
             self.sent_down.fetch_add(1, Ordering::Relaxed);
         }
-        let peer = self.peers.lock().unwrap().get(&to).cloned();
+        let peer = self.peers.lock().get(&to).cloned();
         peer.inspect(|peer| peer.deliver(self.me, wall_us(), frame)).is_some()
     }
 }
@@ -195,7 +196,7 @@ pub(super) struct Trio {
 impl Drop for Trio {
     fn drop(&mut self) {
         self.nodes.iter().for_each(ArrivalHandle::stop);
-        self.peers.lock().unwrap().clear();
+        self.peers.lock().clear();
     }
 }
 
@@ -256,13 +257,13 @@ impl Trio {
                 corrected_us: 0,
                 bound_us: Some(0),
             }),
-            rules: Arc::new(move || Ok(read.lock().unwrap().clone())),
+            rules: Arc::new(move || Ok(read.lock().clone())),
             environment: Some(Arc::new(ReplayEmulator::new(ReplayedEnvironment::new(5, replay()), [0; 6]))),
             harness: Harness::enabled(),
             metrics,
         });
         let handle = handle.unwrap();
-        self.peers.lock().unwrap().insert(me, handle.clone());
+        self.peers.lock().insert(me, handle.clone());
         handle
     }
 
@@ -303,7 +304,7 @@ impl Trio {
     /// Simulates a crash: stops the node's thread and disconnects it.
     pub(super) fn kill(&self, node: u64) {
         self.nodes[usize::try_from(node).unwrap() - 1].stop();
-        self.peers.lock().unwrap().remove(&NodeId(node));
+        self.peers.lock().remove(&NodeId(node));
     }
 }
 

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_runtime::{clock, private_file, supervise};
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::blocking::{locked, on_pool};
+use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::store::Lease;
 use crate::ticket::Ticket;
@@ -93,12 +94,12 @@ impl HostedReplicas {
     }
 
     pub(crate) fn all(&self) -> Vec<Replica> {
-        locked(&self.table).values().map(|entry| entry.replica.clone()).collect()
+        self.table.lock().values().map(|entry| entry.replica.clone()).collect()
     }
 
     /// Returns the replicas with this hash. Different owners may have the same blob.
     pub(crate) fn with_hash(&self, hash: &Hash) -> Vec<Replica> {
-        let table = locked(&self.table);
+        let table = self.table.lock();
         let is_stored = |entry: &&Entry| entry.leases.first().is_some_and(Lease::is_complete);
         table
             .values()
@@ -114,7 +115,7 @@ impl HostedReplicas {
         let key = (ticket.owner, blob);
         let now_ms = clock::monotonic().0;
         let expires_ms = clock::wall_ms() + REPLICA_LIFETIME.as_millis() as u64;
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if !table.contains_key(&key) {
             // An owner that never supplied its blob must not keep the space.
             table.retain(|_, entry| entry.status != Response::Denied);
@@ -150,7 +151,7 @@ impl HostedReplicas {
 
     /// Deletes a replica at its owner's request. Blocks.
     pub(crate) fn release(&self, owner: NodeId, blob: &BlobRef) -> Result<(), BlobError> {
-        if locked(&self.table).remove(&(owner, *blob)).is_none() {
+        if self.table.lock().remove(&(owner, *blob)).is_none() {
             return Ok(());
         }
         // If a task is using the blob, it is evicted later instead.
@@ -164,7 +165,7 @@ impl HostedReplicas {
             return Ok(());
         }
         let now_ms = clock::wall_ms();
-        let expired = locked(&self.table).extract_if(.., |_, entry| entry.replica.expires_ms < now_ms).count();
+        let expired = self.table.lock().extract_if(.., |_, entry| entry.replica.expires_ms < now_ms).count();
         if expired > 0 { self.save() } else { Ok(()) }
     }
 
@@ -172,12 +173,12 @@ impl HostedReplicas {
     async fn refresh(self: Arc<Self>, ticket: Ticket, blob: BlobRef, limit_bytes: u64) {
         let key = (ticket.owner, blob);
         let mut result = self.transfer.fetch_all(&ticket, blob, &[], limit_bytes).await;
-        let is_new = locked(&self.table).get(&key).is_some_and(|entry| entry.status == Response::Fetching);
+        let is_new = self.table.lock().get(&key).is_some_and(|entry| entry.status == Response::Fetching);
         if is_new && let Ok(leases) = result {
             let store = Arc::clone(&self.transfer.store);
             result = on_pool(move || store.sync(&leases).map(|()| leases)).await;
         }
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         let Some(entry) = table.get_mut(&key) else { return };
         entry.next_refresh_ms = clock::monotonic().0 + self.refresh_interval.as_millis() as u64 / 2;
         match result {
@@ -193,7 +194,7 @@ impl HostedReplicas {
     }
 
     fn save(&self) -> Result<(), BlobError> {
-        let _turn = locked(&self.saving);
+        let _turn = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
     }
 }

@@ -2,16 +2,15 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_runtime::private_file;
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
 use super::replica_set::ReplicaSet;
-use crate::blocking::locked;
 use crate::error::BlobError;
 use crate::store::{Lease, Store};
 use crate::ticket::file_only;
@@ -99,17 +98,17 @@ impl Pins {
     }
 
     pub(crate) fn get(&self, hash: &Hash) -> Option<Pin> {
-        locked(&self.table).get(hash).map(|(pin, _)| pin.clone())
+        self.table.lock().get(hash).map(|(pin, _)| pin.clone())
     }
 
     pub(crate) fn all(&self) -> Vec<Pin> {
-        locked(&self.table).values().map(|(pin, _)| pin.clone()).collect()
+        self.table.lock().values().map(|(pin, _)| pin.clone()).collect()
     }
 
     /// Adds a pin, or replaces one but keeps its replicas. Blocks.
     pub(crate) fn insert(&self, mut pin: Pin, leases: Vec<Lease>) -> Result<(), BlobError> {
         pin.settings.check()?;
-        let mut table = locked(&self.table);
+        let mut table = self.table.lock();
         if let Some((old, _)) = table.get(&pin.blob.hash) {
             if old.settings.is_directory != pin.settings.is_directory {
                 let hash = pin.blob.hash.short();
@@ -133,18 +132,18 @@ impl Pins {
 
     /// Removes a pin. Blocks.
     pub(crate) fn remove(&self, hash: &Hash) -> Result<Option<Pin>, BlobError> {
-        let Some((pin, _)) = locked(&self.table).remove(hash) else { return Ok(None) };
+        let Some((pin, _)) = self.table.lock().remove(hash) else { return Ok(None) };
         self.save().map(|()| Some(pin))
     }
 
     /// Changes a pin in memory. Returns `false` if it has been removed.
     pub(super) fn update(&self, hash: &Hash, change: impl FnOnce(&mut Pin, &mut Vec<Lease>)) -> bool {
-        locked(&self.table).get_mut(hash).map(|(pin, leases)| change(pin, leases)).is_some()
+        self.table.lock().get_mut(hash).map(|(pin, leases)| change(pin, leases)).is_some()
     }
 
     /// Writes the table to disk. Blocks.
     pub(super) fn save(&self) -> Result<(), BlobError> {
-        let _turn = locked(&self.saving);
+        let _turn = self.saving.lock();
         Ok(private_file::save(&self.path, &self.all())?)
     }
 }

@@ -4,7 +4,6 @@
 //! voters, which keep the records in memory. A record is only a hint, because the download is verified against the hash.
 
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 
 use futures::future::join_all;
 use futures::{StreamExt as _, stream};
@@ -12,10 +11,10 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::roster::Roster;
+use parking_lot::Mutex;
 
 use super::announcements::Announcements;
 use super::provider_table::{PROVIDERS_MAX, ProviderTable};
-use crate::blocking::locked;
 use crate::transfer::Transfer;
 use crate::wire::{Request, Response};
 
@@ -39,12 +38,12 @@ impl Providers {
 
     /// Records `provider`. Returns `false` if another sector is responsible for the hash, or if there is no room.
     pub(crate) fn insert(&self, roster: &Roster, me: NodeId, hash: Hash, provider: NodeId) -> bool {
-        keepers(roster, &hash).contains(&me) && locked(&self.table).insert(hash, provider, monotonic())
+        keepers(roster, &hash).contains(&me) && self.table.lock().insert(hash, provider, monotonic())
     }
 
     /// Returns the providers of a blob.
     pub(crate) fn get(&self, hash: &Hash) -> Vec<NodeId> {
-        locked(&self.table).get(hash).to_vec()
+        self.table.lock().get(hash).to_vec()
     }
 
     /// Sends the announcements that are due. `public` lists all blobs that this node provides.
@@ -54,7 +53,7 @@ impl Providers {
         let now = monotonic();
         let due = {
             let records = |hash: Hash| keepers(roster, &hash).into_iter().map(move |keeper| (keeper, hash));
-            locked(&self.announcements).due(public.into_iter().flat_map(records), now)
+            self.announcements.lock().due(public.into_iter().flat_map(records), now)
         };
         let announce = |(keeper, hash): (NodeId, Hash)| async move {
             let is_stored = if keeper == me {
@@ -62,7 +61,7 @@ impl Providers {
             } else {
                 matches!(transfer.ask(keeper, &Request::Announce(hash)).await, Ok(Response::Stored))
             };
-            locked(&self.announcements).on_answer((keeper, hash), is_stored, now);
+            self.announcements.lock().on_answer((keeper, hash), is_stored, now);
         };
         stream::iter(due).for_each_concurrent(ANNOUNCED_AT_ONCE, announce).await;
     }

@@ -16,7 +16,7 @@ use super::bao::{self, BLOCK_BYTES, BaoFile};
 use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
 use super::partial::Partial;
 use super::{Store, quota_bytes};
-use crate::blocking::{in_place, locked};
+use crate::blocking::in_place;
 use crate::error::BlobError;
 
 impl Store {
@@ -60,20 +60,20 @@ impl Store {
     pub(crate) fn begin(lease: &Lease) -> Result<Arc<Partial>, BlobError> {
         let [content, outboard] = [PARTIAL, OUTBOARD].map(|extension| lease.path().with_extension(extension));
         let partial = Arc::new(Partial::open(lease.blob(), &content, &outboard)?);
-        *locked(&lease.stored.partial) = Arc::downgrade(&partial);
+        *lease.stored.partial.lock() = Arc::downgrade(&partial);
         Ok(partial)
     }
 
     /// Completes a download that has written every block.
     pub(crate) fn finish(&self, lease: &Lease) -> Result<Lease, BlobError> {
         // After a restart, the count of the earlier blocks was an estimate.
-        locked(&self.index).count(&(lease.owner(), lease.blob()), lease.blob().size);
+        self.index.lock().count(&(lease.owner(), lease.blob()), lease.blob().size);
         self.install(lease, &lease.path().with_extension(PARTIAL), None)
     }
 
     /// Moves verified files into place. An intact copy is kept instead, because it may have been synced.
     fn install(&self, lease: &Lease, content: &Path, outboard: Option<&Path>) -> Result<Lease, BlobError> {
-        let mut verified = locked(&lease.stored.verified);
+        let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
             if let Some(outboard) = outboard.filter(|_| lease.blob().size > BLOCK_BYTES) {
                 fs::rename(outboard, lease.path().with_extension(OUTBOARD))?;
@@ -105,21 +105,21 @@ impl Store {
         let unsynced = unsynced(leases)?;
         sync_files(&self.dir, &Vec::from_iter(unsynced.keys()))?;
         for (lease, before) in unsynced.into_values() {
-            *locked(&lease.stored.synced) = Some(before);
+            *lease.stored.synced.lock() = Some(before);
         }
         Ok(())
     }
 
     /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not been verified yet.
     pub(crate) fn check(&self, lease: &Lease) -> bool {
-        let is_unchanged = lease.stored.verified.try_lock().is_ok_and(|verified| is_current(lease, &verified));
+        let is_unchanged = lease.stored.verified.try_lock().is_some_and(|verified| is_current(lease, &verified));
         lease.is_complete()
-            && (is_unchanged || in_place(|| self.check_locked(lease, &mut locked(&lease.stored.verified))))
+            && (is_unchanged || in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
     }
 
     /// Like [`Self::check`], but always hashes the blob.
     pub(crate) fn verify(&self, lease: &Lease) -> bool {
-        let mut verified = locked(&lease.stored.verified);
+        let mut verified = lease.stored.verified.lock();
         *verified = None;
         self.check_locked(lease, &mut verified)
     }
@@ -156,7 +156,7 @@ impl Store {
             BaoFile { blob, content: File::open(lease.path())?, outboard }.encode(range)
         };
         encode().or_else(|_| {
-            let mut verified = locked(&lease.stored.verified);
+            let mut verified = lease.stored.verified.lock();
             // Another request may have rebuilt the outboard while this one waited for the lock.
             encode().or_else(|_| {
                 *verified = None;
@@ -181,7 +181,7 @@ fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
     let mut found = BTreeMap::new();
     for lease in leases {
         let current = stamp(lease.path())?;
-        if *locked(&lease.stored.synced) != Some(current) {
+        if *lease.stored.synced.lock() != Some(current) {
             found.insert(lease.path(), (lease, current));
         }
     }

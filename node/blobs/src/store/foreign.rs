@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::{Hash, NodeId};
 
 use super::{Lease, Store};
-use crate::blocking::locked;
 
 /// How much of the quota another node's blobs use.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,7 +17,7 @@ pub struct ForeignUsage {
 
 impl Store {
     pub(crate) fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
-        let index = locked(&self.index);
+        let index = self.index.lock();
         let mut owners: BTreeMap<NodeId, ForeignUsage> = BTreeMap::new();
         for key @ (owner, _) in index.foreign() {
             let usage = owners.entry(*owner).or_default();
@@ -30,7 +29,7 @@ impl Store {
 
     /// Returns how many bytes of another node's blob have arrived, including the files of a directory.
     pub(crate) fn received_bytes(&self, hash: Hash) -> u64 {
-        let copies: Vec<_> = locked(&self.index).foreign().filter(|key| key.1.hash == hash).copied().collect();
+        let copies: Vec<_> = self.index.lock().foreign().filter(|key| key.1.hash == hash).copied().collect();
         let of_file = |lease: &Lease| {
             if lease.is_complete() {
                 lease.blob().size
@@ -47,11 +46,11 @@ impl Store {
     }
 
     pub(crate) fn remove_foreign(&self, owner: NodeId) -> ForeignUsage {
-        let keys: Vec<_> = locked(&self.index).foreign().filter(|key| key.0 == owner).copied().collect();
+        let keys: Vec<_> = self.index.lock().foreign().filter(|key| key.0 == owner).copied().collect();
         let mut usage = ForeignUsage::default();
         // Each removal takes the lock again, so that a long list does not hold up running jobs.
         for (_, blob) in keys {
-            let bytes = locked(&self.index).counted_bytes(&(owner, blob));
+            let bytes = self.index.lock().counted_bytes(&(owner, blob));
             let is_leased = self.remove(owner, &blob).is_err();
             let total_bytes = if is_leased { &mut usage.in_use_bytes } else { &mut usage.cached_bytes };
             *total_bytes += bytes;

@@ -4,15 +4,15 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use super::partial::Partial;
-use crate::blocking::locked;
 use crate::error::BlobError;
 
 /// File name extension of a blob's content during its download.
@@ -117,7 +117,7 @@ impl Lease {
 
     /// Returns the running download, if there is one.
     pub(crate) fn partial(&self) -> Option<Arc<Partial>> {
-        locked(&self.stored.partial).upgrade()
+        self.stored.partial.lock().upgrade()
     }
 
     /// Returns the lock that a download holds. It contains the last failure and its monotonic time in microseconds.

@@ -27,13 +27,13 @@ use std::fs::{self, DirBuilder};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::BlobMetrics;
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 
 pub(crate) use self::bao::{BLOCK_BYTES, Verified};
 pub use self::foreign::ForeignUsage;
@@ -45,7 +45,7 @@ pub(crate) use self::partial::Partial;
 pub use self::temp_file::TempFile;
 pub(crate) use self::trees::distinct_files;
 pub use self::trees::{DistinctLeases, Protection};
-use crate::blocking::{in_place, locked};
+use crate::blocking::in_place;
 use crate::error::BlobError;
 
 const TEMP_DIR: &str = "tmp";
@@ -99,7 +99,7 @@ impl Store {
             temp_files: AtomicU64::default(),
             index: Mutex::new(Index::new(me)),
         };
-        let mut index = locked(&store.index);
+        let mut index = store.index.lock();
         for (key, written_bytes) in scan(dir)? {
             let path = store.path(&key);
             let is_complete = path.exists();
@@ -117,32 +117,32 @@ impl Store {
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
-        locked(&self.index).bytes()
+        self.index.lock().bytes()
     }
 
     /// Leases an entry, which may be incomplete or unverified. Does not block.
     pub(crate) fn peek(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        locked(&self.index).touch(&(owner, *blob)).map(Lease::new)
+        self.index.lock().touch(&(owner, *blob)).map(Lease::new)
     }
 
     /// Leases a blob if it is complete and verified.
     pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         let lease = self.peek(owner, blob)?;
         if clock::monotonic().0 >= self.startup_ends_ms {
-            locked(&self.index).hold(&(owner, *blob), 0);
+            self.index.lock().hold(&(owner, *blob), 0);
         }
         self.check(&lease).then_some(lease)
     }
 
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
     pub(crate) fn hold_upload(&self, lease: &Lease) {
-        locked(&self.index).hold(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_HOLD_MS);
+        self.index.lock().hold(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_HOLD_MS);
     }
 
     /// Returns the retention of one of this node's blobs. The hold that every blob has after a start does not count.
     pub(crate) fn retention(&self, blob: &BlobRef) -> Retention {
         let key = (self.me, *blob);
-        let index = locked(&self.index);
+        let index = self.index.lock();
         let Some(held_until_ms) = index.held_until_ms(&key) else { return Retention::Absent };
         let is_held = held_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
         if is_held || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
@@ -153,7 +153,7 @@ impl Store {
         let key = (owner, blob);
         let disk_deficit_bytes = self.disk_deficit_bytes(0)?;
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         let existing = index.touch(&key);
         let trash = match index.uncounted_bytes(&key) {
             0 => Vec::new(),
@@ -173,7 +173,7 @@ impl Store {
     pub(crate) fn admit_download(&self, owner: NodeId, blob: BlobRef, wanted_by: NodeId) -> Result<Lease, BlobError> {
         let key = (owner, blob);
         fs::create_dir_all(self.dir.join(owner.to_string()))?;
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         let existing = index.touch(&key);
         for empty in index.end_abandoned_downloads() {
             drop(self.unlink(&mut index, &empty));
@@ -191,7 +191,7 @@ impl Store {
     pub(crate) fn reserve_received(&self, lease: &Lease, size: u64, wanted_by: NodeId) -> Result<(), BlobError> {
         self.make_disk_room(size)?;
         let key = (lease.owner(), lease.blob());
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         let bytes = quota_bytes(size).min(index.uncounted_bytes(&key));
         let trash = self.evict(&mut index, wanted_by, bytes, 0)?;
         index.count(&key, size);
@@ -203,7 +203,7 @@ impl Store {
     /// Evicts blobs until `bytes` of the quota are free for this node, and the disk can take `unwritten_bytes`.
     pub(crate) fn make_room(&self, bytes: u64, unwritten_bytes: u64) -> Result<(), BlobError> {
         let disk_deficit_bytes = self.disk_deficit_bytes(unwritten_bytes)?;
-        let trash = self.evict(&mut locked(&self.index), self.me, bytes, disk_deficit_bytes);
+        let trash = self.evict(&mut self.index.lock(), self.me, bytes, disk_deficit_bytes);
         trash.map(drop)
     }
 
@@ -215,7 +215,7 @@ impl Store {
         }
         in_place(|| {
             let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
-            let mut index = locked(&self.index);
+            let mut index = self.index.lock();
             let (victims, result) = index.victims(clock::monotonic().0, demand);
             result.inspect_err(|_| self.metrics.count_drop("full"))?;
             let trash = self.unlink_victims(&mut index, &victims);
@@ -231,7 +231,7 @@ impl Store {
 
     /// Deletes a blob, unless it is leased.
     pub(crate) fn remove(&self, owner: NodeId, blob: &BlobRef) -> Result<(), BlobError> {
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         if index.is_leased(&(owner, *blob)) {
             return Err(BlobError::InUse(blob.hash));
         }
@@ -242,12 +242,12 @@ impl Store {
 
     /// Returns up to `limit` of this node's complete blobs, in the order of their hashes and starting at `hash`.
     pub(crate) fn own_from(&self, hash: Hash, limit: usize) -> Vec<BlobRef> {
-        complete(locked(&self.index).starting_at(self.me, hash), limit)
+        complete(self.index.lock().starting_at(self.me, hash), limit)
     }
 
     /// Returns up to `limit` of this node's complete blobs, the most recently used first.
     pub(crate) fn own_newest(&self, limit: usize) -> Vec<BlobRef> {
-        complete(locked(&self.index).newest().filter(|stored| stored.owner == self.me), limit)
+        complete(self.index.lock().newest().filter(|stored| stored.owner == self.me), limit)
     }
 
     /// Makes room for `bytes`. Evicts nothing if that is impossible, unless `bytes` is zero.

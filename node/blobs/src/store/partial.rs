@@ -7,13 +7,12 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Mutex;
 
 use bao_tree::ByteRanges;
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 
 use super::bao::{BLOCK_BYTES, BaoFile, Verified};
-use crate::blocking::locked;
 
 /// A resumed download verifies this many bytes at a time, and fetches them again if any are missing.
 const SCAN_BYTES: u64 = 16 * BLOCK_BYTES;
@@ -43,7 +42,7 @@ impl Partial {
     }
 
     pub(crate) fn present(&self) -> ByteRanges {
-        locked(&self.present).clone()
+        self.present.lock().clone()
     }
 
     pub(crate) fn present_bytes(&self) -> u64 {
@@ -54,7 +53,7 @@ impl Partial {
 
     /// Returns the number of bytes before the first gap.
     pub(crate) fn available(&self) -> u64 {
-        match locked(&self.present).boundaries() {
+        match self.present.lock().boundaries() {
             [0, end, ..] => *end,
             _ => 0,
         }
@@ -62,13 +61,13 @@ impl Partial {
 
     pub(crate) fn write(&self, verified: &Verified) -> io::Result<()> {
         self.file.write(verified)?;
-        *locked(&self.present) |= ByteRanges::from(verified.range.clone());
+        *self.present.lock() |= ByteRanges::from(verified.range.clone());
         Ok(())
     }
 
     /// Returns a range with its proof, if it has been downloaded.
     pub(crate) fn encode(&self, range: &Range<u64>) -> Option<Vec<u8>> {
-        let is_present = locked(&self.present).is_superset(&ByteRanges::from(range.clone()));
+        let is_present = self.present.lock().is_superset(&ByteRanges::from(range.clone()));
         is_present.then(|| self.file.encode(range).ok()).flatten()
     }
 }

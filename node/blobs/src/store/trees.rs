@@ -10,7 +10,6 @@ use mesh30k_runtime::clock;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 
 use super::{Lease, Store};
-use crate::blocking::locked;
 use crate::error::BlobError;
 
 /// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no access to them.
@@ -120,7 +119,7 @@ impl Store {
     pub(crate) fn keep(&self, files: &[BlobRef], directories: &[BlobRef], for_ms: u64) {
         let until_ms = clock::monotonic().0.saturating_add(for_ms);
         let protection = self.protect(files, directories);
-        let mut index = locked(&self.index);
+        let mut index = self.index.lock();
         protection.leases.iter().for_each(|lease| index.keep(&(self.me, lease.blob()), until_ms));
     }
 

@@ -1,11 +1,11 @@
 //! Flow control for all downloads from one peer.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 use super::window::Window;
-use crate::blocking::locked;
 
 /// Shares one congestion window among downloads, in turn.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Link {
     pub(super) async fn acquire(self: Arc<Self>, wanted_bytes: u64) -> Grant {
         let _turn = self.turn.lock().await;
         let bytes = loop {
-            if let Some(bytes) = locked(&self.window).take(wanted_bytes) {
+            if let Some(bytes) = self.window.lock().take(wanted_bytes) {
                 break bytes;
             }
             self.released.notified().await;
@@ -49,13 +49,13 @@ impl Link {
 impl Grant {
     /// Reports that the response to this request has arrived.
     pub(super) fn on_response(&self, bytes: u64, rtt_us: u64) {
-        locked(&self.link.window).on_response(bytes, rtt_us);
+        self.link.window.lock().on_response(bytes, rtt_us);
     }
 }
 
 impl Drop for Grant {
     fn drop(&mut self) {
-        locked(&self.link.window).release(self.bytes);
+        self.link.window.lock().release(self.bytes);
         self.link.released.notify_one();
     }
 }

@@ -10,7 +10,7 @@ mod plan;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -21,13 +21,14 @@ use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use self::ask_error::AskError;
 use self::download::Download;
 use self::link::Link;
 pub(crate) use self::plan::HOLDERS_MAX;
-use crate::blocking::{locked, on_pool};
+use crate::blocking::on_pool;
 use crate::error::BlobError;
 use crate::store::{Lease, Store, quota_bytes};
 use crate::ticket::Ticket;
@@ -219,7 +220,7 @@ impl Transfer {
 
     /// Returns the flow control state for a peer. It lasts as long as any download uses that peer.
     fn link(&self, node: NodeId) -> Arc<Link> {
-        let mut links = locked(&self.links);
+        let mut links = self.links.lock();
         links.get(&node).and_then(Weak::upgrade).unwrap_or_else(|| {
             let link = Arc::new(Link::new(Arc::clone(&self.memory)));
             links.retain(|_, link| link.strong_count() > 0);

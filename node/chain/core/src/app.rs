@@ -1,7 +1,7 @@
 //! Raft state machine adapter: applies the entries of the global Raft group to the ledger.
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use borsh::BorshDeserialize as _;
 use mesh30k_consensus::app::{AppSnapshot, Application, CapacityCheck, EntryPolicy, LogPosition, RestoreRefused};
@@ -11,6 +11,7 @@ use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::execute::execute_with;
 use mesh30k_ledger::finality::{Certificate, Header};
 use mesh30k_ledger::types::{BlockId, Height, NodeId, TimeMs};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::block_time::{TimeGate, WrongBlockTime};
 use crate::core::{AgreementMessage, Applied, Core, StorageFailed};
@@ -32,7 +33,7 @@ pub struct Hooks {
 
 /// A thread-safe handle to the validator [`Core`] and its [`Hooks`].
 pub struct SharedCore {
-    core: Mutex<Core>,
+    core: std::sync::Mutex<Core>,
     /// Serialises block execution. The core itself stays unlocked while a block executes.
     executing: Mutex<()>,
     hooks: Hooks,
@@ -46,7 +47,7 @@ impl SharedCore {
     pub fn new(core: Core, hooks: Hooks) -> Self {
         let tip = core.tracker.tip();
         let time_gate = Mutex::new(TimeGate::new(core.kind, tip.height, tip.time));
-        Self { core: Mutex::new(core), executing: Mutex::default(), hooks, time_gate }
+        Self { core: std::sync::Mutex::new(core), executing: Mutex::default(), hooks, time_gate }
     }
 
     /// Locks the core. Do not hold the guard across an `await`.
@@ -54,14 +55,14 @@ impl SharedCore {
     /// # Panics
     /// Panics if the lock is poisoned, because a partially updated core must not sign anything.
     #[expect(clippy::expect_used, reason = "only propagates an earlier panic")]
-    pub fn core(&self) -> MutexGuard<'_, Core> {
+    pub fn core(&self) -> std::sync::MutexGuard<'_, Core> {
         self.core.lock().expect("the core lock is poisoned")
     }
 
     /// Executes certified blocks from a peer in order. Skips any block that does not extend the local chain.
     pub fn adopt(&self, from: NodeId, blocks: Vec<(Block, Certificate)>) {
         for (block, certificate) in blocks {
-            let _turn = self.turn();
+            let _turn = self.executing.lock();
             let adopts = self.core().adopts(self.now(), from, &block, certificate);
             if adopts && let Err(error) = self.execute_block(None, block) {
                 return self.storage_failed(&error);
@@ -88,7 +89,7 @@ impl SharedCore {
         let mut messages = core.agree(now, &wake).map_err(failed)?;
         // The event loop must not wait for a block that is executing. It is woken afterwards.
         if let Some(decided) = core.replacement()
-            && let Ok(_turn) = self.executing.try_lock()
+            && let Some(_turn) = self.executing.try_lock()
         {
             core.replace(now, decided, &wake)?;
             messages.extend(core.agree(now, &wake).map_err(failed)?);
@@ -98,7 +99,7 @@ impl SharedCore {
 
     /// Handles the response to an [`AgreementMessage::Fetch`]. The block must pass the same checks as one from Raft.
     pub fn on_candidate(&self, block: Block) {
-        let turn = self.turn();
+        let turn = self.executing.lock();
         let state = self.core().state_for_candidate(&block);
         let signatures = Arc::clone(&self.core().signatures);
         let Header { height, time, .. } = block.header;
@@ -121,7 +122,7 @@ impl SharedCore {
     /// # Errors
     /// Fails on a storage error, after which the process must exit.
     pub fn apply(&self, position: LogPosition, entry: &[u8]) -> Result<Applied, StorageFailed> {
-        let _turn = self.turn();
+        let _turn = self.executing.lock();
         let Some(block) = self.core().ordered_block(self.now(), position, entry) else {
             return Ok(Applied::NoOp("the entry is not a block that this version can decode".to_owned()));
         };
@@ -132,10 +133,6 @@ impl SharedCore {
             self.core().censorship.on_block(conduct);
         }
         Ok(applied)
-    }
-
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.executing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Executes `block` on top of the last executed block. The caller must hold the execution lock.
@@ -177,7 +174,7 @@ impl SharedCore {
     }
 
     pub(crate) fn time_gate(&self) -> MutexGuard<'_, TimeGate> {
-        self.time_gate.lock().unwrap_or_else(PoisonError::into_inner)
+        self.time_gate.lock()
     }
 
     /// Wakes the validator's event loop.

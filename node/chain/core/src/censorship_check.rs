@@ -1,7 +1,6 @@
 //! Censorship check: a validator examines the leader, complains, and suspends those that enough validators accuse.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_consensus::finality::Evidence;
@@ -16,6 +15,7 @@ use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs, TxId};
 use openraft::type_config::AsyncRuntime;
+use parking_lot::Mutex;
 
 use crate::block_time::MAX_ORDER_AHEAD_MS;
 use crate::censorship_detector::{LeaderView, WATCHED_MAX};
@@ -238,7 +238,7 @@ fn overdue(
     let since = TimeMs(now.0.saturating_sub(WAITING_MS));
     let is_frozen = query::freeze(state, &Scope::Global).map_err(failed)?.is_some();
     let found = with_next_nonces(state, |next_nonce| {
-        let pool = pool.lock().unwrap_or_else(PoisonError::into_inner);
+        let pool = pool.lock();
         let blocked = if is_frozen { pool.blocked_orders(since, &mut *next_nonce) } else { Vec::new() };
         let waiting = pool.next_overdue(since, WATCHED_MAX.saturating_sub(blocked.len()), next_nonce);
         (blocked, waiting)

@@ -1,12 +1,11 @@
 //! Cache of verified signatures, which avoids verifying a signature twice in one process.
 
-use std::sync::Mutex;
-
 use hashlink::LinkedHashSet;
 use mesh30k_ledger::execute::SignatureOracle;
 use mesh30k_ledger::key_points::KeyPointCache;
 use mesh30k_ledger::keys::{PublicKey, Signature};
 use mesh30k_ledger::types::Hash;
+use parking_lot::Mutex;
 
 /// Cache capacity, enough for two full mempools.
 const CAPACITY: usize = 40_000;
@@ -29,11 +28,11 @@ impl SignatureCache {
     }
 
     fn knows(&self, name: &Hash) -> bool {
-        self.valid.lock().unwrap_or_else(std::sync::PoisonError::into_inner).contains(name)
+        self.valid.lock().contains(name)
     }
 
     fn remember(&self, names: impl IntoIterator<Item = Hash>) {
-        let mut valid = self.valid.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut valid = self.valid.lock();
         valid.extend(names);
         while valid.len() > CAPACITY {
             valid.pop_front();

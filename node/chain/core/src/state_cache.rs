@@ -5,10 +5,10 @@
 //! use, which also verifies the whole tree against its root.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 
 use mesh30k_ledger::smt::{is_page, rebuild_pages};
 use mesh30k_ledger::state::{ChangeSet, StateError, StateRead};
+use parking_lot::{Mutex, RwLock};
 
 /// Default size of the record cache in bytes, including overhead.
 pub(crate) const RECORDS_BYTES: usize = 4 << 20;
@@ -35,7 +35,7 @@ impl StateCache {
     /// Builds the tree pages if they are not built yet. `state` must be the state that this cache belongs to.
     pub(crate) fn prepare(&self, state: &dyn StateRead) -> Result<(), StateError> {
         // Hold the lock throughout, so that no block is committed during the rebuild.
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.write();
         if pages.is_none() {
             let mut made = Pages::new();
             rebuild_pages(state, |key, page| drop(made.insert(key, page)))?;
@@ -51,11 +51,11 @@ impl StateCache {
         key: &[u8],
         see: &mut dyn FnMut(&[u8]),
     ) -> Result<(), StateError> {
-        let mut pages = self.pages.read().unwrap_or_else(PoisonError::into_inner);
+        let mut pages = self.pages.read();
         if pages.is_none() {
             drop(pages);
             self.prepare(state)?;
-            pages = self.pages.read().unwrap_or_else(PoisonError::into_inner);
+            pages = self.pages.read();
         }
         if let Some(page) = pages.as_ref().and_then(|pages| pages.get(key)) {
             see(page);
@@ -71,7 +71,7 @@ impl StateCache {
         read: impl FnOnce() -> Result<Value, StateError>,
     ) -> Result<(), StateError> {
         let writes = {
-            let mut records = self.records();
+            let mut records = self.records.lock();
             if let Some(value) = records.get(key) {
                 value.as_deref().into_iter().for_each(see);
                 return Ok(());
@@ -80,7 +80,7 @@ impl StateCache {
         };
         let value = read()?;
         value.as_deref().into_iter().for_each(see);
-        let mut records = self.records();
+        let mut records = self.records.lock();
         // Do not cache the value if a concurrent write may have made it stale.
         if records.writes == writes {
             records.keep(key.to_vec(), value);
@@ -99,7 +99,7 @@ impl StateCache {
         let mut places = Vec::new();
         let mut missing = Vec::new();
         let writes = {
-            let mut records = self.records();
+            let mut records = self.records.lock();
             for (place, key) in keys.iter().enumerate() {
                 match records.get(key) {
                     Some(value) => value.as_deref().into_iter().for_each(|value| see(place, value)),
@@ -118,7 +118,7 @@ impl StateCache {
         for (place, value) in places.iter().zip(&values) {
             value.as_deref().into_iter().for_each(|value| see(*place, value));
         }
-        let mut records = self.records();
+        let mut records = self.records.lock();
         if records.writes == writes {
             missing.iter().zip(values).for_each(|(key, value)| records.keep(key.to_vec(), value));
         }
@@ -127,10 +127,10 @@ impl StateCache {
 
     /// Calls `write` to persist `changes`, then applies them to the cache. Page reads are blocked meanwhile.
     pub(crate) fn change<E>(&self, changes: &ChangeSet, write: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
-        self.records().writes += 1;
+        let mut pages = self.pages.write();
+        self.records.lock().writes += 1;
         write()?;
-        let mut records = self.records();
+        let mut records = self.records.lock();
         records.writes += 1;
         for (key, value) in changes {
             if !is_page(key) {
@@ -147,18 +147,14 @@ impl StateCache {
 
     /// Like [`Self::change`], but replaces the whole state.
     pub(crate) fn replace<E>(&self, state: &ChangeSet, write: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
-        let mut pages = self.pages.write().unwrap_or_else(PoisonError::into_inner);
-        self.records().writes += 1;
+        let mut pages = self.pages.write();
+        self.records.lock().writes += 1;
         write()?;
-        let mut records = self.records();
+        let mut records = self.records.lock();
         *records = Records { writes: records.writes + 1, ..Records::new(records.bytes_max) };
         let entries = state.iter().filter(|(key, _)| is_page(key));
         *pages = Some(entries.filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect());
         Ok(())
-    }
-
-    fn records(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

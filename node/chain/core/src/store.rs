@@ -11,8 +11,8 @@ mod recovery;
 mod set_changes;
 mod sign_log;
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
-use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_consensus::app::LogPosition;
@@ -28,6 +28,7 @@ use mesh30k_ledger::smt::is_page;
 use mesh30k_ledger::state::{ChangeSet, Entry, StateError, StateRead};
 use mesh30k_ledger::types::{AccountId, Height, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, VotedSetChange};
+use parking_lot::{RwLock, RwLockReadGuard};
 
 use crate::restart::{SignedRestart, SignedStatement};
 use crate::state_cache::{RECORDS_BYTES, StateCache};
@@ -159,7 +160,7 @@ impl LedgerStore {
                 batch.delete(Table::Misc, POSITION_KEY.to_vec());
             }
         }
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.cache.replace(changes, || self.kv.write(&batch))
     }
 
@@ -213,7 +214,7 @@ impl LedgerStore {
         } else if let Some(position) = block.position {
             put_position(&mut batch, position);
         }
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.cache.change(block.changes, || self.kv.write(&batch))
     }
 
@@ -236,7 +237,7 @@ impl LedgerStore {
 
     /// Returns a guard that blocks commits, so that several reads see the same height.
     pub fn reading(&self) -> RwLockReadGuard<'_, ()> {
-        self.commit.read().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.commit.read()
     }
 
     /// Returns the height, id, commitment and timestamp of the last final block, or `None` at genesis.
@@ -332,7 +333,7 @@ impl LedgerStore {
         if let Some(order) = order {
             batch.put(Table::Misc, RESTART_KEY.to_vec(), encode(order));
         }
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.cache.change(changes, || self.kv.write(&batch))
     }
 

@@ -1,6 +1,6 @@
 //! Validator role: executes the finality tracker's actions, signs votes and proposes blocks.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_consensus::finality::sign_file::{DiskSignFile, SignFile};
 use mesh30k_consensus::finality::{
@@ -16,6 +16,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs};
+use parking_lot::Mutex;
 
 use crate::app::SharedCore;
 use crate::block_time::{BLOCK_GAP_DEFAULT_MS, proposed_time, trusts_clock};
@@ -213,7 +214,7 @@ impl<F: SignFile> Validator<F> {
         let pause = |until| Ok(Proposal::Wait { until });
         // Decide whether to propose in two steps. First use the mempool size, which is cheap but may include
         // transactions in non-final blocks. Then use the actual candidates.
-        let pooled = pool.lock().unwrap_or_else(PoisonError::into_inner).len();
+        let pooled = pool.lock().len();
         let waiting = pooled.saturating_sub(core.unfinal_transactions()).max(pooled.min(1));
         match core.decide(now, term, may_sign, waiting, timing) {
             Decision::Propose { .. } => {}
@@ -226,7 +227,7 @@ impl<F: SignFile> Validator<F> {
         }
         let is_frozen = query::freeze(core.state(), &Scope::Global).map_err(failed)?.is_some();
         let candidates = with_next_nonces(core.state(), |next_nonce| {
-            pool.lock().unwrap_or_else(PoisonError::into_inner).candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
+            pool.lock().candidates(MAX_TRANSACTIONS, is_frozen, next_nonce)
         });
         let candidates = candidates.map_err(failed)?;
         let time = match core.decide(now, term, may_sign, candidates.len(), timing) {
@@ -311,6 +312,6 @@ fn is_heavy(block: &Block) -> bool {
 fn drop_unincludable(chosen: &Selection, pool: &Mutex<Mempool>) {
     for (signed, rejection) in chosen.refused.iter().filter(|(_, rejection)| !rejection.is_premature()) {
         tracing::info!(id = %signed.id(), %rejection, "dropping transaction that can never be included");
-        pool.lock().unwrap_or_else(PoisonError::into_inner).remove(&signed.tx.account, signed.tx.nonce);
+        pool.lock().remove(&signed.tx.account, signed.tx.nonce);
     }
 }

@@ -4,7 +4,6 @@ use std::fs::{self, File};
 use std::io::{BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::mpsc::sync_channel;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_chain_core::{History, LedgerStore};
@@ -15,6 +14,7 @@ use mesh30k_keys::keystore::{SealedError, SealedReader, SealedWriter};
 use mesh30k_ledger::codec::decode;
 use mesh30k_ledger::types::Height;
 use mesh30k_runtime::shared_tick;
+use parking_lot::Mutex;
 
 use super::error::DatabaseError;
 use crate::handle::LedgerHandle;
@@ -105,7 +105,7 @@ fn renew(
     {
         return Ok(None);
     }
-    let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _writing = WRITING.lock();
     fs::create_dir_all(dir.join(spare::DIR))?;
     let file = AtomicFile::begin(&dir.join(LEDGER_COPY_FILE), Access::Owner)?;
     write(store, History::StateOnly, BufWriter::new(file.file()))?;

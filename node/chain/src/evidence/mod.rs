@@ -7,9 +7,9 @@ pub(crate) mod pool;
 pub use pool::{EvidenceKind, EvidenceState};
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use parking_lot::{Mutex, MutexGuard};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
@@ -67,7 +67,7 @@ impl EvidenceStore {
     }
 
     pub(crate) fn entries(&self) -> MutexGuard<'_, EvidencePool> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock()
     }
 }
 

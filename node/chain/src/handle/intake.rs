@@ -1,6 +1,5 @@
 //! Transaction admission: batch validation, insertion into the mempool, and forwarding.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota};
@@ -120,7 +119,7 @@ impl LedgerHandle {
         let arrived = clock::monotonic();
         let mut fresh = Vec::new();
         let mut pool = self.pool();
-        let mut rates = self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rates = self.0.member_rates.lock();
         let mut keep = |signed: SignedTransaction, assessed: Option<Assessment>, claim: Option<Claim>| {
             let id = signed.id();
             let Some(assessment) = assessed else { return Ok(id) };
@@ -162,7 +161,7 @@ impl LedgerHandle {
             let store = self.store().clone();
             let measure = move || StateQuota::measure(&store, STATE_SHARE_BYTES);
             match supervise::spawn_blocking("state-scan", measure).await {
-                Ok(Ok(quota)) => self.0.member_rates.lock().unwrap_or_else(PoisonError::into_inner).quota = quota,
+                Ok(Ok(quota)) => self.0.member_rates.lock().quota = quota,
                 Ok(Err(error)) => {
                     tracing::warn!(%error, "cannot measure the members' shares of the ledger; retrying later");
                 }

@@ -20,8 +20,8 @@ mod reservation;
 pub use error::WalletError;
 pub use reservation::NonceReservation;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
@@ -36,6 +36,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_runtime::clock;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -100,7 +101,7 @@ impl LedgerHandle {
     }
 
     fn validator_secret(&self) -> MutexGuard<'_, SecretKey> {
-        self.wallet().0.wallet.validator_key.lock().unwrap_or_else(PoisonError::into_inner)
+        self.wallet().0.wallet.validator_key.lock()
     }
 }
 
@@ -327,7 +328,7 @@ impl NodeWallet {
     }
 
     fn is_pending(&self, nonce: u64) -> bool {
-        self.0.pool.lock().unwrap_or_else(PoisonError::into_inner).holds_nonce(&self.account(), nonce)
+        self.0.pool.lock().holds_nonce(&self.account(), nonce)
     }
 
     fn transaction(&self, nonce: u64, op: Operation) -> Transaction {
@@ -336,7 +337,7 @@ impl NodeWallet {
     }
 
     fn nonces(&self) -> MutexGuard<'_, NonceAllocator> {
-        self.0.wallet.nonces.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.wallet.nonces.lock()
     }
 
     fn ledger(&self) -> LedgerHandle {

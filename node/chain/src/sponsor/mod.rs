@@ -11,7 +11,7 @@ mod rate_limit;
 pub use puzzle::{Puzzle, Solution};
 pub use rate_limit::DIFFICULTY_FACTOR_MAX;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use mesh30k_ledger::codec::encode;
@@ -26,6 +26,7 @@ use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_p2p::{AddressPrefix, Multiaddr, PeerId, PeerInfo, Permit, Reply, dial_back};
 use mesh30k_runtime::{clock, roster, supervise};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 use super::handle::{LedgerHandle, SubmitError};
@@ -151,7 +152,7 @@ enum Examined {
 }
 
 fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimiter> {
-    limiter.lock().unwrap_or_else(PoisonError::into_inner)
+    limiter.lock()
 }
 
 fn quota(ledger: &LedgerHandle) -> Result<u64, StateError> {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use mesh30k_ledger::types::TimeMs;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 pub(crate) const HOUR_MS: u64 = 3_600_000;
@@ -111,21 +112,21 @@ impl Server {
 
     /// Sets the raw response for a path and query.
     pub(crate) fn set(&self, path: &str, response: String) {
-        self.responses.lock().unwrap().insert(path.to_owned(), response);
+        self.responses.lock().insert(path.to_owned(), response);
     }
 
     /// Returns the heads of the requests whose path starts with `prefix`.
     pub(crate) fn requests(&self, prefix: &str) -> Vec<String> {
         let start = format!("GET {prefix}");
-        self.requests.lock().unwrap().iter().filter(|head| head.starts_with(&start)).cloned().collect()
+        self.requests.lock().iter().filter(|head| head.starts_with(&start)).cloned().collect()
     }
 
     /// Keeps the connection open until the client closes it, so an incomplete response stalls.
     fn answer(&self, mut stream: impl Read + Write) -> io::Result<u64> {
         let lines = BufReader::new(&mut stream).lines().map_while(Result::ok);
         let head = lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n");
-        let found = self.responses.lock().unwrap().get(head.split(' ').nth(1).unwrap_or_default()).cloned();
-        self.requests.lock().unwrap().push(head);
+        let found = self.responses.lock().get(head.split(' ').nth(1).unwrap_or_default()).cloned();
+        self.requests.lock().push(head);
         stream.write_all(found.unwrap_or_else(|| response("404 Not Found", "")).as_bytes())?;
         stream.flush()?;
         io::copy(&mut stream, &mut io::sink())

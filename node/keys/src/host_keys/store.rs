@@ -4,12 +4,13 @@ use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use mesh30k_files::{Access, AtomicFile};
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::types::TimeMs;
+use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
 use super::Generation;
@@ -44,7 +45,7 @@ impl HostKeys {
     /// # Errors
     /// Returns an [`IdentityError`] if a file is unreadable or damaged, or if there are too many files.
     pub fn reload(&self) -> Result<(), IdentityError> {
-        let mut later = self.later.write().unwrap_or_else(PoisonError::into_inner);
+        let mut later = self.later.write();
         let known = later.last().map_or(1, |newest| newest.number());
         for number in self.numbers()?.into_iter().filter(|number| *number > known) {
             let path = self.path(number);
@@ -56,14 +57,14 @@ impl HostKeys {
     /// Returns all generations, newest first.
     #[must_use]
     pub fn all(&self) -> Vec<Arc<Generation>> {
-        let later = self.later.read().unwrap_or_else(PoisonError::into_inner);
+        let later = self.later.read();
         later.iter().rev().chain([&self.first]).map(Arc::clone).collect()
     }
 
     /// Returns the newest generation. It may not be registered on the ledger yet.
     #[must_use]
     pub fn newest(&self) -> Arc<Generation> {
-        let later = self.later.read().unwrap_or_else(PoisonError::into_inner);
+        let later = self.later.read();
         Arc::clone(later.last().unwrap_or(&self.first))
     }
 

@@ -1,6 +1,6 @@
 //! Transport for mesh messages: wraps them in envelopes and sends them on the "control" lane or on gossip topics.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -17,6 +17,7 @@ use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Envelope, EnvelopeCodec, Hlc, MAX_BODY_BYTES, WireError};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::clock::MeshClock;
@@ -188,7 +189,7 @@ impl MeshTransport {
     /// Returns a hybrid logical clock timestamp for a local event.
     #[must_use]
     pub fn stamp(&self) -> Hlc {
-        self.sealer().stamp(self.now())
+        self.0.sealer.lock().stamp(self.now())
     }
 
     /// Sends a notice to `target`, which may be this node, without blocking.
@@ -310,15 +311,11 @@ impl MeshTransport {
     }
 
     fn checked(&self, bytes: &[u8]) -> Result<Envelope, WireError> {
-        self.sealer().open(self.now(), bytes)
+        self.0.sealer.lock().open(self.now(), bytes)
     }
 
     fn envelope(&self, body: Vec<u8>, ttl_us: i64) -> Envelope {
         let now = self.now();
-        self.sealer().seal(now, now.plus_us(ttl_us), body)
-    }
-
-    fn sealer(&self) -> MutexGuard<'_, EnvelopeCodec> {
-        self.0.sealer.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.sealer.lock().seal(now, now.plus_us(ttl_us), body)
     }
 }

@@ -1,7 +1,7 @@
 //! The background job loop: submits the transactions that are due and publishes each job's progress.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
@@ -18,6 +18,7 @@ use mesh30k_membership_core::lead::PeriodDigest;
 use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{clock, shared_tick};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use super::absences::Absences;
@@ -79,7 +80,7 @@ impl BackgroundJobHandle {
     }
 
     fn schedulers(&self) -> MutexGuard<'_, Schedulers> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Storage for operators' breaker commands. Every node persists them, so they survive a restart of the whole mesh.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_chain::LedgerHandle;
 use mesh30k_ledger::codec::{decode, encode};
@@ -12,6 +11,7 @@ use mesh30k_ledger::types::{Scope, TimeMs};
 use mesh30k_membership_core::health::{BreakerCommand, BreakerCommandError, BreakerOverrides};
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::command::{MAX_SIGNED_COMMAND_BYTES, SignedCommand};
+use parking_lot::{Mutex, MutexGuard};
 
 /// An error from applying or saving a breaker command.
 #[derive(Debug, thiserror::Error)]
@@ -95,6 +95,6 @@ impl BreakerCommandStore {
     }
 
     pub(crate) fn book(&self) -> MutexGuard<'_, BreakerOverrides> {
-        self.book.lock().unwrap_or_else(PoisonError::into_inner)
+        self.book.lock()
     }
 }

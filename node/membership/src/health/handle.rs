@@ -1,7 +1,7 @@
 //! The handle through which other services read and update mesh health.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh30k_api::health::HealthReport;
@@ -9,6 +9,7 @@ use mesh30k_ledger::types::{Hash, SectorId};
 use mesh30k_membership_core::health::{BreakerCommand, HealthBulletin, HealthView, MeshMonitor, Mode, SectorHealth};
 use mesh30k_types::command::SignedCommand;
 use mesh30k_types::time::TimeUs;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 
 use super::commands::{ApplyBreakerError, BreakerCommandStore};
@@ -137,6 +138,6 @@ impl HealthHandle {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, HealthState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 }

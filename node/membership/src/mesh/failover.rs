@@ -4,7 +4,7 @@
 //! its agents would miss an event even though they are healthy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,6 +12,7 @@ use mesh30k_api::events::{PlanRequest, Recipient};
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{NodeId, Scope, SectorId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
+use parking_lot::Mutex;
 
 use super::handle::MeshHandle;
 use crate::control::{ControlAnswer, ControlRequest};
@@ -33,13 +34,13 @@ pub(super) struct Departures(Arc<Mutex<BTreeMap<NodeId, TimeMs>>>);
 
 impl Departures {
     pub(super) fn note(&self, node: NodeId) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(node, monotonic());
+        self.0.lock().insert(node, monotonic());
     }
 
     /// Returns the nodes that disconnected recently, but no later than `asked`. Later disconnects are ignored, so that
     /// constant churn cannot delay a request forever.
     fn recent(&self, asked: TimeMs) -> BTreeSet<NodeId> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         let now = monotonic();
         all.retain(|_, at| now.since_ms(*at) < FAILOVER_MS);
         all.iter().filter(|(_, at)| **at <= asked).map(|(node, _)| *node).collect()

@@ -3,7 +3,7 @@
 //! A node applies a command on receipt and gossips it immediately. The command is then recorded on the ledger, which is
 //! authoritative. Votes and guardians act only through the ledger, so the node follows them at each final block.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
@@ -22,6 +22,7 @@ use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
 use mesh30k_runtime::lanes;
 use mesh30k_types::time::TimeUs;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -145,7 +146,7 @@ impl FreezeHandle {
     /// Sets the callback for freeze changes, and calls it once with the current state.
     pub fn set_sink(&self, sink: Arc<dyn FreezeSink>) {
         sink.on_change(&self.view());
-        *self.0.sink.lock().unwrap_or_else(PoisonError::into_inner) = Some(sink);
+        *self.0.sink.lock() = Some(sink);
     }
 
     fn apply_command(&self, signed: &SignedTransaction) -> Result<Merged, FreezeError> {
@@ -164,7 +165,7 @@ impl FreezeHandle {
     }
 
     fn merge(&self, order: FreezeCommand, now: TimeUs) -> Merged {
-        let mut orders = self.orders();
+        let mut orders = self.0.orders.lock();
         let id = order.id;
         let thaw = order.until.is_none().then(|| order.clone());
         let merged = orders.active.on_freeze_command(order, now);
@@ -187,7 +188,7 @@ impl FreezeHandle {
     /// Reconciles with the ledger at its last final block, and drops expired freezes.
     fn reconcile(&self) -> Result<(), StateError> {
         let ledger = &self.0.ledger;
-        let pending: Vec<TxId> = self.orders().active.pending_ids().collect();
+        let pending: Vec<TxId> = self.0.orders.lock().active.pending_ids().collect();
         let tip = *ledger.finals().borrow();
         let mut recorded = Vec::new();
         for id in &pending {
@@ -200,7 +201,7 @@ impl FreezeHandle {
         let mut active = ledger.freezes()?;
         let policy = ledger.policy()?;
         let now = self.0.post.now();
-        let mut orders = self.orders();
+        let mut orders = self.0.orders.lock();
         if !pending.is_empty() {
             // Read under the lock, so that no command is judged by operators older than those who admitted it.
             orders.active.drop_overruled(&ledger.operators()?, &ledger.freeze_bars()?);
@@ -221,16 +222,12 @@ impl FreezeHandle {
         Ok(())
     }
 
-    fn orders(&self) -> MutexGuard<'_, FreezeState> {
-        self.0.orders.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Publishes a new view. This runs under the lock, so that views are published in version order.
     fn publish(&self, orders: &mut FreezeState, now: TimeUs) {
         orders.version = orders.version.saturating_add(1);
         let view = FreezeView::new(orders.active.clone(), orders.last_command, orders.version)
             .with_policy(Arc::clone(&orders.policy));
-        if let Some(sink) = self.0.sink.lock().unwrap_or_else(PoisonError::into_inner).as_ref() {
+        if let Some(sink) = self.0.sink.lock().as_ref() {
             sink.on_change(&view);
         }
         let before = std::mem::replace(&mut orders.published, view.list(now));
@@ -240,7 +237,7 @@ impl FreezeHandle {
     }
 
     fn next_change(&self, now: TimeUs) -> Option<TimeUs> {
-        self.orders().active.next_change(now)
+        self.0.orders.lock().active.next_change(now)
     }
 }
 

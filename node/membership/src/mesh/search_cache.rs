@@ -1,10 +1,11 @@
 //! A short-lived cache of search results. Concurrent identical searches share one round of requests.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_membership_core::registry::{Breadth, RegistryView, Search};
 use mesh30k_types::time::TimeUs;
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
 use crate::sectors::SectorHandle;
@@ -42,7 +43,7 @@ impl SearchCache {
     }
 
     fn entry(&self, search: &Search, breadth: Breadth, now: TimeUs) -> Arc<Entry> {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         entries.retain(|entry| entry.result.get().is_none_or(|(at, fresh_us, _)| now.since_us(*at).abs() <= *fresh_us));
         if let Some(entry) = entries.iter().find(|entry| entry.breadth == breadth && entry.search == *search) {
             return Arc::clone(entry);

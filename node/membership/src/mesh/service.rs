@@ -1,6 +1,6 @@
 //! Startup and shutdown of the mesh service, and the entry point for its gossip messages.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::raft::GroupSet;
@@ -13,6 +13,7 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::supervise::{spawn_critical, spawn_restarted};
 use mesh30k_runtime::telemetry::Metrics;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -182,7 +183,7 @@ impl MeshService {
     }
 
     fn take_host(&self) -> Option<JoinHandle<()>> {
-        self.host.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.host.lock().take()
     }
 }
 

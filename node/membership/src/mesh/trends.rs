@@ -1,6 +1,6 @@
 //! Impedance history and its sampling loop. A node records history only for sectors in which it votes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::mesh::{HistoryAnswer, PeriodRow};
@@ -8,6 +8,7 @@ use mesh30k_ledger::types::{AgentId, SectorId};
 use mesh30k_membership_core::registry::{History, Resolution, Trends, minute_of};
 use mesh30k_runtime::shared_tick;
 use mesh30k_types::time::TimeUs;
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 use crate::sectors::SectorHandle;
@@ -21,7 +22,7 @@ pub(super) struct SharedTrends(Arc<Mutex<Trends>>);
 
 impl SharedTrends {
     fn lock(&self) -> MutexGuard<'_, Trends> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn agent(&self, agent: AgentId, resolution: Resolution, now: TimeUs) -> Option<HistoryAnswer> {

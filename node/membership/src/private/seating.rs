@@ -3,7 +3,7 @@
 //! A leader that is not an operator needs the approval of a second validator, which compares it with its own plan.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -15,6 +15,7 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::seating::{Candidate, SeatPlanner};
 use mesh30k_p2p::Control;
 use mesh30k_runtime::{clock, shared_tick};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::server::can_vote;
 use super::wire::{Request, Response};
@@ -34,7 +35,7 @@ pub(super) struct SharedPlanner(Arc<Mutex<SeatPlanner>>);
 
 impl SharedPlanner {
     pub(super) fn lock(&self) -> MutexGuard<'_, SeatPlanner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

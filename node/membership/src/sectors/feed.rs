@@ -1,12 +1,12 @@
 //! Long polling of the sector feed: an ordinary node's loop, and the hub's answer.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::lead::{ConfirmedFeed, FeedCursor, FeedProgress, HubRotation, SectorFeed, SectorNews};
 use mesh30k_runtime::clock::monotonic;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::handle::SectorHandle;
@@ -138,7 +138,7 @@ impl SectorHandle {
         let shared = Mutex::new(confirmed.clone());
         let asked = first_success(witnesses, |witness| self.ask_witness(sector, witness, polled, &shared));
         tokio::time::timeout(CONFIRM_TIMEOUT, asked).await.ok();
-        *confirmed = shared.into_inner().unwrap_or_else(PoisonError::into_inner);
+        *confirmed = shared.into_inner();
         confirmed.accept(self.now(), polled, None)
     }
 
@@ -159,8 +159,7 @@ impl SectorHandle {
                 return false;
             };
             self.apply_news(sector, &mut report, *news);
-            let is_confirmed =
-                confirmed.lock().unwrap_or_else(PoisonError::into_inner).accept(self.now(), polled, Some(&report));
+            let is_confirmed = confirmed.lock().accept(self.now(), polled, Some(&report));
             if is_confirmed && report.quarantine.agents != polled.quarantine.agents {
                 // The polled hub may be hiding a new quarantine.
                 self.copies().disputed.insert(sector);

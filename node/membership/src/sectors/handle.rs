@@ -1,8 +1,8 @@
 //! This node's view of the sectors: its replicas, the known coordinators and its own voter state.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arc_swap::ArcSwap;
 use mesh30k_consensus::raft::Offence;
@@ -13,6 +13,7 @@ use mesh30k_membership_core::lead::{Lease, LeaseError, LeaseTable, SectorDelta, 
 use mesh30k_membership_core::registry::{GoneHost, RegistryView, SectorSummary, SectorView};
 use mesh30k_runtime::roster::Roster;
 use mesh30k_types::time::TimeUs;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::app::SharedVoterState;
@@ -50,10 +51,6 @@ struct Inner {
 #[derive(Clone)]
 pub struct SectorHandle(Arc<Inner>);
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Marks a background request as running; see [`SectorHandle::begin`].
 pub(super) struct FetchGuard<'a> {
     sectors: &'a SectorHandle,
@@ -62,7 +59,7 @@ pub(super) struct FetchGuard<'a> {
 
 impl Drop for FetchGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.sectors.0.copies).fetches_running.remove(&self.fetch);
+        self.sectors.0.copies.lock().fetches_running.remove(&self.fetch);
     }
 }
 
@@ -122,7 +119,7 @@ impl SectorHandle {
     }
 
     pub(super) fn copies(&self) -> MutexGuard<'_, Replicas> {
-        lock(&self.0.copies)
+        self.0.copies.lock()
     }
 
     pub(crate) fn roster(&self) -> Arc<Roster> {
@@ -166,7 +163,7 @@ impl SectorHandle {
         if self.is_ordinary() {
             return self.health().state().followed.conflicts;
         }
-        lock(&self.0.leaders).conflict_counts()
+        self.0.leaders.lock().conflict_counts()
     }
 
     /// Returns the latest known generation of a sector's Raft group.
@@ -177,13 +174,13 @@ impl SectorHandle {
     /// Returns the log position of the local replica of a sector.
     #[must_use]
     pub fn version(&self, sector: SectorId) -> FencingToken {
-        lock(&self.0.copies).replicas.get(&sector).map_or(FencingToken::NONE, Replica::version)
+        self.0.copies.lock().replicas.get(&sector).map_or(FencingToken::NONE, Replica::version)
     }
 
     /// Returns the last known coordinator of a sector.
     #[must_use]
     pub fn coordinator_of(&self, sector: SectorId) -> Option<Coordinator> {
-        lock(&self.0.leaders).get(sector).map(|leading| leading.coordinator)
+        self.0.leaders.lock().get(sector).map(|leading| leading.coordinator)
     }
 
     /// Returns the last known coordinator of a sector. Schedules a lookup if none is known, or if this node is ordinary
@@ -191,31 +188,31 @@ impl SectorHandle {
     pub(crate) fn find_coordinator(&self, sector: SectorId) -> Option<Coordinator> {
         let known = self.coordinator_of(sector);
         if known.is_none() || self.is_ordinary() {
-            lock(&self.0.wanted).insert(sector);
+            self.0.wanted.lock().insert(sector);
         }
         known
     }
 
     /// Drains the sectors that are queued for a coordinator lookup.
     pub(super) fn take_wanted(&self) -> BTreeSet<SectorId> {
-        std::mem::take(&mut lock(&self.0.wanted))
+        std::mem::take(&mut self.0.wanted.lock())
     }
 
     /// Returns a sector's known coordinator and latest summary.
     #[must_use]
     pub fn leading(&self, sector: SectorId) -> Option<SectorLeadership> {
-        lock(&self.0.leaders).get(sector).cloned()
+        self.0.leaders.lock().get(sector).cloned()
     }
 
     /// Returns the time at which a sector's coordinator was last confirmed.
     pub(super) fn leader_heard(&self, sector: SectorId) -> Option<TimeUs> {
-        lock(&self.0.leaders).get(sector).map(|leading| leading.heard)
+        self.0.leaders.lock().get(sector).map(|leading| leading.heard)
     }
 
     /// Returns the sectors that this node currently coordinates.
     #[must_use]
     pub fn coordinated(&self) -> BTreeSet<SectorId> {
-        lock(&self.0.coordinated).clone()
+        self.0.coordinated.lock().clone()
     }
 
     /// Returns the sectors in which this node is placed, hosts agents or votes. Their leases are always current.
@@ -227,7 +224,7 @@ impl SectorHandle {
     /// Returns the sectors whose registry this node continuously replicates. An ordinary node has none.
     #[must_use]
     pub fn kept(&self) -> BTreeSet<SectorId> {
-        lock(&self.0.copies).kept.clone()
+        self.0.copies.lock().kept.clone()
     }
 
     /// Returns the lead of a cluster at `now`.
@@ -279,11 +276,11 @@ impl SectorHandle {
 
     /// Returns this node's replicated state of `sector`, or `None` if it is not a voter there.
     pub fn voter_state(&self, sector: SectorId) -> Option<SharedVoterState> {
-        lock(&self.0.voter_states).get(&sector).cloned()
+        self.0.voter_states.lock().get(&sector).cloned()
     }
 
     pub(crate) fn voter_states(&self) -> Vec<(SectorId, SharedVoterState)> {
-        lock(&self.0.voter_states).iter().map(|(sector, voter_state)| (*sector, voter_state.clone())).collect()
+        self.0.voter_states.lock().iter().map(|(sector, voter_state)| (*sector, voter_state.clone())).collect()
     }
 
     /// Returns the offences of voters in the sectors in which this node votes.
@@ -297,11 +294,11 @@ impl SectorHandle {
     }
 
     pub(super) fn add_voter_state(&self, sector: SectorId, voter_state: SharedVoterState) {
-        lock(&self.0.voter_states).insert(sector, voter_state);
+        self.0.voter_states.lock().insert(sector, voter_state);
     }
 
     pub(super) fn remove_voter_state(&self, sector: SectorId) {
-        lock(&self.0.voter_states).remove(&sector);
+        self.0.voter_states.lock().remove(&sector);
         if self.coordinated().contains(&sector) {
             self.post().metrics().set_leads("coordinator", self.count_coordinated(sector, false));
         }
@@ -315,7 +312,7 @@ impl SectorHandle {
         now: TimeUs,
     ) -> Result<AppliedDelta, ApplyDeltaError> {
         let sector = delta.sector;
-        let mut copies = lock(&self.0.copies);
+        let mut copies = self.0.copies.lock();
         let copies = &mut *copies;
         let roster = self.roster();
         // The group keeps a removed host's last heartbeats. Their key is gone, so they would block every update.
@@ -376,7 +373,7 @@ impl SectorHandle {
     pub(super) fn on_topology(&self, roster: &Roster, is_ordinary: bool) {
         let now = self.now();
         {
-            let mut copies = lock(&self.0.copies);
+            let mut copies = self.0.copies.lock();
             copies.own = roster.sectors_replicated_by(self.me());
             copies.kept =
                 if is_ordinary { roster.sectors_voted_in_by(self.me()).collect() } else { copies.own.clone() };
@@ -403,7 +400,7 @@ impl SectorHandle {
 
     /// Returns a sector's known coordinator with its votes.
     pub(super) fn claim_of(&self, sector: SectorId) -> Option<CoordinatorClaim> {
-        let leaders = lock(&self.0.leaders);
+        let leaders = self.0.leaders.lock();
         leaders.get(sector).map(|known| CoordinatorClaim { coordinator: known.coordinator, votes: known.votes.clone() })
     }
 
@@ -411,7 +408,7 @@ impl SectorHandle {
     pub(super) fn on_claim(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
         if self.coordinator_of(sector) >= Some(claim.coordinator) {
             // A known or older claim cannot replace the coordinator, so its votes need no verification.
-            return lock(&self.0.leaders).on_claim(sector, claim.coordinator, self.now());
+            return self.0.leaders.lock().on_claim(sector, claim.coordinator, self.now());
         }
         let roster = self.roster();
         // Hubs are not trusted. A claim for a future generation would outrank the voters that replace them.
@@ -426,7 +423,7 @@ impl SectorHandle {
     /// Records a coordinator whose votes are verified. Returns `false` if the claim is stale.
     pub(super) fn on_leader(&self, sector: SectorId, claim: &CoordinatorClaim) -> bool {
         let coordinator = claim.coordinator;
-        let mut leaders = lock(&self.0.leaders);
+        let mut leaders = self.0.leaders.lock();
         let before = leaders.get(sector).map(|leading| leading.coordinator);
         let accepted = leaders.on_claim(sector, coordinator, self.now());
         if accepted {
@@ -443,12 +440,12 @@ impl SectorHandle {
 
     /// Records the summary of a coordinator that is already recorded. Returns `false` if it is stale.
     pub(super) fn on_summary(&self, coordinator: Coordinator, summary: SectorSummary) -> bool {
-        lock(&self.0.leaders).on_summary(coordinator, summary, self.now())
+        self.0.leaders.lock().on_summary(coordinator, summary, self.now())
     }
 
     /// Records whether this node coordinates a sector, and returns the number of sectors that it now coordinates.
     pub(super) fn count_coordinated(&self, sector: SectorId, leads: bool) -> i64 {
-        let mut coordinated = lock(&self.0.coordinated);
+        let mut coordinated = self.0.coordinated.lock();
         if leads {
             coordinated.insert(sector);
         } else {
@@ -462,14 +459,14 @@ impl SectorHandle {
 
     /// Returns the time at which the local replica of a sector was last known to be up to date.
     pub fn refreshed(&self, sector: SectorId) -> Option<TimeUs> {
-        lock(&self.0.copies).replicas.get(&sector)?.refreshed()
+        self.0.copies.lock().replicas.get(&sector)?.refreshed()
     }
 
     /// Marks a background request as running until the guard is dropped. Returns `None` if it is already running.
     ///
     /// A guard is needed for cancellation safety: the request's future is dropped if an API client disconnects.
     pub(super) fn begin(&self, sector: SectorId, kind: FetchKind) -> Option<FetchGuard<'_>> {
-        let is_new = lock(&self.0.copies).fetches_running.insert((sector, kind));
+        let is_new = self.0.copies.lock().fetches_running.insert((sector, kind));
         is_new.then(|| FetchGuard { sectors: self, fetch: (sector, kind) })
     }
 

@@ -108,7 +108,7 @@ impl SectorHandle {
             return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
         }
         let hubs = self.post().roster().hubs().nodes();
-        let chosen = std::sync::Mutex::new(Vec::new());
+        let chosen = parking_lot::Mutex::new(Vec::new());
         let has_answer = OnceLock::new();
         let ask = |hub| {
             let chosen = &chosen;
@@ -117,7 +117,7 @@ impl SectorHandle {
                 let request = SearchRequest::Sectors { search: search.clone(), requester, limit };
                 let Some(SearchAnswer::Sectors(sectors)) = self.ask_hub(hub, request).await else { return false };
                 has_answer.get_or_init(|| ());
-                let Ok(mut chosen) = chosen.lock() else { return false };
+                let mut chosen = chosen.lock();
                 chosen.extend(sectors);
                 // An exhaustive search joins the answers of all hubs, so that one hub cannot hide a sector.
                 !chosen.is_empty() && breadth != Breadth::Exhaustive
@@ -127,7 +127,7 @@ impl SectorHandle {
         if has_answer.get().is_none() {
             return self.choose_sectors(search, requester, limit);
         }
-        let chosen = chosen.into_inner().unwrap_or_default();
+        let chosen = chosen.into_inner();
         let mut seen = BTreeSet::new();
         let known = chosen.into_iter().filter(|sector| roster.sectors.contains_key(sector) && seen.insert(*sector));
         known.take(limit as usize).collect()
@@ -145,14 +145,17 @@ impl SectorHandle {
         if own.as_ref().is_some_and(suffices) {
             return own;
         }
-        let found = std::sync::Mutex::new(own);
+        let found = parking_lot::Mutex::new(own);
         let ask = |voter| {
             let found = &found;
             let suffices = &suffices;
             async move {
                 let request = SearchRequest::Hosts { sector, search: search.clone(), requester, limit };
                 let Some(SearchAnswer::Hosts(mut delta)) = self.ask_hub(voter, request).await else { return false };
-                let Some(mut found) = found.lock().ok().filter(|_| delta.sector == sector) else { return false };
+                if delta.sector != sector {
+                    return false;
+                }
+                let mut found = found.lock();
                 delta.batches.truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
                 // Voters mostly return the same hosts, whose signatures need not be verified again.
                 let known = found.as_ref().map(|view| search.confirmed_hosts(view, self.now())).unwrap_or_default();
@@ -165,7 +168,7 @@ impl SectorHandle {
             }
         };
         first_success(self.voters_to_query(sector), ask).await;
-        found.into_inner().ok().flatten()
+        found.into_inner()
     }
 
     /// Builds a view of only the hosts in `delta`. Returns `None` if it has no valid report.

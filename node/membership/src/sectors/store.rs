@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_api::report::{SliRow, SliSet};
 use mesh30k_ledger::types::SectorId;
@@ -10,6 +9,7 @@ use mesh30k_membership_core::sli::{Sli, SliExcerpt, SliHistory, Window};
 use mesh30k_membership_core::tuning::DailyCounts;
 use mesh30k_runtime::private_file;
 use mesh30k_types::time::TimeUs;
+use parking_lot::{Mutex, MutexGuard};
 
 /// SLI histories by sector. A sector has a history if this node votes in it and has been its coordinator.
 #[derive(Default)]
@@ -93,7 +93,7 @@ impl SliStore {
 
     /// Saves the history, blocking until it is on disk.
     pub(super) fn save(&self) {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         let Some(file) = file.as_ref() else { return };
         self.lock().is_changed = false;
         let histories = self.lock().histories.clone();
@@ -104,7 +104,7 @@ impl SliStore {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

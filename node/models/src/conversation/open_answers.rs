@@ -4,9 +4,10 @@
 //! answer has a maximum size, so limiting their number bounds both.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_tasks::attached::TokenId;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::ConversationError;
 
@@ -51,7 +52,7 @@ impl OpenAnswers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TokenId, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,10 +3,11 @@
 //! A conversation's state in memory is a part of its transcript, so the quotas bound both memory and disk.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 
 use super::error::ConversationError;
 
@@ -31,7 +32,7 @@ impl Quota {
         added_bytes: u64,
     ) -> Result<(), ConversationError> {
         let Some(token) = token else { return Ok(()) };
-        let mut sizes = self.lock();
+        let mut sizes = self.0.lock();
         let token_bytes: u64 = sizes.iter().filter(|((holder, _), _)| *holder == token).map(|(_, size)| *size).sum();
         let shared_bytes: u64 = sizes.values().sum();
         let factor = if added_bytes == 0 { 2 } else { 1 };
@@ -53,19 +54,15 @@ impl Quota {
     /// Records the size of a transcript, which replaces its reservation.
     pub(super) fn set(&self, token: Option<TokenId>, name: AgentName, bytes: u64) {
         if let Some(token) = token {
-            self.lock().insert((token, name), bytes);
+            self.0.lock().insert((token, name), bytes);
         }
     }
 
     /// Forgets a deleted transcript.
     pub(super) fn remove(&self, token: Option<TokenId>, name: AgentName) {
         if let Some(token) = token {
-            self.lock().remove(&(token, name));
+            self.0.lock().remove(&(token, name));
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Sizes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,11 @@
 //! The requester's output checks. They run on the requester's node after payment, so the host never learns of them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use mesh30k_tasks::attached::RequesterChecks;
 use mesh30k_tasks_core::checks::Output;
+use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::request::MESH_FIELD;
@@ -20,11 +21,11 @@ impl Tap {
     }
 
     pub(super) fn feed(&self, bytes: &[u8]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).iter_mut().for_each(|output| output.feed(bytes));
+        self.0.lock().iter_mut().for_each(|output| output.feed(bytes));
     }
 
     fn take(self) -> Option<Output> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.0.lock().take()
     }
 }
 

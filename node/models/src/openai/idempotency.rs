@@ -2,7 +2,7 @@
 //!
 //! The answers are kept in memory, so a restart of the node forgets them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use axum::http::StatusCode;
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks_core::models::Format;
+use parking_lot::Mutex;
 
 use super::error::OpenAiError;
 
@@ -77,7 +78,7 @@ impl Replays {
     }
 
     fn with_keys<T>(&self, token: Option<TokenId>, use_keys: impl FnOnce(&mut Keys) -> T) -> T {
-        let mut tokens = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut tokens = self.0.lock();
         let mut keys = tokens.remove(&token).unwrap_or_else(|| Keys::new(KEYS_PER_TOKEN_MAX));
         let result = use_keys(&mut keys);
         tokens.insert(token, keys);

@@ -1,12 +1,13 @@
 //! Limits the blobs that the samples of one simulation keep in the owner's store.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::quota_bytes;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 
 /// The simulation of a token's plan stops sampling once the inputs and outputs of its `wasm.run` calls have this size.
 const PROPOSAL_STORED_BYTES_MAX: u64 = 128 << 20;
@@ -54,7 +55,7 @@ impl StorageBudget {
     }
 
     fn usage(&self) -> Option<MutexGuard<'_, Usage>> {
-        Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(self.0.as_ref()?.lock())
     }
 }
 

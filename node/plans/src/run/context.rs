@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::freeze::FreezeRecord;
@@ -12,6 +12,7 @@ use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::value::Value;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::failure::Failure;
+use parking_lot::Mutex;
 
 use super::cache::Cache;
 use crate::actions::{Output, reuse_key};
@@ -71,7 +72,7 @@ impl Context {
     pub(super) fn keep(&self, call: &Call, output: Output) -> Result<Output, Failure> {
         self.sync(&output.leases)?;
         if let Some(key) = reuse_key(call) {
-            self.cache().insert(key, output.value.clone());
+            self.cache.lock().insert(key, output.value.clone());
         }
         Ok(output)
     }
@@ -80,7 +81,7 @@ impl Context {
     pub(super) fn reuse(&self, call: &Call) -> Option<Output> {
         let key = reuse_key(call)?;
         let mut leases = Vec::new();
-        let value = self.cache().get(key)?;
+        let value = self.cache.lock().get(key)?;
         self.lease(&value, &mut leases).then(|| Output { value, leases, ..Output::default() })
     }
 
@@ -105,9 +106,5 @@ impl Context {
             freezes.collect::<Option<Vec<_>>>()?.pop()
         };
         view.active().scope(Scope::Global, at).or_else(own).map(|freeze| PlacementError::Frozen(freeze).into())
-    }
-
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

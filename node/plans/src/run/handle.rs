@@ -1,13 +1,14 @@
 //! A client's handle to one run.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState};
 use mesh30k_plans_core::value::Value;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -174,7 +175,7 @@ impl Run {
     }
 
     fn read_log(&self, after: u64) -> Result<Vec<AuditEntry>, JournalError> {
-        let mut cursor = self.cursor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cursor = self.cursor.lock();
         let start = if cursor.number <= after { *cursor } else { Cursor::start(self.id) };
         let mut reader = AuditReader::open(&self.dir(), start)?;
         let mut entries = Vec::new();

@@ -5,7 +5,7 @@ use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_files::journal::{JournalError, OUTDATED_MARKER};
 use mesh30k_ledger::types::{Hash, Uftns};
@@ -16,6 +16,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::private_file;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -74,7 +75,7 @@ impl Runs {
     pub(crate) async fn start(&self, id: Hash, plan: Prepared, budget: Uftns, why: String) -> Result<Run, PlanError> {
         let runs = self.clone();
         blocking(move || {
-            let _turn = runs.starting.lock().unwrap_or_else(PoisonError::into_inner);
+            let _turn = runs.starting.lock();
             if let Some(run) = runs.lock().get(&id) {
                 return Ok(run.clone());
             }
@@ -271,7 +272,7 @@ impl Runs {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Run>> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock()
     }
 }
 

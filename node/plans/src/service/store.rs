@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 use mesh30k_files::journal::OUTDATED_MARKER;
@@ -11,6 +11,7 @@ use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
 use mesh30k_plans_core::api::{Approval, PlanRow, Simulation};
 use mesh30k_plans_core::schedule::Timetable;
+use parking_lot::{Mutex, MutexGuard};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -320,7 +321,7 @@ impl Store {
     }
 
     fn lock(&self) -> MutexGuard<'_, Records> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
+        self.records.lock()
     }
 }
 

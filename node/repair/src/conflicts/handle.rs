@@ -1,7 +1,7 @@
 //! Client for querying and resolving conflicts in any sector, from any node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -20,6 +20,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_types::command::SignedCommand;
+use parking_lot::Mutex;
 
 use super::wire::{Answer, CaseFilter, ConflictError, Request, SectorRequest};
 

@@ -1,6 +1,5 @@
 //! Conflict log access on a coordinator. Reads are local, and writes go through the sector's Raft group.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
@@ -114,7 +113,7 @@ impl LogWriter<'_> {
         let mut records: Vec<Case> =
             self.read(|log| history.iter().filter(|case| !log.covers(case)).cloned().collect());
         if !self.is_trusted(from).map_err(ConflictError::refused)? {
-            let mut tallies = self.hub.tallies.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut tallies = self.hub.tallies.lock();
             records = tallies.entry(sector).or_default().confirm(voters(&roster, sector), from, records);
         }
         if records.is_empty() { Ok(()) } else { self.commit(SectorEntry::Inherited(records)).await }

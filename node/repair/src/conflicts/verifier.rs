@@ -3,7 +3,6 @@
 //! The coordinator does not trust the reporter. It challenges the agent, or re-executes the task itself.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 
 use futures::future::join_all;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, SectorId};
@@ -113,7 +112,7 @@ impl ConflictHandle {
 
     async fn re_execute(&self, reporter: NodeId, work: Work) -> Result<Finding, ConflictError> {
         let begun_us = monotonic_us();
-        let cooldowns = || self.cooldowns.lock().unwrap_or_else(PoisonError::into_inner);
+        let cooldowns = || self.cooldowns.lock();
         {
             let mut cooldowns = cooldowns();
             cooldowns.retain(|_, until_us| *until_us > begun_us);

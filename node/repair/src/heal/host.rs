@@ -1,7 +1,7 @@
 //! Host-side healing: repairs the checkpoints and restarts the programs of this node's agents.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -43,7 +43,7 @@ pub struct Healer {
     turn: Arc<Mutex<()>>,
     /// Replay protection. Every host receives the signed command, so a malicious host could replay it to keep
     /// restarting other hosts' programs.
-    replay_guard: Arc<std::sync::Mutex<ReplayGuard>>,
+    replay_guard: Arc<parking_lot::Mutex<ReplayGuard>>,
 }
 
 impl Healer {
@@ -59,7 +59,7 @@ impl Healer {
         let Request::Order(signed) = request else { return Ok(()) };
         let operators = self.replicator.ledger.operators()?;
         let now = TimeMs(self.replicator.mesh.now().0.unsigned_abs() / 1_000);
-        let mut replay_guard = self.replay_guard.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut replay_guard = self.replay_guard.lock();
         Ok(replay_guard.admit(signed, &self.replicator.ledger.context(), &operators.keys, now)?)
     }
 

@@ -1,12 +1,13 @@
 //! The set of Raft groups in this process, created lazily once the node knows its id.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_consensus::group::StoreId;
 use mesh30k_consensus::raft::{GroupSet, GroupSetConfig, PeerCheck, PeerRejected};
 use mesh30k_consensus::storage::KvStore;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{AcceptError, Control};
+use parking_lot::Mutex;
 
 use super::RaftRuntime;
 use super::transport::{self, RaftTransport};
@@ -33,7 +34,7 @@ impl ProcessGroups {
     /// Returns the group set if it has been created.
     #[must_use]
     pub fn made(&self) -> Option<GroupSet<RaftRuntime>> {
-        self.made.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.made.lock().clone()
     }
 
     /// Returns the group set, creating it if necessary. This node is member `me` in every group.
@@ -41,7 +42,7 @@ impl ProcessGroups {
     /// # Errors
     /// Fails if a Raft lane already has a server.
     pub fn of(&self, me: NodeId) -> Result<GroupSet<RaftRuntime>, AcceptError> {
-        let mut made = self.made.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut made = self.made.lock();
         if let Some(groups) = made.as_ref() {
             return Ok(groups.clone());
         }

@@ -1,6 +1,6 @@
 //! Raft network transport. All groups of a process share two lanes on one connection per peer.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -10,6 +10,7 @@ use mesh30k_consensus::raft::GroupSet;
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::{Control, Inbound, Inbox, Lane, RequestError, Undecodable};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::RaftRuntime;
@@ -174,7 +175,7 @@ fn is_voter(roster: &SharedRoster, node: NodeId, group: GroupId) -> bool {
 }
 
 fn locked(snapshots: &Mutex<Reassembly>) -> MutexGuard<'_, Reassembly> {
-    snapshots.lock().unwrap_or_else(PoisonError::into_inner)
+    snapshots.lock()
 }
 
 #[cfg(test)]

@@ -4,9 +4,9 @@
 //! the node opts in with the field `rate_limited`, as in `warn!(rate_limited = true, %error, "cannot read the ledger")`.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 
 use mesh30k_ledger::types::TimeMs;
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
@@ -28,7 +28,7 @@ impl<S: Subscriber> Layer<S> for LogThrottle {
         if *metadata.level() != Level::WARN || !is_limited {
             return true;
         }
-        let mut next_at = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next_at = self.0.lock();
         let next_at = next_at.entry(metadata.callsite()).or_insert(now);
         let is_due = now >= *next_at;
         if is_due {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody};
 use hyper::body::{Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::sync::CancellationToken;
 
 /// The idle connections of a listener, in the order in which they became idle.
@@ -26,7 +27,7 @@ impl IdleQueue {
     }
 
     fn connections(&self) -> MutexGuard<'_, BTreeMap<u64, CancellationToken>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connections.lock()
     }
 }
 
@@ -62,12 +63,12 @@ impl Connection {
 
     /// Returns how long the client may stall the current request.
     pub(super) fn stall_limit(&self) -> Duration {
-        *self.stall_limit.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.stall_limit.lock()
     }
 
     /// Marks the connection as busy until the returned guard is dropped.
     pub(super) fn begin_request(self: &Arc<Self>, stall_limit: Duration) -> Busy {
-        *self.stall_limit.lock().unwrap_or_else(PoisonError::into_inner) = stall_limit;
+        *self.stall_limit.lock() = stall_limit;
         self.leave_queue();
         Busy(Arc::clone(self))
     }

@@ -7,11 +7,12 @@ mod ring;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::trends::{TrendRange, TrendSeries, Trends};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::private_file;
+use parking_lot::Mutex;
 
 use self::ring::{Ring, Steps};
 
@@ -50,7 +51,7 @@ impl TrendStore {
     }
 
     pub(super) fn record(&self, now: TimeMs, sample: Sample) {
-        let mut rings = self.rings();
+        let mut rings = self.rings.lock();
         for range in [TrendRange::Hour, TrendRange::Day, TrendRange::Week] {
             for ((name, ..), value) in SERIES.into_iter().zip(sample) {
                 // JSON cannot store a value that is not finite.
@@ -63,7 +64,7 @@ impl TrendStore {
     }
 
     pub(super) fn read(&self, range: TrendRange, now: TimeMs) -> Trends {
-        let rings = self.rings();
+        let rings = self.rings.lock();
         let steps = Steps::of(range);
         let empty = Ring::default();
         let series = SERIES.map(|(name, label, unit)| TrendSeries {
@@ -77,14 +78,10 @@ impl TrendStore {
 
     /// Replaces the file atomically. This blocks. A failure is only logged, because the next save repeats the attempt.
     pub(super) fn save(&self) {
-        let json = serde_json::to_vec(&*self.rings()).unwrap_or_default();
+        let json = serde_json::to_vec(&*self.rings.lock()).unwrap_or_default();
         if let Err(error) = private_file::replace(&self.path, &json) {
             tracing::warn!(%error, "cannot save the trends");
         }
-    }
-
-    fn rings(&self) -> MutexGuard<'_, Rings> {
-        self.rings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -8,8 +8,8 @@ use std::io::{self, Read as _, Seek as _};
 use std::net::Ipv6Addr;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{self, Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
@@ -18,6 +18,7 @@ use mesh30k_types::blob::{TREE_BYTES_MAX, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{Capacity, NativeJob};
 use mesh30k_types::output::{Exit, OutputIndex};
+use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 use tokio::sync::{OnceCell, watch};
 
@@ -197,7 +198,7 @@ impl Runner {
         // Clients try `[::1]` first for `localhost`, so a job that listened there would receive their tokens.
         let reserve = |socket: TcpSocket| socket.bind((Ipv6Addr::LOCALHOST, port).into()).map(|()| socket);
         match TcpSocket::new_v6().and_then(reserve) {
-            Ok(socket) => self.0.reservations.lock().unwrap_or_else(PoisonError::into_inner).push(socket),
+            Ok(socket) => self.0.reservations.lock().push(socket),
             // The server itself listens there, or the machine has no IPv6.
             Err(error) => tracing::debug!(port, %error, "cannot reserve the port at [::1]"),
         }
@@ -394,7 +395,7 @@ impl Runner {
         let file = File::open(&path)?;
         let metadata = file.metadata()?;
         let version = (path, metadata.ctime(), metadata.ctime_nsec());
-        let mut known = self.0.fingerprints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.0.fingerprints.lock();
         if let Some(hash) = known.get(&version) {
             return Ok(*hash);
         }

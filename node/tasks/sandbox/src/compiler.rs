@@ -1,13 +1,13 @@
 //! Compiles each module once, in a confined worker process. One own and one foreign module can compile at a time.
 
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
 
 use hashlink::LruCache;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
@@ -63,7 +63,7 @@ impl Compiler {
     }
 
     pub(crate) fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 
     /// Returns the number of runs whose module is not compiled yet.
@@ -117,12 +117,8 @@ impl Compiler {
         if let Some(code) = self.cache().get(&module.hash) {
             return Some(Ok((code, Duration::ZERO)));
         }
-        let (expires, error) = self.failures().get(&(module.hash.0, module.size))?.clone();
+        let (expires, error) = self.failures.lock().get(&(module.hash.0, module.size))?.clone();
         (Instant::now() < expires).then_some(Err(error))
-    }
-
-    fn failures(&self) -> MutexGuard<'_, LruCache<ModuleKey, (Instant, SandboxError)>> {
-        self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Compiles a module, and remembers a failure that the module may have caused. An I/O error affects only this run.
@@ -169,7 +165,7 @@ impl Compiler {
             Err(error) => error,
         };
         let expires = Instant::now() + (started.elapsed() * FAILURE_BACKOFF).min(FAILURE_AGE_MAX);
-        self.failures().insert((module.hash.0, module.size), (expires, error.clone()));
+        self.failures.lock().insert((module.hash.0, module.size), (expires, error.clone()));
         Err(error)
     }
 

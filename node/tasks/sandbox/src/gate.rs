@@ -1,9 +1,10 @@
 //! Decides the race between starting a run and withdrawing it, and tells the run about a freeze and its start time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use mesh30k_platform::launch::Progress;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::error::SandboxError;
@@ -39,7 +40,7 @@ impl StartGate {
     /// # Errors
     /// Fails without calling `start` if the run was withdrawn.
     pub fn start_with<T, E>(&self, start: impl FnOnce() -> Result<T, E>) -> Result<Result<T, E>, SandboxError> {
-        let mut stage = self.stage();
+        let mut stage = self.stage.lock();
         if *stage == Stage::Withdrawn {
             return Err(SandboxError::Busy("the run was withdrawn before it started".to_owned()));
         }
@@ -49,7 +50,7 @@ impl StartGate {
     /// Keeps the run from ever starting. Returns `false` if it has started.
     #[must_use]
     pub fn withdraw(&self) -> bool {
-        let mut stage = self.stage();
+        let mut stage = self.stage.lock();
         if *stage == Stage::Queued {
             *stage = Stage::Withdrawn;
         }
@@ -59,7 +60,7 @@ impl StartGate {
     /// Returns whether the run has started.
     #[must_use]
     pub fn has_started(&self) -> bool {
-        *self.stage() == Stage::Started
+        *self.stage.lock() == Stage::Started
     }
 
     /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.
@@ -106,10 +107,6 @@ impl StartGate {
     #[must_use]
     pub fn is_paused(&self) -> bool {
         self.is_frozen() || self.is_parked.load(Ordering::Relaxed)
-    }
-
-    fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.stage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,11 +1,12 @@
 //! An async semaphore for cores, memory and GPUs, whose waiters are ordered by the [`Queue`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_tasks_core::queue::{Claim, Demand, Holding, Queue, Ticket, Turn};
 use mesh30k_tasks_core::reservations::Place;
 use mesh30k_types::native::Capacity;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -152,7 +153,7 @@ impl Pool {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

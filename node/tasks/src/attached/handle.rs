@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mesh30k_api::agents::{AttachedRow, LogRow};
@@ -17,6 +17,7 @@ use mesh30k_runtime::clock::{self, monotonic_us};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_tasks_core::attached::{INPUT_BYTES_MAX, LeaseId, Offer, Tool, Usage, WorkError};
 use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
@@ -429,7 +430,7 @@ impl Attached {
                 it.note("attached");
             }
         }
-        *self.0.by_token.lock().unwrap_or_else(PoisonError::into_inner) = index_by_token(registrations);
+        *self.0.by_token.lock() = index_by_token(registrations);
         self.0.changes.send_replace(());
     }
 
@@ -438,12 +439,12 @@ impl Attached {
     }
 
     fn with_token<T>(&self, token: TokenId, act: impl FnOnce(&mut Attachment) -> T) -> Option<T> {
-        let agent = *self.0.by_token.lock().unwrap_or_else(PoisonError::into_inner).get(&token)?;
+        let agent = *self.0.by_token.lock().get(&token)?;
         self.agents().get_mut(&agent).filter(|it| it.registration.token == token).map(act)
     }
 
     pub(super) fn agents(&self) -> MutexGuard<'_, BTreeMap<AgentId, Attachment>> {
-        self.0.agents.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.agents.lock()
     }
 }
 

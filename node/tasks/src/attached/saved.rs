@@ -14,7 +14,7 @@ use std::io::{self, ErrorKind, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::agents::{
@@ -27,6 +27,7 @@ use mesh30k_runtime::clock::{monotonic, wall_ms};
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::{RestartDelay, spawn, spawn_blocking, spawn_restarted};
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::task::JoinHandle;
@@ -67,7 +68,7 @@ impl SavedAgents {
     /// Returns the saved agents, sorted by name.
     #[must_use]
     pub fn rows(&self) -> Vec<SavedRow> {
-        let rows: Vec<SavedRow> = self.lock().values().cloned().collect();
+        let rows: Vec<SavedRow> = self.0.rows.lock().values().cloned().collect();
         rows.into_iter().filter(|row| row.file.is_file()).collect()
     }
 
@@ -105,20 +106,20 @@ impl SavedAgents {
                 backoff = RestartDelay::default();
                 SavedRow { name, file: file.clone(), revision, is_running: true, failure: None, failed_at: None }
             });
-            self.lock().insert(name, SavedRow { is_running: true, ..now.clone() });
+            self.0.rows.lock().insert(name, SavedRow { is_running: true, ..now.clone() });
             let Some(reason) = self.run(&file, revision).await else { continue };
             if now.failure.as_ref() != Some(&reason) {
                 tracing::warn!(agent = %name, reason = reason.as_str(), "saved agent stopped");
                 now.failure = Some(reason);
                 now.failed_at = Some(TimeMs(wall_ms()));
             }
-            self.lock().insert(name, SavedRow { is_running: false, ..now.clone() });
+            self.0.rows.lock().insert(name, SavedRow { is_running: false, ..now.clone() });
             row = Some(now);
             let pause = backoff.after_crash(monotonic());
             // A changed file ends the pause early.
             let _ = timeout(pause, self.changed(&file, revision)).await;
         }
-        self.lock().remove(&name);
+        self.0.rows.lock().remove(&name);
     }
 
     /// Runs the agent's process once. Returns why it exited, or `None` if the supervisor stopped it.
@@ -169,10 +170,6 @@ impl SavedAgents {
             }
             self.0.stop.run_until_cancelled(shared_tick::sleep(SCAN_INTERVAL)).await?;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<AgentName, SavedRow>> {
-        self.0.rows.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

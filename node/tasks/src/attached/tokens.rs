@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::tokens::{
     ISSUER_SEPARATOR, JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow,
@@ -16,6 +16,7 @@ use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's user id.
@@ -156,7 +157,10 @@ impl Tokens {
     pub fn is_login(&self, token: &str, now: TimeMs) -> bool {
         let id = id_of(token);
         // A login that a wrong clock has postdated would stay valid for too long.
-        self.logins().iter().any(|(login, expires)| *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now)))
+        self.logins
+            .lock()
+            .iter()
+            .any(|(login, expires)| *login == id && (1..=2 * LOGIN_MS).contains(&expires.since_ms(now)))
     }
 
     /// Creates a login token.
@@ -165,7 +169,7 @@ impl Tokens {
     /// Returns [`TokenError`] if the token cannot be generated or saved.
     pub fn log_in(&self, now: TimeMs) -> Result<LoginAnswer, TokenError> {
         let login = LoginAnswer { token: fresh()?, expires: now.plus_ms(LOGIN_MS) };
-        let mut logins = self.logins();
+        let mut logins = self.logins.lock();
         if logins.len() >= LOGINS_MAX {
             logins.remove(0);
         }
@@ -179,7 +183,7 @@ impl Tokens {
     /// # Errors
     /// Returns [`TokenError`] if the change cannot be saved. It then lasts only until the node restarts.
     pub fn log_out(&self, token: Option<&str>) -> Result<(), TokenError> {
-        let mut logins = self.logins();
+        let mut logins = self.logins.lock();
         logins.retain(|(login, _)| token.is_some_and(|token| id_of(token) != *login));
         Ok(private_file::save(&self.folder.join(LOGINS_FILE), &*logins)?)
     }
@@ -187,13 +191,13 @@ impl Tokens {
     /// Returns the id of `token` if it is a spending token.
     #[must_use]
     pub fn spender(&self, token: &str) -> Option<TokenId> {
-        Some(id_of(token)).filter(|id| self.spenders().contains_key(id))
+        Some(id_of(token)).filter(|id| self.spenders.lock().contains_key(id))
     }
 
     /// Returns a spending token's name, limit and amount spent.
     #[must_use]
     pub fn row(&self, id: TokenId) -> Option<TokenRow> {
-        self.spenders().get(&id).map(|it| it.row)
+        self.spenders.lock().get(&id).map(|it| it.row)
     }
 
     /// Returns the job rights of a token, unless it has none or is revoked.
@@ -205,7 +209,7 @@ impl Tokens {
     /// Returns all spending tokens, sorted by name.
     #[must_use]
     pub fn rows(&self) -> Vec<TokenRow> {
-        let mut rows: Vec<TokenRow> = self.spenders().values().map(|it| it.row).collect();
+        let mut rows: Vec<TokenRow> = self.spenders.lock().values().map(|it| it.row).collect();
         rows.sort_by_key(|row| row.name);
         rows
     }
@@ -325,7 +329,7 @@ impl Tokens {
 
     /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked.
     pub(crate) fn settle_task(&self, id: TokenId, task: Hash, cost: Uftns) -> Result<(), TokenError> {
-        let has_advance = self.spenders().get(&id).is_some_and(|spender| spender.advances.contains_key(&task));
+        let has_advance = self.spenders.lock().get(&id).is_some_and(|spender| spender.advances.contains_key(&task));
         if !has_advance {
             return Ok(());
         }
@@ -338,7 +342,7 @@ impl Tokens {
     /// Refunds the tasks that a crash interrupted between their charge and the creation of their journal. Call it
     /// before the node accepts tasks.
     pub(crate) fn refund_unstored(&self, is_stored: impl Fn(&Hash) -> bool) -> Result<(), TokenError> {
-        let spenders = self.spenders().clone();
+        let spenders = self.spenders.lock().clone();
         for (id, spender) in spenders {
             for task in spender.advances.into_keys().filter(|task| !is_stored(task)) {
                 self.settle_task(id, task, Uftns::ZERO)?;
@@ -349,20 +353,12 @@ impl Tokens {
 
     /// Applies a change. It takes effect only after it has been written to disk.
     fn change(&self, change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>) -> Result<(), TokenError> {
-        let _turn = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut changed = self.spenders().clone();
+        let _turn = self.changing.lock();
+        let mut changed = self.spenders.lock().clone();
         change(&mut changed)?;
         private_file::save(&self.folder.join(FILE), &changed)?;
-        *self.spenders() = changed;
+        *self.spenders.lock() = changed;
         Ok(())
-    }
-
-    fn logins(&self) -> MutexGuard<'_, Logins> {
-        self.logins.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn spenders(&self) -> MutexGuard<'_, Spenders> {
-        self.spenders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -453,8 +449,8 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
         let changed = tokens.change(|_| {
-            assert!(tokens.spenders.try_lock().is_ok());
-            assert!(tokens.changing.try_lock().is_err());
+            assert!(tokens.spenders.try_lock().is_some());
+            assert!(tokens.changing.try_lock().is_none());
             Ok(())
         });
         changed.unwrap();

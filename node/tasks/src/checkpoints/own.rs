@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::agents::{CheckpointRow, LogRow};
 use mesh30k_ledger::codec::encode;
@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::encryption::{Content, files};
@@ -64,7 +65,7 @@ impl Checkpoints {
     }
 
     pub fn rows(&self) -> Vec<CheckpointRow> {
-        let agents: Vec<AgentId> = self.entries().keys().copied().collect();
+        let agents: Vec<AgentId> = self.0.entries.lock().keys().copied().collect();
         agents.into_iter().filter_map(|agent| self.row(agent)).collect()
     }
 
@@ -83,7 +84,8 @@ impl Checkpoints {
     /// Like [`Self::reset`], but moves any state that `name` has under another id. A fork may have undone that id.
     pub(crate) fn assign(&self, agent: AgentId, name: AgentName) -> Result<(), FileError> {
         let has_state = |entry: &Entry| entry.content.name == Some(name) && !entry.content.state.is_empty();
-        let found = self.entries().iter().find(|(_, it)| has_state(it)).map(|(id, it)| (*id, Arc::clone(&it.content)));
+        let found =
+            self.0.entries.lock().iter().find(|(_, it)| has_state(it)).map(|(id, it)| (*id, Arc::clone(&it.content)));
         let Some((old, content)) = found else { return self.reset(agent, name) };
         if old != agent {
             self.change(agent, |_| Some(Content::clone(&content)))?;
@@ -120,7 +122,7 @@ impl Checkpoints {
         agent: AgentId,
         log: Vec<LogRow>,
     ) -> Result<Option<(EncryptedCheckpoint, bool)>, FileError> {
-        let _turn = self.turn();
+        let _turn = self.0.writing.lock();
         let Some(entry) = self.entry(agent) else { return Ok(None) };
         let file = match EncryptedCheckpoint::read(&self.0.folder, agent) {
             Ok(Some(file)) if file.version == entry.version => Some(file),
@@ -163,7 +165,7 @@ impl Checkpoints {
 
     /// Restores a lost checkpoint from a replica. Does nothing and returns `false` if a local checkpoint exists by now.
     pub(crate) fn restore(&self, agent: AgentId, version: u64, content: Content) -> Result<bool, FileError> {
-        let _turn = self.turn();
+        let _turn = self.0.writing.lock();
         if self.entry(agent).is_some() {
             return Ok(false);
         }
@@ -171,7 +173,7 @@ impl Checkpoints {
     }
 
     pub(crate) fn set_copies(&self, agent: AgentId, version: u64, copies: Vec<NodeId>) {
-        if let Some(entry) = self.entries().get_mut(&agent).filter(|entry| entry.version == version) {
+        if let Some(entry) = self.0.entries.lock().get_mut(&agent).filter(|entry| entry.version == version) {
             entry.copies = copies;
         }
     }
@@ -181,7 +183,7 @@ impl Checkpoints {
         agent: AgentId,
         make: impl FnOnce(Option<&Content>) -> Option<Content>,
     ) -> Result<bool, FileError> {
-        let _turn = self.turn();
+        let _turn = self.0.writing.lock();
         let old = self.entry(agent);
         let Some(content) = make(old.as_ref().map(|old| &*old.content)) else { return Ok(false) };
         self.write(agent, after(old.map_or(0, |old| old.version)), Arc::new(content)).map(|_| true)
@@ -192,20 +194,12 @@ impl Checkpoints {
         let sealed = EncryptedCheckpoint::seal(&self.0.key, agent, version, &content);
         let sealed = sealed.map_err(|source| FileError::unwritten(&path, source))?;
         private_file::replace(&path, &encode(&sealed))?;
-        self.entries().insert(agent, Entry { version, content, copies: Vec::new() });
+        self.0.entries.lock().insert(agent, Entry { version, content, copies: Vec::new() });
         Ok(sealed)
     }
 
     fn entry(&self, agent: AgentId) -> Option<Entry> {
-        self.entries().get(&agent).cloned()
-    }
-
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<AgentId, Entry>> {
-        self.0.entries.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.0.writing.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.entries.lock().get(&agent).cloned()
     }
 }
 

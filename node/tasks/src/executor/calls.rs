@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::features::escrow::EnergyMethod;
@@ -17,6 +17,7 @@ use mesh30k_tasks_core::queue::Claim;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
 use mesh30k_types::output::{Exit, archive};
+use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
 use super::{DEFAULT_PRIORITY, Executor, Finished, Inputs, RunOptions};
@@ -49,7 +50,7 @@ impl Executor {
         let row = self.services.attached.row(agent).ok_or_else(|| WorkError::Absent.into_failure(agent))?;
         let slots = Capacity { cpus: row.slots.into(), ..Capacity::default() };
         let create = || Pool::new(slots, Capacity::default(), WAITING_MAX);
-        let mut pools = self.calls.pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.calls.pools.lock();
         let pool = pools.entry(agent).or_insert_with(create);
         // Another program may have taken the agent's id.
         if pool.capacity(false) != slots {

@@ -5,7 +5,7 @@
 //! program starts. A run that cannot start at T fails, and never starts later.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
@@ -14,6 +14,7 @@ use mesh30k_runtime::clock::wall_offset_us;
 use mesh30k_sandbox::StartGate;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::{MeshTimeUs, round_us};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -147,7 +148,7 @@ impl Holds {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 }
 

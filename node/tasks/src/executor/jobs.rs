@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_api::jobs::{JobKind, JobRow, JobState, StoppedJobs};
 use mesh30k_ledger::types::{SpanMs, TimeMs, visible};
@@ -17,6 +17,7 @@ use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::preemption::{BAN_MS, Bans};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::{Executor, RunOptions};
@@ -127,7 +128,7 @@ impl JobTable {
 
     /// Starts a drain and hands back the jobs that have not started, or ends the drain and all bans. Blocks.
     pub(crate) fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
-        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock();
         private_file::save(&file, &is_draining)?;
         let mut state = self.state();
         state.is_draining = is_draining;
@@ -148,7 +149,7 @@ impl JobTable {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,11 +1,12 @@
 //! Finds the logs of a run while it is in progress, and keeps their tails in memory if it is stopped.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::{Logs, Tail, Tails};
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Executor;
 use crate::services::blocking;
@@ -58,7 +59,7 @@ impl LiveLogs {
     }
 
     fn runs(&self) -> MutexGuard<'_, Runs> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,9 +3,6 @@
 //! A reservation ends when its agent reports that the model is not loaded, and when the agent's process is gone. Every
 //! member can cause a load, so a model counts against the owner's limit for other nodes' jobs.
 
-use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
-
 use mesh30k_api::jobs::JobKind;
 use mesh30k_api::work::{ModelOrders, ModelReport, ReserveAnswer, ReserveRequest};
 use mesh30k_ledger::types::AgentId;
@@ -44,7 +41,7 @@ impl Executor {
                 limit.gpus
             )));
         }
-        let mut loaded = self.loaded_models();
+        let mut loaded = self.loaded_models.lock();
         loaded.remove(&agent);
         // The model has its own fair share, so that it does not delay the owner's jobs.
         let person = Person { node: services.me(), token: Some(row.name) };
@@ -64,7 +61,7 @@ impl Executor {
 
     /// Records an agent's report, and ends its reservation unless the model is loading, loaded or lending.
     pub(crate) fn report_model(&self, agent: AgentId, report: ModelReport) -> ModelOrders {
-        let mut loaded = self.loaded_models();
+        let mut loaded = self.loaded_models.lock();
         if !matches!(report.state, ModelState::Loading | ModelState::Loaded | ModelState::Lending) {
             loaded.remove(&agent);
         }
@@ -80,10 +77,8 @@ impl Executor {
 
     /// Ends the reservations of agents that are detached, or whose process has died.
     pub(super) fn sweep_loaded_models(&self) {
-        self.loaded_models().retain(|agent, _| self.services.attached.row(*agent).is_some_and(|row| row.is_present));
-    }
-
-    fn loaded_models(&self) -> MutexGuard<'_, BTreeMap<AgentId, LoadedModel>> {
-        self.loaded_models.lock().unwrap_or_else(PoisonError::into_inner)
+        self.loaded_models
+            .lock()
+            .retain(|agent, _| self.services.attached.row(*agent).is_some_and(|row| row.is_present));
     }
 }

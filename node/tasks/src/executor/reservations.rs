@@ -1,6 +1,6 @@
 //! Queues reservations in the pool of their kind of work, for other nodes and for this node itself.
 
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{NodeId, Purpose};
@@ -12,6 +12,7 @@ use mesh30k_tasks_core::queue::{Claim, Ticket};
 use mesh30k_tasks_core::reservations::{POLL_HOLD_MS, Reservations};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use parking_lot::MutexGuard;
 use tokio::time::timeout;
 
 use super::calls::call_claim;
@@ -137,7 +138,7 @@ impl Executor {
     }
 
     fn reservations(&self) -> MutexGuard<'_, Reservations<Reserved>> {
-        self.reservations.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reservations.lock()
     }
 }
 

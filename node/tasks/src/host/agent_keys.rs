@@ -1,9 +1,10 @@
 //! Looks up the secret keys of hosted agents by public key.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
+use parking_lot::Mutex;
 
 use mesh30k_keys::identity::NodeIdentity;
 
@@ -33,7 +34,7 @@ impl AgentKeys {
     /// Returns the secret key for `public`, searching the first `agents` indices of each generation.
     pub(super) fn find(&self, public: &PublicKey, agents: u32) -> Option<SecretKey> {
         let generations = self.identity.host_keys().all();
-        let mut derived = self.derived.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut derived = self.derived.lock();
         let Derived { places, counts } = &mut *derived;
         for generation in &generations {
             let count = counts.entry(generation.number()).or_default();

@@ -3,8 +3,8 @@
 //! Only the first order of a run is checked. A repeated order is a poll: the transport has authenticated its sender,
 //! and a host that takes no new work must still hand out its results.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh30k_blobs::{Lease, Ticket};
@@ -15,12 +15,12 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::free_runs::FreeRuns;
 use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::person::Person;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::DropGuard;
@@ -86,7 +86,7 @@ impl FreeRun {
     }
 
     fn pin(&self) -> MutexGuard<'_, Option<Lease>> {
-        self.pin.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pin.lock()
     }
 }
 
@@ -98,7 +98,7 @@ impl Host {
         request: RunRequest,
     ) -> Result<TaskAnswer, Failure> {
         let id = request.order.message.run;
-        let known = self.free_runs().poll(from.id, &id, monotonic()).map(|entry| Arc::clone(&entry.free));
+        let known = self.free_runs.lock().poll(from.id, &id, monotonic()).map(|entry| Arc::clone(&entry.free));
         let hold = if known.is_some() || request.chain.must_not_queue { HOLD } else { FIRST_HOLD };
         let free = match known {
             Some(_) if request.ticket.owner != from.id => {
@@ -131,7 +131,7 @@ impl Host {
     pub(crate) fn runs_at_risk(&self) -> Vec<RunAtRisk> {
         let mut runs = self.runs().at_risk();
         let at_risk = |FreeEntry { free, .. }: &FreeEntry| free.run.at_risk(free.result.borrow().as_ref());
-        runs.extend(self.free_runs().wanted().filter_map(at_risk));
+        runs.extend(self.free_runs.lock().wanted().filter_map(at_risk));
         runs
     }
 
@@ -150,7 +150,7 @@ impl Host {
     pub(super) fn cancel_free(&self, from: NodeId, id: RunId) {
         // Strangers must not displace the tombstones of those who can have free runs.
         if self.services.is_private() || self.executor.check_consent(from).is_ok() {
-            self.free_runs().cancel(from, id, monotonic());
+            self.free_runs.lock().cancel(from, id, monotonic());
         }
     }
 
@@ -163,7 +163,7 @@ impl Host {
             self.executor.check_consent(from)?;
         }
         // One lock covers both steps, so that an order cannot start the run in between.
-        let mut runs = self.free_runs();
+        let mut runs = self.free_runs.lock();
         if let Some(FreeEntry { free, .. }) = runs.get(from, &id)
             && !free.run.gate.withdraw()
         {
@@ -179,15 +179,15 @@ impl Host {
         let mut timer = shared_tick::interval(SWEEP_EVERY);
         while self.services.shutdown.run_until_cancelled(timer.tick()).await.is_some() {
             self.executor.sweep_reservations();
-            let requesters = self.free_runs().requesters();
+            let requesters = self.free_runs.lock().requesters();
             for requester in requesters {
                 match self.is_removed(requester) {
-                    Ok(true) => self.free_runs().remove_requester(requester),
+                    Ok(true) => self.free_runs.lock().remove_requester(requester),
                     Ok(false) => self.note_presence(requester),
                     Err(error) => tracing::warn!(rate_limited = true, %error, "cannot check a requester's membership"),
                 }
             }
-            self.free_runs().sweep(monotonic(), |entry| *entry.free.pin() = None);
+            self.free_runs.lock().sweep(monotonic(), |entry| *entry.free.pin() = None);
             if monotonic().since_ms(refreshed) >= REFRESH_EVERY_MS {
                 refreshed = monotonic();
                 self.refresh_unpinned().await;
@@ -199,13 +199,13 @@ impl Host {
     fn note_presence(&self, requester: NodeId) {
         let peer = self.services.ledger.roster().peer_of(requester);
         if self.executor.is_draining() && peer.is_some_and(|peer| self.services.control.is_connected(&peer)) {
-            self.free_runs().on_present(requester, monotonic());
+            self.free_runs.lock().on_present(requester, monotonic());
         }
     }
 
     /// Marks uncollected outputs as used, so that a full blob store evicts its idle cached blobs first.
     async fn refresh_unpinned(&self) {
-        let outputs: Vec<_> = self.free_runs().unpinned().filter_map(|entry| entry.free.output()).collect();
+        let outputs: Vec<_> = self.free_runs.lock().unpinned().filter_map(|entry| entry.free.output()).collect();
         if outputs.is_empty() {
             return;
         }
@@ -253,7 +253,7 @@ impl Host {
     fn start_free(self: &Arc<Self>, from: &NodeRecord, request: RunRequest) -> Result<Arc<FreeRun>, Failure> {
         let order = request.order.message;
         let argument_bytes = request.work.argument_bytes();
-        let mut runs = self.free_runs();
+        let mut runs = self.free_runs.lock();
         // A repeated order may have passed admission at the same time.
         if let Some(entry) = runs.get(from.id, &order.run) {
             return Ok(Arc::clone(&entry.free));
@@ -284,7 +284,7 @@ impl Host {
     async fn supervise_free(self: Arc<Self>, free: Arc<FreeRun>, request: RunRequest) {
         let (requester, id) = free.run.key;
         let Some(result) = self.unless_stopped(&free.run, self.perform_free(&free, request)).await else { return };
-        let mut runs = self.free_runs();
+        let mut runs = self.free_runs.lock();
         if !free.run.forgotten.is_cancelled() {
             runs.on_ended(requester, &id, result.as_ref().map_or(0, |kept| kept.output.size));
         }
@@ -338,7 +338,7 @@ impl Host {
             result.inspect_err(|failure| self.on_failure_delivered(&free.run, failure))?;
         let (output, lease) = self.builder.plain_output(requester, output).await?;
         let receipt = self.builder.sign(report)?;
-        let mut runs = self.free_runs();
+        let mut runs = self.free_runs.lock();
         *free.pin() = Some(lease);
         let is_first = runs.on_delivered(requester, &id, output.size());
         drop(runs);
@@ -350,7 +350,7 @@ impl Host {
 
     fn on_failure_delivered(&self, run: &Run, failure: &Failure) {
         let (requester, id) = run.key;
-        let mut runs = self.free_runs();
+        let mut runs = self.free_runs.lock();
         if run.forgotten.is_cancelled() {
             return;
         }
@@ -360,10 +360,6 @@ impl Host {
         } else {
             runs.on_delivered(requester, &id, 0);
         }
-    }
-
-    fn free_runs(&self) -> MutexGuard<'_, FreeRuns<FreeEntry>> {
-        self.free_runs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether a node was removed. It may still be registered, until others have replaced it as a validator.

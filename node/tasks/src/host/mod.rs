@@ -15,8 +15,8 @@ mod reveal;
 mod run;
 mod runs;
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -36,6 +36,7 @@ use mesh30k_tasks_core::order::{AgentCall, Order, RunId, Work, fuel_for, job_pri
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout};
 
 use self::admission::{Backing, slot_of};
@@ -467,6 +468,6 @@ impl Host {
     }
 
     fn runs(&self) -> MutexGuard<'_, Runs> {
-        self.runs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.runs.lock()
     }
 }

@@ -1,7 +1,7 @@
 //! One run on a host, from the first order until it is paid or abandoned.
 
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
@@ -13,6 +13,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::Job;
 use mesh30k_types::native::NativeJob;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -105,12 +106,12 @@ impl Run {
     }
 
     pub(super) fn terms(&self) -> Terms {
-        *self.lock_terms()
+        *self.terms.lock()
     }
 
     /// Replaces the order, and lets a paused job continue if the new limit pays for more fuel.
     pub(super) fn set_terms(&self, terms: Terms) {
-        *self.lock_terms() = terms;
+        *self.terms.lock() = terms;
         self.meter.grant(fuel_for(self.rate, terms.order.limit));
     }
 
@@ -174,10 +175,6 @@ impl Run {
     /// Returns the price of a finished run.
     pub(super) fn price(&self, finished: &Finished) -> Uftns {
         self.work.price(self.rate, finished.fuel, finished.usage)
-    }
-
-    fn lock_terms(&self) -> MutexGuard<'_, Terms> {
-        self.terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What all tasks of a requester share.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use mesh30k_tasks_core::recent_failures::RecentFailures;
 use mesh30k_tasks_core::reservations::RESERVATIONS_MAX;
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 
 use super::backlog::BacklogHandle;
@@ -71,7 +72,7 @@ pub(super) enum CallError {
 
 impl Context {
     pub(crate) fn recent_failures(&self) -> MutexGuard<'_, RecentFailures> {
-        self.recent_failures.lock().unwrap_or_else(PoisonError::into_inner)
+        self.recent_failures.lock()
     }
 
     /// Sends a request on the task lane.
@@ -134,7 +135,7 @@ impl Context {
     }
 
     fn permits_of(&self, host: NodeId) -> Arc<HostPermits> {
-        let mut hosts = self.permits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hosts = self.permits.lock();
         hosts.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| {
             let permits =
                 Arc::new(HostPermits { polls: Semaphore::new(POLLS_MAX), cancels: Semaphore::new(CANCELS_MAX) });

@@ -3,7 +3,7 @@
 //! A task never waits for the ledger here. The [`StoredOutbox`] outlasts restarts and a lost quorum.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
@@ -20,6 +20,7 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::free_work::{Change, UNSEALED};
 use mesh30k_tasks_core::status::PartRun;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -86,7 +87,7 @@ impl FreeWork {
         if !self.services.is_private() {
             return;
         }
-        if !self.outbox().apply(Change::Added(work)) {
+        if !self.outbox.lock().apply(Change::Added(work)) {
             self.services.metrics.count_drops("free_work", work.parts);
         }
         self.added.notify_one();
@@ -94,7 +95,7 @@ impl FreeWork {
 
     async fn run(self: Arc<Self>) {
         loop {
-            let waiting = self.outbox().batches().len();
+            let waiting = self.outbox.lock().batches().len();
             for _ in 0..waiting {
                 let mut failures = 0_u32;
                 while let Err(error) = self.send_first().await {
@@ -118,13 +119,13 @@ impl FreeWork {
         if batch.batch > last_batch {
             self.execute(batch).await?;
         }
-        self.outbox().apply(Change::Removed);
+        self.outbox.lock().apply(Change::Removed);
         Ok(())
     }
 
     /// Returns the first batch once it is on disk with its number.
     fn seal_first(&self, number: u64) -> Result<Option<RecordFreeWork>, JournalError> {
-        let mut outbox = self.outbox();
+        let mut outbox = self.outbox.lock();
         if outbox.batches().front().is_some_and(|first| first.batch == UNSEALED) {
             outbox.apply(Change::Sealed(number));
         }
@@ -156,9 +157,5 @@ impl FreeWork {
             }
             _ => Err(SendError::Rejected(rejection)),
         }
-    }
-
-    fn outbox(&self) -> MutexGuard<'_, StoredOutbox> {
-        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

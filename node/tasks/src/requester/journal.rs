@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_files::journal::{Damage, Format, Journal, JournalError, OUTDATED_MARKER, Position, Reader, Unsynced};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::PartSpec;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::high_water_mark::HighWaterMark;
@@ -133,29 +134,29 @@ impl TaskJournal {
 
     /// Appends an event. It survives a crash of the process, and after [`UnsyncedEvents::sync`] also a power loss.
     pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<UnsyncedEvents, JournalError> {
-        self.lock().append(&[Record::Event(Box::new((at, event.clone())))])
+        self.0.lock().append(&[Record::Event(Box::new((at, event.clone())))])
     }
 
     /// Appends an event. If that fails, the event is written before the next one.
     pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), JournalError> {
-        let mut writer = self.lock();
+        let mut writer = self.0.lock();
         writer.backlog.push_back(Record::Event(Box::new((at, event.clone()))));
         writer.flush()
     }
 
     /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
     pub(super) fn sync(&self) -> Result<(), JournalError> {
-        let written = self.lock().append(&[])?;
+        let written = self.0.lock().append(&[])?;
         written.sync()
     }
 
     /// Returns whether the journal has ever lost records that were on disk.
     pub(super) fn has_lost_records(&self) -> bool {
-        self.lock().outdated_marker.is_some()
+        self.0.lock().outdated_marker.is_some()
     }
 
     pub(super) fn remove(&self) {
-        let writer = self.lock();
+        let writer = self.0.lock();
         writer.mark.remove();
         if let Err(error) = writer.journal.delete() {
             tracing::warn!(%error, "cannot remove a task's journal");
@@ -166,10 +167,6 @@ impl TaskJournal {
 
     fn new(journal: Journal<Record>, mark: HighWaterMark, outdated_marker: Option<PathBuf>) -> Self {
         Self(Mutex::new(Writer { journal, mark: Arc::new(mark), outdated_marker, backlog: VecDeque::new() }))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Writer> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use hashlink::LruCache;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, TimeMs, Uftns};
@@ -11,6 +10,7 @@ use mesh30k_tasks_core::spec::Verify;
 use mesh30k_tasks_core::status::PartResult;
 use mesh30k_tasks_core::trust::Trust;
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::services::now;
@@ -53,34 +53,34 @@ impl Memory {
     }
 
     pub(super) fn trust(&self, host: NodeId) -> Trust {
-        self.known().hosts.get(&host).copied().unwrap_or_default()
+        self.known.lock().hosts.get(&host).copied().unwrap_or_default()
     }
 
     /// Returns the hosts that have recently signed a false receipt.
     pub(super) fn banned(&self) -> Vec<NodeId> {
         let at = now();
-        self.known().hosts.iter().filter(|(_, trust)| trust.is_banned(at)).map(|(host, _)| *host).collect()
+        self.known.lock().hosts.iter().filter(|(_, trust)| trust.is_banned(at)).map(|(host, _)| *host).collect()
     }
 
     /// Records a matching result. Returns whether to call [`Self::save`]. Losing a few matches in a crash is harmless.
     pub(super) fn on_match(&self, host: NodeId, price: Uftns) -> bool {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let trust = known.hosts.entry(host).or_default();
         trust.on_match(price);
         trust.matches.is_multiple_of(10)
     }
 
     pub(super) fn on_lie(&self, host: NodeId) {
-        self.known().hosts.entry(host).or_default().on_lie(now());
+        self.known.lock().hosts.entry(host).or_default().on_lie(now());
     }
 
     pub(super) fn pinned(&self, name: AgentName) -> Option<AccountId> {
-        self.known().pins.get(&name).copied()
+        self.known.lock().pins.get(&name).copied()
     }
 
     /// Pins a name unless it is already pinned. Returns whether to call [`Self::save`].
     pub(super) fn pin(&self, name: AgentName, owner: AccountId) -> bool {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         let is_new = known.pins.len() < PINS_MAX && !known.pins.contains_key(&name);
         if is_new {
             known.pins.insert(name, owner);
@@ -90,8 +90,8 @@ impl Memory {
 
     /// Writes trust and pins to disk. This function blocks.
     pub(super) fn save(&self) {
-        let _turn = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = self.known().clone();
+        let _turn = self.saving.lock();
+        let known = self.known.lock().clone();
         if let Err(error) = private_file::save(&self.path, &known) {
             tracing::warn!(%error, "cannot save the trust in hosts and the pinned agent names");
         }
@@ -101,7 +101,7 @@ impl Memory {
     pub(super) fn remember(&self, job: Hash, result: &PartResult, verify: Verify, at: TimeMs) {
         let Some(run) = result.run else { return };
         let verify = if run.is_verified { Verify::Always } else { verify };
-        self.results().insert(job, Cached { result: result.clone(), verify, at });
+        self.results.lock().insert(job, Cached { result: result.clone(), verify, at });
     }
 
     /// Returns a job's result if it was checked at least as strictly as `verify`, and its host has not lied since.
@@ -111,7 +111,7 @@ impl Memory {
 
     /// Like [`Self::recall`], but keeps the run that produced the result.
     pub(super) fn original(&self, job: &Hash, verify: Verify) -> Option<PartResult> {
-        let mut results = self.results();
+        let mut results = self.results.lock();
         let cached = results.get(job)?;
         let has_lied = |host| self.trust(host).lied.is_some_and(|lied| lied >= cached.at);
         let is_good = match (cached.verify, verify) {
@@ -120,14 +120,6 @@ impl Memory {
             _ => !cached.result.run.is_some_and(|run| has_lied(run.host)),
         };
         is_good.then(|| cached.result.clone())
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn results(&self) -> MutexGuard<'_, LruCache<Hash, Cached>> {
-        self.results.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,6 +1,8 @@
 //! Whether clients see an open task as queued, and why. It is not stored.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// How far an open task has got.
 #[derive(Clone, Default)]
@@ -19,11 +21,11 @@ pub(super) struct SharedReason(Arc<Mutex<Option<String>>>);
 
 impl SharedReason {
     pub(super) fn set(&self, reason: String) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason);
+        *self.0.lock() = Some(reason);
     }
 
     pub(super) fn get(&self) -> String {
-        let reason = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let reason = self.0.lock().clone();
         reason.unwrap_or_else(|| "waiting in the queue".to_owned())
     }
 }

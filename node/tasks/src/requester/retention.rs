@@ -1,13 +1,14 @@
 //! The table of a node's tasks. It forgets old ones as the [`Retention`] policy decides.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::Blobs;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::{is_settled_for, monotonic};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::retention::{ExpiryClock, RECENT_MS, Retained, Retention, Size, is_needed, is_recent_failure};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::TaskError;
 use super::stored_task::StoredTask;
@@ -28,7 +29,7 @@ impl RetainedTasks {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<Hash, Task>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     /// Counts a new task, and starts to forget old ones if a sweep is due. Fails if too many tasks must be kept.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_files::journal::JournalError;
@@ -14,6 +14,7 @@ use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::{Stage, TaskState, TaskStatus};
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::journal::TaskJournal;
@@ -112,7 +113,7 @@ impl StoredTask {
     }
 
     pub(super) fn record(&self) -> MutexGuard<'_, TaskRecord> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// Returns the host on which a part was placed last, or else the one to which it is pinned.
@@ -126,11 +127,11 @@ impl StoredTask {
     }
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
-        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outputs.lock()
     }
 
     pub(super) fn sent(&self) -> MutexGuard<'_, BTreeSet<u32>> {
-        self.sent.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sent.lock()
     }
 
     pub(super) const fn is_at_most_once(&self) -> bool {
@@ -179,22 +180,27 @@ impl StoredTask {
 
     /// Returns the state that clients see while the record has `state`.
     pub(super) fn shown(&self, state: TaskState) -> TaskState {
-        if state.has_ended() || matches!(*self.queue_state(), QueueState::Started) { state } else { TaskState::Queued }
+        if state.has_ended() || matches!(*self.queue_state.lock(), QueueState::Started) {
+            state
+        } else {
+            TaskState::Queued
+        }
     }
 
     /// Returns what the task waits for, if it is in the backlog.
     pub(super) fn backlog_reason(&self) -> Option<String> {
-        let QueueState::Waiting(reason) = self.queue_state().clone() else { return None };
+        let QueueState::Waiting(reason) = self.queue_state.lock().clone() else { return None };
         (now().since_ms(self.record().started()) >= QUIET_MS).then(|| reason.get())
     }
 
     pub(super) fn set_queue_state(&self, state: QueueState) {
-        *self.queue_state() = state;
+        *self.queue_state.lock() = state;
     }
 
     /// Records that a part has been seen to start. Returns `true` the first time.
     pub(super) fn mark_started(&self) -> bool {
-        let is_first = !matches!(std::mem::replace(&mut *self.queue_state(), QueueState::Started), QueueState::Started);
+        let is_first =
+            !matches!(std::mem::replace(&mut *self.queue_state.lock(), QueueState::Started), QueueState::Started);
         if is_first {
             self.notify();
         }
@@ -204,10 +210,6 @@ impl StoredTask {
     /// Wakes the clients that wait for a change.
     pub(super) fn notify(&self) {
         self.version.send_modify(|version| *version += 1);
-    }
-
-    fn queue_state(&self) -> MutexGuard<'_, QueueState> {
-        self.queue_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Reads the task's secrets, which exist only until it ends.

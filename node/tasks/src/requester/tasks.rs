@@ -5,8 +5,8 @@ use std::fs::{self, DirBuilder};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
 
 use mesh30k_api::tasks::{QuotesAnswer, RetryRequest};
 use mesh30k_ledger::query;
@@ -18,6 +18,7 @@ use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
 use mesh30k_tasks_core::status::TaskStatus;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::backlog::BacklogHandle;
 use super::context::Context;

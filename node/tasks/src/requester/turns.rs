@@ -1,14 +1,14 @@
 //! Locks for submissions, so that a repeated submission is charged only once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 use mesh30k_ledger::types::Hash;
 use tokio::sync::{Mutex, MutexGuard, OwnedMutexGuard};
 
 /// One lock for each task id that is being submitted.
 pub(super) struct Turns {
-    ids: std::sync::Mutex<BTreeMap<Hash, Weak<Mutex<()>>>>,
+    ids: parking_lot::Mutex<BTreeMap<Hash, Weak<Mutex<()>>>>,
     /// Limits the concurrent submissions of tokens and logins. The first byte of the id selects the place.
     places: [Mutex<()>; 256],
 }
@@ -21,7 +21,7 @@ pub(super) struct Turn<'a> {
 
 impl Turns {
     pub(super) fn new() -> Self {
-        Self { ids: std::sync::Mutex::default(), places: std::array::from_fn(|_| Mutex::default()) }
+        Self { ids: parking_lot::Mutex::default(), places: std::array::from_fn(|_| Mutex::default()) }
     }
 
     /// Waits for a submission's turn. The owner waits only for submissions with the same id.
@@ -31,7 +31,7 @@ impl Turns {
     }
 
     fn lock_of(&self, id: Hash) -> Arc<Mutex<()>> {
-        let mut ids = self.ids.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.ids.lock();
         if let Some(lock) = ids.get(&id).and_then(Weak::upgrade) {
             return lock;
         }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
@@ -17,6 +17,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::upload_quota::{QuotaExceeded, Storage, UploadQuota};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::error::TaskError;
 use crate::attached::{TokenId, Tokens};
@@ -274,7 +275,7 @@ impl Uploads {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -2,7 +2,6 @@
 //! charts and data files.
 
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
 
@@ -11,6 +10,7 @@ use indicatif::ProgressBar;
 use mesh30k_sim::StrategyKind;
 use mesh30k_sim::{Scenario, SimConfig};
 use mesh30k_terminal::{Console, grouped};
+use parking_lot::Mutex;
 
 use crate::arrival::{ArrivalBench, ArrivalReport, Progress, Table, run_bench, tables, write_all};
 use crate::tools::now;
@@ -72,13 +72,9 @@ pub fn run(options: &ArrivalOptions) -> Result<()> {
     ));
     let watch = Mutex::new(ProgressPrinter::new());
     let report = run_bench(&bench, &options.out, &|progress| {
-        if let Ok(mut watch) = watch.lock() {
-            watch.see(&console, progress);
-        }
+        watch.lock().see(&console, progress);
     })?;
-    if let Ok(watch) = watch.lock() {
-        watch.bar.finish_and_clear();
-    }
+    watch.lock().bar.finish_and_clear();
     show(&console, &report);
     for path in write_all(&report, &options.out)? {
         console.note(&path.display().to_string());

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
-use std::sync::Mutex;
 
 use mesh30k_sim::{CascadeReport, StrategyReport, run_cascades, run_with};
+use parking_lot::Mutex;
 
 use super::BenchError;
 use super::jobs::{ArrivalBench, Job};
@@ -58,17 +58,17 @@ pub fn run_bench(
     std::thread::scope(|scope| {
         for _ in 0..bench.base.threads.max(1) {
             scope.spawn(|| {
-                while let Some(job) = waiting.lock().ok().and_then(|mut jobs| jobs.pop()) {
-                    let failed = one(bench, &job, &done, progress).err();
-                    if let (Some(error), Ok(mut done), Ok(mut jobs)) = (failed, done.lock(), waiting.lock()) {
-                        done.1.get_or_insert(error);
-                        jobs.clear();
+                loop {
+                    let Some(job) = waiting.lock().pop() else { break };
+                    if let Err(error) = one(bench, &job, &done, progress) {
+                        done.lock().1.get_or_insert(error);
+                        waiting.lock().clear();
                     }
                 }
             });
         }
     });
-    let (results, failed) = done.into_inner().unwrap_or_default();
+    let (results, failed) = done.into_inner();
     match failed {
         Some(error) => Err(error),
         None => ArrivalReport::new(bench, folder, &results),
@@ -91,12 +91,12 @@ fn one(
             let mut all = run_with(&config, &|_, _| progress(Progress::Event(job)))?;
             let report = all.strategies.remove(kind).ok_or_else(lost)?;
             progress(Progress::Over { job, report: Some(&report) });
-            done.lock().map_err(|_| lost())?.0.arrivals.insert(name, report);
+            done.lock().0.arrivals.insert(name, report);
         }
         Job::Cascades { .. } => {
             let report = run_cascades(&config, &|_| progress(Progress::Event(job)))?;
             progress(Progress::Over { job, report: None });
-            done.lock().map_err(|_| lost())?.0.cascades.insert(name, report);
+            done.lock().0.cascades.insert(name, report);
         }
     }
     Ok(())

@@ -1,6 +1,6 @@
 //! The part that generated hubs and hosts share: a real libp2p swarm with a registered key, and the control lane.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -21,6 +21,7 @@ use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
 use mesh30k_types::wire::{Envelope, EnvelopeCodec, Hlc, MAX_BODY_BYTES};
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::population::key_of;
@@ -88,13 +89,13 @@ impl GeneratedNode {
     }
 
     pub(super) fn stamp(&self) -> Hlc {
-        self.codec.lock().unwrap_or_else(PoisonError::into_inner).stamp(mesh_now())
+        self.codec.lock().stamp(mesh_now())
     }
 
     pub(super) fn envelope(&self, message: &impl BorshSerialize) -> Envelope {
         let now = mesh_now();
         let body = encode(message);
-        self.codec.lock().unwrap_or_else(PoisonError::into_inner).seal(now, now.plus_us(MESSAGE_TTL_US), body)
+        self.codec.lock().seal(now, now.plus_us(MESSAGE_TTL_US), body)
     }
 
     /// Encodes a message for the control lane or the event lane.
@@ -103,7 +104,7 @@ impl GeneratedNode {
     }
 
     pub(super) fn open<T: BorshDeserialize + BorshSerialize>(&self, bytes: &[u8]) -> Option<T> {
-        let envelope = self.codec.lock().unwrap_or_else(PoisonError::into_inner).open(mesh_now(), bytes).ok()?;
+        let envelope = self.codec.lock().open(mesh_now(), bytes).ok()?;
         decode(&envelope.body, MAX_BODY_BYTES).ok()
     }
 

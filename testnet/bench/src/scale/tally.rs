@@ -1,9 +1,9 @@
 //! Counts the generated load, so that the benchmark can tell whether the real nodes served it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 use serde::Serialize;
 
 /// The load counts as served if this share of the expected work succeeded, and at most the rest of all attempts failed.
@@ -67,7 +67,7 @@ pub(super) struct Tally(Mutex<Served>);
 
 impl Tally {
     pub(super) fn count(&self, work: Work, has_succeeded: bool) {
-        let mut served = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut served = self.0.lock();
         let outcomes = served.0.entry(work).or_default();
         outcomes.succeeded += u64::from(has_succeeded);
         outcomes.failed += u64::from(!has_succeeded);
@@ -75,7 +75,7 @@ impl Tally {
 
     /// Returns the counts since the previous call.
     pub(super) fn take(&self) -> Served {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.0.lock())
     }
 }
 

@@ -5,7 +5,6 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use mesh30k_tests::cli::Background;
 use mesh30k_tests::mesh::TestMesh;
 use mesh30k_tests::tasks::submit;
 use mesh30k_tests::wait::wait_until;
+use parking_lot::Mutex;
 
 use super::shell_at;
 
@@ -68,7 +68,7 @@ fn tasks_are_paid_exactly_once_despite_kills() {
         let requesters: Vec<_> = (0..REQUESTERS).map(|_| scope.spawn(|| request(&wallet, &queue))).collect();
         // Stop injecting faults once the last task has started. The longest tasks take 35 s, and the faults would
         // rarely let one finish.
-        while !queue.lock().unwrap().is_empty() && !requesters.iter().all(thread::ScopedJoinHandle::is_finished) {
+        while !queue.lock().is_empty() && !requesters.iter().all(thread::ScopedJoinHandle::is_finished) {
             hurt(home.path(), &mut mesh, &mut programs, rounds);
             rounds += 1;
         }
@@ -84,7 +84,7 @@ fn tasks_are_paid_exactly_once_despite_kills() {
 
 fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
     let api = wallet.client().as_owner().unwrap();
-    let next = || queue.lock().unwrap().next();
+    let next = || queue.lock().next();
     while let Some(number) = next() {
         let input = format!("{number} {}\n", seconds(number)).into_bytes();
         let query = AgentQuery { skill: Some(Skill::Review), ..AgentQuery::default() };

@@ -4,7 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
@@ -13,6 +12,7 @@ use mesh30k_tests::cli::{Background, Shell, unwrapped};
 use mesh30k_tests::clock::FakeClock;
 use mesh30k_tests::internet::Machine;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, pause};
+use parking_lot::Mutex;
 use rustix::process::Signal;
 
 use crate::chaos::full_disk::{READ_ONLY_MIB, RESUME_MIB, SmallDisk};
@@ -140,7 +140,7 @@ impl Site {
         let dir = self.data_dir();
         let script =
             format!("exec env MESH30K_LOG_LEVEL=info {variables} mesh30k {arguments} --dir '{}' 2>&1", dir.display());
-        *self.node() = Some(self.shell.paste(&name, &script));
+        *self.node.lock() = Some(self.shell.paste(&name, &script));
     }
 
     pub(super) fn restart(&self) {
@@ -165,12 +165,12 @@ impl Site {
 
     /// Returns the output of the node since its latest start.
     pub(super) fn log(&self) -> String {
-        self.node().as_ref().map_or_else(String::new, Background::said)
+        self.node.lock().as_ref().map_or_else(String::new, Background::said)
     }
 
     /// Returns the node's process id, if it is running.
     pub(super) fn pid(&self) -> Option<u32> {
-        self.node().as_mut().and_then(|node| (!node.has_ended()).then(|| node.pid()))
+        self.node.lock().as_mut().and_then(|node| (!node.has_ended()).then(|| node.pid()))
     }
 
     pub(super) fn set_clock(&self, offset_s: i64) {
@@ -179,36 +179,32 @@ impl Site {
 
     pub(super) fn signal(&self, signal: Signal) {
         if self.pid().is_some() {
-            self.node().iter().for_each(|node| node.signal(signal));
+            self.node.lock().iter().for_each(|node| node.signal(signal));
         }
     }
 
     /// Kills a node that should be running. Records a crash if it is not.
     pub(super) fn kill(&self) {
-        self.crashes.lock().unwrap().extend(self.crash());
+        self.crashes.lock().extend(self.crash());
         self.stop();
     }
 
     /// Kills a node that may have had a reason to exit.
     pub(super) fn stop(&self) {
         let pid = self.pid();
-        *self.node() = None;
+        *self.node.lock() = None;
         if let Some(pid) = pid {
             FakeClock::clean_up_after(pid);
         }
     }
 
     pub(super) fn crashes(&self) -> Vec<String> {
-        self.crashes.lock().unwrap().iter().cloned().chain(self.crash()).collect()
+        self.crashes.lock().iter().cloned().chain(self.crash()).collect()
     }
 
     fn crash(&self) -> Option<String> {
-        let exit = self.node().as_mut().map_or_else(|| Some("no process".to_owned()), describe_exit)?;
+        let exit = self.node.lock().as_mut().map_or_else(|| Some("no process".to_owned()), describe_exit)?;
         Some(format!("node {} exited by itself: {exit}", self.number))
-    }
-
-    fn node(&self) -> MutexGuard<'_, Option<Background>> {
-        self.node.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -23,13 +23,14 @@ mod tunnels;
 mod upgrades;
 
 use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex};
+use std::sync::LazyLock;
 
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_client::ApiClient;
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 /// The name of every mesh in these tests.
@@ -52,7 +53,7 @@ impl Member {
     /// Creates a machine on which nothing has run yet.
     pub(crate) fn new(name: &'static str) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let [p2p_port, api_port] = [(); 2].map(|()| PORTS.lock().unwrap().free().unwrap());
+        let [p2p_port, api_port] = [(); 2].map(|()| PORTS.lock().free().unwrap());
         Self { name, node: None, shell: Shell::new(home.path()).with_wasi_programs(), p2p_port, api_port, _home: home }
     }
 

@@ -3,14 +3,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
 use mesh30k_p2p::MAX_STRIKES;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::program::program;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
+use parking_lot::Mutex;
 
 use super::{Member, three_members};
 
@@ -71,7 +72,7 @@ impl Client {
                 let text = format!("{prefix}-{number}");
                 let task = Task::submit(&shell, &format!("builtin:toolbox --remote --text {text} -- spin 100"), &text);
                 task.wait(&shell);
-                finished.lock().unwrap().push(task);
+                finished.lock().push(task);
             }
         }));
         client
@@ -79,14 +80,14 @@ impl Client {
 
     fn count(&self) -> usize {
         assert!(!self.thread.as_ref().unwrap().is_finished(), "a task has failed");
-        self.finished.lock().unwrap().len()
+        self.finished.lock().len()
     }
 
     /// Waits for the current task, and returns all tasks.
     fn stop(mut self) -> Vec<Task> {
         self.must_stop.store(true, Ordering::Relaxed);
         self.thread.take().unwrap().join().expect("no task fails");
-        std::mem::take(&mut *self.finished.lock().unwrap())
+        std::mem::take(&mut *self.finished.lock())
     }
 }
 

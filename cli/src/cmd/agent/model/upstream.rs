@@ -2,7 +2,6 @@
 
 use std::io::Read as _;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::json::parse_untrusted;
 use mesh30k_tasks_core::models::{ANSWER_BYTES_MAX, AudioType, Endpoint, FORM_CONTENT_TYPE, Format, Head, Vendor};
+use parking_lot::Mutex;
 use serde_json::Value;
 use ureq::http::Response;
 use ureq::{Agent, Body, RequestBuilder};
@@ -100,14 +100,14 @@ impl Upstream {
         attempt: &Attempt,
         sink: Sink,
     ) -> Result<(), FailRequest> {
-        let idle = lock(&self.idle).pop();
+        let idle = self.idle.lock().pop();
         let is_reused = idle.is_some();
         let http = idle.unwrap_or_else(|| self.address.client(None));
         let progress = Mutex::new(Progress::Asked(monotonic()));
         let mut timed_sink = |head, bytes: &[u8]| {
-            *lock(&progress) = Progress::InSink;
+            *progress.lock() = Progress::InSink;
             let result = sink(head, bytes);
-            *lock(&progress) = Progress::Resumed(monotonic());
+            *progress.lock() = Progress::Resumed(monotonic());
             result
         };
         let (result, verdict) = thread::scope(|scope| {
@@ -116,7 +116,7 @@ impl Upstream {
             let progress = &progress;
             let watchdog = scope.spawn(move || {
                 while ended.recv_timeout(WATCH_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                    let overdue = || lock(progress).overdue(monotonic(), attempt.limit());
+                    let overdue = || progress.lock().overdue(monotonic(), attempt.limit());
                     if let Some(failure) = attempt.is_over().then(cancelled).or_else(overdue) {
                         http.clone().shutdown();
                         return Some(failure);
@@ -131,7 +131,7 @@ impl Upstream {
         });
         match verdict {
             Some(failure) => Err(failure),
-            None => result.inspect(|()| lock(&self.idle).push(http)),
+            None => result.inspect(|()| self.idle.lock().push(http)),
         }
     }
 
@@ -232,10 +232,6 @@ fn head_of(answer: &Response<Body>) -> Head {
         mime => AudioType::of_media_type(mime).map_or(Format::Text, Format::Audio),
     };
     Head { status: answer.status().as_u16(), format }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -1,8 +1,8 @@
 //! Active health checking of a model server that its owner runs.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use mesh30k_api::models::ModelState;
 use mesh30k_api::work::{ModelOrders, ModelReport};
 use mesh30k_client::ApiClient;
 use mesh30k_tasks_core::attached::Offer;
+use parking_lot::Mutex;
 
 use super::super::attempt::{Answer, Attempt, Backend};
 use super::{Found, Model};
@@ -54,7 +55,7 @@ impl Watched {
             return ModelReport { state: ModelState::Failing, failure, ..ModelReport::default() };
         }
         if found.id != previous_id {
-            *self.model.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Model::new(found.clone()));
+            *self.model.lock() = Arc::new(Model::new(found.clone()));
         }
         self.report_of(found)
     }
@@ -66,7 +67,7 @@ impl Watched {
 
 impl Backend for Watched {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let model = Arc::clone(&self.model.lock().unwrap_or_else(PoisonError::into_inner));
+        let model = Arc::clone(&self.model.lock());
         self.answering.fetch_add(1, Ordering::Relaxed);
         let answer = model.answer(offer, attempt);
         self.answering.fetch_sub(1, Ordering::Relaxed);
@@ -76,7 +77,7 @@ impl Backend for Watched {
     }
 
     fn watch(&self, node: &ApiClient) {
-        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        let answers = self.answers.lock();
         let mut found = self.first.clone();
         let mut report = self.report_of(&found);
         loop {

@@ -1,11 +1,12 @@
 //! The backend of a model that is loaded on demand: a request waits until the model's server runs.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::work::FailRequest;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::Offer;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::super::attempt::{Answer, Attempt, Backend, cancelled, retryable_failure};
 use super::super::model::Model;
@@ -32,11 +33,11 @@ impl Demand {
 
     /// Locks the names of the members that hold parts of the loaded model.
     pub(super) fn lenders(&self) -> MutexGuard<'_, Option<String>> {
-        self.lenders.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lenders.lock()
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Changes the state, and wakes the threads that wait for it.
@@ -47,8 +48,8 @@ impl Demand {
 
     /// Returns whether `holds` became true within `timeout`.
     pub(super) fn wait_until(&self, timeout: Duration, holds: impl Fn(&State) -> bool) -> bool {
-        let waited = self.changed.wait_timeout_while(self.state(), timeout, |state| !holds(state));
-        let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state();
+        self.changed.wait_while_for(&mut state, |state| !holds(state), timeout);
         holds(&state)
     }
 

@@ -3,13 +3,14 @@
 use std::io::Read as _;
 use std::pin::pin;
 use std::process::{Child, ChildStderr, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_tasks_core::attached::{TOOLS_MAX, Tool, ToolCall};
+use parking_lot::Mutex;
 use rmcp::model::{
     CallToolRequestParams, CallToolResponse, ClientRequest, ListToolsRequest, PaginatedRequestParams, ServerResult,
 };
@@ -76,7 +77,7 @@ impl Connection {
             Ok(session) => Ok(Self { session, runtime, process }),
             Err(error) => {
                 process.stop();
-                let log = String::from_utf8_lossy(&lock(&process.log)).into_owned();
+                let log = String::from_utf8_lossy(&process.log.lock()).into_owned();
                 let last = log.lines().rfind(|line| !line.trim().is_empty());
                 let said = last.map(|line| format!("; it said: {line:.300}")).unwrap_or_default();
                 bail!("{} did not start as an MCP server on stdio ({:.200}){said}", program.path, error.to_string())
@@ -132,7 +133,7 @@ impl Connection {
     }
 
     pub(super) fn is_alive(&self) -> bool {
-        !self.session.is_transport_closed() && lock(&self.process.child).as_ref().is_some_and(|it| !has_exited(it))
+        !self.session.is_transport_closed() && self.process.child.lock().as_ref().is_some_and(|it| !has_exited(it))
     }
 
     /// Returns whether the server has announced a change since the last [`Self::list`].
@@ -141,7 +142,7 @@ impl Connection {
     }
 
     pub(super) fn take_log(&self) -> Vec<u8> {
-        std::mem::take(&mut lock(&self.process.log))
+        std::mem::take(&mut self.process.log.lock())
     }
 
     /// Stops the server, and returns when its descendants have exited.
@@ -152,7 +153,7 @@ impl Connection {
 
 impl Process {
     fn stop(&self) {
-        let mut held = lock(&self.child);
+        let mut held = self.child.lock();
         // This fails only if the process has already been collected.
         let _ = held.take().map(|mut child| stop(&mut child));
     }
@@ -164,18 +165,14 @@ impl Drop for Process {
     }
 }
 
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Keeps the end of a server's stderr.
 fn collect(mut stderr: Option<ChildStderr>) -> Arc<Mutex<Vec<u8>>> {
-    let log = Arc::default();
+    let log = Arc::new(Mutex::default());
     let shared = Arc::clone(&log);
     thread::spawn(move || {
         let mut bytes = [0; 4_096];
         while let Some(Ok(count @ 1..)) = stderr.as_mut().map(|it| it.read(&mut bytes)) {
-            keep_tail(&mut lock(&shared), &bytes[..count], LOG_BYTES_MAX);
+            keep_tail(&mut shared.lock(), &bytes[..count], LOG_BYTES_MAX);
         }
     });
     log

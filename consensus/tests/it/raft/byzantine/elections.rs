@@ -113,7 +113,7 @@ fn higher_vote(request: &Request) -> Response {
 fn higher_votes_in_responses_do_not_keep_deposing_leaders() {
     in_every_group(async |mut mesh| {
         let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
-        mesh.network.liars.lock().unwrap().insert(attacker, higher_vote);
+        mesh.network.liars.lock().insert(attacker, higher_vote);
         // Each member of a sector accepts one unproven term per hour.
         sleep_ms(40_000).await;
         let (settled, at) = mesh.commit().await;
@@ -132,7 +132,7 @@ fn higher_votes_in_responses_do_not_prevent_election() {
     in_every_group(async |mut mesh| {
         let (attacker, _) = mesh.commit().await;
         mesh.stop(attacker).await;
-        mesh.network.liars.lock().unwrap().insert(attacker, higher_vote);
+        mesh.network.liars.lock().insert(attacker, higher_vote);
         mesh.commit().await;
     });
 }
@@ -147,7 +147,7 @@ fn outdated_proofs_do_not_keep_sector_without_leader() {
         let (attacker, behind, mut term) = corrupt_follower(&mut mesh).await;
         let deceived = 6 - attacker - behind;
         for successor in [4, 5] {
-            mesh.ledgers.lock().unwrap().insert(behind, [behind, deceived, successor].into());
+            mesh.ledgers.lock().insert(behind, [behind, deceived, successor].into());
             let false_term = term + 5;
             let vote = |voter| (voter, mesh.sign(Stage::Vote, false_term, attacker, voter));
             let grants = [attacker, deceived].map(vote).into();
@@ -170,7 +170,7 @@ fn false_conflicts_and_matches_do_not_stop_leader() {
     for lie in lies {
         in_every_group(async |mut mesh| {
             let (attacker, leader, term) = corrupt_follower(&mut mesh).await;
-            mesh.network.liars.lock().unwrap().insert(attacker, lie);
+            mesh.network.liars.lock().insert(attacker, lie);
             is_undisturbed(&mesh, leader, term).await;
             is_undisturbed(&mesh, leader, term).await;
         });
@@ -291,7 +291,7 @@ fn voter_is_replaced_without_offence_while_ledgers_lag() {
         let (gone, leader, _) = corrupt_follower(&mut mesh).await;
         let lagging = 6 - gone - leader;
         let named = BTreeSet::from([leader, lagging, 4]);
-        mesh.ledgers.lock().unwrap().insert(leader, named.clone());
+        mesh.ledgers.lock().insert(leader, named.clone());
         mesh.add(4, named.clone()).await;
         let group = mesh.groups[&leader].clone();
         let wanted = named.clone();
@@ -299,14 +299,14 @@ fn voter_is_replaced_without_offence_while_ledgers_lag() {
         let changed = SimRuntime::spawn(async move { group.set_voters(&wanted).await });
         sleep_ms(30_000).await;
         assert_eq!(mesh.groups[&lagging].voters(), mesh.voters, "its ledger has not named the new voter");
-        mesh.ledgers.lock().unwrap().insert(lagging, named.clone());
+        mesh.ledgers.lock().insert(lagging, named.clone());
         changed.await.unwrap().unwrap();
         mesh.commit().await;
         assert!(mesh.groups.values().all(|group| group.voters() == named));
         mesh.has_offences(&[]);
         // A leader whose votes are no longer a majority of the named voters notices that.
         assert!(mesh.groups[&leader].election_proof().is_some());
-        mesh.ledgers.lock().unwrap().insert(leader, [leader, 4, 5].into());
+        mesh.ledgers.lock().insert(leader, [leader, 4, 5].into());
         assert_eq!(mesh.groups[&leader].election_proof(), None);
     });
 }

@@ -1,8 +1,8 @@
 //! A group in virtual time in which the test can speak the wire protocol with one member's key.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeader
 use openraft::type_config::AsyncRuntime;
 use openraft::type_config::alias::{SnapshotMetaOf, VoteOf};
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::raft::keys::{context, electorate, key};
@@ -91,7 +92,7 @@ impl Transport for Port {
             SimRuntime::sleep(Duration::from_millis(1)).await;
             let (.., (request, proof)): Frame<(Request, Option<Proof>)> = postcard::from_bytes(&frame).unwrap();
             network.proofs.fetch_add(proof.is_some().into(), Ordering::Relaxed);
-            let lie = network.liars.lock().unwrap().get(&target).copied();
+            let lie = network.liars.lock().get(&target).copied();
             if let Some(lie) = lie {
                 let response = lie(&request);
                 let hash =
@@ -102,7 +103,7 @@ impl Transport for Port {
             }
             // Honest members respond later than liars.
             SimRuntime::sleep(Duration::from_millis(1)).await;
-            let set = network.sets.lock().unwrap()[&target].clone();
+            let set = network.sets.lock()[&target].clone();
             Ok(set.handle(me, group, lane, &frame).await)
         })
     }
@@ -171,11 +172,11 @@ impl Mesh {
         let app = Strict(Recorder::open(store.clone(), Keeps::Nothing, Arc::clone(&self.history)));
         let transport = Arc::new(Port(Arc::clone(&self.network), me));
         let set = GroupSet::new(GroupSetConfig { me, store_id: StoreId([0; 32]), store, transport, check });
-        self.network.sets.lock().unwrap().insert(me, set.clone());
-        self.ledgers.lock().unwrap().insert(me, voters.clone());
+        self.network.sets.lock().insert(me, set.clone());
+        self.ledgers.lock().insert(me, voters.clone());
         let ledgers = Arc::clone(&self.ledgers);
         let keys: BTreeMap<_, _> = (1..=9).map(|voter| (voter, key(voter).public())).collect();
-        let named = move || ledgers.lock().unwrap()[&me].iter().map(|voter| (*voter, keys[voter])).collect();
+        let named = move || ledgers.lock()[&me].iter().map(|voter| (*voter, keys[voter])).collect();
         let electorate = match self.id.kind {
             GroupKind::Global => electorate(me, voters),
             GroupKind::Sector => Electorate::changing(context(), move || Arc::new(key(me)), named),

@@ -4,7 +4,7 @@
 mod runtime;
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use runtime::{Stoppable, of, stop};
 
 use crate::raft::keys::electorate;
@@ -40,7 +41,7 @@ impl Transport for Wire {
         request: Bytes,
         ttl: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
-        let set = self.sets.lock().unwrap()[target as usize - 1].clone();
+        let set = self.sets.lock()[target as usize - 1].clone();
         let me = self.me;
         Box::pin(async move {
             let answer = of(target, async move { set.handle(me, group, lane, &request).await });
@@ -68,11 +69,11 @@ async fn start(history: &Arc<Mutex<History>>) -> Vec<Member> {
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         let store_id = StoreId([me as u8; 32]);
         let set = GroupSet::new(GroupSetConfig { me, store_id, store, transport, check: accept_any_peer() });
-        sets.lock().unwrap().push(set);
+        sets.lock().push(set);
     }
     let mut members = Vec::new();
     for me in all.clone() {
-        let set = sets.lock().unwrap()[me as usize - 1].clone();
+        let set = sets.lock()[me as usize - 1].clone();
         let store = Arc::new(MemDisk::new(FlushMode::Immediate).open());
         let app = Recorder::open(store, Keeps::Nothing, Arc::clone(history));
         let applied = Arc::clone(&app.applied);
@@ -107,7 +108,7 @@ fn ask(members: &[Member], at: usize, entry: &'static str) -> impl Future<Output
 }
 
 fn has(member: &Member, entry: &str) -> bool {
-    member.applied.lock().unwrap().iter().any(|applied| applied == entry.as_bytes())
+    member.applied.lock().iter().any(|applied| applied == entry.as_bytes())
 }
 
 async fn pause_scenario() {
@@ -142,7 +143,7 @@ async fn pause_scenario() {
     let now = leader(&members, None).await;
     ask(&members, now, "last").await.unwrap();
     SimRuntime::sleep(Duration::from_secs(2)).await;
-    let applied: Vec<Vec<Vec<u8>>> = members.iter().map(|member| member.applied.lock().unwrap().clone()).collect();
+    let applied: Vec<Vec<Vec<u8>>> = members.iter().map(|member| member.applied.lock().clone()).collect();
     assert!(applied[0] == applied[1] && applied[1] == applied[2], "one history, and it caught up");
     assert_eq!(applied[0].iter().filter(|entry| **entry == b"after").count(), 20);
     assert!(has(&members[old], "before") && has(&members[old], "last"));

@@ -1,7 +1,7 @@
 //! A simulated cluster whose disks survive member crashes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::group::{GroupId, MemberId, StoreId};
@@ -9,6 +9,7 @@ use mesh30k_consensus::raft::{Durability, Group, GroupSet, GroupSetConfig, Reten
 use mesh30k_consensus::storage::{FlushMode, KvStore, MemDisk};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -129,7 +130,7 @@ impl Cluster {
     }
 
     pub fn applied(&self, member: MemberId) -> Vec<Vec<u8>> {
-        self.members[&member].running.as_ref().map(|(.., applied)| applied.lock().unwrap().clone()).unwrap()
+        self.members[&member].running.as_ref().map(|(.., applied)| applied.lock().clone()).unwrap()
     }
 
     /// Asserts that no term has ever had more than one leader, and that these honest members never suspend each other.

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use mesh30k_consensus::transport::{RaftLane, Transport, TransportError};
 use openraft::async_runtime::OneshotSender;
 use openraft::type_config::{AsyncRuntime, TypeConfigExt};
 use openraft_rt_sim::{SimInstant, SimRuntime};
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -88,49 +89,49 @@ impl Net {
     }
 
     pub fn connect(&self, member: MemberId, incarnation: u64, groups: GroupSet<SimRuntime>) {
-        self.lock().up.insert(member, (incarnation, groups));
+        self.0.lock().up.insert(member, (incarnation, groups));
     }
 
     pub fn disconnect(&self, member: MemberId) {
-        self.lock().up.remove(&member);
+        self.0.lock().up.remove(&member);
     }
 
     pub fn set_conditions(&self, conditions: Conditions) {
-        self.lock().conditions = conditions;
+        self.0.lock().conditions = conditions;
     }
 
     /// Sets the base latency of a link in both directions. The random delay is added to it.
     pub fn set_latency(&self, one: MemberId, other: MemberId, takes: Duration) {
-        self.lock().ways.extend([((one, other), takes), ((other, one), takes)]);
+        self.0.lock().ways.extend([((one, other), takes), ((other, one), takes)]);
     }
 
     /// Drops all messages from `from` to `to`.
     pub fn cut(&self, from: MemberId, to: MemberId) {
-        self.lock().cut.insert((from, to));
+        self.0.lock().cut.insert((from, to));
     }
 
     pub fn heal(&self) {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.cut.clear();
         state.frozen.clear();
     }
 
     pub fn freeze(&self, member: MemberId, until_ms: u64) {
-        self.lock().frozen.insert(member, until_ms);
+        self.0.lock().frozen.insert(member, until_ms);
     }
 
     pub fn is_frozen(&self, member: MemberId) -> bool {
-        self.lock().frozen.get(&member).is_some_and(|until| *until > now_ms())
+        self.0.lock().frozen.get(&member).is_some_and(|until| *until > now_ms())
     }
 
     /// Replaces `bytes` with `instead` in all future requests from `from` to the members in `to`.
     pub fn tamper(&self, from: MemberId, to: Vec<MemberId>, bytes: Vec<u8>, instead: Vec<u8>) {
         assert_eq!(bytes.len(), instead.len());
-        self.lock().tampers.push(Tamper { from, to, bytes, instead });
+        self.0.lock().tampers.push(Tamper { from, to, bytes, instead });
     }
 
     fn tampered(&self, from: MemberId, to: MemberId, request: Bytes) -> Bytes {
-        let state = self.lock();
+        let state = self.0.lock();
         let mut request = request;
         for tamper in state.tampers.iter().filter(|tamper| tamper.from == from && tamper.to.contains(&to)) {
             let length = tamper.bytes.len();
@@ -144,15 +145,11 @@ impl Net {
     }
 
     pub fn carried(&self) -> u64 {
-        self.lock().carried
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap()
+        self.0.lock().carried
     }
 
     fn trip(&self, from: MemberId, to: MemberId) -> Trip {
-        let mut state = self.lock();
+        let mut state = self.0.lock();
         state.carried += 1;
         let way = state.ways.get(&(from, to)).copied().unwrap_or_default();
         let Conditions { loss_ppm, repeat_ppm, delay_us } = state.conditions.clone();
@@ -168,7 +165,7 @@ impl Net {
     async fn pass(&self, from: MemberId, to: MemberId) -> bool {
         loop {
             let (cut, wait) = {
-                let state = self.lock();
+                let state = self.0.lock();
                 let until = [from, to].iter().filter_map(|end| state.frozen.get(end)).max().copied();
                 (state.cut.contains(&(from, to)), until.map_or(0, |until| until.saturating_sub(now_ms())))
             };
@@ -183,7 +180,7 @@ impl Net {
     }
 
     fn member(&self, member: MemberId) -> Option<(u64, GroupSet<SimRuntime>)> {
-        self.lock().up.get(&member).cloned()
+        self.0.lock().up.get(&member).cloned()
     }
 
     /// Sends a non-Raft message. `deliver` is called twice if the network duplicates the message.

@@ -1,7 +1,7 @@
 //! One seeded simulation run of a group, and its invariants.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::app::LogPosition;
@@ -9,6 +9,7 @@ use mesh30k_consensus::group::MemberId;
 use mesh30k_consensus::raft::{Group, ProposeError};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use rand::Rng;
 
 use super::cluster::{Cluster, Faults};
@@ -85,8 +86,8 @@ async fn live(seed: u64, plan: &Plan) -> Outcome {
         wait(&mut cluster).await;
     }
     settle(&mut cluster, &clients).await;
-    check_invariants(&mut cluster, &clients.lock().unwrap(), seed);
-    let clients = clients.lock().unwrap();
+    check_invariants(&mut cluster, &clients.lock(), seed);
+    let clients = clients.lock();
     outcome.acknowledged = clients.acknowledged.len() as u64;
     outcome.uncertain = clients.uncertain;
     outcome.elections = cluster.leaders.len() as u64;
@@ -161,7 +162,7 @@ fn partition(net: &Net, side: &BTreeSet<MemberId>, all: &BTreeSet<MemberId>, one
 /// Proposes an entry on one member, with a timeout of two seconds.
 async fn client(group: Group<SimRuntime>, entry: Vec<u8>, clients: Arc<Mutex<Clients>>) {
     let tried = SimRuntime::timeout(Duration::from_secs(2), group.propose(entry.clone())).await;
-    let mut clients = clients.lock().unwrap();
+    let mut clients = clients.lock();
     match tried {
         Ok(Ok(proposed)) => clients.acknowledged.push((entry, proposed.position)),
         Ok(Err(ProposeError::NotLeader { .. } | ProposeError::Busy { .. } | ProposeError::ReadOnly)) => {}
@@ -185,7 +186,7 @@ async fn settle(cluster: &mut Cluster, clients: &Arc<Mutex<Clients>>) {
             let leader = cluster.all.iter().find_map(|member| cluster.group(*member).filter(Group::is_ready_leader));
             if let Some(leader) = leader {
                 client(leader, last.clone(), Arc::clone(clients)).await;
-                ordered = clients.lock().unwrap().acknowledged.iter().any(|(entry, _)| *entry == last);
+                ordered = clients.lock().acknowledged.iter().any(|(entry, _)| *entry == last);
             }
             continue;
         }
@@ -199,7 +200,7 @@ async fn settle(cluster: &mut Cluster, clients: &Arc<Mutex<Clients>>) {
 /// Checks that no acknowledged entry was lost or moved, and that all members have the same state. The recorder has
 /// already checked for diverging histories.
 fn check_invariants(cluster: &mut Cluster, clients: &Clients, seed: u64) {
-    let history = cluster.history.lock().unwrap();
+    let history = cluster.history.lock();
     for (entry, at) in &clients.acknowledged {
         let found = history.seen.get(&at.index);
         assert_eq!(found, Some(&(at.term, Some(entry.clone()))), "seed {seed}: acknowledged entry lost at {at}");

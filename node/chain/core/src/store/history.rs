@@ -5,7 +5,6 @@
 //! receipts of its own transactions instead of their blocks, which other members could pad.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use borsh::{BorshDeserialize, BorshSerialize};
@@ -156,7 +155,7 @@ impl LedgerStore {
             sizes.insert(share, bytes.saturating_sub(freed_bytes));
             sizes.retain(|_, left| *left > 0);
             batch.put(Table::Blocks, SIZES_KEY.to_vec(), encode(&sizes));
-            let _writing = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+            let _writing = self.commit.write();
             self.kv.write(&batch)?;
             self.growth_bytes.fetch_sub(freed_bytes.cast_signed(), Ordering::Relaxed);
         }

@@ -79,7 +79,7 @@ impl LedgerStore {
         put_tip(&mut batch, tip);
         validator_set_changes.iter().for_each(|handover| put_set_change(&mut batch, handover));
         batch.delete(Table::Misc, IMPORT_KEY.to_vec());
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.cache.replace(changes, || self.kv.write(&batch))
     }
 

@@ -165,7 +165,7 @@ impl LedgerStore {
         }
         batch.put(Table::Misc, PRUNED_BELOW_KEY.to_vec(), encode(&next));
         // A carbon report must see either a block or its rollup.
-        let _writing = self.commit.write().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.kv.write(&batch)?;
         self.growth_bytes.fetch_sub(block_bytes(&entries), Ordering::Relaxed);
         Ok(true)

@@ -1,6 +1,6 @@
 //! Storage access for the recovery of a private mesh.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_consensus::finality::FinalTip;
 use mesh30k_consensus::group::GroupId;
@@ -67,7 +67,7 @@ impl LedgerStore {
         // This node has signed nothing in the new round.
         batch.delete(Table::Misc, super::FENCE_KEY.to_vec());
         batch.delete(Table::Misc, POSITION_KEY.to_vec());
-        let _writing = self.commit.write().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.commit.write();
         self.cache.change(&all, || self.kv.write(&batch))
     }
 

@@ -1,7 +1,7 @@
 //! The cluster lead's heartbeat loop. It relays heartbeat batches from its assigned hosts to the coordinator.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
@@ -10,6 +10,7 @@ use mesh30k_membership_core::lead::Tenure;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::shared_tick;
 use mesh30k_types::time::TimeUs;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
@@ -64,7 +65,7 @@ pub(in crate::mesh) struct HeartbeatRelays {
 
 impl HeartbeatRelays {
     fn with<T>(&self, work: impl FnOnce(&mut BTreeMap<ClusterId, Relay>) -> T) -> T {
-        work(&mut self.relays.lock().unwrap_or_else(PoisonError::into_inner))
+        work(&mut self.relays.lock())
     }
 
     /// Queues a host's batch if this node leads the host's assigned cluster, `home`. Otherwise returns the batch.

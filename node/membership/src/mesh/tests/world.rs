@@ -1,8 +1,8 @@
 //! Test nodes and a test ledger. Transactions execute immediately, and all nodes share one state.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh30k_chain::{FinalBlockTip, SubmitError};
@@ -38,6 +38,7 @@ use mesh30k_runtime::raft::{self, RaftRuntime, RaftTransport};
 use mesh30k_runtime::roster::{Roster, SharedRoster};
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{access, lanes, supervise};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
@@ -83,7 +84,7 @@ pub(super) struct TestLedger {
 
 impl TestLedger {
     fn read<T>(&self, read: impl FnOnce(&MemoryState) -> T) -> T {
-        read(&self.state.lock().unwrap())
+        read(&self.state.lock())
     }
 
     fn execute(&self, transactions: Vec<SignedTransaction>) {
@@ -91,7 +92,7 @@ impl TestLedger {
     }
 
     fn execute_at(&self, time_ms: u64, transactions: Vec<SignedTransaction>) {
-        let mut state = self.state.lock().unwrap();
+        let mut state = self.state.lock();
         let tip = query::tip(&*state).unwrap();
         let header = Header {
             chain: self.context.chain,
@@ -110,7 +111,7 @@ impl TestLedger {
         let block = Block::sign(header, transactions, &self.context, &key(3_001));
         let execution = execute(&*state, &block).unwrap();
         assert!(execution.outcomes.iter().all(|outcome| outcome.is_executed()), "{:?}", execution.outcomes);
-        self.recorded.lock().unwrap().extend(&execution.transactions);
+        self.recorded.lock().extend(&execution.transactions);
         state.apply(execution.changes);
         drop(state);
         let tip = self.read(|state| query::tip(state).unwrap());
@@ -141,7 +142,7 @@ impl MeshLedger for TestLedger {
         self.read(|state| query::policy(state))
     }
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
-        Ok(self.recorded.lock().unwrap().contains(id))
+        Ok(self.recorded.lock().contains(id))
     }
     fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
         self.is_recorded(&signed.id())
@@ -151,7 +152,7 @@ impl MeshLedger for TestLedger {
     }
     fn submit(&self, signed: SignedTransaction) -> Result<TxId, SubmitError> {
         let id = signed.id();
-        if !self.recorded.lock().unwrap().contains(&id) {
+        if !self.recorded.lock().contains(&id) {
             self.execute(vec![signed]);
         }
         Ok(id)

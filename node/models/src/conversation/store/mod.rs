@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::{fs, io};
 
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
@@ -12,6 +12,7 @@ use mesh30k_runtime::clock;
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks::{HighWaterMark, gate};
 use mesh30k_types::agent_name::AgentName;
+use parking_lot::Mutex;
 use serde_json::value::RawValue;
 use tokio::sync::{OwnedMutexGuard, Semaphore};
 
@@ -128,7 +129,7 @@ impl ConversationStore {
     pub async fn delete(&self, token: Option<TokenId>, name: AgentName) -> Result<(), ConversationError> {
         let locked = self.lock(token, name, None).await?;
         self.with_slots(move |slots| {
-            let mut transcript = lock(&locked.slot.transcript);
+            let mut transcript = locked.slot.transcript.lock();
             locked.slot.mark.remove();
             transcript.as_ref().ok_or_else(|| not_found(name))?.delete()?;
             *transcript = None;
@@ -169,7 +170,7 @@ impl ConversationStore {
         work: impl FnOnce(&mut Slots) -> Result<T, ConversationError> + Send + 'static,
     ) -> Result<T, ConversationError> {
         let store = self.clone();
-        blocking(move || match &mut *lock(&store.slots) {
+        blocking(move || match &mut *store.slots.lock() {
             Some(slots) => work(slots),
             empty => work(empty.insert(load(&store.folder)?)),
         })
@@ -195,12 +196,12 @@ impl Slot {
     }
 
     fn state(&self) -> Arc<Conversation> {
-        Arc::clone(&lock(&self.state))
+        Arc::clone(&self.state.lock())
     }
 
     /// Reads the transcript's entries without parsing them. Blocks.
     fn read(&self, name: AgentName) -> Result<Vec<Box<RawValue>>, ConversationError> {
-        let transcript = lock(&self.transcript);
+        let transcript = self.transcript.lock();
         let written_bytes = transcript.as_ref().ok_or_else(|| not_found(name))?.bytes();
         let mut reader = Reader::<Box<RawValue>>::open(self.path.clone(), FORMAT, Position::default())?;
         let mut entries = Vec::new();
@@ -262,7 +263,7 @@ impl Locked {
         let entries: Vec<_> = changes.into_iter().map(entry).collect();
         blocking(move || {
             let Self { slot, _turn } = &locked;
-            let mut transcript = lock(&slot.transcript);
+            let mut transcript = slot.transcript.lock();
             let transcript = transcript.as_mut().ok_or_else(|| not_found(name))?;
             // A resumed turn adds no entry now, but its outcome does. It may exceed the limit, though not without bound.
             let bytes_max = if entries.is_empty() { 2 * TRANSCRIPT_BYTES_MAX } else { TRANSCRIPT_BYTES_MAX };
@@ -279,7 +280,7 @@ impl Locked {
             slot.quota.set(token, name, transcript.bytes());
             appended?;
             slot.mark.raise(transcript.bytes());
-            let mut state = lock(&slot.state);
+            let mut state = slot.state.lock();
             entries.iter().for_each(|entry| Arc::make_mut(&mut state).apply(entry));
             Ok(())
         })
@@ -387,10 +388,6 @@ fn not_found(name: AgentName) -> ConversationError {
     ConversationError::NotFound(format!(
         "there is no conversation named {name}; start one with `mesh30k chat {name} --model MODEL`"
     ))
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn blocking<T: Send + 'static>(

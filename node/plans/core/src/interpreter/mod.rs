@@ -10,14 +10,15 @@ mod steps;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::FutureExt as _;
 use futures::channel::oneshot;
 use futures::future::BoxFuture;
 use mesh30k_types::failure::Failure;
+use parking_lot::{Mutex, MutexGuard};
 
 use self::evaluate::Evaluator;
 pub(crate) use self::evaluate::{NoFiles, evaluate_constant};
@@ -214,7 +215,7 @@ impl Observer {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

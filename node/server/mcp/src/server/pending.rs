@@ -1,9 +1,9 @@
 //! The tool calls that a server is running.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh30k_ledger::types::Hash;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio_util::sync::CancellationToken;
 
@@ -49,7 +49,7 @@ impl PendingCalls {
     }
 
     fn by_key(&self) -> MutexGuard<'_, BTreeMap<Hash, CancellationToken>> {
-        self.by_key.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_key.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Lets the single tasks of a class share one [`Probation`], as if they were the parts of one task.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_ledger::types::TimeMs;
+use parking_lot::Mutex;
 
 use super::{Credibility, Probation, STREAK, TRIAL_PARTS};
 use crate::schedule::CandidateId;
@@ -33,13 +34,13 @@ impl ProbationHandle {
 
     /// Counts a task until [`Self::leave`].
     pub(crate) fn join(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.tasks = state.tasks.saturating_add(1);
     }
 
     /// Returns the number of tasks that remain.
     pub(crate) fn leave(&self, sequence: u64) -> usize {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.probation.on_bad_input(sequence);
         state.granted.values_mut().for_each(|tasks| _ = tasks.remove(&sequence));
         state.tasks = state.tasks.saturating_sub(1);
@@ -47,16 +48,16 @@ impl ProbationHandle {
     }
 
     pub(crate) fn on_granted(&self, sequence: u64, on: CandidateId) {
-        self.state().granted.entry(on).or_default().insert(sequence);
+        self.state.lock().granted.entry(on).or_default().insert(sequence);
     }
 
     /// Returns the hosts that may start a waiting task. Those that have just failed come last.
     pub(crate) fn admitted(&self, sequence: u64, ranked: &[CandidateId]) -> Vec<CandidateId> {
-        self.state().admitted(sequence, ranked)
+        self.state.lock().admitted(sequence, ranked)
     }
 
     pub(crate) fn grant_parole(&self, now: TimeMs) {
-        self.state().probation.grant_parole(now);
+        self.state.lock().probation.grant_parole(now);
     }
 }
 
@@ -68,12 +69,12 @@ impl ProbationHandle {
 
     /// Returns whether this is the only unfinished task of a class.
     pub(crate) fn is_lone(&self) -> bool {
-        self.is_shared() && self.state().tasks <= 1
+        self.is_shared() && self.state.lock().tasks <= 1
     }
 
     /// Returns the number of a host's failures since its last success.
     pub(crate) fn failures(&self, on: CandidateId) -> u32 {
-        self.state().probation.evidence(on).failures
+        self.state.lock().probation.evidence(on).failures
     }
 
     pub(crate) fn keeps_failing(&self, on: CandidateId) -> bool {
@@ -82,52 +83,48 @@ impl ProbationHandle {
 
     pub(crate) fn on_attempt_ended(&self, on: CandidateId) {
         if let Some(sequence) = self.task {
-            self.state().granted.entry(on).or_default().remove(&sequence);
+            self.state.lock().granted.entry(on).or_default().remove(&sequence);
         }
     }
 
     pub(crate) fn admits(&self, part: u32, on: CandidateId, placed: u32) -> bool {
-        self.state().probation.admits(self.key(part), on, placed)
+        self.state.lock().probation.admits(self.key(part), on, placed)
     }
 
     pub(crate) fn is_broken(&self, on: CandidateId) -> bool {
-        self.state().probation.is_broken(on)
+        self.state.lock().probation.is_broken(on)
     }
 
     pub(crate) fn is_trusted(&self, on: CandidateId) -> bool {
-        self.state().probation.is_trusted(on)
+        self.state.lock().probation.is_trusted(on)
     }
 
     pub(crate) fn credibility(&self, on: CandidateId) -> Credibility {
-        self.state().probation.credibility(on)
+        self.state.lock().probation.credibility(on)
     }
 
     pub(crate) fn can_review(&self, part: u32, on: CandidateId) -> bool {
-        self.state().probation.can_review(self.key(part), on)
+        self.state.lock().probation.can_review(self.key(part), on)
     }
 
     pub(crate) fn on_running(&self, on: CandidateId, run_ms: u64) {
-        self.state().probation.on_running(on, run_ms);
+        self.state.lock().probation.on_running(on, run_ms);
     }
 
     pub(crate) fn on_failure(&self, part: u32, on: CandidateId, run_ms: u64) {
-        self.state().probation.on_failure(self.key(part), on, run_ms);
+        self.state.lock().probation.on_failure(self.key(part), on, run_ms);
     }
 
     pub(crate) fn on_success(&self, part: u32, on: CandidateId) {
-        self.state().probation.on_success(self.key(part), on);
+        self.state.lock().probation.on_success(self.key(part), on);
     }
 
     pub(crate) fn on_bad_input(&self, part: u32) {
-        self.state().probation.on_bad_input(self.key(part));
+        self.state.lock().probation.on_bad_input(self.key(part));
     }
 
     fn key(&self, part: u32) -> u64 {
         self.task.unwrap_or_else(|| u64::from(part))
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

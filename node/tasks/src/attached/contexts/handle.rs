@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use mesh30k_api::agents::{ContextStatus, Declaration};
@@ -15,6 +15,7 @@ use mesh30k_tasks_core::attached::AllowList;
 use mesh30k_tasks_core::contexts::{Cause, Doubts, Registers, Switch, Version};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::time::MeshTimeUs;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
@@ -277,7 +278,7 @@ impl Contexts {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     fn on_changed(&self, mut state: MutexGuard<'_, State>) -> u64 {

@@ -5,7 +5,7 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::BlobError;
 use mesh30k_files::confined::{ConfinedDir, Rules};
@@ -13,6 +13,7 @@ use mesh30k_files::{Access, if_present};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks_core::contexts::check_size;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use parking_lot::Mutex;
 
 use super::error::ContextError;
 
@@ -62,7 +63,7 @@ impl Store {
     }
 
     pub(super) fn get(&self, hash: Hash) -> Option<Arc<Unpacked>> {
-        self.unpacked().get(&hash).cloned()
+        self.unpacked.lock().get(&hash).cloned()
     }
 
     /// Unpacks a tree unless it is there already. `sources` has the verified content of its files. It leaves
@@ -74,7 +75,7 @@ impl Store {
         sources: &BTreeMap<BlobRef, &Path>,
         reserve_bytes: u64,
     ) -> Result<Arc<Unpacked>, ContextError> {
-        let _writing = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writer.lock();
         if let Some(unpacked) = self.get(hash) {
             return Ok(unpacked);
         }
@@ -90,23 +91,23 @@ impl Store {
         mesh30k_files::replace(&path.with_extension(LISTING), &tree.to_bytes(), Access::Owner)?;
         fs::rename(&scratch, &path)?;
         let unpacked = Arc::new(Unpacked { path, bytes });
-        self.unpacked().insert(hash, Arc::clone(&unpacked));
+        self.unpacked.lock().insert(hash, Arc::clone(&unpacked));
         File::open(&self.root)?.sync_all()?;
         Ok(unpacked)
     }
 
     /// Returns the directories that nothing refers to.
     pub(super) fn unused(&self) -> Vec<Hash> {
-        let unpacked = self.unpacked();
+        let unpacked = self.unpacked.lock();
         let unused = unpacked.iter().filter(|(_, it)| Arc::strong_count(it) == 1);
         unused.map(|(hash, _)| *hash).collect()
     }
 
     /// Deletes a directory, unless it has come into use again or another one is being written. Blocks.
     pub(super) fn delete(&self, hash: Hash) -> io::Result<()> {
-        let Ok(_writing) = self.writer.try_lock() else { return Ok(()) };
+        let Some(_writing) = self.writer.try_lock() else { return Ok(()) };
         let scratch = self.clear_scratch()?;
-        let mut unpacked = self.unpacked();
+        let mut unpacked = self.unpacked.lock();
         if unpacked.get(&hash).is_none_or(|it| Arc::strong_count(it) > 1) {
             return Ok(());
         }
@@ -120,7 +121,7 @@ impl Store {
     }
 
     fn check_room(&self, bytes: u64) -> Result<(), ContextError> {
-        let unpacked = self.unpacked();
+        let unpacked = self.unpacked.lock();
         let count = unpacked.len() as u64 + 1;
         if count > CONTEXTS_MAX {
             return Err(ContextError::Full { value: count, limit: CONTEXTS_MAX, unit: "contexts" });
@@ -147,10 +148,6 @@ impl Store {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => Ok(scratch),
         }
-    }
-
-    fn unpacked(&self) -> MutexGuard<'_, BTreeMap<Hash, Arc<Unpacked>>> {
-        self.unpacked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::take;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
@@ -22,6 +22,7 @@ use mesh30k_tasks_core::models::{CREDIT_TOKENS, token_price};
 use mesh30k_tasks_core::payer::Payer;
 use mesh30k_tasks_core::record::Event;
 use mesh30k_types::failure::Failure;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -126,7 +127,7 @@ impl Debts {
         if server.host == self.services.me() {
             return 0;
         }
-        let mut debts = lock(&self.owed);
+        let mut debts = self.owed.lock();
         let debt = debts.entry((server.host, server.terms)).or_insert_with(|| {
             let debt = Debt::default();
             let payments = Box::pin(Arc::clone(self).run(server, Arc::clone(&debt.due)));
@@ -144,14 +145,14 @@ impl Debts {
             let taken = self.with(server, |debt| (take(&mut debt.unbilled), take(&mut debt.is_demanded)));
             match taken.unwrap_or_default() {
                 (0, true) => {
-                    let reserved = lock(&self.allowances).reserve(server.host, monotonic());
+                    let reserved = self.allowances.lock().reserve(server.host, monotonic());
                     let billed_tokens = self.pay_with_retries(server, reserved.tokens, &due).await;
-                    lock(&self.allowances).settle(server.host, &reserved, billed_tokens);
+                    self.allowances.lock().settle(server.host, &reserved, billed_tokens);
                 }
                 (counted, _) => _ = self.pay_with_retries(server, counted, &due).await,
             }
             sleep(PAYMENT_PAUSE).await;
-            let mut debts = lock(&self.owed);
+            let mut debts = self.owed.lock();
             let key = (server.host, server.terms);
             if debts.get(&key).is_none_or(|debt| debt.unbilled == 0 && !debt.is_demanded) {
                 debts.remove(&key);
@@ -247,7 +248,7 @@ impl Debts {
     }
 
     fn with<T>(&self, server: Server, act: impl FnOnce(&mut Debt) -> T) -> Option<T> {
-        lock(&self.owed).get_mut(&(server.host, server.terms)).map(act)
+        self.owed.lock().get_mut(&(server.host, server.terms)).map(act)
     }
 }
 
@@ -272,8 +273,4 @@ impl Owner for Payment<'_> {
     fn on_wait(&self, cause: Failure) {
         self.debts.with(self.server, |debt| debt.failure = Some(cause));
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,7 +1,7 @@
 //! Service discovery: finds the agents that serve a model, and lists all models.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -18,6 +18,7 @@ use mesh30k_tasks_core::spec::{AgentQuery, Prefer};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::{Failure, FailureCode};
+use parking_lot::Mutex;
 
 use super::link::Link;
 use crate::models::wire::{Request, Response, Served, Subject, Terms};
@@ -83,12 +84,12 @@ impl Directory {
     }
 
     pub(super) fn on_served(&self, address: ModelAddress) {
-        self.outages().on_served(address, monotonic());
+        self.outages.lock().on_served(address, monotonic());
     }
 
     /// Returns whether a model that has failed with `code` may be restarting.
     pub(super) fn is_expected(&self, address: ModelAddress, code: FailureCode) -> bool {
-        self.outages().is_expected(address, code, monotonic())
+        self.outages.lock().is_expected(address, code, monotonic())
     }
 
     /// Checks that a host of the model responds, and has its agent attached. The registry learns of both with a delay.
@@ -137,7 +138,11 @@ impl Directory {
             let fit = if server.host == services.me() {
                 services.attached.model(agent).map(|model| model.fit(needs))
             } else {
-                self.remote().get(&address).and_then(|cached| cached.models.get(&agent)).map(|model| model.fit(needs))
+                self.remote
+                    .lock()
+                    .get(&address)
+                    .and_then(|cached| cached.models.get(&agent))
+                    .map(|model| model.fit(needs))
             };
             (agent, fit.unwrap_or(Fit::Cold))
         };
@@ -205,7 +210,7 @@ impl Directory {
     }
 
     fn cached(self: &Arc<Self>, address: ModelAddress) -> Option<Vec<Server>> {
-        let mut remote = self.remote();
+        let mut remote = self.remote.lock();
         let now = monotonic();
         remote.retain(|_, cached| now.since_ms(cached.at) < EXPIRY_MS);
         let cached = remote.get_mut(&address)?;
@@ -222,9 +227,9 @@ impl Directory {
             Ok(servers) => {
                 let models = Box::pin(self.models_of(address, servers)).await;
                 let cached = Cached { at: monotonic(), is_refreshing: false, servers: servers.clone(), models };
-                self.remote().insert(address, cached)
+                self.remote.lock().insert(address, cached)
             }
-            Err(_) => self.remote().remove(&address),
+            Err(_) => self.remote.lock().remove(&address),
         };
         found
     }
@@ -278,14 +283,6 @@ impl Directory {
         Ok(affordable
             .map(|record| Server { host: record.host, name, terms: terms(record.agent, record.price_uftns) })
             .collect())
-    }
-
-    fn outages(&self) -> MutexGuard<'_, Outages> {
-        self.outages.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn remote(&self) -> MutexGuard<'_, BTreeMap<ModelAddress, Cached>> {
-        self.remote.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

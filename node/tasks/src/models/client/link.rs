@@ -1,7 +1,7 @@
 //! Sends requests to a host: over the model lane, or directly if the host is this node.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use mesh30k_ledger::types::{AgentId, NodeId};
 use mesh30k_p2p::{MAX_IN_FLIGHT, RequestError};
 use mesh30k_runtime::lanes;
 use mesh30k_types::failure::Failure;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -43,7 +44,7 @@ impl Link {
 
     /// Returns the semaphore that limits the open calls to `host`.
     pub(super) fn places(&self, host: NodeId) -> Arc<Semaphore> {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut places = self.places.lock();
         places.retain(|_, places| Arc::strong_count(places) > 1);
         Arc::clone(places.entry(host).or_insert_with(|| Arc::new(Semaphore::new(CALLS_PER_HOST_MAX))))
     }

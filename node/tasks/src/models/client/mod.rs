@@ -12,8 +12,8 @@ mod reservation;
 mod session;
 
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -28,6 +28,7 @@ use mesh30k_tasks_core::models::{
     Endpoint, MODEL_ID_BYTES_MAX, ModelAddress, Router, check_request_size, large_request_bytes,
 };
 use mesh30k_types::failure::{Failure, FailureCode};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 pub use self::answer::Answer;
@@ -216,6 +217,6 @@ impl Models {
 
 impl Shared {
     fn router(&self) -> MutexGuard<'_, Router> {
-        self.router.lock().unwrap_or_else(PoisonError::into_inner)
+        self.router.lock()
     }
 }

@@ -7,7 +7,7 @@ mod forwarding;
 mod generation;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -27,6 +27,7 @@ use mesh30k_tasks_core::models::{Load, Upload, large_request_bytes};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -279,7 +280,7 @@ impl ModelHost {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

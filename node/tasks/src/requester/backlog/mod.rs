@@ -5,11 +5,12 @@
 mod reservation;
 mod service;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
 use mesh30k_tasks_core::backlog::{Class, Occupancy, ProbationHandle, QueueFull, Turn, Weight};
 use mesh30k_tasks_core::record::Submission;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
 pub(super) use self::reservation::HeldReservation;
@@ -133,7 +134,7 @@ impl BacklogHandle {
     }
 
     fn occupancy(&self) -> MutexGuard<'_, Occupancy> {
-        self.occupancy.lock().unwrap_or_else(PoisonError::into_inner)
+        self.occupancy.lock()
     }
 }
 

@@ -56,7 +56,7 @@ fn colluders_are_convicted_and_honest_validators_halt() {
         scene.wait_for(10_000, |scene| scene.honest().iter().all(|node| scene.halted().contains(node))).await;
         scene.check();
         assert_eq!(scene.named(), [scene.leader, second].into());
-        let truth = scene.world.common.truth.lock().unwrap();
+        let truth = scene.world.common.truth.lock();
         for (node, report) in truth.halts.iter().filter(|(node, _)| !truth.liars.contains(node) && **node != OBSERVER) {
             // The halt cause depends on which arrives first: both equivocations, or enough false votes to make a quorum
             // impossible.
@@ -114,7 +114,7 @@ fn withheld_votes_do_not_stall_chain() {
 fn censored_client_is_served_by_next_leader() {
     each_seed(|seed| async move {
         let scene = Scene::new(seed).await;
-        let served = |scene: &Scene| scene.logs.lock().unwrap().paid.iter().filter(|paid| paid.from == 0).count();
+        let served = |scene: &Scene| scene.logs.lock().paid.iter().filter(|paid| paid.from == 0).count();
         scene.world.common.corrupt(scene.leader, Attack::Censors(0));
         // Let transactions that were already ordered become final.
         SimRuntime::sleep(Duration::from_millis(500)).await;
@@ -181,7 +181,7 @@ fn final_height_in_new_term_is_skipped() {
         let next = *scene.world.nodes().iter().find(|node| **node != scene.leader).unwrap();
         scene.world.common.corrupt(next, Attack::RepeatsHeights);
         process.group.transfer_leader(next.0).await.unwrap();
-        scene.wait_for(20_000, |scene| scene.world.common.truth.lock().unwrap().noops > 10).await;
+        scene.wait_for(20_000, |scene| scene.world.common.truth.lock().noops > 10).await;
         scene.check();
         scene.goes_on().await;
     });

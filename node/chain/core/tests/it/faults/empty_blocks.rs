@@ -1,7 +1,5 @@
 //! Transactions that must wait do not make the leader propose empty blocks.
 
-use std::sync::Mutex;
-
 use mesh30k_chain_core::{Mempool, Proposal, SignatureCache};
 use mesh30k_consensus::finality::proposer::IDLE_BLOCK_MS;
 use mesh30k_consensus::finality::sign_file::MemorySignFile;
@@ -11,6 +9,7 @@ use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::operation::{Operation, Transfer};
 use mesh30k_ledger::transaction::Transaction;
 use mesh30k_ledger::types::{TimeMs, Uftns};
+use parking_lot::Mutex;
 
 use super::sim::genesis::{START_MS, genesis};
 use super::term_reuse::leader_at;
@@ -46,5 +45,5 @@ fn premature_transaction_causes_no_block_before_the_idle_interval() {
     let idle_at = TimeMs(START_MS + IDLE_BLOCK_MS);
     assert!(matches!(propose_after(IDLE_BLOCK_MS - 1), Proposal::Wait { until } if until == Some(idle_at)));
     assert!(matches!(propose_after(IDLE_BLOCK_MS), Proposal::Block(block) if block.transactions.is_empty()));
-    assert_eq!(pool.lock().unwrap().len(), 1);
+    assert_eq!(pool.lock().len(), 1);
 }

@@ -81,7 +81,7 @@ fn chain_continues_after_validator_removal() {
         assert_eq!(query::validator_set(&process.store).unwrap().0.len(), 4);
         the_genesis_is_enough(&scene, &process.store, before + 10);
         let seen = |scene: &Scene| {
-            let truth = scene.world.common.truth.lock().unwrap();
+            let truth = scene.world.common.truth.lock();
             let line = format!("{OBSERVER} holds block {} final", before + 20);
             truth.trace.iter().any(|(_, told)| told.starts_with(&line))
         };

@@ -25,7 +25,7 @@ async fn set_read_only(scene: &Scene, node: NodeId, read_only: bool) {
 }
 
 fn votes_of(scene: &Scene, node: NodeId) -> usize {
-    scene.world.common.truth.lock().unwrap().votes_of(node)
+    scene.world.common.truth.lock().votes_of(node)
 }
 
 fn height_of(scene: &Scene, node: NodeId) -> Height {

@@ -114,7 +114,7 @@ impl Mesh {
         };
         self.epoch = self.epoch.next();
         let expected = ValidatorSet(members.iter().map(seat).collect());
-        self.scene.world.common.truth.lock().unwrap().expect(self.epoch, expected);
+        self.scene.world.common.truth.lock().expect(self.epoch, expected);
         let validators = members.iter().copied().map(NodeId).collect();
         self.execute(sender, Operation::SeatValidators(SeatValidators { validators, approval: None })).await;
         self.wait_in_epoch(members).await;
@@ -138,7 +138,7 @@ impl Mesh {
     fn assert_nothing_lost(&self, member: u64) {
         self.scene.check();
         let store = self.store(member);
-        let truth = self.scene.world.common.truth.lock().unwrap();
+        let truth = self.scene.world.common.truth.lock();
         for (height, known) in &truth.finals {
             assert_eq!(store.block(*height).unwrap().map(|stored| stored.block.id()), Some(known.block), "{height}");
         }

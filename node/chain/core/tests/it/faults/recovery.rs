@@ -26,7 +26,7 @@ use super::sim::scene::{Scene, each_seed};
 /// the history up to this call, and waits only for the heights that are already executed.
 async fn same_history(scene: &Scene, nodes: &[NodeId]) {
     let (finals, acknowledged) = {
-        let truth = scene.world.common.truth.lock().unwrap();
+        let truth = scene.world.common.truth.lock();
         let finals: Vec<_> = truth.finals.iter().map(|(height, known)| (*height, known.block)).collect();
         (finals, truth.acknowledged.clone())
     };
@@ -183,15 +183,15 @@ fn halted_chain_reports_cause_and_restarts() {
         }
         scene.wait_for(20_000, |scene| scene.honest().iter().all(|node| scene.halted().contains(node))).await;
         {
-            let truth = scene.world.common.truth.lock().unwrap();
+            let truth = scene.world.common.truth.lock();
             for (node, report) in truth.halts.iter().filter(|(node, _)| nodes.contains(node)) {
                 assert_eq!(report.cause, HaltCause::NoQuorum, "{node}");
                 assert!(report.sentence.contains("mesh30k node recover"), "{}", report.sentence);
             }
         }
         {
-            scene.world.common.malice.lock().unwrap().clear();
-            let mut truth = scene.world.common.truth.lock().unwrap();
+            scene.world.common.malice.lock().clear();
+            let mut truth = scene.world.common.truth.lock();
             truth.liars.clear();
             truth.halts.clear();
         }

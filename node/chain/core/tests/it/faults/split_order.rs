@@ -29,7 +29,7 @@ async fn resumes(seed: u64, abuse: Abuse) -> Siege {
     let siege = Siege::start(seed, Takeover::Election, abuse).await;
     let scene = &siege.scene;
     scene.wait_for(10_000, |_| siege.remote.has_split()).await;
-    let paid = || scene.logs.lock().unwrap().paid.len();
+    let paid = || scene.logs.lock().paid.len();
     let before = paid();
     scene.wait_for(RESUME_MAX_MS, |_| paid() >= before + PAYMENTS).await;
     scene.goes_on().await;
@@ -89,7 +89,7 @@ fn operators_can_recover_after_false_snapshot() {
         assert_eq!(statement.tail.first().map(|tail| tail.block.header), Some(header));
 
         // The checks verify evidence against the current validator set, which the offender is about to leave.
-        scene.world.common.truth.lock().unwrap().evidence.clear();
+        scene.world.common.truth.lock().evidence.clear();
         scene.world.recover(&honest, None).await;
         scene.goes_on().await;
         level(&scene, &honest).await;

@@ -74,7 +74,7 @@ fn stalled_leader_steps_down_without_data_loss() {
 
         // After the stall, the validator catches up on all final and acknowledged data while the others continue.
         let (top, acknowledged) = {
-            let truth = scene.world.common.truth.lock().unwrap();
+            let truth = scene.world.common.truth.lock();
             (truth.top(), truth.acknowledged.keys().copied().collect::<Vec<_>>())
         };
         let process = scene.world.common.process(stalled).expect("it went on running");

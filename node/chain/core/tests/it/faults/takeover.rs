@@ -45,7 +45,7 @@ impl Siege {
 
     /// Watches the payments and returns the time at which the last outage ended, in ms from now.
     pub async fn last_outage_ms(&self, watch_ms: u64) -> u64 {
-        let paid = || self.scene.logs.lock().unwrap().paid.len();
+        let paid = || self.scene.logs.lock().paid.len();
         let since = now_ms();
         let mut last = (now_ms(), paid());
         let mut outage_end_ms = 0;

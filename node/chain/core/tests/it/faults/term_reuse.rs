@@ -1,7 +1,7 @@
 //! After a process restart, a validator never proposes in a Raft term in which it may already have been the leader,
 //! even if its database lost data. This prevents double signing. See ADR 0039.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use mesh30k_chain_core::{Core, Hooks, LedgerStore, Mempool, Proposal, SharedCore, SignatureCache, Validator};
 use mesh30k_consensus::app::LogPosition;
@@ -10,6 +10,7 @@ use mesh30k_consensus::finality::{ChainTracker, FinalTip, Proposer, SignLog, Sig
 use mesh30k_consensus::storage::{FlushMode, MemDisk};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Epoch, Hash, NodeId, TimeMs};
+use parking_lot::Mutex;
 
 use super::sim::genesis::{START_MS, genesis, validator_key};
 

@@ -38,7 +38,7 @@ impl Process {
         }
         check.complaints.into_iter().for_each(|signed| self.complain(signed));
         for Suspension { complaint, accusers } in check.suspensions.iter().filter_map(|one| one.suspension()) {
-            let mut truth = self.common.truth.lock().unwrap();
+            let mut truth = self.common.truth.lock();
             truth.recalls.insert((self.epoch, complaint.term));
             truth.tell(format!("{} suspends {}: {accusers:?} say it {}", self.me, complaint.accused, complaint.kind));
         }

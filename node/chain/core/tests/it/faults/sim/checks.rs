@@ -1,6 +1,6 @@
 //! Invariant checks that run after all faults have been removed.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::query;
@@ -9,6 +9,7 @@ use mesh30k_ledger::state::StateRead;
 use mesh30k_ledger::types::{Height, NodeId};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use super::client::Logs;
 use super::genesis::{ENDOWMENT, account_of, key};
@@ -38,12 +39,12 @@ pub async fn settle(world: &mut World, logs: &Arc<Mutex<Logs>>) {
             return;
         }
     }
-    let open = logs.lock().unwrap().open.len();
+    let open = logs.lock().open.len();
     let behind = stragglers(world);
     let line = format!(
         "liveness after healing: {open} payments are open, validators {behind:?} lack final blocks or a new set"
     );
-    world.common.truth.lock().unwrap().breach(line);
+    world.common.truth.lock().breach(line);
 }
 
 async fn settles_within(world: &mut World, logs: &Arc<Mutex<Logs>>, most_ms: u64) -> bool {
@@ -54,7 +55,7 @@ async fn settles_within(world: &mut World, logs: &Arc<Mutex<Logs>>, most_ms: u64
         for node in world.nodes() {
             world.restart(node).await;
         }
-        if logs.lock().unwrap().open.is_empty() && stragglers(world).is_empty() {
+        if logs.lock().open.is_empty() && stragglers(world).is_empty() {
             world.tell(format!("settled {} ms after the healing", now_ms() - since));
             return true;
         }
@@ -75,7 +76,7 @@ fn owes_an_hour(world: &World) -> bool {
 /// Returns the healthy validators that are down, lack the highest final block or are in an old epoch.
 fn stragglers(world: &World) -> Vec<NodeId> {
     let (top, epoch) = {
-        let truth = world.common.truth.lock().unwrap();
+        let truth = world.common.truth.lock();
         (truth.top(), truth.newest())
     };
     let on_disk = |process: &Process| query::tip(&process.store).is_ok_and(|tip| tip.height >= top);
@@ -94,7 +95,7 @@ pub fn verdict(world: &World, logs: &Logs) {
     violations.extend(innocents(world));
     violations.extend(equal_roots(world));
     violations.extend(histories(world, logs));
-    let mut truth = world.common.truth.lock().unwrap();
+    let mut truth = world.common.truth.lock();
     for breach in violations {
         truth.breach(breach);
     }
@@ -102,14 +103,14 @@ pub fn verdict(world: &World, logs: &Logs) {
 
 /// Checks that every transaction acknowledged to a client is final.
 fn lost_writes(world: &World) -> Vec<String> {
-    let truth = world.common.truth.lock().unwrap();
+    let truth = world.common.truth.lock();
     let lost = truth.acknowledged.iter().filter(|(id, _)| !truth.where_final.contains_key(id));
     lost.map(|(id, at)| format!("no acknowledged write lost: {id} was ordered at {at} ms and is not final")).collect()
 }
 
 /// Checks that the state on each healthy validator's disk matches the certified state root.
 fn equal_roots(world: &World) -> Vec<String> {
-    let truth = world.common.truth.lock().unwrap();
+    let truth = world.common.truth.lock();
     let mut violations = Vec::new();
     for node in world.sound() {
         let Some(process) = world.common.process(node) else { continue };
@@ -178,7 +179,7 @@ fn histories(world: &World, logs: &Logs) -> Vec<String> {
 
 /// Checks that crash faults alone never halt a healthy validator.
 fn halts(world: &World) -> Vec<String> {
-    let truth = world.common.truth.lock().unwrap();
+    let truth = world.common.truth.lock();
     let sound = world.sound();
     let halted = truth.halts.iter().filter(|(node, _)| sound.contains(node) || node.0 == super::observer::OBSERVER.0);
     halted.map(|(node, report)| format!("crash faults cause no halt: {node}: {}", report.sentence)).collect()
@@ -186,7 +187,7 @@ fn halts(world: &World) -> Vec<String> {
 
 /// Checks that crashes, lost messages and lost writes never produce slashable evidence against an honest validator.
 fn innocents(world: &World) -> Vec<String> {
-    let truth = world.common.truth.lock().unwrap();
+    let truth = world.common.truth.lock();
     let shown =
         truth.evidence.iter().flat_map(|(node, one)| one.equivocations().into_iter().map(move |one| (node, one)));
     let against = shown.map(|(node, one)| (node, one.place())).filter(|(_, at)| !truth.liars.contains(&at.validator));

@@ -1,7 +1,7 @@
 //! Simulated clients that pay, read and log their operations. They observe only the responses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::operation::{Operation, Transfer};
@@ -11,6 +11,7 @@ use mesh30k_ledger::transaction::{SignedTransaction, Transaction};
 use mesh30k_ledger::types::{AccountId, Height, NodeId, TimeMs, TxId, Uftns};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -107,7 +108,7 @@ impl Client {
     async fn look(&mut self) {
         let Some(process) = self.any_process() else { return };
         let start = now_ms();
-        let least = self.logs.lock().unwrap().heard;
+        let least = self.logs.lock().heard;
         for _ in 0..20 {
             if !process.is_up() {
                 return;
@@ -124,7 +125,7 @@ impl Client {
     }
 
     fn answered(&self, call: Call, height: Height) {
-        let mut logs = self.logs.lock().unwrap();
+        let mut logs = self.logs.lock();
         logs.heard = logs.heard.max(height);
         logs.calls.entry(self.account).or_default().push(call);
     }
@@ -138,7 +139,7 @@ impl Client {
         let signed = self.sign(nonce, to, amount);
         let start = now_ms();
         {
-            let mut logs = self.logs.lock().unwrap();
+            let mut logs = self.logs.lock();
             let call = Call { start, end: u64::MAX, op: Op::Open(nonce) };
             logs.open.insert(signed.id(), (self.account, call));
             logs.attempts += 1;
@@ -148,7 +149,7 @@ impl Client {
             if let Some(process) = at
                 && let Some((op, height)) = self.try_at(&process, &signed, to, amount).await
             {
-                self.logs.lock().unwrap().open.remove(&signed.id());
+                self.logs.lock().open.remove(&signed.id());
                 self.answered(Call { start, end: now_ms(), op }, height);
                 return;
             }
@@ -185,7 +186,7 @@ impl Client {
         process.submit(signed).ok();
         while process.is_up() && now_ms() < since + TIMEOUT_MS {
             if process.ordered(&id) {
-                self.common.truth.lock().unwrap().acknowledge(id);
+                self.common.truth.lock().acknowledge(id);
             }
             if let Some(height) = process.final_height(&id) {
                 let (_, index) = process.store.transaction(&id).ok()??;
@@ -207,6 +208,6 @@ impl Client {
             Outcome::Executed { fee, .. } => (fee.0, true),
             Outcome::Rejected { fee, .. } => (fee.0, false),
         };
-        self.logs.lock().unwrap().paid.push(Paid { from: self.account, to, amount, fee, executed });
+        self.logs.lock().paid.push(Paid { from: self.account, to, amount, fee, executed });
     }
 }

@@ -19,7 +19,7 @@ impl Common {
     /// Starts an attacker with the keys of `node`. The node's own process keeps running unless the caller stops it.
     pub fn intrude(&self, node: NodeId, takeover: Takeover, abuse: Abuse) -> Arc<Remote> {
         {
-            let mut truth = self.truth.lock().unwrap();
+            let mut truth = self.truth.lock();
             truth.liars.insert(node);
             truth.tell(format!("an attacker uses the keys of {node}: {takeover:?}, {abuse:?}"));
         }

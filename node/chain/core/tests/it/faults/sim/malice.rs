@@ -92,6 +92,6 @@ pub fn is_idle(process: &Process) -> bool {
 /// Removes the censored client's transactions from this validator's mempool.
 pub fn censor(process: &Process) {
     if let Some(Attack::Censors(client)) = process.common.attack_of(process.me) {
-        process.pool.lock().unwrap().advance(&account_of(&key("client", client)), u64::MAX);
+        process.pool.lock().advance(&account_of(&key("client", client)), u64::MAX);
     }
 }

@@ -28,11 +28,12 @@ pub mod sign_file;
 pub mod world;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use rand::Rng;
 
 use attacker::{Abuse, Takeover};
@@ -159,12 +160,12 @@ async fn live(seed: u64, plan: Plan) -> Outcome {
     world.heal().await;
     closing.close();
     checks::settle(&mut world, &logs).await;
-    checks::verdict(&world, &logs.lock().unwrap());
-    outcome(seed, &world, &logs.lock().unwrap())
+    checks::verdict(&world, &logs.lock());
+    outcome(seed, &world, &logs.lock())
 }
 
 fn outcome(seed: u64, world: &World, logs: &Logs) -> Outcome {
-    let truth = world.common.truth.lock().unwrap();
+    let truth = world.common.truth.lock();
     Outcome {
         seed,
         violations: truth.violations.clone(),

@@ -2,7 +2,7 @@
 //! the results.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_chain_core::{FinalBlock, Finalized, LedgerStore, StoredBlock, apply_restart};
@@ -16,6 +16,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, Height, NodeId, TimeMs};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use super::genesis::START_MS;
 use super::now_ms;
@@ -55,7 +56,7 @@ impl Follower {
             let now = TimeMs(START_MS + now_ms());
             self.apply_restart(now);
             loop {
-                let fed = self.feed.lock().unwrap().pop_front();
+                let fed = self.feed.lock().pop_front();
                 let Some((from, block, certificate)) = fed else { break };
                 let actions = self.observer.on_block(now, from, block, certificate);
                 self.run_actions(now, actions);
@@ -72,7 +73,7 @@ impl Follower {
 
     /// Applies the restart command once the observer has reached the command's base block.
     fn apply_restart(&mut self, now: TimeMs) {
-        let order = self.common.order.lock().unwrap().clone();
+        let order = self.common.order.lock().clone();
         let Some(order) = order.filter(|order| self.store.last_restart().unwrap().as_ref() != Some(order)) else {
             return;
         };
@@ -88,7 +89,7 @@ impl Follower {
                 ObserverAction::Apply { block, certificate } => waiting.extend(self.apply(now, *block, certificate)),
                 ObserverAction::FetchBody { height, attempt, .. } => self.fetch(height, height, attempt),
                 ObserverAction::FetchRange { from, to, attempt } => self.fetch(from, to, attempt),
-                ObserverAction::Halt { report } => self.common.truth.lock().unwrap().on_halt(OBSERVER, *report),
+                ObserverAction::Halt { report } => self.common.truth.lock().on_halt(OBSERVER, *report),
             }
         }
     }
@@ -108,11 +109,7 @@ impl Follower {
             let written =
                 FinalBlock { stored: &stored, changes: &changes, transactions: &transactions, position: None };
             self.store.commit(&written).unwrap();
-            self.common
-                .truth
-                .lock()
-                .unwrap()
-                .on_final(OBSERVER, &Finalized { stored, changes: changes.into(), transactions });
+            self.common.truth.lock().on_final(OBSERVER, &Finalized { stored, changes: changes.into(), transactions });
         }
         let actions = self.observer.on_applied(now, height, commitment);
         let Some(tip) = next.filter(|_| self.observer.halted().is_none()) else { return actions };
@@ -136,7 +133,7 @@ impl Follower {
             let feed = Arc::clone(&feed);
             common.net.send(to_ask.0, OBSERVER.0, move || {
                 for stored in blocks.iter() {
-                    feed.lock().unwrap().push_back((to_ask, stored.block.clone(), stored.certificate.clone()));
+                    feed.lock().push_back((to_ask, stored.block.clone(), stored.certificate.clone()));
                 }
             });
         });

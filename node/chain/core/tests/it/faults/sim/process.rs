@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +27,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Hash, Height, NodeId, TimeMs, TxId};
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use super::clock::Clock;
 use super::genesis::validator_key;
@@ -82,7 +83,7 @@ impl Application for Watched {
         let answer = self.app.apply(position, entry);
         if !self.ended.load(Ordering::Relaxed) {
             let executed = matches!(decode::<Result<u64, String>>(&answer, 4_096), Ok(Ok(_)));
-            self.truth.lock().unwrap().on_applied(self.me, self.epoch, position, Some(entry), executed);
+            self.truth.lock().on_applied(self.me, self.epoch, position, Some(entry), executed);
         }
         answer
     }
@@ -90,7 +91,7 @@ impl Application for Watched {
     fn skip(&mut self, position: LogPosition) {
         self.app.skip(position);
         if !self.ended.load(Ordering::Relaxed) {
-            self.truth.lock().unwrap().on_applied(self.me, self.epoch, position, None, true);
+            self.truth.lock().on_applied(self.me, self.epoch, position, None, true);
         }
     }
 
@@ -190,10 +191,6 @@ impl Process {
         &self.common.net
     }
 
-    fn truth(&self) -> std::sync::MutexGuard<'_, Oracle> {
-        self.common.truth.lock().unwrap()
-    }
-
     /// Runs the validator's event loop, mirroring the node's driver.
     async fn drive(self, mut validator: Validator<SimFile>) {
         let mut last_resend = 0;
@@ -203,7 +200,7 @@ impl Process {
         while self.is_up() {
             SimRuntime::sleep(Duration::from_millis(1)).await;
             // Recording a vote blocks the loop while the disk stalls.
-            if *self.stalled_until.lock().unwrap() > now_ms() {
+            if *self.stalled_until.lock() > now_ms() {
                 continue;
             }
             watchdog.mark(TimeMs(now_ms()));
@@ -251,28 +248,28 @@ impl Process {
     fn perform(&self, effect: Effect) {
         match effect {
             Effect::SendVote(signed) => {
-                self.truth().on_vote(self.me, &signed);
+                self.common.truth.lock().on_vote(self.me, &signed);
                 for said in malice::votes(self.common.attack_of(self.me), *signed, &validator_key(self.me.0)) {
                     self.to_others(move |peer, from| peer.on_vote(from, said));
                 }
             }
             Effect::Finalized(finalized) => {
-                self.truth().on_final(self.me, &finalized);
+                self.common.truth.lock().on_final(self.me, &finalized);
                 self.advance_pool(&finalized.stored);
                 self.common.announce(self.me, &finalized.stored);
             }
             Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
             Effect::StopSigning(_) => {}
-            Effect::Report(evidence) => self.truth().on_evidence(self.me, *evidence),
+            Effect::Report(evidence) => self.common.truth.lock().on_evidence(self.me, *evidence),
             Effect::Halt(report) => {
                 self.send_disputed();
-                self.truth().on_halt(self.me, *report);
+                self.common.truth.lock().on_halt(self.me, *report);
             }
         }
     }
 
     fn advance_pool(&self, stored: &StoredBlock) {
-        let mut pool = self.pool.lock().unwrap();
+        let mut pool = self.pool.lock();
         for signed in &stored.block.transactions {
             if let Ok(nonce) = query::next_nonce(&self.store, &signed.tx.account) {
                 pool.advance(&signed.tx.account, nonce);
@@ -368,8 +365,8 @@ impl Process {
         }
         match validator.propose(term, &self.pool, &self.common.signatures) {
             Ok(Proposal::Block(block)) => {
-                self.truth().on_leader(self.me, self.epoch, term);
-                self.truth().on_header(&block.header);
+                self.common.truth.lock().on_leader(self.me, self.epoch, term);
+                self.common.truth.lock().on_header(&block.header);
                 for block in malice::blocks(self, *block) {
                     let bytes = Bytes::from(encode(&block));
                     SimRuntime::spawn(order(self.group.clone(), Arc::clone(&self.shared), bytes, term));
@@ -404,7 +401,7 @@ impl Process {
             return Err("it is not signed".to_owned());
         }
         assessment.urgency = urgency(&self.store, now, signed).map_err(|error| error.to_string())?;
-        let mut pool = self.pool.lock().unwrap();
+        let mut pool = self.pool.lock();
         pool.insert(now, signed.id(), signed.clone(), &assessment).map_err(|refusal| refusal.to_string())
     }
 
@@ -424,7 +421,7 @@ impl Process {
     }
 
     fn forward(&self) {
-        let batch: Vec<SignedTransaction> = self.pool.lock().unwrap().overdue(self.clock.now(), 64);
+        let batch: Vec<SignedTransaction> = self.pool.lock().overdue(self.clock.now(), 64);
         if !batch.is_empty() {
             self.send_on(batch);
         }

@@ -72,7 +72,7 @@ impl World {
         self.hosts[&node].disk.flush();
         let epoch = query::epoch(&store).unwrap();
         let validators = query::validator_set(&store).unwrap();
-        self.common.truth.lock().unwrap().on_restart(epoch, validators);
+        self.common.truth.lock().on_restart(epoch, validators);
         retained.len()
     }
 
@@ -104,8 +104,8 @@ impl World {
             assert_eq!(apply_restart(&store, &signed, halted, now).unwrap(), tip, "once more changes nothing");
             self.hosts[node].disk.flush();
         }
-        self.common.truth.lock().unwrap().on_restart(signed.command.epoch, signed.command.validators.clone());
-        *self.common.order.lock().unwrap() = Some(signed);
+        self.common.truth.lock().on_restart(signed.command.epoch, signed.command.validators.clone());
+        *self.common.order.lock() = Some(signed);
         for node in nodes {
             self.restart(*node).await;
         }

@@ -1,7 +1,7 @@
 //! Test fixture: a healthy simulated network for tests that inject one specific fault.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_consensus::finality::Evidence;
@@ -10,6 +10,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::NodeId;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 
 use super::client::{Client, Closing, Logs};
 use super::genesis::{account_of, key};
@@ -53,7 +54,7 @@ impl Scene {
     }
 
     pub fn top(&self) -> u64 {
-        self.world.common.truth.lock().unwrap().top().0
+        self.world.common.truth.lock().top().0
     }
 
     /// Returns the current leader and its term.
@@ -65,7 +66,7 @@ impl Scene {
 
     /// Returns the number of leaders deposed by complaints.
     pub fn recalls(&self) -> usize {
-        self.world.common.truth.lock().unwrap().recalls.len()
+        self.world.common.truth.lock().recalls.len()
     }
 
     pub async fn wait_for(&self, most_ms: u64, done: impl Fn(&Self) -> bool) {
@@ -81,18 +82,18 @@ impl Scene {
     }
 
     pub fn told(&self) -> String {
-        let truth = self.world.common.truth.lock().unwrap();
+        let truth = self.world.common.truth.lock();
         truth.trace.iter().map(|(at, line)| format!("{at:>7} ms  {line}\n")).collect()
     }
 
     pub fn honest(&self) -> Vec<NodeId> {
-        let liars = self.world.common.truth.lock().unwrap().liars.clone();
+        let liars = self.world.common.truth.lock().liars.clone();
         self.world.nodes().into_iter().filter(|node| !liars.contains(node)).collect()
     }
 
     /// Returns the validators named in the evidence that honest validators hold.
     pub fn named(&self) -> BTreeSet<NodeId> {
-        let truth = self.world.common.truth.lock().unwrap();
+        let truth = self.world.common.truth.lock();
         let set = &truth.validators;
         let context = &truth.context;
         let honest = truth.evidence.iter().filter(|(node, _)| !truth.liars.contains(node));
@@ -101,7 +102,7 @@ impl Scene {
     }
 
     pub fn has_evidence(&self, kind: impl Fn(&Evidence) -> bool) -> bool {
-        self.world.common.truth.lock().unwrap().evidence.iter().any(|(_, one)| kind(one))
+        self.world.common.truth.lock().evidence.iter().any(|(_, one)| kind(one))
     }
 
     /// Returns the jailed validators according to an honest validator's ledger.
@@ -114,7 +115,7 @@ impl Scene {
     /// Submits one piece of an honest validator's evidence to the ledger, as nodes do automatically.
     pub fn prove(&self) {
         let honest = self.honest();
-        let truth = self.world.common.truth.lock().unwrap();
+        let truth = self.world.common.truth.lock();
         let held = truth.evidence.iter().filter(|(node, _)| honest.contains(node));
         let (node, shown) =
             held.flat_map(|(node, one)| one.equivocations().into_iter().map(|one| (*node, one))).next().unwrap();
@@ -125,13 +126,13 @@ impl Scene {
 
     /// Asserts that no invariant was violated and that no evidence names an honest validator.
     pub fn check(&self) {
-        assert_eq!(self.world.common.truth.lock().unwrap().violations, Vec::<String>::new(), "{}", self.told());
+        assert_eq!(self.world.common.truth.lock().violations, Vec::<String>::new(), "{}", self.told());
         let honest: BTreeSet<NodeId> = self.honest().into_iter().collect();
         assert!(self.named().is_disjoint(&honest), "{:?} are named", self.named());
     }
 
     pub fn halted(&self) -> Vec<NodeId> {
-        self.world.common.truth.lock().unwrap().halts.keys().copied().collect()
+        self.world.common.truth.lock().halts.keys().copied().collect()
     }
 
     /// Asserts that new blocks become final and that no node has halted.

@@ -29,7 +29,7 @@ pub fn loser(common: &Common) -> NodeId {
 pub async fn take(common: Common) {
     let loser = loser(&common);
     let left = common.genesis.validators.0.iter().copied().filter(|seat| seat.node != loser);
-    common.truth.lock().unwrap().expect(Epoch(1), ValidatorSet(left.collect()));
+    common.truth.lock().expect(Epoch(1), ValidatorSet(left.collect()));
     let voter = key("voter", 0);
     for nth in 0_u64.. {
         SimRuntime::sleep(ASK_EVERY).await;

@@ -1,7 +1,7 @@
 //! The simulated hosts, their processes, and fault injection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_chain_core::{SignatureCache, SignedRestart, StoredBlock};
@@ -14,6 +14,7 @@ use mesh30k_ledger::genesis::Genesis;
 use mesh30k_ledger::types::NodeId;
 use openraft::type_config::AsyncRuntime;
 use openraft_rt_sim::SimRuntime;
+use parking_lot::Mutex;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -56,7 +57,7 @@ pub struct Common {
 
 impl Common {
     pub fn process(&self, node: NodeId) -> Option<Process> {
-        self.processes.lock().unwrap().get(&node).filter(|process| process.is_up()).cloned()
+        self.processes.lock().get(&node).filter(|process| process.is_up()).cloned()
     }
 
     /// Returns all hosts except `me`.
@@ -66,23 +67,23 @@ impl Common {
 
     /// Makes a validator Byzantine from now on.
     pub fn corrupt(&self, node: NodeId, malice: Attack) {
-        self.malice.lock().unwrap().insert(node, malice);
-        let mut truth = self.truth.lock().unwrap();
+        self.malice.lock().insert(node, malice);
+        let mut truth = self.truth.lock();
         truth.liars.insert(node);
         truth.tell(format!("{node} turns malicious: {malice:?}"));
     }
 
     /// Returns whether this validator knows that it has lost its seat.
     pub fn has_left(&self, node: NodeId) -> bool {
-        self.processes.lock().unwrap().get(&node).is_some_and(Process::has_left)
+        self.processes.lock().get(&node).is_some_and(Process::has_left)
     }
 
     pub fn is_decayed(&self, node: NodeId) -> bool {
-        self.truth.lock().unwrap().decayed.contains(&node)
+        self.truth.lock().decayed.contains(&node)
     }
 
     pub fn attack_of(&self, node: NodeId) -> Option<Attack> {
-        self.malice.lock().unwrap().get(&node).copied()
+        self.malice.lock().get(&node).copied()
     }
 
     pub fn announce(&self, from: NodeId, stored: &StoredBlock) {
@@ -90,7 +91,7 @@ impl Common {
         let certificate = stored.certificate.clone();
         let feed = Arc::clone(&self.feed);
         self.net.send(from.0, OBSERVER.0, move || {
-            feed.lock().unwrap().push_back((from, block.clone(), certificate.clone()));
+            feed.lock().push_back((from, block.clone(), certificate.clone()));
         });
     }
 }
@@ -168,7 +169,7 @@ impl World {
     }
 
     pub fn tell(&self, line: impl Into<String>) {
-        self.common.truth.lock().unwrap().tell(line);
+        self.common.truth.lock().tell(line);
     }
 
     pub(super) fn count(&mut self, fault: &'static str) {
@@ -205,13 +206,13 @@ impl World {
         match Process::start(machine, self.common.clone()).await {
             Ok(process) => {
                 self.common.net.connect(me.0, host.incarnation, set);
-                self.common.processes.lock().unwrap().insert(me, process);
-                self.common.truth.lock().unwrap().tell(format!("{me} starts"));
+                self.common.processes.lock().insert(me, process);
+                self.common.truth.lock().tell(format!("{me} starts"));
             }
             Err(reason) => {
                 // Only disk corruption may prevent a start. In production, an operator would have to repair such a
                 // node.
-                let mut truth = self.common.truth.lock().unwrap();
+                let mut truth = self.common.truth.lock();
                 truth.tell(format!("{me} refuses to start: {reason}"));
                 if !host.decayed && truth.honest_disks {
                     truth.breach(format!("a healthy node starts: {me} failed with {reason}"));
@@ -230,7 +231,7 @@ impl World {
         if self.common.has_left(me) {
             return;
         }
-        let process = self.common.processes.lock().unwrap().remove(&me);
+        let process = self.common.processes.lock().remove(&me);
         let Some(process) = process else { return };
         process.ended.store(true, std::sync::atomic::Ordering::Relaxed);
         self.common.net.disconnect(me.0);
@@ -247,10 +248,10 @@ impl World {
     /// Cleans up the processes that exited on their own, for example after a storage failure.
     pub async fn sweep(&mut self) {
         for node in self.nodes() {
-            let ended = self.common.processes.lock().unwrap().get(&node).is_some_and(|process| !process.is_up());
+            let ended = self.common.processes.lock().get(&node).is_some_and(|process| !process.is_up());
             if ended {
                 self.tell(format!("{node} exited"));
-                let over = self.common.processes.lock().unwrap().get(&node).is_some_and(Process::is_epoch_over);
+                let over = self.common.processes.lock().get(&node).is_some_and(Process::is_epoch_over);
                 // A new process takes over for the next epoch, usually without losing unsynced writes.
                 if over && self.rng.random_range(0..4) > 0 {
                     self.hosts[&node].disk.flush();
@@ -393,7 +394,7 @@ impl World {
         }
         let bit = self.rng.random_range(0..value.len() * 8);
         host.decayed = host.disk.flip_bit(table, key, bit);
-        self.common.truth.lock().unwrap().decayed.insert(node);
+        self.common.truth.lock().decayed.insert(node);
         self.count("bit flip");
         self.tell(format!("a bit flips in table {} of {node}", table.name()));
     }
@@ -414,7 +415,7 @@ impl World {
     /// Stalls a disk for `ms` milliseconds.
     pub fn stall(&self, node: NodeId, ms: u64) {
         self.tell(format!("the disk of {node} stalls for {ms} ms"));
-        *self.hosts[&node].stalled_until.lock().unwrap() = now_ms() + ms;
+        *self.hosts[&node].stalled_until.lock() = now_ms() + ms;
     }
 
     /// Sets whether all disks acknowledge fsync without persisting the data.
@@ -441,7 +442,7 @@ impl World {
         for host in self.hosts.values() {
             host.clock.set_error_ms(0);
             host.disk.fill(false);
-            *host.stalled_until.lock().unwrap() = 0;
+            *host.stalled_until.lock() = 0;
         }
         self.sweep().await;
         for node in self.nodes() {
@@ -455,7 +456,7 @@ async fn flusher(disk: MemDisk, store: Arc<dyn KvStore>, stalled_until: Arc<Mute
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
     while store.get(Table::Misc, b"").is_ok() {
         SimRuntime::sleep(Duration::from_micros(rng.random_range(200..4_000))).await;
-        let stalled = *stalled_until.lock().unwrap() > now_ms();
+        let stalled = *stalled_until.lock() > now_ms();
         if !stalled && disk.pending() > 0 && store.get(Table::Misc, b"").is_ok() {
             disk.flush();
         }
