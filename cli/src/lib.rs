@@ -245,7 +245,9 @@ mod tests {
         if command.get_subcommands().next().is_none() {
             found.push((own.clone(), help));
         }
-        command.get_subcommands().for_each(|command| commands(command, &own, found));
+        for command in command.get_subcommands() {
+            commands(command, &own, found);
+        }
     }
 
     /// Splits a command line at spaces outside double quotes, and drops any `>` redirection.

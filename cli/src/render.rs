@@ -196,7 +196,11 @@ impl Output {
     fn render(self, format: Format, write: &mut dyn FnMut(Piece)) -> Result<()> {
         match format {
             Format::Json => self.json.render(write)?,
-            Format::Text => self.text.into_iter().try_for_each(|text| text.render(write))?,
+            Format::Text => {
+                for text in self.text {
+                    text.render(write)?;
+                }
+            }
         }
         self.notes.into_iter().map(Piece::Stderr).for_each(write);
         self.failure.map_or(Ok(()), Err)
@@ -210,7 +214,9 @@ impl Json {
             Self::Ready(json) => json?,
             Self::Lazy(fetch) => fetch()?,
         };
-        json.lines().for_each(|line| write(Piece::Line(line.to_owned())));
+        for line in json.lines() {
+            write(Piece::Line(line.to_owned()));
+        }
         Ok(())
     }
 }

@@ -75,7 +75,9 @@ impl Authority {
     #[must_use]
     pub fn resume(genesis: &Genesis, last: &[ValidatorSetChange]) -> Self {
         let mut authority = Self::of(genesis);
-        last.iter().for_each(|handover| authority.enter(handover, handover.leads_to()));
+        for handover in last.iter() {
+            authority.enter(handover, handover.leads_to());
+        }
         authority
     }
 

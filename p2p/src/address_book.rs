@@ -83,7 +83,9 @@ mod tests {
         let mut book = AddressBook::default();
         let address = Multiaddr::empty();
         let peers: Vec<PeerId> = (0..=MAX_PEERS).map(|_| PeerId::random()).collect();
-        peers.iter().for_each(|peer| book.add(*peer, address.clone()));
+        for peer in peers.iter() {
+            book.add(*peer, address.clone());
+        }
         assert_eq!(peers.iter().filter(|peer| book.of(peer).is_empty()).collect::<Vec<_>>(), [&peers[0]]);
     }
 

@@ -54,7 +54,9 @@ impl Deadlines {
 
     /// Records that a peer has opened a lane for guests.
     pub(crate) fn applied(&mut self, peer: PeerId) {
-        self.0.values_mut().filter(|one| one.peer == peer).for_each(|one| one.has_applied = true);
+        for one in self.0.values_mut().filter(|one| one.peer == peer) {
+            one.has_applied = true;
+        }
     }
 
     /// Records an answered ping. The next answer is due at `silent_at`.
@@ -89,7 +91,9 @@ impl Deadlines {
                 due.push((*id, Expiry::Silence));
             }
         }
-        due.iter().for_each(|(id, _)| self.closed(*id));
+        for (id, _) in due.iter() {
+            self.closed(*id);
+        }
         due
     }
 

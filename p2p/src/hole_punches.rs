@@ -157,7 +157,9 @@ mod tests {
         }
         let offered = punches.own_addresses(&[lan.ip()]);
         assert_eq!((offered[0], offered.len(), offered.contains(&lan)), (public, ADDRESSES_MAX, false));
-        (0..2).for_each(|id| punches.connection_closed(ConnectionId::new_unchecked(id)));
+        for id in 0..2 {
+            punches.connection_closed(ConnectionId::new_unchecked(id));
+        }
         assert!(!punches.own_addresses(&[lan.ip()]).contains(&public));
     }
 }

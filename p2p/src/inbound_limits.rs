@@ -149,7 +149,9 @@ impl InboundSlots {
         self.handshakes.remove(&id);
         let mut pool = Pool::new(self.shares);
         let remote = |peer, prefix| Remote { peer, prefix, class: classifier.of(&peer) };
-        self.connections.values().for_each(|(peer, prefix)| pool.add(&remote(*peer, *prefix), 1));
+        for (peer, prefix) in self.connections.values() {
+            pool.add(&remote(*peer, *prefix), 1);
+        }
         if !pool.take(&remote(peer, prefix), 1) {
             return Err(NoSlot::Connections);
         }
@@ -172,7 +174,9 @@ impl InboundSlots {
         let mut held: HashMap<ConnectionId, Remote> =
             self.connections.iter().map(|(&id, &(peer, prefix))| (id, remote(peer, prefix))).collect();
         let mut pool = Pool::new(self.shares);
-        held.values().for_each(|other| pool.add(other, 1));
+        for other in held.values() {
+            pool.add(other, 1);
+        }
         let (evicted, victim) =
             replace_crowded(&mut pool, &mut held, &remote(peer, prefix)).ok_or(NoSlot::Connections)?;
         self.connections.remove(&victim);

@@ -49,7 +49,9 @@ mod tests {
         let classifier =
             PeerClassifier::new(move |peer| if *peer == validator { PeerClass::Validator } else { PeerClass::Member });
         hosts.note(validator, host, &classifier);
-        (0..2 * PEERS_MAX).for_each(|_| hosts.note(PeerId::random(), host, &classifier));
+        for _ in 0..2 * PEERS_MAX {
+            hosts.note(PeerId::random(), host, &classifier);
+        }
         assert_eq!((hosts.0.len(), hosts.class(host, &classifier)), (PEERS_MAX, PeerClass::Validator));
         assert_eq!(hosts.class([192, 0, 2, 2].into(), &classifier), PeerClass::Unregistered, "its neighbour");
     }

@@ -102,7 +102,9 @@ impl Uses {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= MINUTE) {
             self.since = Some(now);
             // Clearing the window also drops the entries of disconnected peers.
-            self.by_name.values_mut().for_each(|one| one.of_minute.clear());
+            for one in self.by_name.values_mut() {
+                one.of_minute.clear();
+            }
         }
         let one = self.by_name.entry(name).or_insert_with(|| Use::new(rate_limit));
         if !one.in_work.take(remote, 1) {

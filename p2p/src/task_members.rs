@@ -205,7 +205,9 @@ impl Task {
                 }
             }
             mdns::Event::Expired(lost) => {
-                lost.into_iter().for_each(|(peer, address)| self.members.on_lan.remove(&peer, &split_peer(address).0));
+                for (peer, address) in lost {
+                    self.members.on_lan.remove(&peer, &split_peer(address).0);
+                }
             }
         }
         let Behaviour { lan_ipv4, lan_ipv6, .. } = self.swarm.behaviour_mut();

@@ -204,7 +204,9 @@ impl Layout {
     /// # Errors
     /// Fails if the directory is not writable.
     pub fn set_hubs(&mut self, numbers: &[u32]) -> Result<()> {
-        self.nodes.iter_mut().for_each(|node| node.is_volunteer = numbers.contains(&node.number));
+        for node in self.nodes.iter_mut() {
+            node.is_volunteer = numbers.contains(&node.number);
+        }
         for (founder, node) in self.genesis.nodes.iter_mut().zip(&self.nodes) {
             founder.registration.is_volunteer = node.is_volunteer;
         }
@@ -256,7 +258,9 @@ impl Layout {
         let mut network = NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
         network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
-        self.nodes.iter().try_for_each(|node| write(&node.config, self.config_of(node)?.as_bytes()))?;
+        for node in self.nodes.iter() {
+            write(&node.config, self.config_of(node)?.as_bytes())?;
+        }
         let kept = LayoutFile { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };
         // Write this file last, because it marks the testnet as complete.
         write(&layout_file(&self.dir), &serde_json::to_vec_pretty(&kept)?)

@@ -231,7 +231,9 @@ fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, s
     console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
         console.heading("Failed checks");
-        report.failures.iter().for_each(|failure| console.text(failure));
+        for failure in report.failures.iter() {
+            console.text(failure);
+        }
     }
     if !options.once {
         print_next_steps(console, layout, announced.is_some(), (options.dashboard)(layout));
@@ -351,7 +353,9 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     if layout.dir.join(grid_job::INPUT_FILE).is_file() {
         let command = grid_job::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
         console.note("To run the demo's task yourself:");
-        command.iter().for_each(|line| console.line(&format!("  {line}")));
+        for line in command.iter() {
+            console.line(&format!("  {line}"));
+        }
     }
     // Suggest a data directory inside this testnet. The default data directory may belong to an earlier network.
     let guest = layout.dir.join("guest");
@@ -410,7 +414,9 @@ fn prune(runs: &Path, kept: usize) {
         .collect();
     ended.sort();
     let surplus = ended.len().saturating_sub(kept);
-    ended.iter().take(surplus).for_each(|dir| remove(dir));
+    for dir in ended.iter().take(surplus) {
+        remove(dir);
+    }
 }
 
 fn remove(dir: &Path) {

@@ -224,11 +224,17 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         present.chain(absent).collect(),
     );
     for SavedRow { name, failure, .. } in &saved {
-        failure.iter().for_each(|reason| out.line(format!("{name} is failing and is being restarted: {reason}")));
+        for reason in failure.iter() {
+            out.line(format!("{name} is failing and is being restarted: {reason}"));
+        }
     }
     for AttachedRow { name, breaker, model_failure, .. } in &attached {
-        model_failure.iter().for_each(|reason| out.line(format!("{name} is failing: {reason}")));
-        breaker.iter().for_each(|state| out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`")));
+        for reason in model_failure.iter() {
+            out.line(format!("{name} is failing: {reason}"));
+        }
+        for state in breaker.iter() {
+            out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`"));
+        }
     }
     out.lines(attached.iter().filter_map(context_line));
     Ok(out)
@@ -281,14 +287,20 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     let mut out = Output::new(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
     out.line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
-    row.description.iter().for_each(|description| out.line(format!("  purpose   {description}")));
-    row.input_schema.iter().for_each(|schema| out.line(format!("  input     {schema}")));
+    for description in row.description.iter() {
+        out.line(format!("  purpose   {description}"));
+    }
+    for schema in row.input_schema.iter() {
+        out.line(format!("  input     {schema}"));
+    }
     out.line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
     out.line(format!("  skill     {}", skill_and_price(&row)));
     if !row.checks.is_empty() {
         out.line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
     }
-    row.breaker.iter().for_each(|state| out.line(format!("  breaker   {state}")));
+    for state in row.breaker.iter() {
+        out.line(format!("  breaker   {state}"));
+    }
     if let Some(limit) = row.events_per_hour {
         out.line(format!("  events    subscribed, at most {} an hour", grouped(u64::from(limit))));
     }
@@ -314,8 +326,12 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         let since = from_now(TimeMs(wall_ms()), earnings.since);
         out.line(format!("  earned    {income} for {parts} paid tasks since {since}"));
     }
-    saved.iter().for_each(|it| out.line(format!("  saved     {}", it.file.display())));
+    for it in saved.iter() {
+        out.line(format!("  saved     {}", it.file.display()));
+    }
     let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref()).or(row.model_failure.as_ref());
-    failure.iter().for_each(|reason| out.line(format!("  failure   {reason}")));
+    for reason in failure.iter() {
+        out.line(format!("  failure   {reason}"));
+    }
     Ok(out)
 }

@@ -50,7 +50,9 @@ impl Manual {
         let folder = self.out.display();
         if self.markdown {
             fs::create_dir_all(&self.out).with_context(|| format!("creating {folder}"))?;
-            reference::pages(&program).into_iter().try_for_each(|(name, page)| replace(&self.out.join(name), &page))?;
+            for (name, page) in reference::pages(&program) {
+                replace(&self.out.join(name), &page)?;
+            }
             return Ok(Output::empty());
         }
         let pages = fs::create_dir_all(&self.out).and_then(|()| write_pages(&program, &self.out));

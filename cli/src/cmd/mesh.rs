@@ -86,7 +86,9 @@ fn tree(session: &Session, only: Option<SectorId>) -> Result<Output> {
     }
     let mut out = Output::new(&tree);
     let elsewhere = |freeze: &&FreezeRow| matches!(freeze.scope, Scope::Global | Scope::Agent(_));
-    tree.freezes.iter().filter(elsewhere).for_each(|freeze| out.line(frozen_line(freeze)));
+    for freeze in tree.freezes.iter().filter(elsewhere) {
+        out.line(frozen_line(freeze));
+    }
     for sector in &tree.sectors {
         let voters: Vec<String> = sector.voters.iter().map(ToString::to_string).collect();
         out.line(format!(

@@ -163,7 +163,9 @@ mod tests {
     fn every_listed_command_exists() {
         let leaves = leaves(&Cli::command(), "");
         for (parent, names) in WRITES.iter().chain(&DRY_RUN_ONLY) {
-            names.split(' ').for_each(|name| assert!(leaves.contains_key(&join(parent, name)), "{parent} {name}"));
+            for name in names.split(' ') {
+                assert!(leaves.contains_key(&join(parent, name)), "{parent} {name}");
+            }
         }
     }
 

@@ -52,12 +52,16 @@ impl Console {
 
     /// Prints a wrapped paragraph.
     pub fn text(&self, text: &str) {
-        wrap(text, "  ", columns()).iter().for_each(|line| self.line(line));
+        for line in wrap(text, "  ", columns()).iter() {
+            self.line(line);
+        }
     }
 
     /// Prints a dimmed paragraph.
     pub fn note(&self, text: &str) {
-        wrap(text, "  ", columns()).iter().for_each(|line| self.put(&self.paint(Tone::Dim, line)));
+        for line in wrap(text, "  ", columns()).iter() {
+            self.put(&self.paint(Tone::Dim, line));
+        }
     }
 
     /// Prints that a step passed, or lists its failures.

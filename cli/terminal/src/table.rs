@@ -27,7 +27,9 @@ pub fn table(headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) -> Vec<
 }
 
 fn fitted(headings: &[&str], right: &[usize], mut rows: Vec<Vec<String>>, columns: usize) -> Vec<String> {
-    rows.iter_mut().flatten().for_each(|cell| *cell = visible(cell).into_owned());
+    for cell in rows.iter_mut().flatten() {
+        *cell = visible(cell).into_owned();
+    }
     let Some(widths) = widths(headings, &rows, columns) else {
         if let Some(lines) = continued(headings, right, &rows, columns) {
             return lines;

@@ -186,7 +186,9 @@ mod tests {
         assert_eq!(at_once, one_by_one);
         assert_eq!(at_once.percentile_stats().p50, 0);
         at_once.record_n(300, 5);
-        (0..5).for_each(|_| one_by_one.record(300));
+        for _ in 0..5 {
+            one_by_one.record(300);
+        }
         assert_eq!(at_once, one_by_one);
     }
 

@@ -386,7 +386,9 @@ impl Elections {
     }
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
-        proof.into_iter().for_each(|proof| self.learn(proof));
+        for proof in proof {
+            self.learn(proof);
+        }
         let state = self.state.lock();
         state.proven_term().max(state.trusted_term).max(own_term)
     }

@@ -155,7 +155,9 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
     /// Applies [`Group::set_read_only`] to all groups, including those started later.
     pub fn set_read_only(&self, read_only: bool) {
         self.read_only.store(read_only, Ordering::Relaxed);
-        self.ids().into_iter().filter_map(|id| self.get(id)).for_each(|group| group.set_read_only(read_only));
+        for group in self.ids().into_iter().filter_map(|id| self.get(id)) {
+            group.set_read_only(read_only);
+        }
     }
 
     /// Transfers leadership where possible, then stops all groups.

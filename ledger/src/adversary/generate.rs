@@ -87,7 +87,9 @@ impl<'a> Generator<'a> {
     fn cross(&mut self, value: &mut Value, donor: Value, rate: u32) {
         match (value, donor) {
             (Value::Object(fields), Value::Object(donors)) if fields.keys().eq(donors.keys()) => {
-                fields.values_mut().zip(donors).for_each(|(field, (_, donor))| self.cross(field, donor, rate));
+                for (field, (_, donor)) in fields.values_mut().zip(donors) {
+                    self.cross(field, donor, rate);
+                }
             }
             (value, donor) if self.rng.random_ratio(1, rate) => *value = donor,
             _ => {}
@@ -198,7 +200,9 @@ pub(super) fn scale(value: &mut Value, is_up: bool) {
     if let Some(number @ 1_000..) = value.as_u64() {
         *value = if is_up { number.saturating_mul(10) } else { number / 10 }.into();
     }
-    value.as_object_mut().into_iter().flatten().for_each(|(_, field)| scale(field, is_up));
+    for (_, field) in value.as_object_mut().into_iter().flatten() {
+        scale(field, is_up);
+    }
 }
 
 /// Finds a field at any depth.

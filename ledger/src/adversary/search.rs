@@ -177,9 +177,15 @@ impl Search {
                 let old = first.sender.name;
                 let new = generator.member();
                 let own = steps.chain([first]).filter(|step| step.sender.name == old);
-                own.for_each(|step| Arc::make_mut(step).sender = new);
+                for step in own {
+                    Arc::make_mut(step).sender = new;
+                }
             }
-            4 => steps.chain([first]).for_each(|step| scale(&mut Arc::make_mut(step).op, is_up)),
+            4 => {
+                for step in steps.chain([first]) {
+                    scale(&mut Arc::make_mut(step).op, is_up);
+                }
+            }
             5 => {
                 let echo = |name| Action::Send(Step { sender: party(name), ..Step::clone(first) }.into());
                 let echoes = COALITION.map(echo);

@@ -67,7 +67,9 @@ fn find_nothing(seed: u64, sequences: u64) {
         let (executed, rejected) = counts.values().fold((0, 0), |sum, it| (sum.0 + it.executed, sum.1 + it.rejected));
         println!("no attack in {sequences} sequences of {actions} actions; {executed} executed, {rejected} rejected");
     }
-    search.counts.iter().for_each(|(kind, count)| println!("{kind:24}{count:?}"));
+    for (kind, count) in search.counts.iter() {
+        println!("{kind:24}{count:?}");
+    }
     assert_eq!(surprises(&search), [""; 0], "teach `of_type` to generate these operations, or correct `FORBIDDEN`");
 }
 
@@ -112,7 +114,9 @@ fn coalition_host_is_paid_only_for_the_right_bytes_and_a_timely_key() {
         let mut world = World::new();
         send(&mut world, &release("@green", "$wanted"), is_right_output);
         assert_eq!(world.trades.len(), 1);
-        (0..pauses).for_each(|_| world.pause().unwrap());
+        for _ in 0..pauses {
+            world.pause().unwrap();
+        }
         if let Some(is_right_key) = key {
             send(&mut world, &step("@green", "", json!({"reveal_keys": {"keys": []}})), is_right_key);
         }

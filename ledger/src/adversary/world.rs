@@ -149,7 +149,9 @@ impl World {
         let Outcome::Executed { effect, .. } = &applied.outcomes[0] else { unreachable!() };
         let created = effect.created().first().and_then(|id| id.parse().ok());
         self.history.push((step.clone(), created.unwrap_or(applied.transactions[0])));
-        applied.outcomes.iter().for_each(|outcome| self.count_gift(step.sender, outcome));
+        for outcome in applied.outcomes.iter() {
+            self.count_gift(step.sender, outcome);
+        }
         self.commit(applied.changes);
     }
 

@@ -418,7 +418,9 @@ impl CarbonReport {
     #[must_use]
     pub fn total(&self) -> Use {
         let mut total = Use::default();
-        self.uses.values().for_each(|figures| total.add(figures));
+        for figures in self.uses.values() {
+            total.add(figures);
+        }
         total
     }
 

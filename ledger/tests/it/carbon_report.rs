@@ -93,14 +93,18 @@ fn merged_pages_equal_full_report() {
         page.add_block(&world.state, &block, &execution.outcomes).unwrap();
     }
     let mut merged = CarbonReport::default();
-    pages.iter().flat_map(CarbonReport::rows).for_each(|row| merged.add_row(&row));
+    for row in pages.iter().flat_map(CarbonReport::rows) {
+        merged.add_row(&row);
+    }
     assert_eq!(merged, whole);
     assert!(whole.by(|key| key.hour).len() >= 6);
     check_funds(&world, &whole);
     // If a row is missing, the report's sums no longer match the balances of the funds.
     let rows: Vec<_> = whole.rows().skip(1).collect();
     let mut short = CarbonReport::default();
-    rows.iter().for_each(|row| short.add_row(row));
+    for row in rows.iter() {
+        short.add_row(row);
+    }
     let pool = short.carbon_pool(&world.genesis.pools, &query::totals(&world.state).unwrap());
     assert!(!pool.balances());
 }

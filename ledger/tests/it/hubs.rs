@@ -107,7 +107,9 @@ fn validators_hand_over_one_seat_a_day_to_proven_volunteers() {
     assert!(world.sponsored(&key(13), newcomer, 1).is_executed());
     day(&mut world, &[]);
     assert_eq!(voters(&world, 0), [1, 2, 3], "node 13 is not proven");
-    (5..=6).for_each(|n| volunteer(&mut world, n, true));
+    for n in 5..=6 {
+        volunteer(&mut world, n, true);
+    }
     for expected in [[1, 2, 5], [1, 5, 6], [1, 5, 6]] {
         day(&mut world, &[]);
         assert_eq!(voters(&world, 0), expected);
@@ -117,7 +119,9 @@ fn validators_hand_over_one_seat_a_day_to_proven_volunteers() {
 #[test]
 fn withdrawn_hubs_are_replaced_one_at_a_time() {
     let mut world = world(&[5, 6, 7, 8], &[12]);
-    (5..=6).for_each(|n| volunteer(&mut world, n, false));
+    for n in 5..=6 {
+        volunteer(&mut world, n, false);
+    }
     for expected in [[5, 7, 8], [7, 8, 1], [7, 8, 1]] {
         day(&mut world, &[]);
         assert_eq!(voters(&world, 0), expected);
@@ -250,7 +254,9 @@ fn unreachable_hub_loses_its_seat() {
 fn sector_with_two_voters_gets_a_third() {
     for (before, after) in [(&[1, 2][..], &[1, 2, 5][..]), (&[1], &[1])] {
         let mut world = world(&[], &[]);
-        (1..=4).filter(|n| !before.contains(&u64::from(*n))).for_each(|n| go_behind_nat(&mut world, n));
+        for n in (1..=4).filter(|n| !before.contains(&u64::from(*n))) {
+            go_behind_nat(&mut world, n);
+        }
         world.must(&key(12), register(None, agents(0..10)));
         assert_eq!(voters(&world, 0), before);
         volunteer(&mut world, 5, true);
@@ -263,9 +269,13 @@ fn sector_with_two_voters_gets_a_third() {
 #[test]
 fn single_voter_is_joined_by_two_trusted_voters_in_a_new_generation() {
     let mut world = world(&[], &[]);
-    (2..=4).for_each(|n| go_behind_nat(&mut world, n));
+    for n in 2..=4 {
+        go_behind_nat(&mut world, n);
+    }
     world.must(&key(12), register(None, agents(0..10)));
-    [5, 9].into_iter().for_each(|n| volunteer(&mut world, n, true));
+    for n in [5, 9] {
+        volunteer(&mut world, n, true);
+    }
     day(&mut world, &[]);
     assert_eq!(voters(&world, 0), [1], "node 9 has no attested region");
     volunteer(&mut world, 6, true);
@@ -295,7 +305,9 @@ fn hub_that_never_attests_loses_its_seat_until_its_demotion_ends() {
         assert_eq!(voters(&world, 0), expected);
     }
     // Volunteering again does not end the demotion.
-    [false, true].into_iter().for_each(|is_volunteer| volunteer(&mut world, 5, is_volunteer));
+    for is_volunteer in [false, true] {
+        volunteer(&mut world, 5, is_volunteer);
+    }
     for _ in 1..DEMOTION_DAYS {
         day_without(&mut world, &[]);
         assert_eq!(voters(&world, 0), [6, 7, 1]);
@@ -317,7 +329,9 @@ fn attesting_first_on_the_third_day_does_not_save_the_seat() {
 fn demoted_validator_outranks_unattested_volunteers() {
     let mut world = world(&[9, 10], &[12]);
     for (silent, expected) in [(&[2][..], [1, 3, 4]), (&[3], [1, 4, 2])] {
-        (0..3).for_each(|_| day_without(&mut world, silent));
+        for _ in 0..3 {
+            day_without(&mut world, silent);
+        }
         assert_eq!(voters(&world, 0), expected);
     }
     for _ in 0..3 {
@@ -329,9 +343,13 @@ fn demoted_validator_outranks_unattested_volunteers() {
 #[test]
 fn demoted_unproven_volunteer_ranks_last() {
     let mut world = world(&[9, 10, 11, 12], &[]);
-    (1..=4).for_each(|n| go_behind_nat(&mut world, n));
+    for n in 1..=4 {
+        go_behind_nat(&mut world, n);
+    }
     world.must(&key(5), register(None, agents(0..10)));
-    (0..3).for_each(|_| day_without(&mut world, &[9]));
+    for _ in 0..3 {
+        day_without(&mut world, &[9]);
+    }
     world.must(&key(6), register(None, agents(0..10)));
     assert_eq!(voters(&world, 1), [10, 11, 12], "node 9 has the fewest seats, but is demoted");
 }
@@ -343,7 +361,9 @@ fn demoted_volunteers_do_not_hide_other_volunteers() {
     let mut world = world_of(genesis, &[12]);
     // The ledger reads four entries of each group for a new sector.
     for silent in 5..=8 {
-        (0..3).for_each(|_| day_without(&mut world, &[silent]));
+        for _ in 0..3 {
+            day_without(&mut world, &[silent]);
+        }
     }
     world.must(&key(1), register(None, agents(0..10)));
     assert_eq!([voters(&world, 0), voters(&world, 1)], [[9, 10, 11]; 2]);
@@ -352,7 +372,9 @@ fn demoted_volunteers_do_not_hide_other_volunteers() {
 #[test]
 fn silent_validator_stops_blocking_handovers() {
     let mut world = world(&[], &[12]);
-    (5..=7).for_each(|n| volunteer(&mut world, n, true));
+    for n in 5..=7 {
+        volunteer(&mut world, n, true);
+    }
     for expected in [[1, 2, 3], [1, 2, 3], [2, 3, 5], [2, 5, 6], [5, 6, 7]] {
         day_without(&mut world, &[1]);
         assert_eq!(voters(&world, 0), expected);
@@ -362,7 +384,9 @@ fn silent_validator_stops_blocking_handovers() {
 #[test]
 fn successor_does_not_inherit_missed_attestations() {
     let mut world = world(&[5, 6, 7, 8], &[12]);
-    (0..3).for_each(|_| day_without(&mut world, &[5]));
+    for _ in 0..3 {
+        day_without(&mut world, &[5]);
+    }
     for _ in 0..2 {
         day_without(&mut world, &[8]);
         assert_eq!(voters(&world, 0), [6, 7, 8]);
@@ -387,8 +411,12 @@ fn voter_keeps_its_seat_if_it_attests_late_or_misses_single_days() {
 fn single_voter_cannot_evict_another() {
     let mut world = world(&[5, 6, 7, 8], &[12]);
     // Node 7 attests alone, so these days are not final and do not count as missed.
-    (0..3).for_each(|_| day_without(&mut world, &[5, 6]));
-    (0..2).for_each(|_| day_without(&mut world, &[5]));
+    for _ in 0..3 {
+        day_without(&mut world, &[5, 6]);
+    }
+    for _ in 0..2 {
+        day_without(&mut world, &[5]);
+    }
     // Node 5 has now missed two days, but node 6 may be offline, and node 7 alone is no quorum.
     day_without(&mut world, &[5, 6]);
     assert_eq!(voters(&world, 0), [5, 6, 7]);
@@ -399,7 +427,9 @@ fn deregistered_voter_is_replaced_when_a_candidate_appears() {
     let mut genesis = with_volunteers(&[5, 6, 7]);
     genesis.parameters.set(Parameter::DeregisterAfterMs, PERIOD_MS);
     let mut world = world_of(genesis, &[5]);
-    (1..=4).for_each(|n| go_behind_nat(&mut world, n));
+    for n in 1..=4 {
+        go_behind_nat(&mut world, n);
+    }
     assert_eq!((0..3).map(|_| day(&mut world, &[5])).sum::<u64>(), 1);
     assert_eq!(voters(&world, 0), [5, 6, 7]);
     volunteer(&mut world, 8, true);

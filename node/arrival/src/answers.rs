@@ -29,12 +29,16 @@ impl Groups {
     }
 
     fn merge(&mut self, other: &Self) {
-        other.0.iter().for_each(|(answer, count)| self.add(answer, *count));
+        for (answer, count) in other.0.iter() {
+            self.add(answer, *count);
+        }
     }
 
     pub(super) fn from_wire(groups: &[AnswerCount]) -> Self {
         let mut own = Self::default();
-        groups.iter().take(GROUPS_MAX + 1).for_each(|group| own.add(&group.answer, u64::from(group.count)));
+        for group in groups.iter().take(GROUPS_MAX + 1) {
+            own.add(&group.answer, u64::from(group.count));
+        }
         own
     }
 
@@ -109,7 +113,9 @@ impl AnswerStore {
     pub(super) fn sum(&self, event: EventId, own: Scope) -> Groups {
         let mut sum = Groups::default();
         if let Some(children) = self.reported.get(&(event, own)) {
-            children.values().for_each(|groups| sum.merge(groups));
+            for groups in children.values() {
+                sum.merge(groups);
+            }
         }
         sum
     }

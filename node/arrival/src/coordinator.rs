@@ -64,7 +64,9 @@ impl Coordinator {
     }
 
     pub(super) fn on_rules(&mut self, context: &Context) {
-        self.sectors.iter_mut().for_each(|(sector, own)| own.machine.set_params(context.rules.params_in(*sector)));
+        for (sector, own) in self.sectors.iter_mut() {
+            own.machine.set_params(context.rules.params_in(*sector));
+        }
     }
 
     /// Returns whether this node coordinated the sector at the last refresh.

@@ -216,7 +216,9 @@ mod tests {
         let standby = HarnessRecord { agent: AgentId(8), ..record(event(1), Some(10_090)) };
         harness.note_target(event(1), AgentId(7), AgentId(7), -40);
         harness.note_target(event(1), AgentId(7), AgentId(8), 60);
-        [record(event(1), Some(10_250)), standby].into_iter().for_each(|record| harness.note_record(record));
+        for record in [record(event(1), Some(10_250)), standby] {
+            harness.note_record(record);
+        }
         let rows = harness.releases(event(1)).unwrap();
         let truths: Vec<_> = rows.iter().map(|row| (row.agent.0, row.error_us, row.clock_error_us)).collect();
         assert_eq!(truths, [(7, 250, Some(-40)), (7, 90, Some(60))]);

@@ -301,7 +301,9 @@ impl Host {
     ) -> Result<(), Refusal> {
         context.check_lead(from, cluster, tenure, now)?;
         context.check_agents(cluster, estimates.iter().map(|estimate| estimate.agent))?;
-        estimates.iter().for_each(|estimate| self.latencies.on_estimate(estimate));
+        for estimate in estimates.iter() {
+            self.latencies.on_estimate(estimate);
+        }
         Ok(())
     }
 

@@ -56,7 +56,9 @@ impl Lead {
         let corrected_us = context.clock.now().corrected_us;
         let by_us = corrected_us.saturating_sub(std::mem::replace(&mut self.corrected_us, corrected_us));
         if by_us != 0 {
-            self.clusters.values_mut().for_each(|led| led.machine_mut().correct_time(by_us));
+            for led in self.clusters.values_mut() {
+                led.machine_mut().correct_time(by_us);
+            }
         }
     }
 
@@ -200,7 +202,9 @@ impl Lead {
                 // The coordinator derives the hop delay from this timestamp. Set it just before sending, so that the
                 // delay excludes the time spent computing reports.
                 let sent_at = context.clock.now().mesh;
-                reports.iter_mut().for_each(|led| led.report.sent_at = sent_at);
+                for led in reports.iter_mut() {
+                    led.report.sent_at = sent_at;
+                }
                 context.transport.send(coordinator, Message::LeadTimes { reports });
             }
         }

@@ -71,7 +71,9 @@ impl Orchestrator {
 
     pub(super) fn on_rules(&mut self, context: &Context) {
         self.mesh.set_params(context.rules.planning_params(None));
-        self.planners.iter_mut().for_each(|(sector, planner)| planner.set_params(context.rules.params_in(*sector)));
+        for (sector, planner) in self.planners.iter_mut() {
+            planner.set_params(context.rules.params_in(*sector));
+        }
     }
 
     /// Handles a roster change.

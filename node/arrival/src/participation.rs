@@ -103,7 +103,9 @@ mod tests {
         let id = |n| EventId::new(TimeUs(n * 1_000), &[0; 32]);
         let target = TimeUs(1_000_000);
         let ahead_us = 5_000_000;
-        (0..200).for_each(|n| all.on_announced(id(n / 2), target, TimeUs(n)));
+        for n in 0..200 {
+            all.on_announced(id(n / 2), target, TimeUs(n));
+        }
         for (armed_us, released_us) in [(-9, 10_000), (5, 5), (20_000, 20_000), (-9, 10_001), (-20_000, -10_001)] {
             let by_machine = |us: i64| Some(target.0 + ahead_us + us);
             let record = HarnessRecord {

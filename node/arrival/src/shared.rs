@@ -128,7 +128,9 @@ impl Shared {
             let sum = sums.entry(kind).or_default();
             *sum = sum.saturating_add(number);
         }
-        sums.into_iter().for_each(|(kind, sum)| self.metrics.set_faults(kind, sum));
+        for (kind, sum) in sums {
+            self.metrics.set_faults(kind, sum);
+        }
     }
 
     pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {

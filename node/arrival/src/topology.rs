@@ -191,9 +191,15 @@ impl Topology {
             }
         };
         match level {
-            Level::Sectors => self.selected(event).for_each(|agent| add(Scope::Sector(agent.cluster.sector), agent)),
+            Level::Sectors => {
+                for agent in self.selected(event) {
+                    add(Scope::Sector(agent.cluster.sector), agent);
+                }
+            }
             Level::ClustersOf(sector) => {
-                self.selected_in(event, sector).for_each(|agent| add(Scope::Cluster(agent.cluster), agent))
+                for agent in self.selected_in(event, sector) {
+                    add(Scope::Cluster(agent.cluster), agent);
+                }
             }
         }
         counts.into_values().collect()

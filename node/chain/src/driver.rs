@@ -183,7 +183,9 @@ impl ValidatorDriver {
             clock::monotonic(),
             self.peers.validators().map(|(node, _)| node).filter(|node| *node != self.me),
         );
-        certificate.signatures.iter().for_each(|signed| call.on_vote(signed.node));
+        for signed in certificate.signatures.iter() {
+            call.on_vote(signed.node);
+        }
         self.ledger.metrics().conduct.missed.set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));
     }
 

@@ -78,10 +78,14 @@ mod tests {
         let mut call = MissedVoteTracker::default();
         let silent = NodeId(1);
         let late = NodeId(2);
-        (0..100).for_each(|ms| call.on_final(TimeMs(ms), [silent, late]));
+        for ms in 0..100 {
+            call.on_final(TimeMs(ms), [silent, late]);
+        }
         assert!(call.missed().is_empty(), "a burst of blocks");
         call.on_vote(late);
-        (1..=2).for_each(|n| call.on_final(TimeMs(n * MISSED_MS), [silent, late]));
+        for n in 1..=2 {
+            call.on_final(TimeMs(n * MISSED_MS), [silent, late]);
+        }
         assert_eq!(call.missed(), [(silent, 102)]);
         call.on_vote(silent);
         assert!(call.missed().is_empty());

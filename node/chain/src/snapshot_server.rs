@@ -263,7 +263,9 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     let making = CreationGuard(Some(server));
     let made = ledger.store().with_snapshot(ledger.context(), |view| {
         let Some(view) = view else {
-            making.end(None).into_iter().for_each(|asked| asked.answer(&SyncAnswer::Nothing));
+            for asked in making.end(None) {
+                asked.answer(&SyncAnswer::Nothing);
+            }
             return;
         };
         let (chunks, asked) = sync_channel(WAITING_MAX);
@@ -274,7 +276,9 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
         let place = (header.epoch, header.round);
         let snapshot =
             ServedSnapshot { height, place, manifest, created_at: monotonic(), last_request_at: None, chunks };
-        making.end(Some(snapshot)).into_iter().for_each(|asked| asked.answer(&answer));
+        for asked in making.end(Some(snapshot)) {
+            asked.answer(&answer);
+        }
         serve_until_idle(&asked, IDLE_TIMEOUT, monotonic, |(index, asked)| {
             send_chunk(view, index, asked, &ledger, &sending)
         });
@@ -416,9 +420,13 @@ mod tests {
             );
             served.take()
         };
-        (0..3).for_each(|_| sender.send(1).unwrap());
+        for _ in 0..3 {
+            sender.send(1).unwrap();
+        }
         assert_eq!(run(1), 3, "no peer requests it any more");
-        (0..3).for_each(|_| sender.send(LIFETIME_MAX_MS / 2).unwrap());
+        for _ in 0..3 {
+            sender.send(LIFETIME_MAX_MS / 2).unwrap();
+        }
         assert_eq!(run(600_000), 2, "it was shown long enough");
         drop(sender);
         assert_eq!(run(600_000), 1, "no peer can request it any more");

@@ -84,7 +84,9 @@ impl CarbonTotals {
     #[must_use]
     pub fn report(&self) -> CarbonReport {
         let mut sums = CarbonReport::default();
-        self.uses.iter().for_each(|row| sums.add_row(row));
+        for row in self.uses.iter() {
+            sums.add_row(row);
+        }
         sums.add_awards(self.awards);
         sums
     }

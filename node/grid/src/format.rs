@@ -75,7 +75,9 @@ type Value = (f64, bool);
 fn values(entries: Vec<Entry>, zone: Zone) -> Result<BTreeMap<TimeMs, Value>, FeedError> {
     let mut values = BTreeMap::new();
     for entry in entries {
-        entry.zone.iter().try_for_each(|found| check_zone(found, zone))?;
+        for found in entry.zone.iter() {
+            check_zone(found, zone)?;
+        }
         let at = entry.datetime.as_deref().and_then(parse_instant).ok_or_else(|| missing("datetime"))?;
         if let Some(grams) = entry.carbon_intensity {
             values.insert(at, (grams, entry.is_estimated.unwrap_or(false)));

@@ -76,7 +76,9 @@ mod tests {
     fn flood_of_one_kind_evicts_no_other() {
         let journal = EventLog::new(Metrics::new().unwrap());
         journal.warn(ChangeKind::Breaker, "sector:1", "open", "a\u{1b}drill");
-        (0..1_000).for_each(|number| journal.info(ChangeKind::Conflict, number, "resolved", "by majority"));
+        for number in 0..1_000 {
+            journal.info(ChangeKind::Conflict, number, "resolved", "by majority");
+        }
         let kept = journal.newest(usize::MAX);
         assert_eq!((kept.len(), kept[0].sequence), (KEPT_PER_KIND + 1, 1_001));
         assert_eq!(kept[KEPT_PER_KIND].reason, "a drill");

@@ -115,7 +115,9 @@ mod tests {
         let write = |dir: &str, entries: &[(&str, &str)]| {
             let dir = root.path().join(dir);
             fs::create_dir_all(&dir).unwrap();
-            entries.iter().for_each(|(name, text)| fs::write(dir.join(name), format!("{text}\n")).unwrap());
+            for (name, text) in entries.iter() {
+                fs::write(dir.join(name), format!("{text}\n")).unwrap();
+            }
         };
         write("sys/class/power_supply/mouse", &[("type", "Battery"), ("scope", "Device"), ("status", "Discharging")]);
         assert_eq!((files.battery(), files.memory_limit_bytes(), files.accelerators()), (None, None, Vec::new()));

@@ -150,7 +150,9 @@ mod tests {
         let (mut reader, writer) = io::pipe().unwrap();
         let lines = Lines::to(&writer).unwrap();
         drop(writer);
-        (0..1_000).for_each(|n| lines.line(&n.to_string()));
+        for n in 0..1_000 {
+            lines.line(&n.to_string());
+        }
         lines.flush();
         drop(lines);
         let mut text = String::new();
@@ -175,7 +177,9 @@ mod tests {
     fn writer_never_blocks_and_counts_dropped_lines() {
         let before = LOST.get();
         let full = Lines::to(File::options().write(true).open("/dev/full").unwrap()).unwrap();
-        (0..10).for_each(|_| full.line("no room"));
+        for _ in 0..10 {
+            full.line("no room");
+        }
         full.flush();
         assert!(LOST.get() >= before + 10);
 
@@ -184,7 +188,9 @@ mod tests {
         let line = "x".repeat(4_096);
         let before = LOST.get();
         // Some lines fit in the pipe buffer and some in the queue.
-        (0..10 * WAITING_MAX).for_each(|_| stuck.line(&line));
+        for _ in 0..10 * WAITING_MAX {
+            stuck.line(&line);
+        }
         assert!(LOST.get() >= before + 8 * WAITING_MAX as u64, "{} of {} lost", LOST.get() - before, 10 * WAITING_MAX);
         drop(reader);
         stuck.flush();

@@ -58,7 +58,9 @@ impl Roster {
     /// Fails if the state cannot be read.
     pub fn read(state: &dyn StateRead) -> Result<Self, StateError> {
         let mut roster = Self { is_private: query::network_kind(state)?.is_private(), ..Self::default() };
-        query::nodes(state)?.into_iter().for_each(|record| roster.set_node(record));
+        for record in query::nodes(state)? {
+            roster.set_node(record);
+        }
         roster.next_node = query::globals(state)?.counters.next_node;
         let mut from = AgentId(0);
         loop {
@@ -91,7 +93,9 @@ impl Roster {
         for id in &changes.removed_agents {
             roster.agents.remove(id);
         }
-        changes.nodes.iter().for_each(|record| roster.set_node(record.clone()));
+        for record in changes.nodes.iter() {
+            roster.set_node(record.clone());
+        }
         for agent in &changes.agents {
             roster.agents.insert(agent.id, *agent);
         }

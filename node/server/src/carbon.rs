@@ -114,7 +114,9 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
     ] {
         pending.extend(query::declaration(state, &account, &kind)?);
     }
-    pending.iter_mut().for_each(|record| record.attested_by.retain(|reviewer| reviewers.contains(reviewer)));
+    for record in pending.iter_mut() {
+        record.attested_by.retain(|reviewer| reviewers.contains(reviewer));
+    }
     let baseline_region = query::baseline_region(state, &account)?.unwrap_or(Region::UNKNOWN);
     Ok(CarbonAccount {
         region,

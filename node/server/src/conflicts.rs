@@ -98,11 +98,15 @@ async fn inject(State(state): State<ApiState>, Body(inject): Body<Injection>) ->
     }
     match inject {
         Injection::Fault { agents, fault } => {
-            agents.into_iter().for_each(|agent| state.harness().set_fault(agent, fault))
+            for agent in agents {
+                state.harness().set_fault(agent, fault);
+            }
         }
         Injection::Suspicion { agents, observation } => {
             let arrival = &state.member()?.arrival;
-            agents.into_iter().for_each(|agent| arrival.suspect(Suspicion::new(agent, observation.clone())));
+            for agent in agents {
+                arrival.suspect(Suspicion::new(agent, observation.clone()));
+            }
         }
         Injection::Conflicts { conflicts, .. } if conflicts.len() > PAGE_MAX => {
             return Err(ApiError::too_large(format!(

@@ -37,7 +37,9 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let me = state.node();
     let mut seen = candidates(ledger, state.control())?;
     let roster = ledger.roster();
-    seen.iter_mut().for_each(|member| member.is_online &= !state.has_forked(member.node));
+    for member in seen.iter_mut() {
+        member.is_online &= !state.has_forked(member.node);
+    }
     let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
     let relay = only_relay(&seen, &roster, state.control());
     ledger.read(|view| {

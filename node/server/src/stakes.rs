@@ -111,7 +111,9 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
     let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
     // Restate each deadline as of now, so that clients need not add the freezes.
-    record.unbonding.iter_mut().for_each(|part| part.until = globals.deadline(globals.time_of(part.until, time), time));
+    for part in record.unbonding.iter_mut() {
+        part.until = globals.deadline(globals.time_of(part.until, time), time);
+    }
     Ok(Some(StakeAnswer {
         stake: StakeRow { account, node: query::node_of_account(state, &account)?, record },
         free_uftns: held.balance,

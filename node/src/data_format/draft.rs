@@ -189,7 +189,9 @@ fn require_relative(name: &Path) -> io::Result<()> {
 
 fn sync_tree(path: &Path) -> io::Result<()> {
     if path.is_dir() {
-        children(path)?.iter().try_for_each(|child| sync_tree(child))?;
+        for child in children(path)?.iter() {
+            sync_tree(child)?;
+        }
     }
     sync(path)
 }

@@ -194,7 +194,9 @@ async fn non_reading_peer_is_bounded_and_disconnected() {
         replies.extend(inbox.recv().await.unwrap().reply);
     }
     let answer = Bytes::from(vec![7; LARGE.max_body_bytes()]);
-    replies.into_iter().for_each(|reply| reply.send(answer.clone()));
+    for reply in replies {
+        reply.send(answer.clone());
+    }
     assert_eq!(node.control.counters().lanes["large"].answers_dropped, 397, "12 MiB wait for one peer, no more");
     let reason = node
         .until(|event| match event {

@@ -99,7 +99,9 @@ async fn switch_to_direct_connection_loses_and_reorders_nothing() {
     // A window of numbered notices is always under way while the path changes.
     let mut numbers = 0_u32..;
     let mut send = || client.notify(to, Lane::TASK, numbers.next().unwrap().to_be_bytes().repeat(1_024).into());
-    (0..100).for_each(|_| send().unwrap());
+    for _ in 0..100 {
+        send().unwrap();
+    }
     client.reserve(to, server.listen_addresses()).unwrap();
     let mut after_switch = 0;
     for expected in 0_u32.. {

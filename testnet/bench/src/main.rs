@@ -295,7 +295,9 @@ fn print(json: bool, report: &impl Serialize, lines: &[String]) -> Result<()> {
     if json {
         writeln!(out, "{}", serde_json::to_string(report)?)?;
     } else {
-        lines.iter().try_for_each(|line| writeln!(out, "{line}"))?;
+        for line in lines.iter() {
+            writeln!(out, "{line}")?;
+        }
     }
     Ok(())
 }

@@ -36,7 +36,9 @@ impl Churn {
             nodes.entry(node).or_default().push((from, to.min(TRACE_H)));
         }
         let mut nodes: Vec<_> = nodes.into_values().collect();
-        nodes.iter_mut().for_each(|sessions| sessions.sort_unstable());
+        for sessions in nodes.iter_mut() {
+            sessions.sort_unstable();
+        }
         Ok(TRACE.get_or_init(|| Self { nodes }))
     }
 

@@ -98,7 +98,9 @@ impl Overlay {
             let outside = (own + HUBS_OF_SECTOR + other) % hubs;
             // The first two nodes of a cluster are its lead and its deputy.
             let leads = (node - index % CLUSTER_NODES..node).take(2);
-            (own..own + HUBS_OF_SECTOR).chain([outside]).chain(leads).for_each(|peer| overlay.link(node, peer));
+            for peer in (own..own + HUBS_OF_SECTOR).chain([outside]).chain(leads) {
+                overlay.link(node, peer);
+            }
         }
         overlay
     }

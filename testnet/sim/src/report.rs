@@ -87,7 +87,9 @@ impl StrategyReport {
     #[must_use]
     pub fn after_change(&self) -> Counts {
         let mut counts = Counts::default();
-        self.per_wave.iter().skip(self.per_wave.len() / 2).take(AFTER_CHANGE).for_each(|wave| counts.merge(wave));
+        for wave in self.per_wave.iter().skip(self.per_wave.len() / 2).take(AFTER_CHANGE) {
+            counts.merge(wave);
+        }
         counts
     }
 }

@@ -69,7 +69,9 @@ impl Counts {
             (&mut self.promised, other.promised),
             (&mut self.kept, other.kept),
         ];
-        fields.into_iter().for_each(|(own, more)| *own += more);
+        for (own, more) in fields {
+            *own += more;
+        }
     }
 }
 
@@ -88,7 +90,9 @@ impl Tally {
     pub(crate) fn add(&mut self, slot: &SlotResult) {
         self.counts.add(slot);
         self.classes.entry(slot.class).or_default().add(slot);
-        slot.error_us.into_iter().for_each(|error_us| self.histogram.record(error_us));
+        for error_us in slot.error_us {
+            self.histogram.record(error_us);
+        }
         self.errors_us
             .push(slot.error_us.map_or(NEVER, |e| e.clamp(-i64::from(NEVER - 1), i64::from(NEVER - 1)) as i32));
         if let Some(hold_us) = slot.hold_us {
@@ -145,18 +149,24 @@ mod tests {
             promise_kept: None,
             hold_us: None,
         };
-        (0..6).for_each(|_| tally.add(&silent));
+        for _ in 0..6 {
+            tally.add(&silent);
+        }
         assert_eq!((tally.counts.enrolled, tally.counts.within_2ms, tally.counts.armed_by_t), (100, 94, 94));
         assert_eq!((tally.counts.promised, tally.counts.kept), (50, 40));
         assert_eq!((tally.histogram.total(), tally.histogram.within(2_000)), (94, 94));
         assert_eq!(tally.median_abs_us(), Some(49));
         assert_eq!(tally.width95_us(), None);
         tally.add(&SlotResult { error_us: Some(-1_000_000), class: AgentClass::A, ..silent });
-        (0..19).for_each(|e| tally.add(&SlotResult { error_us: Some(e), ..silent }));
+        for e in 0..19 {
+            tally.add(&SlotResult { error_us: Some(e), ..silent });
+        }
         assert_eq!(tally.width95_us(), Some(1_000_093));
         assert_eq!(tally.classes[&AgentClass::B].enrolled, 6 + 19);
         let mut sum = Counts::default();
-        tally.classes.values().for_each(|class| sum.merge(class));
+        for class in tally.classes.values() {
+            sum.merge(class);
+        }
         assert_eq!(sum, tally.counts);
     }
 }

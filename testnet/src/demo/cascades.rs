@@ -121,7 +121,9 @@ pub fn failures(cascades: &[Cascade]) -> Vec<String> {
 fn sum(cascades: &[Cascade]) -> Score {
     let mut score = Score::default();
     let valid = cascades.iter().filter(|cascade| !cascade.void);
-    valid.for_each(|cascade| score.add(&cascade.score));
+    for cascade in valid {
+        score.add(&cascade.score);
+    }
     score
 }
 

@@ -104,7 +104,9 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
         count(run.hosts.len(), "node")
     ));
     let command = grid_job::command("mesh30k", Path::new(""), stage.layout.size.nodes);
-    command.iter().for_each(|line| console.line(&format!("    {line}")));
+    for line in command.iter() {
+        console.line(&format!("    {line}"));
+    }
     let rows = totals
         .iter()
         .map(|(grid, total)| vec![grid.clone(), grouped(total.hours), format!("{:.2}", total.wind_kwh as f64 / 1e9)]);

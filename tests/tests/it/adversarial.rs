@@ -215,7 +215,9 @@ fn mesh_meets_slos_under_combined_attack() {
     let allowance = CpuQuota::new("strangers", 300);
     let everything = ["usurp", "register", "fill-pool", "ask-without-reading", "dial", "gossip"];
     let strangers = [1, 2, 3, 5].map(|number| Attacker::start(&mesh, number, LASTS.as_secs(), &everything));
-    strangers.iter().for_each(|stranger| allowance.hold(&stranger.0));
+    for stranger in strangers.iter() {
+        allowance.hold(&stranger.0);
+    }
     let hurt = observe(&mut mesh, LASTS);
     for stranger in strangers {
         eprintln!("{}", stranger.finish());

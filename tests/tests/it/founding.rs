@@ -88,7 +88,9 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
     for validator @ Person { name, address, .. } in validators {
         validator.run_ok(&format!("network introduce validator {name} --dir node --address {address} --region KE"));
     }
-    validators.iter().chain([ben, cem]).for_each(|person| person.hands(&format!("{}.json", person.name), ana));
+    for person in validators.iter().chain([ben, cem]) {
+        person.hands(&format!("{}.json", person.name), ana);
+    }
     ana.run_ok("network init harbour-1 --set voting_ms=2d --treasury-limit 20000");
     ana.run_ok("network add network.json ana.json ben.json cem.json dan.json eva.json fay.json");
     ana.fails("network sign network.json", "needs 4 validators");
@@ -102,7 +104,9 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
         assert!(unwrapped(&shown).contains(setting), "{setting}: {shown}");
     }
     assert!(ben.run_ok("network sign network.json").contains("ready to be published"));
-    validators.iter().for_each(|validator| ben.hands("network.json", validator));
+    for validator in validators.iter() {
+        ben.hands("network.json", validator);
+    }
 }
 
 fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &str) {
@@ -114,14 +118,18 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
     ana.hands("freeze.json", ben);
     ben.run_ok(&format!("wallet tx sign freeze.json --yes {api}"));
     assert!(ben.run_ok(&format!("wallet tx submit freeze.json {api}")).contains("global frozen"));
-    validators.iter().for_each(|validator| validator.sees_freezes(1));
+    for validator in validators.iter() {
+        validator.sees_freezes(1);
+    }
     cem.run_ok(&format!("thaw --reason over --offline thaw.json {api}"));
     cem.run_ok("wallet tx sign thaw.json --yes");
     cem.hands("thaw.json", ana);
     ana.run_ok("wallet tx sign thaw.json --yes");
     assert!(ana.run_ok(&format!("wallet tx submit thaw.json {api}")).contains("global thawed"));
     ben.fails(&format!("wallet tx sign freeze.json --yes {api}"), "was already executed");
-    validators.iter().for_each(|validator| validator.sees_freezes(0));
+    for validator in validators.iter() {
+        validator.sees_freezes(0);
+    }
 }
 
 /// One newcomer pays another for a task with money from the faucet.
@@ -171,7 +179,9 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let mut ports = Ports::default();
     let (operators, validators) = founders(root.path(), &mut ports);
     let _nodes = validators.each_ref().map(Person::starts_node);
-    validators.iter().for_each(|validator| validator.sees_freezes(0));
+    for validator in validators.iter() {
+        validator.sees_freezes(0);
+    }
     let api = format!("--api http://{}", validators[0].api);
     freeze_and_thaw(&operators, &validators, &api);
 
@@ -192,6 +202,8 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let newcomers = ["ida", "jon"].map(&mut person);
     let joins = newcomers.each_ref().map(|newcomer| newcomer.joins(cem));
     hal.sees_freezes(0);
-    joins.iter().for_each(|join| join.wait_for("mesh30k wallet faucet"));
+    for join in joins.iter() {
+        join.wait_for("mesh30k wallet faucet");
+    }
     trade(&newcomers[0], &newcomers[1]);
 }

@@ -14,7 +14,9 @@ fn paste(shell: &Shell, words: &str, expected: &[&str]) -> CommandOutput {
     let answer = shell.paste("pasted", &block.replace("wallet tx sign", "wallet tx sign --yes")).ended();
     println!("{block}\n{}{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(0), "{words}");
-    expected.iter().for_each(|phrase| assert!(unwrapped(&answer.stdout).contains(phrase), "`{phrase}` is missing"));
+    for phrase in expected.iter() {
+        assert!(unwrapped(&answer.stdout).contains(phrase), "`{phrase}` is missing");
+    }
     answer
 }
 

@@ -75,7 +75,9 @@ fn default_lead_time_is_short_and_predictions_hold() {
             pooled.add(&operator, &nodes, When::In { us: ms * 1_000, if_near: IfTooSoon::Go });
         }
     }
-    ladder.iter().for_each(|pooled| eprintln!("asked for  {pooled:.2?}"));
+    for pooled in ladder.iter() {
+        eprintln!("asked for  {pooled:.2?}");
+    }
     eprintln!("by default {default:.2?}");
     for pooled in ladder {
         let points = if pooled.lead_ms < 290.0 { 5.0 } else { 2.0 };

@@ -104,11 +104,15 @@ impl Network {
                 site.run_ok(&format!("network add ../network.json operator-{n}.json"));
             }
         }
-        servers[..2].iter().for_each(|site| drop(site.run_ok("network sign ../network.json")));
+        for site in servers[..2].iter() {
+            site.run_ok("network sign ../network.json");
+        }
         for (n, site) in servers.iter_mut().enumerate() {
             site.join(if n < 4 { "--dir node --agents 0" } else { "--dir node --bootstrap-node" });
         }
-        servers.iter().for_each(|site| site.node().wait_for("Joined in"));
+        for site in servers.iter() {
+            site.node().wait_for("Joined in");
+        }
         Some(Self { servers, ..network })
     }
 

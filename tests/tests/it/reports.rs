@@ -52,7 +52,9 @@ fn slis_are_reported_published_and_survive_restart() {
     for node in mesh.numbers() {
         assert!(mesh.stop(node), "node {node} did not stop: {}", mesh.log(node));
     }
-    mesh.numbers().into_iter().for_each(|node| mesh.restart(node));
+    for node in mesh.numbers() {
+        mesh.restart(node);
+    }
     figure(&mesh, 2, Sli::Arrival, arrival.samples);
     figure(&mesh, 2, Sli::SectorRecovery, 1);
 }

@@ -85,21 +85,27 @@ fn harmful_canary_is_rolled_back_and_helpful_one_is_widened() {
     let mesh = start(6, 4, 5_000);
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), &mesh);
-    (0..6).for_each(|sector| wait_lead_time(&mesh, sector, 2_000..3_000));
+    for sector in 0..6 {
+        wait_lead_time(&mesh, sector, 2_000..3_000);
+    }
 
     // The unchanged mesh meets this bound, so only the canary's margin can violate it.
     let harmful = try_margin(&mesh, &shell, 1, 3_800, 3_500);
     println!("{}", shell.run_ok("gov show 1"));
     let outside = values_ms(&harmful, SectorVerdict::Outside);
     assert!(harmful.status == ProposalStatus::RolledBack && outside.len() >= 2, "{harmful:?}");
-    (0..6).for_each(|sector| wait_lead_time(&mesh, sector, 2_000..3_000));
+    for sector in 0..6 {
+        wait_lead_time(&mesh, sector, 2_000..3_000);
+    }
 
     // The unchanged mesh cannot meet this bound, because its margin alone exceeds it.
     let helpful = try_margin(&mesh, &shell, 2, 0, MARGIN_MS - 100);
     println!("{}", shell.run_ok("gov show 2"));
     let within = values_ms(&helpful, SectorVerdict::Within);
     assert!(helpful.status == ProposalStatus::Executed && within.len() >= 2, "{helpful:?}");
-    (0..6).for_each(|sector| wait_lead_time(&mesh, sector, 0..1_000));
+    for sector in 0..6 {
+        wait_lead_time(&mesh, sector, 0..1_000);
+    }
 }
 
 /// Returns 20 days of history. The arrival rate was about 99 %, and has been 94 % for the last three days.

@@ -57,7 +57,9 @@ impl Server {
             match client.post::<_, Option<Job>>(NEXT, &()) {
                 Ok(job) => {
                     is_unreachable = false;
-                    job.iter().for_each(|job| self.work(&client, job));
+                    for job in job.iter() {
+                        self.work(&client, job);
+                    }
                 }
                 Err(ClientError::Refused(problem)) if problem.status == 401 => return,
                 Err(_) => {
@@ -144,7 +146,9 @@ impl Server {
             if is_last && log.is_empty() {
                 break;
             }
-            log.lines().for_each(|line| note(format_args!("  | {line}")));
+            for line in log.lines() {
+                note(format_args!("  | {line}"));
+            }
             match client.post_within(&path, &HeartbeatRequest { log }, timeout) {
                 Ok(Accepted {}) => renewed = monotonic(),
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,

@@ -275,7 +275,9 @@ impl Subscriber {
     /// Prints a program's output, and appends it to the agent's log if the node is reachable.
     fn log(&self, log: String) {
         if !log.is_empty() {
-            log.lines().for_each(|line| note(format_args!("  | {line}")));
+            for line in log.lines() {
+                note(format_args!("  | {line}"));
+            }
             let request = SuperviseRequest { ended: None, log };
             drop(self.client.post::<_, SuperviseAnswer>("/v1/work/supervise", &request));
         }

@@ -37,7 +37,9 @@ pub(super) fn conversation(session: &Session, row: &ConversationRow) -> Output {
     };
     let headings = ["member", "tokens used", "context", "turns until full", "handovers"];
     out.table(&headings, &[1, 2, 3, 4], row.members.iter().map(cells).collect());
-    row.facts.iter().zip(1..).for_each(|(fact, number)| out.line(format!("pinned fact {number}: {fact}")));
+    for (fact, number) in row.facts.iter().zip(1..) {
+        out.line(format!("pinned fact {number}: {fact}"));
+    }
     out
 }
 
@@ -94,7 +96,9 @@ fn label(session: &Session, partner: &Partner) -> String {
 fn paragraph(out: &mut Output, speaker: &str, text: &str) {
     let mut lines = text.trim_end().lines();
     out.line(format!("{speaker}: {}", lines.next().unwrap_or_default()));
-    lines.for_each(|text| out.line(format!("  {text}")));
+    for text in lines {
+        out.line(format!("  {text}"));
+    }
 }
 
 fn text_of(message: &Value) -> String {

@@ -147,7 +147,9 @@ impl Printer {
                         );
                     }
                     let flags = answer.notes["flags"].as_array().into_iter().flatten();
-                    flags.for_each(|flag| out.hint(format_args!("An output check flagged this answer: {flag}")));
+                    for flag in flags {
+                        out.hint(format_args!("An output check flagged this answer: {flag}"));
+                    }
                 }
                 self.current += 1;
                 self.has_heading = false;

@@ -79,7 +79,9 @@ impl Repair {
                     row(out, &HealStep::new(first.action, format!("{} {subjects}", well.len()), first.outcome, detail));
                 }
             }
-            others.into_iter().for_each(|step| row(out, step));
+            for step in others {
+                row(out, step);
+            }
         }
         out.line("");
         out.line(format!("{}: {report}.{}", self.target, if self.dry_run { " Nothing was changed." } else { "" }));

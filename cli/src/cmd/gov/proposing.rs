@@ -71,7 +71,9 @@ impl Details {
         let not_before = self.not_before.map(|when| earliest_execution(session, when)).transpose()?;
         let effects = effects(session.client()?.simulate_proposal(kind.clone())?)?;
         // `note` keeps line breaks, and a change can contain untrusted text.
-        preview(&effects).iter().for_each(|text| note(visible(text)));
+        for text in preview(&effects).iter() {
+            note(visible(text));
+        }
         let propose = Operation::Propose(Propose { title, description, kind, not_before });
         session.refuse_if_rejected(&self.key, &propose)?;
         session.submit(&self.key, propose)

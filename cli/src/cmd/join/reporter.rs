@@ -59,7 +59,9 @@ impl ProgressReporter {
                 ProgressAction::Report(done) => done.to_vec(),
                 ProgressAction::Diagnose => progress.obstacles(self.diagnose()),
             };
-            news.iter().for_each(|finding| self.screen.finding(finding));
+            for finding in news.iter() {
+                self.screen.finding(finding);
+            }
             let Some(status) = status else { continue };
             let is_measured = status.reachability != Reachability::Unknown;
             if awaits_reachability && is_measured {
@@ -85,7 +87,9 @@ impl ProgressReporter {
     /// Prints the node's status after it has joined.
     fn conclude(&self, client: &ApiClient, status: &Status) {
         let holds = status.alerts.iter().filter(|alert| matches!(alert.kind, Kind::Draining | Kind::Frozen));
-        holds.for_each(|alert| self.screen.finding(alert));
+        for alert in holds {
+            self.screen.finding(alert);
+        }
         let later = (self.config.agents.count as usize).saturating_sub(status.hosted_agents);
         if later > 0 {
             let reason =
@@ -174,7 +178,9 @@ impl ProgressReporter {
         };
         self.screen
             .text(&format!("\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"));
-        commands.iter().for_each(|command| self.screen.text(&format!("  mesh30k {command}")));
+        for command in commands.iter() {
+            self.screen.text(&format!("  mesh30k {command}"));
+        }
         self.screen.text("Ctrl-C stops the node.");
     }
 }

@@ -88,7 +88,9 @@ pub(super) fn show(session: &Session, id: &str) -> Result<Output> {
     out.line(format!("{} listing {}", item.kind(), row.id));
     let mut field = |name: &str, value: String| out.line(format!("  {name:<10} {value}"));
     field("title", terms.title.clone());
-    terms.about.lines().for_each(|text| field("about", text.to_owned()));
+    for text in terms.about.lines() {
+        field("about", text.to_owned());
+    }
     field("seller", format!("{}, since {}", names.of(seller), utc(*published_at)));
     field("price", price(&row));
     field("available", availability(&row));

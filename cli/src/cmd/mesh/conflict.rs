@@ -154,7 +154,9 @@ fn show(row: &ConflictRow) -> Output {
     let mut fact = |name: &str, value: String| out.line(format!("  {name:<9} {value}"));
     fact("priority", priority(&conflict.observation));
     fact("reported", format!("by node {}, {}", conflict.reporter, utc(conflict.at)));
-    evidence(&conflict.observation).into_iter().for_each(|(name, value)| fact(name, value));
+    for (name, value) in evidence(&conflict.observation) {
+        fact(name, value);
+    }
     fact("examined", finding(&conflict.finding, &conflict.observation));
     match case.resolution.as_ref().map(|resolution| (&resolution.by, utc(resolution.at))) {
         None => fact("state", format!("open: {}", doubt(&conflict.finding))),

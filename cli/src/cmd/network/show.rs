@@ -40,8 +40,12 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     field(&mut out, "ends", or_dash(network.ends));
     field(&mut out, "successor", or_dash(network.successor.as_ref()));
     field(&mut out, "treasury", format!("{} FTNS", ftns(genesis.pools.treasury.0)));
-    file.operators().keys.iter().for_each(|key| field(&mut out, "operator", name(file, key)));
-    network.pages.iter().for_each(|(name, url)| field(&mut out, "page", format!("{name}: {url}")));
+    for key in file.operators().keys.iter() {
+        field(&mut out, "operator", name(file, key));
+    }
+    for (name, url) in network.pages.iter() {
+        field(&mut out, "page", format!("{name}: {url}"));
+    }
     out.line("");
     let founders = power::by_founder(network).into_iter().map(|(name, power)| {
         let [keys, seats, guardians] = [power.operator_keys, power.seats, power.guardians].map(|n| n.to_string());

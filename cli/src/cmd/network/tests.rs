@@ -62,7 +62,9 @@ fn seven() -> NetworkDescription {
 
 fn signed(network: NetworkDescription, by: &[u8]) -> NetworkFile {
     let mut file = NetworkFile::new(network).unwrap();
-    by.iter().for_each(|seed| file.sign(&key(*seed)).unwrap());
+    for seed in by.iter() {
+        file.sign(&key(*seed)).unwrap();
+    }
     NetworkFile::parse(&file.to_json()).unwrap()
 }
 
@@ -132,7 +134,9 @@ fn file_needs_threshold_signatures_and_detects_tampering() {
 #[test]
 fn parses_unknown_keys_and_crlf_but_rejects_newer_formats() {
     let mut later = changed(&signed(seven(), &[]), |file| file["network"]["motto"] = json!("later")).unwrap();
-    [1, 2].into_iter().for_each(|seed| later.sign(&key(seed)).unwrap());
+    for seed in [1, 2] {
+        later.sign(&key(seed)).unwrap();
+    }
     let text = format!("\u{feff}{}", later.to_json().replace('\n', "\r\n"));
     assert!(text.contains("motto"));
     NetworkFile::parse(&text).unwrap().verify(START).unwrap();

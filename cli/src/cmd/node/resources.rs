@@ -88,7 +88,9 @@ fn allowed(limits: &OwnerLimits) -> Vec<(&'static str, String)> {
 
 fn section(out: &mut Output, title: &str, rows: Vec<(&str, String)>) {
     out.line(title);
-    rows.into_iter().for_each(|(name, value)| out.line(format!("  {name:<13} {value}")));
+    for (name, value) in rows {
+        out.line(format!("  {name:<13} {value}"));
+    }
 }
 
 fn size(mib: u64) -> String {

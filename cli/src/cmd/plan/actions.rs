@@ -44,10 +44,18 @@ fn describe(action: &Action, catalog: &Catalog) -> Page {
     field("summary", &action.summary);
     field("result", &action.result.to_string());
     field("hazard", &action.hazard.to_string());
-    action.capabilities.iter().for_each(|capability| field("capability", capability));
-    action.preconditions.iter().for_each(|precondition| field("precondition", precondition));
-    action.effects.iter().for_each(|effect| field("effect", effect));
-    catalog.denial(action).iter().for_each(|entry| field("denied", &format!("by `{entry}` in the node's policy")));
+    for capability in action.capabilities.iter() {
+        field("capability", capability);
+    }
+    for precondition in action.preconditions.iter() {
+        field("precondition", precondition);
+    }
+    for effect in action.effects.iter() {
+        field("effect", effect);
+    }
+    for entry in catalog.denial(action).iter() {
+        field("denied", &format!("by `{entry}` in the node's policy"));
+    }
     let parameters = action.parameters.iter().map(|it| {
         let required = if it.is_required { ", required" } else { "" };
         let constant = if it.is_constant { ", constant" } else { "" };

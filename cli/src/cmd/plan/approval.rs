@@ -132,7 +132,9 @@ impl Approve {
         let review = page.lines().iter().map(String::as_str).chain([""]);
         if self.yes {
             let mut out = Output::empty();
-            review.for_each(|text| out.hint(text));
+            for text in review {
+                out.hint(text);
+            }
             emit(out)?;
         } else {
             review.for_each(note);

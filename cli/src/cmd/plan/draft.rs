@@ -287,7 +287,9 @@ fn present(PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<O
     }
     let mut out = Output::new(&json!({ "source": source, "simulation": simulation }));
     out.lines(source.lines());
-    simulation.warnings.iter().for_each(|warning| out.note(format_args!("Warning: {warning}")));
+    for warning in simulation.warnings.iter() {
+        out.note(format_args!("Warning: {warning}"));
+    }
     out.note("The draft is valid, but it may not do what you meant. Read it, and save it in this directory.");
     out.note("Nothing is approved. Next: mesh30k plan simulate FILE");
     Ok(out)

@@ -55,11 +55,17 @@ pub(super) fn run(name: Option<&str>, out: Option<PathBuf>) -> Result<Output> {
     let example = EXAMPLES.iter().find(|example| example.name == name).ok_or_else(unknown)?;
     let folder = out.unwrap_or_else(|| name.into());
     let paths: Vec<PathBuf> = example.files.iter().map(|(file, _)| folder.join(file)).collect();
-    paths.iter().try_for_each(|path| files::check_new(path))?;
+    for path in paths.iter() {
+        files::check_new(path)?;
+    }
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
-    paths.iter().zip(example.files).try_for_each(|(path, (_, text))| files::create(path, text))?;
+    for (path, (_, text)) in paths.iter().zip(example.files) {
+        files::create(path, text)?;
+    }
     let mut out = Output::new(&paths);
-    paths.iter().for_each(|path| out.line(path.display()));
+    for path in paths.iter() {
+        out.line(path.display());
+    }
     if let Some(setup) = example.setup() {
         out.hint(setup);
     }

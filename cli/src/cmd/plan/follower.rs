@@ -98,10 +98,16 @@ impl Follower {
         }
         let mut page = Page::new();
         let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
-        detail.written.iter().for_each(|path| page.entry("wrote ", &located(&folder, path)));
-        page.lines().iter().for_each(|text| out.hint(text));
+        for path in detail.written.iter() {
+            page.entry("wrote ", &located(&folder, path));
+        }
+        for text in page.lines().iter() {
+            out.hint(text);
+        }
         out.hint(bill(run));
-        explanation(run).lines().iter().for_each(|text| out.hint(text));
+        for text in explanation(run).lines().iter() {
+            out.hint(text);
+        }
         let code = match run.state {
             RunState::Failed => {
                 out.note("If the plan is wrong, edit it and run it again.");
@@ -154,7 +160,9 @@ const fn is_active(run: &RunRow) -> bool {
 /// Returns why a run has failed, is paused or is waiting.
 pub(super) fn explanation(run: &RunRow) -> Page {
     let mut page = Page::new();
-    run.reason.iter().for_each(|reason| page.entry("  ", reason));
+    for reason in run.reason.iter() {
+        page.entry("  ", reason);
+    }
     page
 }
 

@@ -48,7 +48,9 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
         &["plan", "name", "schedule", "next run"],
         scheduled.clone().map(schedule_row).collect(),
     );
-    scheduled.for_each(|plan| remark(&mut page, &abbreviated(&plan.hash), plan.problem.as_deref()));
+    for plan in scheduled {
+        remark(&mut page, &abbreviated(&plan.hash), plan.problem.as_deref());
+    }
     let mut finished = 0;
     let is_listed = |run: &&RunRow| {
         let is_finished = matches!(run.state, RunState::Done | RunState::Cancelled);
@@ -58,7 +60,9 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     let listed: Vec<&RunRow> = runs.iter().filter(is_listed).collect();
     let rows = listed.iter().copied().map(run_row).collect();
     section(&mut page, "Runs", &["run", "name", "state", "started", "calls", "cost"], rows);
-    listed.iter().for_each(|run| remark(&mut page, &run.id.short(), run.reason.as_deref()));
+    for run in listed.iter() {
+        remark(&mut page, &run.id.short(), run.reason.as_deref());
+    }
     out.lines(page.lines());
     Ok(out)
 }
@@ -112,7 +116,9 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         return Ok(out);
     };
     page.heading(&bill(&run.run));
-    run.run.reason.iter().for_each(|reason| page.entry("  ", reason));
+    for reason in run.run.reason.iter() {
+        page.entry("  ", reason);
+    }
     let rows = plan.steps.iter().map(|step| {
         let it = run.steps.get(&step.path).copied().unwrap_or_default();
         [step.path.clone()]
@@ -121,7 +127,9 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
             .collect()
     });
     page.table(&["step", "started", "done", "skipped", "failed"], &[1, 2, 3, 4], rows.collect());
-    run.written.iter().for_each(|path| page.entry("  wrote ", &located(&plan.plan.folder, path)));
+    for path in run.written.iter() {
+        page.entry("  wrote ", &located(&plan.plan.folder, path));
+    }
     out.lines(page.lines());
     for question in &run.questions {
         out.lines(questions::page(question).lines());

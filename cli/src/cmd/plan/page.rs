@@ -46,7 +46,9 @@ impl Page {
     pub(super) fn list(&mut self, title: &str, items: impl Iterator<Item = String>, if_empty: &str) {
         self.heading(title);
         let before = self.lines.len();
-        items.for_each(|item| self.entry("  - ", &item));
+        for item in items {
+            self.entry("  - ", &item);
+        }
         if self.lines.len() == before {
             self.entry("  ", if_empty);
         }
@@ -54,12 +56,16 @@ impl Page {
 
     /// Adds a text with its line breaks and indentation, behind a margin.
     pub(super) fn quote(&mut self, text: &str) {
-        text.lines().for_each(|line| self.folded(QUOTE, &line.replace('\t', "    ")));
+        for line in text.lines() {
+            self.folded(QUOTE, &line.replace('\t', "    "));
+        }
     }
 
     /// Adds a table. The columns listed in `right` are right-aligned.
     pub(super) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
-        crate::money_columns::table(headings, right, rows).iter().for_each(|row| self.folded(" ", row));
+        for row in crate::money_columns::table(headings, right, rows).iter() {
+            self.folded(" ", row);
+        }
     }
 
     fn folded(&mut self, margin: &str, text: &str) {

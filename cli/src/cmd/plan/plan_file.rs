@@ -127,7 +127,9 @@ impl PlanFile {
         let answer = CheckAnswer { errors, steps: Vec::new() };
         let mut out = Output::new(&answer);
         for error in &answer.errors {
-            error.render(&file, &self.source).lines().chain([""]).for_each(|text| out.hint(text));
+            for text in error.render(&file, &self.source).lines().chain([""]) {
+                out.hint(text);
+            }
         }
         emit(out).err().unwrap_or_else(|| anyhow!("{file} has {}", count(answer.errors.len(), "error")))
     }

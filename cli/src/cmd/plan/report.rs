@@ -53,7 +53,9 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
         programs(&mut page, detail);
     }
     if detail.plan.proposed_by.is_some() {
-        detail.inputs.iter().for_each(|input| proposed_files(&mut page, &detail.plan.folder, input));
+        for input in detail.inputs.iter() {
+            proposed_files(&mut page, &detail.plan.folder, input);
+        }
     }
     if let Some(simulation) = &detail.simulation {
         steps(&mut page, detail, simulation);
@@ -69,7 +71,9 @@ fn programs(page: &mut Page, detail: &PlanDetail) {
     let programs: Vec<_> = detail.steps.iter().filter(|step| step.action.as_deref() == Some("wasm.run")).collect();
     if !programs.is_empty() {
         page.heading("Programs in the sandbox");
-        programs.iter().for_each(|step| page.quote(&step.text));
+        for step in programs.iter() {
+            page.quote(&step.text);
+        }
     }
 }
 
@@ -159,7 +163,9 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
             (false, true) => DIFF_LINES_MAX,
             (false, false) => NEW_FILE_LINES_MAX,
         };
-        diff.lines().take(diff_lines_max).for_each(|line| page.quote(line));
+        for line in diff.lines().take(diff_lines_max) {
+            page.quote(line);
+        }
         if let hidden @ 1.. = diff.lines().count().saturating_sub(diff_lines_max) {
             page.entry(
                 "  ... ",
@@ -189,7 +195,9 @@ fn consequences(page: &mut Page, simulation: &Simulation) {
 /// Returns one line for all disclosures with the same recipient and sources.
 fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    all.iter().for_each(|it| groups.entry((&it.to, &it.sources)).or_default().push(it));
+    for it in all.iter() {
+        groups.entry((&it.to, &it.sources)).or_default().push(it);
+    }
     groups.into_iter().map(|((to, sources), group)| {
         let named: Vec<_> = group.iter().take(STEPS_NAMED_MAX).map(|it| it.step.as_str()).collect();
         let verb = match (group.len(), group.len() - named.len()) {

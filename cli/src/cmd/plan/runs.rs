@@ -65,7 +65,9 @@ pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl
     let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
     let mut out = Output::new(&run);
     out.line(bill(&run));
-    explanation(&run).lines().iter().for_each(|text| out.hint(text));
+    for text in explanation(&run).lines().iter() {
+        out.hint(text);
+    }
     let next = if run.state == RunState::Paused { "resume" } else { "watch" };
     out.hint(format_args!("Next: mesh30k plan {next} {}", id.short()));
     Ok(out)
@@ -85,7 +87,9 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
         }
     }
     let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));
-    stopped.iter().for_each(|plan| out.line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash))));
+    for plan in stopped.iter() {
+        out.line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash)));
+    }
     out.lines(cancelled.iter().map(bill));
     if stopped.is_empty() && cancelled.is_empty() {
         out.line(format!("{target} has no unfinished run and no schedule"));

@@ -178,7 +178,9 @@ impl Inbox {
     /// Returns the tasks that were handed over since the last call.
     fn take(&self) -> io::Result<BTreeSet<Hash>> {
         let ids = self.list(POSTED)?;
-        ids.iter().try_for_each(|id| fs::rename(self.path(*id, POSTED), self.path(*id, TAKEN)))?;
+        for id in ids.iter() {
+            fs::rename(self.path(*id, POSTED), self.path(*id, TAKEN))?;
+        }
         Ok(ids)
     }
 

@@ -42,7 +42,9 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         bail!("{shown} has {} files, but a task has at most {PARTS_MAX} parts; submit several tasks", files.len());
     }
     if kind == Kind::Agent {
-        files.keys().try_for_each(|name| check_agent_input(&dir.join(name)))?;
+        for name in files.keys() {
+            check_agent_input(&dir.join(name))?;
+        }
     }
     Ok(files)
 }

@@ -95,7 +95,9 @@ fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus]) {
     let mut add_unless_empty = |heading, cell: &dyn Fn(&TaskStatus) -> Option<String>| {
         if tasks.iter().any(|task| cell(task).is_some()) {
             headings.push(heading);
-            rows.iter_mut().zip(tasks).for_each(|(row, task)| row.push(or_dash(cell(task))));
+            for (row, task) in rows.iter_mut().zip(tasks) {
+                row.push(or_dash(cell(task)));
+            }
         }
     };
     add_unless_empty("name", &|task| task.name.clone());

@@ -60,7 +60,9 @@ impl Logs {
     /// Like `tail`, adds headings if there are several parts.
     fn print(&self) -> Result<()> {
         let stopped = self.stopped()?;
-        stopped.iter().try_for_each(|(row, log)| self.print_stopped(row, log))?;
+        for (row, log) in stopped.iter() {
+            self.print_stopped(row, log)?;
+        }
         let has_headings = (self.task.parts > 1 && self.only.is_none()) || !stopped.is_empty();
         let mut stdout = program_stdout()?;
         let mut source = None;
@@ -143,7 +145,9 @@ impl Logs {
                 Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
                 None => self.client.task_parts(&self.task.id)?,
             };
-            rows.iter().try_for_each(|row| reader.read_ended(row))?;
+            for row in rows.iter() {
+                reader.read_ended(row)?;
+            }
             return reader.read_running();
         }
         let mut task = self.task.clone();
@@ -177,7 +181,9 @@ impl Reader<'_> {
             if self.stopped.iter().any(|(_, log)| log.part == row.part) {
                 return Ok(());
             }
-            row.failure.iter().for_each(|failure| self.logs.note_unavailable(row, failure));
+            for failure in row.failure.iter() {
+                self.logs.note_unavailable(row, failure);
+            }
             if row.failure.is_none() && row.host.is_some() && task.ended.is_some() {
                 self.logs.note_unavailable(row, &"it was stopped, and no tail of its log was received");
             }

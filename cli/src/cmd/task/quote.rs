@@ -31,7 +31,9 @@ pub(super) fn run(session: &Session) -> Result<Output> {
         let headings = ["node", "rate", "jobs", "slots", "bond", "zone", "g/kWh", "source", "renewable"];
         out.table(&headings, &[1, 2, 3, 4, 6, 8], answer.quotes.iter().map(row).collect());
     }
-    answer.unavailable.iter().for_each(|reason| out.hint(format_args!("No quote: {}", with_names(session, reason))));
+    for reason in answer.unavailable.iter() {
+        out.hint(format_args!("No quote: {}", with_names(session, reason)));
+    }
     if !answer.reference_rate_uftns.is_zero() {
         out.hint(format_args!(
             "A rate is the price of one billion fuel. The reference rate is {}. A busy host asks up to twice its idle \

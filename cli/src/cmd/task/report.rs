@@ -343,7 +343,9 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     ];
     let warnings = task.warnings.iter().map(|text| ("warning", Some(text.clone())));
     for (name, value) in fields.into_iter().chain(warnings).chain(carbon_fields(&task.bill, task.resources.is_some())) {
-        value.iter().for_each(|value| out.line(format!("{name:<8} {}", with_names(session, value))));
+        for value in value.iter() {
+            out.line(format!("{name:<8} {}", with_names(session, value)));
+        }
     }
     if task.parts == 0 {
         return Ok(());

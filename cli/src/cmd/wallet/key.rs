@@ -85,7 +85,9 @@ fn show(entry: &KeyEntry) -> Output {
     let mut out = Output::new(&row);
     out.line(row.name);
     out.line(format!("  account     {}", row.account));
-    entry.policy.keys.iter().for_each(|key| out.line(format!("  public key  {key}")));
+    for key in entry.policy.keys.iter() {
+        out.line(format!("  public key  {key}"));
+    }
     match entry.kind {
         KeyKind::Encrypted => {}
         KeyKind::Multisig => out.line(format!("  kind        multisig, {} must sign", entry.policy.threshold)),

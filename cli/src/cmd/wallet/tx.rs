@@ -124,7 +124,9 @@ fn show(session: &Session, path: &Path) -> Result<Output> {
     let mut out = Output::new(&summary(&file, fate.as_ref()));
     out.lines(description(session, &file));
     out.line(format!("signatures   {} missing", file.missing()));
-    fate.iter().for_each(|fate| out.line(format!("state        {fate}")));
+    for fate in fate.iter() {
+        out.line(format!("state        {fate}"));
+    }
     Ok(out)
 }
 

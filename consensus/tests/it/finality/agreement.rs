@@ -180,7 +180,9 @@ fn quorum_decides_although_restarted_validators_skip_view_0() {
         for now_ms in (0..6_000).step_by(usize::try_from(TICK_MS).unwrap()) {
             let stances = all.each_ref().map(|one| one.stance().clone());
             for one in &mut all {
-                (1..).zip(&stances).for_each(|(from, stance)| one.on_stance(NodeId(from), stance.clone()));
+                for (from, stance) in (1..).zip(&stances) {
+                    one.on_stance(NodeId(from), stance.clone());
+                }
                 one.step(TimeMs(now_ms), &[block], None);
             }
         }

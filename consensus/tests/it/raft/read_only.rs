@@ -34,7 +34,9 @@ async fn three(seed: u64) -> (Cluster, MemberId, MemberId, MemberId) {
 }
 
 fn each_seed<F: Future<Output = ()>>(act: impl Fn(u64) -> F) {
-    (1..=4).for_each(|seed| SimRuntime::with_seed(seed).block_on(act(seed)));
+    for seed in 1..=4 {
+        SimRuntime::with_seed(seed).block_on(act(seed));
+    }
 }
 
 #[test]

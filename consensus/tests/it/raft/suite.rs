@@ -125,7 +125,9 @@ mod rocks {
             let whole = store.scan(Table::State, &[], None, ScanLimit::entries(4_000)).unwrap();
             let grown = store.memory_bytes().saturating_sub(before);
             assert!(whole.len() == 4_000 && grown < 256 << 10, "a walk through the table left {grown} bytes");
-            (0..4_000_u32).for_each(|i| assert!(store.get(Table::State, &i.to_be_bytes()).unwrap().is_some()));
+            for i in 0..4_000_u32 {
+                assert!(store.get(Table::State, &i.to_be_bytes()).unwrap().is_some());
+            }
             store.memory_bytes()
         };
         let small = cached_bytes(256 << 10, 64 << 10);
@@ -210,11 +212,15 @@ mod rocks {
             let taken = files(folder.path(), name);
             assert!(!taken.is_empty(), "there is no {name}");
             let to = |path: &PathBuf| aside.path().join(path.file_name().unwrap());
-            taken.iter().for_each(|path| std::fs::rename(path, to(path)).unwrap());
+            for path in taken.iter() {
+                std::fs::rename(path, to(path)).unwrap();
+            }
             let refused = open().map(|_| ()).expect_err(name);
             assert!(matches!(refused, StoreError::Corrupt { .. } | StoreError::Io { .. }), "{name}: {refused:?}");
             assert!(!refused.to_string().is_empty());
-            taken.iter().for_each(|path| std::fs::rename(to(path), path).unwrap());
+            for path in taken.iter() {
+                std::fs::rename(to(path), path).unwrap();
+            }
             assert!(is_whole(&open().unwrap()), "{name} is back");
         }
     }

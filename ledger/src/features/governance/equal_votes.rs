@@ -101,10 +101,16 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
     let mut moved = working.now;
     for (time, stamps) in by_time.into_iter().rev() {
         moved = time.min(TimeMs(moved.0.saturating_sub(1)));
-        stamps.into_iter().for_each(|stamp| *stamp = moved);
+        for stamp in stamps {
+            *stamp = moved;
+        }
     }
-    members.iter().for_each(|member| working.write(MemberRecord::key(member.node), member));
-    proposals.iter().for_each(|proposal| working.store_proposal(proposal));
+    for member in members.iter() {
+        working.write(MemberRecord::key(member.node), member);
+    }
+    for proposal in proposals.iter() {
+        working.store_proposal(proposal);
+    }
     Ok(())
 }
 

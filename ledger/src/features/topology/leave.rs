@@ -29,7 +29,9 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
         }
         working.write(SectorRecord::key(sector), &record);
     }
-    agents.into_iter().for_each(|agent| working.remove(AgentRecord::key(agent)));
+    for agent in agents {
+        working.remove(AgentRecord::key(agent));
+    }
     grants::close(working, &node.account)?;
     working.remove(index::node_of_transport(&node.transport_key));
     working.remove(index::node_of_account(&node.account));

@@ -71,8 +71,12 @@ impl WorkingState<'_> {
         }
         let new = node.volunteer_key(self.attested_region(&node.account)?.is_some(), self.is_demoted(node.id)?);
         if old != new {
-            old.into_iter().for_each(|key| self.remove(key));
-            new.into_iter().for_each(|key| self.write(key, &node.id));
+            for key in old {
+                self.remove(key);
+            }
+            for key in new {
+                self.write(key, &node.id);
+            }
         }
         Ok(())
     }

@@ -20,7 +20,9 @@ pub(super) fn run(h: &mut History) {
     genesis.constitution.treasury_limit = Uftns::ftns(10);
     genesis.parameters.set(Parameter::MaxConsecutiveTerms, 2);
     h.scene.world = two_sectors(genesis);
-    [treasury, delegations, offices, canaries, emergencies].iter().for_each(|chapter| chapter(h));
+    for chapter in [treasury, delegations, offices, canaries, emergencies].iter() {
+        chapter(h);
+    }
 }
 
 fn open(h: &mut History, kind: ProposalKind) -> ProposalId {
@@ -62,7 +64,9 @@ fn delegations(h: &mut History) {
     h.reject("delegation_cycle", &key(1), to(1));
     let transfers = (160..169).map(|n| TransferItem { to: id_of(&key(n)), amount: Uftns(1_000) }).collect();
     h.accept(&alice(), Operation::BatchTransfer(BatchTransfer { transfers }));
-    (160..168).for_each(|n| h.accept(&key(n), to(n + 1)));
+    for n in 160..168 {
+        h.accept(&key(n), to(n + 1));
+    }
     h.reject("delegation_too_deep", &bob(), to(160));
 }
 

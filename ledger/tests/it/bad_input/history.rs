@@ -33,7 +33,9 @@ static HISTORY: LazyLock<History> = LazyLock::new(history);
 pub(super) fn history() -> History {
     let mut history = History { scene: scene(), rejections: Vec::new(), commitments: Vec::new() };
     let chapters = [invalid_blocks, envelopes, escrows, receipts, market, accounts, hosts, proposals, after_the_vote];
-    chapters.iter().for_each(|chapter| chapter(&mut history));
+    for chapter in chapters.iter() {
+        chapter(&mut history);
+    }
     let public =
         World { genesis: history.world().genesis.clone(), state: history.world().state.clone(), ..*history.world() };
     super::governance_history::run(&mut history);
@@ -114,7 +116,11 @@ fn invalid_blocks(h: &mut History) {
     for signed in [
         Transaction { chain: ChainId::new("other").unwrap(), ..tx() }.sign(&[&alice()]),
         world.signed(&alice(), pay(&bob(), 5, 200_000)),
-        altered(|signed| (0..32).for_each(|_| signed.signatures.push(signed.signatures[0]))),
+        altered(|signed| {
+            for _ in 0..32 {
+                signed.signatures.push(signed.signatures[0]);
+            }
+        }),
         altered(|signed| signed.signatures.push(signed.signatures[0])),
         Transaction { account: id_of(&key(200)), ..tx() }.sign(&[&alice()]),
         tx().sign(&[&bob()]),
@@ -223,7 +229,9 @@ fn accounts(h: &mut History) {
     h.reject("credits_short", &alice(), Operation::RetireCredits(RetireCredits { amount_ug: 601 }));
     let unbond = || Operation::Unbond(Unbond { role: StakeRole::Reviewer, amount: Uftns(1) });
     h.reject("bond_too_small", &alice(), unbond());
-    (0..16).for_each(|_| h.accept(&bob(), unbond()));
+    for _ in 0..16 {
+        h.accept(&bob(), unbond());
+    }
     h.reject("too_many", &bob(), unbond());
     let context = h.world().context;
     let other_chain = mesh30k_ledger::signing::ChainContext { genesis: Hash::ZERO, ..context };
@@ -278,7 +286,9 @@ fn after_the_vote(h: &mut History) {
     let join = |world: &World, n| sponsored(world, &key(n), register(Some(node_registration(n)), vec![]), &key(1));
     assert!(h.block(1, vec![join(h.world(), 6)])[0].is_executed());
     h.reject_signed("sponsor_limit", join(h.world(), 7));
-    (1..=4).for_each(|n| h.accept(&key(n), Operation::SignalVersion(SignalVersion { version: 2 })));
+    for n in 1..=4 {
+        h.accept(&key(n), Operation::SignalVersion(SignalVersion { version: 2 }));
+    }
     h.reject("control_in_title", &bob(), propose("\u{1b}", &[(Parameter::HoldMarginMs, 1)]));
 }
 

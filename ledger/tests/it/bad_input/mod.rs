@@ -31,14 +31,20 @@ pub fn run_history() {
 pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
     let scene = scene();
     let mut private = mesh::mesh(3);
-    examples(&scene).into_iter().for_each(|(who, op)| each(&scene.world, who, op));
+    for (who, op) in examples(&scene) {
+        each(&scene.world, who, op);
+    }
     private.must(&key(1), mesh::invite(&private, 9, 1, false));
-    mesh::examples(&private).into_iter().for_each(|op| each(&private, key(1), op));
+    for op in mesh::examples(&private) {
+        each(&private, key(1), op);
+    }
     each(&update_agents::world(), key(1), update_agents::update(&[1], true));
     let (holding, reveal) = held_payments::example();
     each(&holding, key(1), reveal);
     let (world, operations) = crate::governance::examples::valid();
-    operations.into_iter().for_each(|(who, op)| each(&world, who, op));
+    for (who, op) in operations {
+        each(&world, who, op);
+    }
 }
 
 #[test]

@@ -81,7 +81,9 @@ impl Network {
         genesis.pools.treasury = Uftns::ftns(10_000);
         genesis.parameters.set(Parameter::SectorCapacity, sector_capacity);
         genesis.parameters.set(Parameter::DeregisterAfterMs, DEREGISTER_AFTER_DAYS * PERIOD_MS);
-        genesis.nodes.iter_mut().for_each(|validator| validator.registration.is_volunteer = false);
+        for validator in genesis.nodes.iter_mut() {
+            validator.registration.is_volunteer = false;
+        }
         genesis.accounts.extend(hosts.iter().map(|host| GenesisAccount {
             policy: KeyPolicy::single(host.key.public()),
             balance: FUNDS,

@@ -60,7 +60,9 @@ impl Oracle {
         for sector in &sectors {
             assert_eq!(sector.voters.iter().collect::<BTreeSet<_>>().len(), SECTOR_VOTERS, "hour {hour}: {sector:?}");
             assert!(has_quorum(network, sector), "hour {hour}: no quorum in {sector:?}");
-            sector.voters.iter().for_each(|voter| *seats.entry(*voter).or_default() += 1);
+            for voter in sector.voters.iter() {
+                *seats.entry(*voter).or_default() += 1;
+            }
         }
         let online = network.hosts.iter().filter(|host| host.last_online_hour == Some(hour)).count() as u64;
         let placed: u64 = sectors.iter().map(|sector| online_nodes(network, sector)).sum();

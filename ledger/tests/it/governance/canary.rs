@@ -88,7 +88,9 @@ fn outcome(sectors: [Reports; 3]) -> (Option<FailureReason>, bool) {
     let id = record.proposal;
     assert_eq!(margins(&world), [40, 40, 40, 0]);
     world.run_at(record.ends_at());
-    (0..).zip(sectors).for_each(|(sector, reports)| submit(&mut world, id, sector, reports));
+    for (sector, reports) in (0..).zip(sectors) {
+        submit(&mut world, id, sector, reports);
+    }
     let has_waited = world.status(id) == ProposalStatus::Canary;
     world.run_at(record.deadline());
     let proposal = world.proposal(id);

@@ -87,7 +87,9 @@ impl Election {
         balances.resize(ACCOUNTS, 0);
         let mut model = Model::new(&balances, self.reviewers.clone());
         let open = [Step::Propose(1, change, None)];
-        [&self.before, before, &open, &self.during, during].concat().into_iter().for_each(|step| model.step(step));
+        for step in [&self.before, before, &open, &self.during, during].concat() {
+            model.step(step);
+        }
         model.finish();
         model.crowd.world.proposal(ProposalId(1))
     }

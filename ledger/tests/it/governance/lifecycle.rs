@@ -38,7 +38,9 @@ fn deposit_is_refunded_only_with_quorum_and_a_tenth_of_yes() {
         let mut world = World::new();
         let id = world.open(&operator(), margin(40));
         let before = world.balance(&id_of(&operator()));
-        votes.iter().for_each(|(voter, choice)| world.cast(voter, id, *choice));
+        for (voter, choice) in votes.iter() {
+            world.cast(voter, id, *choice);
+        }
         world.end_vote(id);
         let refund = world.balance(&id_of(&operator())) - before;
         assert_eq!(refund + treasury(&world), Uftns::PER_FTNS);
@@ -102,7 +104,9 @@ fn author_withdraws_for_half_the_deposit() {
     assert_eq!((world.balance(&id_of(&alice())) + fee - before, treasury(&world)), (500_000, 500_000));
     assert_eq!(world.refusal(&alice(), withdraw(id)), "voting_ended");
     assert_eq!(world.refusal(&bob(), vote(id, Choice::No)), "voting_ended");
-    (0..3).for_each(|_| assert_eq!(world.run(5_000, vec![]).1.due, []));
+    for _ in 0..3 {
+        assert_eq!(world.run(5_000, vec![]).1.due, []);
+    }
     assert_eq!((world.status(id), value(&world, Parameter::HoldMarginMs)), (ProposalStatus::Withdrawn, 0));
 }
 

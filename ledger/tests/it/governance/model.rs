@@ -139,7 +139,9 @@ impl Model {
             }
         }
         for ballot in &mut self.ballots {
-            ballot.lowest.iter_mut().zip(&self.holdings).for_each(|(lowest, held)| *lowest = (*lowest).min(*held));
+            for (lowest, held) in ballot.lowest.iter_mut().zip(&self.holdings) {
+                *lowest = (*lowest).min(*held);
+            }
         }
         self.compare();
     }

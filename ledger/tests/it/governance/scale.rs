@@ -75,7 +75,9 @@ fn delegation_changed_during_count_never_counts_twice() {
         let id = crowd.open(0, ProposalKind::Text);
         crowd.all([0, 1].map(|n| (n, vote(id, Choice::Yes))));
         crowd.block(4_500, vec![]);
-        (0..10).for_each(|_| drop(crowd.block(1, vec![])));
+        for _ in 0..10 {
+            crowd.block(1, vec![]);
+        }
         let counted = count(&mut crowd, id, |crowd, round| {
             if round == 0 {
                 assert_eq!(crowd.world.status(id), ProposalStatus::Active, "the count must span several blocks");

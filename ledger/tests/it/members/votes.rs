@@ -24,7 +24,9 @@ fn vote(choice: Choice) -> Operation {
 
 /// Returns the proposal after two more blocks: one to count the votes, and one to execute the change.
 fn soon(world: &mut World) -> Proposal {
-    (0..2).for_each(|_| drop(world.run(1, vec![])));
+    for _ in 0..2 {
+        world.run(1, vec![]);
+    }
     query::proposal(&world.state, ProposalId(1)).unwrap().unwrap()
 }
 

@@ -234,7 +234,9 @@ impl Host {
                 }
             }
             SubscriberInput::Reports { session, reports, applied } => {
-                reports.iter().for_each(|report| subscribers.on_report(host_time(&now), session, report));
+                for report in reports.iter() {
+                    subscribers.on_report(host_time(&now), session, report);
+                }
                 let _ = applied.send(());
             }
         }

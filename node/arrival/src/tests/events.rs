@@ -158,7 +158,9 @@ async fn frozen_agents_skip_events_until_thawed() {
         FreezeView::new(board, Some(order), version)
     };
     let all = freeze(&[Scope::Global], 1);
-    trio.nodes.iter().for_each(|node| node.set_freezes(&all));
+    for node in trio.nodes.iter() {
+        node.set_freezes(&all);
+    }
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 3_000_000, b"");
     let refused = trio.nodes[0].start(event, Admission::Anyway).await;
     assert!(matches!(refused, Err(EventError::Frozen { agents: AGENTS })), "{refused:?}");
@@ -167,7 +169,9 @@ async fn frozen_agents_skip_events_until_thawed() {
     assert!(trio.nodes[0].reports().iter().all(|report| report.state == AgentState::Frozen));
 
     let one = freeze(&[Scope::Cluster(super::fixture::cluster_of(3))], 2);
-    trio.nodes.iter().for_each(|node| node.set_freezes(&one));
+    for node in trio.nodes.iter() {
+        node.set_freezes(&one);
+    }
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 3_000_000, b"");
     let id = trio.nodes[1].start(event, Admission::Anyway).await.unwrap();
     let report = trio.nodes[1].wait_report(id, TIMEOUT).await.unwrap();

@@ -140,7 +140,9 @@ impl Blobs {
             let store = &blobs.store;
             let adopt = |lease: Lease| if lease.owner() == store.me { Ok(lease) } else { store.adopt(lease) };
             let own = leases.into_iter().map(adopt).collect::<Result<Vec<_>, _>>()?;
-            own.iter().for_each(|lease| store.hold_upload(lease));
+            for lease in own.iter() {
+                store.hold_upload(lease);
+            }
             let root = own.first().ok_or(BlobError::Missing(hash))?;
             let info = blobs.describe(store.me, root.blob());
             // A listing that came without its files was shared as a file.

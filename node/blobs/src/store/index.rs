@@ -236,7 +236,9 @@ impl<T> Index<T> {
             }
         }
         // These entries are in use. Moving them to the end also saves the next search from visiting them.
-        skipped.iter().for_each(|key| drop(self.touch(key)));
+        for key in skipped.iter() {
+            self.touch(key);
+        }
         (victims, result)
     }
 }
@@ -259,7 +261,9 @@ mod tests {
         let demand = Demand { owner: key.0, bytes: quota_bytes(key.1.size), quota_bytes: QUOTA, disk_deficit_bytes: 0 };
         let (victims, result) = index.victims(now_ms, demand);
         result?;
-        victims.iter().for_each(|victim| drop(index.remove(victim)));
+        for victim in victims.iter() {
+            index.remove(victim);
+        }
         let lease = index.insert(key, key);
         index.count(&key, key.1.size);
         Ok(lease)
@@ -268,7 +272,9 @@ mod tests {
     #[test]
     fn evicts_the_least_recently_used_entry_that_is_not_held() {
         let mut index = Index::new(ME);
-        (0..8).for_each(|name| drop(add(&mut index, 0, key(1, name, 1))));
+        for name in 0..8 {
+            add(&mut index, 0, key(1, name, 1));
+        }
         index.touch(&key(1, 0, 1));
         index.hold(&key(1, 1, 1), 10);
         for (now_ms, name, evicted) in [(9, 8, 2), (10, 9, 1)] {
@@ -282,7 +288,9 @@ mod tests {
         let mut index = Index::new(ME);
         let others = [key(1, 0, 1), key(2, 0, 1)];
         let flood = (0..100).map(|name| key(3, name, 1));
-        others.into_iter().chain(flood).for_each(|key| drop(add(&mut index, 0, key).unwrap()));
+        for key in others.into_iter().chain(flood) {
+            add(&mut index, 0, key).unwrap();
+        }
         assert!(others.iter().all(|key| index.touch(key).is_some()));
     }
 

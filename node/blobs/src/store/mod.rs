@@ -287,7 +287,9 @@ impl Store {
     }
 
     fn unlink_victims(&self, index: &mut Index<Stored>, victims: &BTreeSet<Key>) -> Vec<TempFile> {
-        victims.iter().for_each(|_| self.metrics.count_drop("evicted"));
+        for _ in victims.iter() {
+            self.metrics.count_drop("evicted");
+        }
         victims.iter().flat_map(|key| self.unlink(index, key)).collect()
     }
 

@@ -120,14 +120,18 @@ impl Store {
         let until_ms = clock::monotonic().0.saturating_add(for_ms);
         let protection = self.protect(files, directories);
         let mut index = self.index.lock();
-        protection.leases.iter().for_each(|lease| index.keep(&(self.me, lease.blob()), until_ms));
+        for lease in protection.leases.iter() {
+            index.keep(&(self.me, lease.blob()), until_ms);
+        }
     }
 
     /// Deletes a blob and, if it is a directory, those of its files that are not leased.
     pub(crate) fn remove_all(&self, owner: NodeId, root: &BlobRef) -> Result<(), BlobError> {
         let files: Vec<BlobRef> = self.peek_all(owner, root).iter().skip(1).map(Lease::blob).collect();
         self.remove(owner, root)?;
-        files.iter().for_each(|file| drop(self.remove(owner, file)));
+        for file in files.iter() {
+            self.remove(owner, file);
+        }
         Ok(())
     }
 

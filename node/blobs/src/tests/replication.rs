@@ -24,7 +24,9 @@ async fn lost_replica_is_replaced_on_a_node_that_opted_in() {
     let hosts = [mesh.start_with(3, opt_in).await, mesh.start_with(4, opt_in).await, mesh.start_with(5, opt_in).await];
     let blob = owner.put_tree(&[content(1, MIB), content(2, 9)]);
     let too_large = owner.put(&content(3, 5 * MIB));
-    [too_large, blob].into_iter().for_each(|blob| owner.pin(blob, PinSettings { copies: 2, ..Default::default() }));
+    for blob in [too_large, blob] {
+        owner.pin(blob, PinSettings { copies: 2, ..Default::default() });
+    }
     let lost = replicas(&owner, blob, |nodes| nodes.len() == 2).await[0];
     mesh.kill(lost.0 as u8).await;
     replicas(&owner, blob, |nodes| nodes.len() == 2 && !nodes.contains(&lost)).await;

@@ -133,7 +133,9 @@ mod tests {
             let now = TimeMs(0);
             let is_upheld = |accusers: u8| {
                 let mut tally = ComplaintTally::default();
-                (2..2 + accusers).for_each(|node| complain(&mut tally, &config, now, node, now));
+                for node in 2..2 + accusers {
+                    complain(&mut tally, &config, now, node, now);
+                }
                 !tally.take_upheld(now, validators.into()).is_empty()
             };
             assert!(!is_upheld(liars) && is_upheld(validators - liars), "{validators}");

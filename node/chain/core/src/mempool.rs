@@ -247,7 +247,9 @@ impl Mempool {
             return Err(MempoolError::Full);
         }
         self.evicted = self.evicted.saturating_add(evicted.len() as u64);
-        evicted.iter().for_each(|(other, nonce)| self.remove(other, *nonce));
+        for (other, nonce) in evicted.iter() {
+            self.remove(other, *nonce);
+        }
         Ok(())
     }
 

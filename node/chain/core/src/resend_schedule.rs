@@ -151,7 +151,9 @@ mod tests {
     fn censored_burst_changes_hub_once() {
         let mut schedule = ResendSchedule::default();
         let connected = || vec![1, 2, 3];
-        (0..2).for_each(|key| schedule.on_sent(TimeMs(0), key, Some(1)));
+        for key in 0..2 {
+            schedule.on_sent(TimeMs(0), key, Some(1));
+        }
         schedule.due(TimeMs(1_000), false, 9);
         for included in 0..2 {
             schedule.retain(connected(), |key| *key > included);
@@ -186,7 +188,9 @@ mod tests {
     #[test]
     fn stuck_transactions_do_not_delay_others() {
         let mut schedule = ResendSchedule::default();
-        (0..3).for_each(|key| schedule.on_sent(TimeMs(0), key, Some(1)));
+        for key in 0..3 {
+            schedule.on_sent(TimeMs(0), key, Some(1));
+        }
         schedule.retain(vec![1], |key| *key != 1);
         assert_eq!(schedule.due(TimeMs(1_000), false, 1), [(NextHub, 0)]);
         assert_eq!(schedule.due(TimeMs(1_500), false, 9), [(NextHub, 2)]);

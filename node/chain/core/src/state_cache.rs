@@ -102,7 +102,11 @@ impl StateCache {
             let mut records = self.records.lock();
             for (place, key) in keys.iter().enumerate() {
                 match records.get(key) {
-                    Some(value) => value.as_deref().into_iter().for_each(|value| see(place, value)),
+                    Some(value) => {
+                        for value in value.as_deref() {
+                            see(place, value);
+                        }
+                    }
                     None => {
                         places.push(place);
                         missing.push(*key);
@@ -116,11 +120,15 @@ impl StateCache {
         }
         let values = read(&missing)?;
         for (place, value) in places.iter().zip(&values) {
-            value.as_deref().into_iter().for_each(|value| see(*place, value));
+            for value in value.as_deref() {
+                see(*place, value);
+            }
         }
         let mut records = self.records.lock();
         if records.writes == writes {
-            missing.iter().zip(values).for_each(|(key, value)| records.keep(key.to_vec(), value));
+            for (key, value) in missing.iter().zip(values) {
+                records.keep(key.to_vec(), value);
+            }
         }
         Ok(())
     }

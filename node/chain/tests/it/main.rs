@@ -149,7 +149,9 @@ async fn leader_steps_down_after_majority_complains() {
     let is_named = |ledger: &LedgerHandle| ledger.offences().iter().any(|one| one.member == header.proposer.0);
     let complain = async {
         while leads(header.proposer) || !mesh.nodes.iter().all(|node| is_named(&node.ledger)) {
-            followers().take(2).for_each(|index| mesh.broadcast(index, &mesh.complaint(index, &header)));
+            for index in followers().take(2) {
+                mesh.broadcast(index, &mesh.complaint(index, &header));
+            }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };

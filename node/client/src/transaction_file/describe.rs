@@ -49,7 +49,9 @@ fn lines(op: &Operation) -> Vec<String> {
         other => {
             let mut details = Vec::new();
             // An operation is serialised as an object with one entry, whose key is the operation's name.
-            json!(other).as_object().into_iter().flatten().for_each(|(_, value)| fields("", value, &mut details));
+            for (_, value) in json!(other).as_object().into_iter().flatten() {
+                fields("", value, &mut details);
+            }
             (
                 format!("Operation: {} (amounts in millionths of an FTNS, times in Unix milliseconds)", other.name()),
                 details,
@@ -64,9 +66,15 @@ fn fields(path: &str, value: &Value, lines: &mut Vec<String>) {
     let mut descend =
         |name: &str, value: &Value| fields(format!("{path}.{name}").trim_start_matches('.'), value, lines);
     match value {
-        Value::Object(entries) => entries.iter().for_each(|(name, value)| descend(name, value)),
+        Value::Object(entries) => {
+            for (name, value) in entries.iter() {
+                descend(name, value);
+            }
+        }
         Value::Array(items) if items.iter().any(Value::is_object) => {
-            items.iter().enumerate().for_each(|(index, item)| descend(&index.to_string(), item));
+            for (index, item) in items.iter().enumerate() {
+                descend(&index.to_string(), item);
+            }
         }
         leaf => lines.push(format!("  {path}: {leaf}")),
     }

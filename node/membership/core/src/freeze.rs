@@ -112,7 +112,9 @@ impl ActiveFreezes {
         recorded: impl IntoIterator<Item = TxId>,
     ) -> Merged {
         // Remember the ids of recorded commands even if `height` is out of date.
-        recorded.into_iter().for_each(|id| self.settle(id));
+        for id in recorded {
+            self.settle(id);
+        }
         if height < self.height {
             return Merged::Known;
         }
@@ -209,7 +211,9 @@ impl ActiveFreezes {
 
     fn settle_where(&mut self, is_settled: impl Fn(&Pending) -> bool) {
         let ids: Vec<_> = self.pending.iter().filter(|it| is_settled(it)).map(|it| it.order.id).collect();
-        ids.into_iter().for_each(|id| self.settle(id));
+        for id in ids {
+            self.settle(id);
+        }
     }
 
     fn settle(&mut self, id: TxId) {

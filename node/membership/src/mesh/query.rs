@@ -61,7 +61,9 @@ impl MeshHandle {
         match by {
             StatisticsBy::Mesh => {
                 let mut sum = Summary::default();
-                totals.values().for_each(|total| sum.merge(total));
+                for total in totals.values() {
+                    sum.merge(total);
+                }
                 vec![statistics_row(Scope::Global, &sum)]
             }
             StatisticsBy::Sector => {

@@ -127,7 +127,9 @@ impl Seating<'_> {
     fn plan(&self) -> Result<Option<Vec<NodeId>>, StateError> {
         let mut members = candidates(self.ledger, self.control)?;
         let now = TimeMs(clock::wall_ms());
-        members.iter_mut().for_each(|member| member.is_online &= !self.unfit.contains(&member.node));
+        for member in members.iter_mut() {
+            member.is_online &= !self.unfit.contains(&member.node);
+        }
         let mut planner = self.planner.lock();
         planner.observe(now, &members);
         Ok(planner.plan(now))

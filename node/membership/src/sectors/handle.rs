@@ -329,7 +329,9 @@ impl SectorHandle {
         let has_new_status = status(replica) != before;
         let has_new_lease = replica.leases().iter().any(|lease| fencings.get(&lease.cluster) != Some(&lease.fencing));
         if copies.kept.contains(&sector) {
-            taken.sent.iter().for_each(|sent| self.0.post.metrics().observe_visible(now.since_us(*sent)));
+            for sent in taken.sent.iter() {
+                self.0.post.metrics().observe_visible(now.since_us(*sent));
+            }
         }
         if taken.unsigned > 0 {
             tracing::warn!(%sector, batches = taken.unsigned, "sector update has heartbeat batches without a valid host signature");
@@ -384,7 +386,9 @@ impl SectorHandle {
             for (sector, replica) in &mut copies.replicas {
                 changed.extend(replica.set_registrations(members::registrations(roster, *sector)).then_some(*sector));
             }
-            changed.into_iter().for_each(|sector| self.publish(&copies, sector));
+            for sector in changed {
+                self.publish(&copies, sector);
+            }
         }
         for (sector, voter_state) in self.voter_states() {
             let (clusters, others) = members::candidates(roster, sector);

@@ -54,7 +54,9 @@ pub(super) fn candidates(roster: &Roster, sector: SectorId) -> (ClusterHosts, BT
         let agents = clusters.entry(registration.cluster).or_default().entry(registration.host).or_insert(0);
         *agents = agents.saturating_add(1);
     }
-    clusters.values_mut().for_each(|hosts| hosts.retain(|host, _| roster.is_connectable(*host)));
+    for hosts in clusters.values_mut() {
+        hosts.retain(|host, _| roster.is_connectable(*host));
+    }
     let record = roster.sectors.get(&sector);
     let others = record.into_iter().flat_map(|record| record.nodes.iter().chain(&record.voters)).copied();
     (clusters, others.filter(|node| roster.is_connectable(*node)).collect())

@@ -57,7 +57,9 @@ impl SectorHandle {
                     || self.sli_store().is_watched()
                 {
                     let report = self.report(self.own().into_iter().collect(), Window::Total).await;
-                    report.total.rows.iter().for_each(|row| self.post().metrics().set_target_met(&row.label, row.met));
+                    for row in report.total.rows.iter() {
+                        self.post().metrics().set_target_met(&row.label, row.met);
+                    }
                     self.sli_store().show(report.total);
                 }
             }

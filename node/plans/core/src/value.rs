@@ -179,8 +179,16 @@ impl Value {
     /// Calls `visit` for each value in this one that is not a list or a record.
     pub fn for_each_leaf(&self, visit: &mut impl FnMut(&Self)) {
         match self {
-            Self::List(items) => items.iter().for_each(|item| item.for_each_leaf(visit)),
-            Self::Record(fields) => fields.values().for_each(|field| field.for_each_leaf(visit)),
+            Self::List(items) => {
+                for item in items.iter() {
+                    item.for_each_leaf(visit);
+                }
+            }
+            Self::Record(fields) => {
+                for field in fields.values() {
+                    field.for_each_leaf(visit);
+                }
+            }
             leaf => visit(leaf),
         }
     }

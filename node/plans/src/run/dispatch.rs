@@ -100,7 +100,9 @@ impl Driver {
     }
 
     pub(super) fn on_report(&mut self, Report { verdicts, bill, freeze }: Report) {
-        verdicts.into_iter().for_each(|(call, verdict)| self.on_verdict(call, verdict));
+        for (call, verdict) in verdicts {
+            self.on_verdict(call, verdict);
+        }
         if let Some(failure) = freeze {
             self.freeze.get_or_insert_with(|| (failure, self.worker.context.freezes()));
         }
@@ -151,7 +153,9 @@ impl Driver {
     fn step(&mut self) -> bool {
         let requests = self.interpreter.advance();
         let has_requests = !requests.is_empty();
-        requests.into_iter().for_each(|request| self.on_request(request));
+        for request in requests {
+            self.on_request(request);
+        }
         has_requests
     }
 
@@ -192,7 +196,9 @@ impl Driver {
                 }
             }
         }
-        groups.into_iter().for_each(|(lane, calls)| self.open.lanes.entry(lane).or_default().0.push_back(calls));
+        for (lane, calls) in groups {
+            self.open.lanes.entry(lane).or_default().0.push_back(calls);
+        }
     }
 
     fn on_verdict(&mut self, call: Call, verdict: Verdict) {

@@ -179,7 +179,9 @@ impl Driver {
         self.publish();
         if self.disk_problem.is_none() {
             self.needs_sync = false;
-            self.after_commit.drain(..).for_each(|action| action());
+            for action in self.after_commit.drain(..) {
+                action();
+            }
         }
     }
 
@@ -252,7 +254,9 @@ impl Driver {
                 let request = self.open.asked.remove(&inquiry.subject);
                 let text = format!("answer {question}: {shown}");
                 self.log(&text, Event::Answered { question, answer });
-                request.into_iter().for_each(|request| self.on_request(request));
+                for request in request {
+                    self.on_request(request);
+                }
             }
         }
         Ok(())
@@ -274,7 +278,9 @@ impl Driver {
         open.admissions.clear();
         self.interpreter.read_again();
         let retried: Vec<_> = std::mem::take(&mut open.failures).into_keys().collect();
-        retried.iter().for_each(|failure| self.interpreter.decide(failure, Decision::Retry));
+        for failure in retried.iter() {
+            self.interpreter.decide(failure, Decision::Retry);
+        }
         let text = format!("the owner resumed the run with a budget of {budget}; retried steps: {}", retried.len());
         self.log(&text, Event::Resumed { budget, retried });
         Ok(())

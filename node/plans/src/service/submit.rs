@@ -124,7 +124,9 @@ impl Plans {
                 return shared.detail(&record, simulation);
             }
             let mut runs = BTreeMap::new();
-            shared.runs.list().iter().for_each(|run| *runs.entry(run.plan).or_default() |= is_active(run));
+            for run in shared.runs.list().iter() {
+                *runs.entry(run.plan).or_default() |= is_active(run);
+            }
             let record = match shared.store.get(record.definition.hash) {
                 Ok(stored) if simulation.is_none() => stored,
                 _ => shared.store.insert(record, simulation.as_ref(), &runs)?,
@@ -170,7 +172,9 @@ impl Shared {
                  {FILE_NAMES_MAX}; use fewer or smaller files"
             )));
         }
-        request.files.keys().try_for_each(|path| folder::check(path))?;
+        for path in request.files.keys() {
+            folder::check(path)?;
+        }
         let Some(path) = &mut request.folder else { return Ok(None) };
         if names > 0 {
             return Err(PlanError::Invalid("set either `folder` or `files`, not both".into()));

@@ -66,7 +66,9 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         // A directory's size is only that of its listing.
         let mut has_directory = false;
         let mut look = |leaf: &Value| has_directory |= matches!(leaf, Value::Directory(_));
-        tally.values.values().flat_map(|(values, _)| values).for_each(|value| value.for_each_leaf(&mut look));
+        for value in tally.values.values().flat_map(|(values, _)| values) {
+            value.for_each_leaf(&mut look);
+        }
         let is_known =
             !has_directory && report.has_seen_all_calls(index) && report.flow.has_exact_arguments(index, None);
         Some(Disclosure { step: place.step.path.clone(), to, sources: names, bytes: is_known.then_some(tally.bytes) })

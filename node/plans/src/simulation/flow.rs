@@ -117,7 +117,9 @@ impl<'a> Flow<'a> {
         for step in steps {
             let index = self.steps.len();
             let result = self.add_step(step, parent, names);
-            step.needs.iter().for_each(|need| self.edges[ends[*need]].push(self.steps[index].start));
+            for need in step.needs.iter() {
+                self.edges[ends[*need]].push(self.steps[index].start);
+            }
             ends.push(self.add_outcome(index, parent));
             names.entry(&step.name).or_default().push(result);
             if let Some(parent) = parent.filter(|_| step.is_named()) {
@@ -133,7 +135,9 @@ impl<'a> Flow<'a> {
         let Place { step, control, start, end, result, ref arguments, .. } = self.steps[index];
         let can_fail_on_result = step.check.is_some() || matches!(step.body, Body::Value(_));
         let causes = arguments.values().copied().chain([control, start]).chain(can_fail_on_result.then_some(result));
-        causes.for_each(|cause| self.edges[cause].push(end));
+        for cause in causes {
+            self.edges[cause].push(end);
+        }
         self.edges[end].extend((step.repeat.is_some() || step.retries > 0).then_some(start));
         if let Some(parent) = parent {
             self.edges[self.steps[parent].start].push(start);
@@ -174,7 +178,9 @@ impl<'a> Flow<'a> {
             bind(names, "item", items);
             bind(names, "index", items);
         }
-        step.when.iter().for_each(|when| self.connect(when, control, names));
+        for when in step.when.iter() {
+            self.connect(when, control, names);
+        }
         if step.repeat.is_some() {
             bind(names, "previous", result);
         }
@@ -191,8 +197,12 @@ impl<'a> Flow<'a> {
             }
         }
         bind(names, "result", result);
-        step.until.iter().for_each(|until| self.connect(until, control, names));
-        step.check.iter().for_each(|check| self.connect(check, result, names));
+        for until in step.until.iter() {
+            self.connect(until, control, names);
+        }
+        for check in step.check.iter() {
+            self.connect(check, result, names);
+        }
         bound.into_iter().for_each(|name| _ = names.get_mut(name).map(Vec::pop));
         result
     }

@@ -168,7 +168,9 @@ impl Simulator<'_> {
                 if !outcomes.iter().flatten().all(Value::is_known) {
                     self.report.flow.mark_inexact(index);
                 }
-                calls.iter().zip(outcomes).for_each(|(call, outcome)| interpreter.finish(&call.id, outcome));
+                for (call, outcome) in calls.iter().zip(outcomes) {
+                    interpreter.finish(&call.id, outcome);
+                }
             }
         }
         if let Some(failure) = interpreter.end().and_then(Result::err).or_else(|| interpreter.unreadable()) {

@@ -60,7 +60,9 @@ impl Simulator<'_> {
         let fuel_min = self.run_samples(index, &missing.map(|position| calls[*position].clone()).collect::<Vec<_>>());
         self.recall(index, calls, &mut entries);
         let results = chosen.iter().filter_map(|position| entries[*position].result.as_ref());
-        results.for_each(|(output, _)| self.report.on_sample(index, output, &**self.services));
+        for (output, _) in results {
+            self.report.on_sample(index, output, &**self.services);
+        }
         if let Err(Failure { detail, .. }) = self.storage.check() {
             self.report.warn(index, &format!("was not fully simulated, because {detail}"));
         }

@@ -30,7 +30,9 @@ impl ConflictHandle {
         for batch in suspicions.chunks(kind.max_suspicions()) {
             is_heard = is_heard && self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await.is_ok();
             if !is_heard {
-                batch.iter().for_each(|suspicion| self.arrival.suspect(suspicion.clone()));
+                for suspicion in batch.iter() {
+                    self.arrival.suspect(suspicion.clone());
+                }
             }
         }
     }

@@ -101,7 +101,9 @@ mod tests {
     const YEAR_US: i64 = YEAR_MS.cast_signed() * 1_000;
 
     fn run(clock: &mut Discipline, seconds: Range<u64>, system_offset_us: i64) {
-        seconds.for_each(|second| clock.on_system_clock(TimeMs(second * 1_000), system_offset_us));
+        for second in seconds {
+            clock.on_system_clock(TimeMs(second * 1_000), system_offset_us);
+        }
     }
 
     #[test]

@@ -139,7 +139,9 @@ mod tests {
             let sectors: Vec<u64> = hubs.iter().map(|hub| (hub.0 - 10) / 3).collect();
             assert!(sectors[0] == sectors[2] && sectors[0] != sectors[3], "{hubs:?}");
             moved += u32::from(hubs != regular_hubs(&after, node));
-            hubs.into_iter().for_each(|hub| *load.entry(hub).or_default() += 1);
+            for hub in hubs {
+                *load.entry(hub).or_default() += 1;
+            }
         }
         assert!(load.len() == 300 && load.values().all(|nodes| (300..500).contains(nodes)), "{load:?}");
         assert!(moved < 900, "{moved} of 30,000 nodes changed a hub");

@@ -160,7 +160,9 @@ mod tests {
     #[test]
     fn clone_is_isolated_and_shares_unchanged_chunks() {
         let mut table = Table::default();
-        (0..3_000).for_each(|key| assert!(table.insert(key, 1).is_none()));
+        for key in 0..3_000 {
+            assert!(table.insert(key, 1).is_none());
+        }
         let before = table.clone();
         table.insert(3_000, 2);
         table.insert(10, 2);

@@ -103,7 +103,9 @@ async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: N
     new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
     let options = &mut new.spec.options;
     options.timeout_ms = options.timeout_ms.into_iter().chain(timeout_ms).min();
-    job.iter().try_for_each(|job| nested::inherit(options, job))?;
+    for job in job.iter() {
+        nested::inherit(options, job)?;
+    }
     let task = state.member()?.tasks.submit(new).await.map_err(|error| refusal(error, is_nested))?;
     if let Some(job) = job {
         spawn("nested-call", nested::cancel_with(job, task.clone()));

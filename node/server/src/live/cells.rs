@@ -103,7 +103,9 @@ pub(super) fn class_delays(known: &[Known]) -> Vec<ClassDelayRow> {
     for known in known {
         let Known::Copy { view, at } = known else { continue };
         let measured = view.iter().filter(|record| record.z_us > 0 && view.state(record, *at) != AgentState::Offline);
-        measured.for_each(|record| sketches.entry(record.class).or_default().add(record.z_us));
+        for record in measured {
+            sketches.entry(record.class).or_default().add(record.z_us);
+        }
     }
     let row = |(class, sketch): (AgentClass, LogSketch)| {
         let quantile = |ppm| sketch.quantile(ppm).unwrap_or_default();

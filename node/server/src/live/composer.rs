@@ -149,7 +149,9 @@ pub(super) fn now(state: &ApiState) -> TimeUs {
 
 pub(super) fn events(member: &Member) -> Vec<EventReport> {
     let mut events = member.arrival.newest_actions(EVENTS);
-    events.iter_mut().for_each(|event| event.answers.truncate(ANSWERS));
+    for event in events.iter_mut() {
+        event.answers.truncate(ANSWERS);
+    }
     events
 }
 

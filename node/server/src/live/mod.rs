@@ -171,7 +171,9 @@ pub(super) async fn recent_carbon(State(state): State<ApiState>) -> Result<Json<
     let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
     let hours = state.live().0.earnings.carbon_hours().await;
     let mut total = Use::default();
-    hours.iter().for_each(|hour| total.add(&hour.total));
+    for hour in hours.iter() {
+        total.add(&hour.total);
+    }
     Ok(Json(RecentCarbon { since, is_complete, total, hours }))
 }
 

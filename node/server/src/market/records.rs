@@ -50,7 +50,9 @@ fn visit_batch<T>(
     each: &mut impl FnMut(&dyn StateRead, Hash, T) -> Result<(), StateError>,
 ) -> Result<Option<Hash>, StateError> {
     let mut records = table(state, from, BATCH + 1)?.into_iter();
-    records.by_ref().take(BATCH).try_for_each(|(id, record)| each(state, id, record))?;
+    for (id, record) in records.by_ref().take(BATCH) {
+        each(state, id, record)?;
+    }
     Ok(records.next().map(|(id, _)| id))
 }
 

@@ -126,7 +126,9 @@ pub(super) async fn overview(
     let mut overview = PartsOverview::default();
     // Small pages let the task's driver take its lock in between.
     for from in (0..task.status().parts).step_by(RESULTS_PAGE_MAX) {
-        task.parts(from, RESULTS_PAGE_MAX).into_iter().for_each(|row| overview.add(row));
+        for row in task.parts(from, RESULTS_PAGE_MAX) {
+            overview.add(row);
+        }
         tokio::task::yield_now().await;
     }
     Ok(Json(overview))
@@ -171,7 +173,9 @@ pub(super) async fn acknowledge(
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
     if may_mark_read(&state, caller, &task) {
-        request.parts.into_iter().for_each(|part| task.acknowledge(part));
+        for part in request.parts {
+            task.acknowledge(part);
+        }
     }
     Ok(Json(history(&state, caller)?.status_of_task(&task)))
 }

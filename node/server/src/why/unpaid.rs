@@ -84,7 +84,9 @@ fn explain_held(why: &mut DiagnosisBuilder, held: Uftns) {
 }
 
 fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
-    unpaid.iter().filter(|part| !part.price.is_zero()).take(LISTED_MAX).for_each(|part| owed(why, part));
+    for part in unpaid.iter().filter(|part| !part.price.is_zero()).take(LISTED_MAX) {
+        owed(why, part);
+    }
     why.note(
         "Tasks are free in a private mesh, and only agents that have a price earn FTNS. The member list shows how \
          much work each member has done.",
@@ -99,7 +101,9 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
             Some("mesh30k wallet stake show --offences"),
         );
     }
-    unpaid.iter().take(LISTED_MAX).for_each(|part| owed(why, part));
+    for part in unpaid.iter().take(LISTED_MAX) {
+        owed(why, part);
+    }
     // A restart forgets the completed parts, but not their held payments.
     if *done == 0 && held.is_zero() {
         why.cause(

@@ -65,7 +65,9 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
 }
 
 fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Attempt>) {
-    row.voters.iter().for_each(|voter| own_vote(why, row, voter));
+    for voter in row.voters.iter() {
+        own_vote(why, row, voter);
+    }
     if let Some(Attempt { id, height, outcome }) = last_try {
         let receipt = format!("mesh30k wallet show --receipt {id}");
         if outcome.is_executed() {

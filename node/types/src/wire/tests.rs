@@ -61,7 +61,9 @@ fn chain_expiry_and_signature_are_checked() {
 fn extensions_are_bounded_and_sorted() {
     let mut extensions = Extensions::new();
     assert!(matches!(extensions.set(1, vec![0; MAX_EXTENSION_BYTES + 1]), Err(ExtensionsError::TooLarge { .. })));
-    (0..MAX_EXTENSIONS as u16).rev().for_each(|tag| extensions.set(tag, vec![]).unwrap());
+    for tag in (0..MAX_EXTENSIONS as u16).rev() {
+        extensions.set(tag, vec![]).unwrap();
+    }
     assert!(matches!(extensions.set(99, vec![]), Err(ExtensionsError::TooMany { .. })));
     extensions.set(3, vec![5]).unwrap();
     assert_eq!(extensions.get(3), Some(&[5][..]));

@@ -125,10 +125,14 @@ impl ArrivalBench {
             for scenario in self.scenarios.iter().copied() {
                 // Schedule the slowest first, so that the threads finish at about the same time.
                 let kinds = self.strategies.iter().rev().copied();
-                kinds.for_each(|kind| add(Job::Arrival { scenario, seed, kind, target_p: None }));
+                for kind in kinds {
+                    add(Job::Arrival { scenario, seed, kind, target_p: None });
+                }
             }
             for scenario in self.calibrated() {
-                self.calibration.iter().for_each(|p| add(self.calibration_job(scenario, seed, *p)));
+                for p in self.calibration.iter() {
+                    add(self.calibration_job(scenario, seed, *p));
+                }
             }
             if self.cascades {
                 add(Job::Cascades { seed });

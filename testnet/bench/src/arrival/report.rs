@@ -164,7 +164,9 @@ impl Row {
     #[must_use]
     pub fn errors(&self) -> ErrorHistogram {
         let mut errors = ErrorHistogram::new();
-        self.runs.iter().for_each(|run| errors.merge(&run.report.errors));
+        for run in self.runs.iter() {
+            errors.merge(&run.report.errors);
+        }
         errors
     }
 

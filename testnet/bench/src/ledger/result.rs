@@ -203,7 +203,9 @@ impl LedgerReport {
         };
         for (run, writes) in (1..).zip(&self.writes) {
             for (side, loads) in [("ours", &writes.ours), ("our log", &writes.log), ("etcd", &writes.etcd)] {
-                loads.iter().try_for_each(|load| row("writes", side, MEMBERS, run, load))?;
+                for load in loads.iter() {
+                    row("writes", side, MEMBERS, run, load)?;
+                }
             }
         }
         for (run, one) in (1..).zip(&self.transfers) {
@@ -307,7 +309,9 @@ mod tests {
     #[test]
     fn reports_missing_etcd() {
         let mut report = example();
-        report.writes.iter_mut().for_each(|run| run.etcd.clear());
+        for run in report.writes.iter_mut() {
+            run.etcd.clear();
+        }
         let lines = report.lines().join("\n");
         assert!(lines.contains(NO_ETCD), "{lines}");
         assert!(LedgerReport::default().lines().is_empty());

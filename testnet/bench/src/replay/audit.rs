@@ -98,7 +98,9 @@ mod tests {
     #[test]
     fn reports_emissions_that_differ_by_more_than_one_percent() {
         let mut audit = Audit { carbon_ug: 1_000.0, ..Audit::default() };
-        [989, 991, 1_009, 1_011].into_iter().for_each(|ug| audit.compare_emissions(ug));
+        for ug in [989, 991, 1_009, 1_011] {
+            audit.compare_emissions(ug);
+        }
         assert_eq!(audit.mismatches.len(), 2);
     }
 }

@@ -91,7 +91,9 @@ fn show(summary: &ReplaySummary) {
     row("longest wait", &|it| SpanMs(it.max_wait_ms).to_string());
     row("missed deadlines", &|it| grouped(it.missed_deadlines));
     let headings: Vec<&str> = std::iter::once("scenario").chain(scenarios.iter().map(|it| it.name)).collect();
-    table(&headings, &[1, 2, 3, 4], rows).iter().for_each(|line| print(line));
+    for line in table(&headings, &[1, 2, 3, 4], rows).iter() {
+        print(line);
+    }
 }
 
 /// Formats an amount in FTNS, rounded down to two decimals.

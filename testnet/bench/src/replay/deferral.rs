@@ -63,7 +63,9 @@ impl DeferralArgs {
         } else {
             let headings = ["grid", "period", "perfect knowledge", "achieved", "share", "share, feed 1 h late"];
             let rows = results.iter().map(Savings::row).collect();
-            table(&headings, &[2, 3, 4, 5], rows).iter().for_each(|line| print(line));
+            for line in table(&headings, &[2, 3, 4, 5], rows).iter() {
+                print(line);
+            }
         }
         Ok(())
     }

@@ -260,7 +260,9 @@ impl Replay<'_> {
         let funds = [totals.carbon_pool.0, totals.treasury.0];
         self.audit.compare("funds", self.audit.funds, funds.map(u128::from));
         self.result.totals.funds_uftns = funds;
-        self.result.funds_min_uftns.iter_mut().zip(funds).for_each(|(min, balance)| *min = balance.min(*min));
+        for (min, balance) in self.result.funds_min_uftns.iter_mut().zip(funds) {
+            *min = balance.min(*min);
+        }
         Ok(())
     }
 

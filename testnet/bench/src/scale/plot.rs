@@ -46,7 +46,9 @@ pub(super) fn draw(title: &str, series: &[Series]) -> String {
         let legend_y = Y_PIXELS.1 + 20.0 * index as f64;
         let points: Vec<_> = series.points.iter().map(|(x, y)| (x_of(*x), y_of(*y))).collect();
         svg.path(&class, &points, false);
-        points.into_iter().chain([(X_PIXELS.1 + 20.0, legend_y)]).for_each(|point| svg.circle(&class, point, 3.5));
+        for point in points.into_iter().chain([(X_PIXELS.1 + 20.0, legend_y)]) {
+            svg.circle(&class, point, 3.5);
+        }
         svg.text("", (X_PIXELS.1 + 30.0, legend_y + 4.0), 12.0, Anchor::Start, series.name);
     }
     svg.finish()

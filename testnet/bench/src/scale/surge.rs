@@ -84,7 +84,9 @@ impl Surge<'_> {
     pub(super) fn run(&self, population: Population) -> Result<Vec<SurgeReport>> {
         let Load { world, runtime, hosts, .. } = self.load;
         let sleepers = || hosts.iter().take(self.nodes as usize);
-        sleepers().for_each(|host| runtime.block_on(host.control.shutdown()));
+        for host in sleepers() {
+            runtime.block_on(host.control.shutdown());
+        }
         self.stop.pause(ABSENCE)?;
         let wake = |id: NodeId| surge_node::wake(Arc::clone(world), id, self.load.hubs_of(id));
         let (wake, woken) = self.phase("wake", sleepers().map(|host| wake(host.id)))?;

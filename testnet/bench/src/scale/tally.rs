@@ -86,8 +86,12 @@ mod tests {
     #[test]
     fn missing_or_failing_work_is_not_served() {
         let tally = Tally::default();
-        (0..20).for_each(|_| tally.count(Work::Heartbeat, true));
-        (0..40).for_each(|number| tally.count(Work::FeedPoll, number % 2 == 0));
+        for _ in 0..20 {
+            tally.count(Work::Heartbeat, true);
+        }
+        for number in 0..40 {
+            tally.count(Work::FeedPoll, number % 2 == 0);
+        }
         let served = tally.take();
         assert!(served.check(Work::Heartbeat, 21.0).is_ok() && served.check(Work::Summary, 0.0).is_ok());
         assert!(served.check(Work::Heartbeat, 30.0).is_err() && served.check(Work::FeedPoll, 20.0).is_err());

@@ -64,7 +64,9 @@ fn store(bed: &Testbed, seed: &str, megabytes: u64) -> Result<(BlobRef, f64)> {
 fn send(bed: &Testbed, blob: BlobRef, hosts: &[NodeId], verify: Verify) -> Result<f64> {
     let task = |host: &NodeId| {
         let mut spec = bed.toolbox(&["true"], 1, &[*host], verify)?;
-        spec.parts.iter_mut().for_each(|part| part.stdin = blob);
+        for part in spec.parts.iter_mut() {
+            part.stdin = blob;
+        }
         Ok(spec)
     };
     let specs: Vec<TaskSpec> = hosts.iter().map(task).collect::<Result<_>>()?;

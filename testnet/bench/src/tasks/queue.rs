@@ -64,7 +64,9 @@ impl QueueArgs {
 
         let released_us = monotonic_us();
         mesh.requester.api.cancel_task(&blocker)?;
-        ids.iter().try_for_each(|id| wait_for_success(&mesh, id))?;
+        for id in ids.iter() {
+            wait_for_success(&mesh, id)?;
+        }
         report.add("run all tasks", seconds_since(released_us), "s");
         report.add("  peak memory of the requester", peak_memory_mib(&mesh)?, "MiB");
         let starts = ids.iter().map(|id| first_placement(&mesh, id)).collect::<Result<Vec<_>>>()?;

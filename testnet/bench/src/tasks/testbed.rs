@@ -126,7 +126,9 @@ impl Testbed {
     pub(super) fn toolbox(&self, args: &[&str], parts: u32, hosts: &[NodeId], verify: Verify) -> Result<TaskSpec> {
         let inputs = vec![self.requester.put_blob_bytes(b"")?; parts as usize];
         let mut spec = tasks::wasm_task("toolbox.wasm", self.requester.put_blob_bytes(TOOLBOX)?, args, &inputs);
-        spec.parts.iter_mut().enumerate().for_each(|(number, part)| part.args = vec![number.to_string()]);
+        for (number, part) in spec.parts.iter_mut().enumerate() {
+            part.args = vec![number.to_string()];
+        }
         spec.options.hosts = hosts.to_vec();
         spec.options.verify = Some(verify);
         spec.options.no_cache = true;

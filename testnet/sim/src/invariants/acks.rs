@@ -45,9 +45,9 @@ impl Invariant for Acks {
                 *reported = results(fold).max(*reported);
             }
             Fact::Died { at } => {
-                self.events.values_mut().for_each(|known| {
+                for known in self.events.values_mut() {
                     known.below.remove(&at);
-                });
+                }
             }
             Fact::Folded { fold } => return self.check_fold(fold),
             Fact::Closed { event, .. } => return self.events.remove(&event).and_then(|known| lost(event, &known)),

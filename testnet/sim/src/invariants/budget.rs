@@ -67,9 +67,9 @@ impl Invariant for Budget {
                 })
             }
             Fact::Closed { event, .. } => {
-                self.leads.values_mut().for_each(|account| {
+                for account in self.leads.values_mut() {
                     account.events.remove(&event);
-                });
+                }
                 None
             }
             _ => None,

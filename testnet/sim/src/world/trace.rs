@@ -38,7 +38,9 @@ impl Trace {
     }
 
     fn note(&mut self, facts: &[u64]) {
-        facts.iter().for_each(|fact| self.buffer.extend_from_slice(&fact.to_le_bytes()));
+        for fact in facts.iter() {
+            self.buffer.extend_from_slice(&fact.to_le_bytes());
+        }
         if self.buffer.len() >= CHUNK {
             self.hasher.update(&self.buffer);
             self.buffer.clear();

@@ -121,7 +121,9 @@ impl World<'_> {
         let of = |sector| {
             let mut agents = [0; 6];
             for below in self.enrolments(sector) {
-                agents.iter_mut().zip(below.agents).for_each(|(sum, more)| *sum += more);
+                for (sum, more) in agents.iter_mut().zip(below.agents) {
+                    *sum += more;
+                }
             }
             Enrolment { child: Scope::Sector(SectorId(sector)), agents, has_attached: false }
         };

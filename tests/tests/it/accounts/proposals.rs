@@ -47,7 +47,9 @@ fn reviewers(shell: &Shell) -> (usize, bool) {
 }
 
 pub(crate) fn wait_executed(shell: &Shell, numbers: &[String]) {
-    numbers.iter().for_each(|number| executed(shell, number));
+    for number in numbers.iter() {
+        executed(shell, number);
+    }
     assert_eq!(reviewers(shell), (4, true), "the three founders and bob");
     let roles = shown(shell, &["gov", "info", "roles"]);
     assert!(roles.contains("guardian") && roles.contains(" UTC"), "{roles}");

@@ -113,7 +113,9 @@ impl Witness {
         let rows = serde_json::from_value(json["agents"].clone()).unwrap();
         let report = Report { code: output.code, counts: serde_json::from_value(json).unwrap(), rows };
         self.reports.push(report.clone());
-        self.reports.iter().for_each(|report| self.compare(report));
+        for report in self.reports.iter() {
+            self.compare(report);
+        }
         report
     }
 
@@ -156,7 +158,9 @@ fn is_named(row: &EventAgentRow, name: &str) -> bool {
 /// Waits until the programs have attached, and an event from `sender` would select `subscribers` of them.
 #[track_caller]
 pub(super) fn wait_attached(sender: &Shell, programs: &[Background], subscribers: u64) {
-    programs.iter().for_each(|program| program.wait_for("ready until Ctrl-C"));
+    for program in programs.iter() {
+        program.wait_for("ready until Ctrl-C");
+    }
     wait_until(&format!("{subscribers} subscribers"), OUTCOME_TIMEOUT, || {
         let output = sender.run(&["event", "cascade", "--dry-run", "--json"]);
         let is_complete = serde_json::from_str(&output.stdout).is_ok_and(|plan: Value| plan["programs"] == subscribers);

@@ -93,7 +93,9 @@ fn bytes_and_exit_codes_arrive_unchanged(host: &Host, remote: &Shell) {
     assert!(refused.contains("the limit is 2097152"), "{refused}");
 
     fs::write(host.shell.home().join("binary"), &binary).unwrap();
-    ["copy", "fussy"].into_iter().for_each(|name| wait_found(remote, &host.row(name)));
+    for name in ["copy", "fussy"] {
+        wait_found(remote, &host.row(name));
+    }
     let copied = remote.paste("copied", "mesh30k run copy --input binary > copy\ncmp binary copy").ended();
     assert_eq!(copied.code, Some(0), "{copied:?}");
     let failed = remote.run(&["run", "fussy", "--text", "?"]);
@@ -243,7 +245,9 @@ fn allowlist_holds_for_tasks_and_councils(mesh: &mut TestMesh, host: &Host, remo
     let [private, shared] = ["private", "shared"].map(|name| host.row(name));
     let listed = host.shell.run_ok("agent list");
     assert!(listed.contains(&private.full_name()) && listed.contains(&format!("owner, {}", operator.account())));
-    [&private, &shared].into_iter().for_each(|row| wait_found(remote, row));
+    for row in [&private, &shared] {
+        wait_found(remote, row);
+    }
 
     let refused = remote.run(&["run", &private.full_name(), "--text", "?", "--timeout", "20s"]);
     assert_eq!(refused.code, Some(125), "{refused:?}");

@@ -108,7 +108,9 @@ fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
 fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Background>, round: u32) {
     let mut journal = File::options().append(true).create(true).open(home.join("journal")).unwrap();
     let mut note = |word: &str, programs: &[u32]| {
-        programs.iter().for_each(|program| journal.write_all(format!("{word} {program}\n").as_bytes()).unwrap());
+        for program in programs.iter() {
+            journal.write_all(format!("{word} {program}\n").as_bytes()).unwrap();
+        }
     };
     let killed = [0, 1, 2].map(|turn| (round * 3 + turn) * 7 % PROGRAMS);
     let node = round % (NODES - 1) + 2;

@@ -19,7 +19,9 @@ fn moved_validators_reconnect_without_bootstrap_node() {
     // Pick the new ports while the nodes still hold the old ones, so that they differ.
     let mut free = Ports::default();
     let ports: Vec<u16> = numbers.iter().map(|_| free.free().unwrap()).collect();
-    numbers.iter().for_each(|number| mesh.kill(*number));
+    for number in numbers.iter() {
+        mesh.kill(*number);
+    }
 
     let first =
         mesh.node(1).address.replace(&format!("/tcp/{}/", mesh.node(1).p2p_port), &format!("/tcp/{}/", ports[0]));
@@ -33,7 +35,9 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         let config = fs::read_to_string(&node.config).unwrap();
         fs::write(&node.config, config.lines().map(moved).collect::<Vec<_>>().join("\n")).unwrap();
     }
-    numbers.iter().for_each(|number| mesh.restart(*number));
+    for number in numbers.iter() {
+        mesh.restart(*number);
+    }
     wait_until("each node has published its new address on the ledger", RETURN_MAX, || {
         let now: Result<Vec<u64>, _> = numbers.iter().map(|number| nonce(&mesh, *number)).collect();
         let now = now.map_err(|error| error.to_string())?;
@@ -41,8 +45,12 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         if have_told { Ok(()) } else { Err(format!("{before:?}, now {now:?}")) }
     });
 
-    numbers.iter().for_each(|number| mesh.kill(*number));
-    [2, 3, 4].into_iter().for_each(|number| mesh.restart(number));
+    for number in numbers.iter() {
+        mesh.kill(*number);
+    }
+    for number in [2, 3, 4] {
+        mesh.restart(number);
+    }
     wait_until("the three know each other", RETURN_MAX, || {
         mesh.status(2).map(|_| ()).map_err(|error| error.to_string())
     });

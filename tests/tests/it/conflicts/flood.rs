@@ -69,8 +69,12 @@ pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
         }
     }
     eprintln!("{INJECTED} conflicts were logged in {:.1?}, an election included", begun.elapsed());
-    mesh.numbers().into_iter().for_each(|number| mesh.kill(number));
-    mesh.numbers().into_iter().for_each(|number| mesh.restart(number));
+    for number in mesh.numbers() {
+        mesh.kill(number);
+    }
+    for number in mesh.numbers() {
+        mesh.restart(number);
+    }
 
     let queue = wait_until("the queue is back", MINUTE, || cases(mesh));
     let priorities: Vec<u8> = queue.iter().map(|row| row.case.conflict.observation.priority()).collect();

@@ -81,7 +81,9 @@ fn accuse(mesh: &TestMesh, agent: AgentId, state: &str) {
     let observation = Observation::Digest { event, expected: Hash::ZERO, said: "slander".to_owned() };
     let charge = Injection::Suspicion { agents: vec![agent], observation };
     wait_until(&format!("a conflict of agent {agent} is {state}"), MINUTE, || {
-        mesh.numbers().into_iter().for_each(|number| inject(mesh, number, &charge).unwrap());
+        for number in mesh.numbers() {
+            inject(mesh, number, &charge).unwrap();
+        }
         find(mesh, &[agent], state)
     });
 }

@@ -93,7 +93,9 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
     let mut flapper = NODES;
     let mut before = Arrivals::default();
     let mut during = Arrivals::default();
-    (0..15).for_each(|_| before.add(&mesh, flapper, &all_but(&[flapper])));
+    for _ in 0..15 {
+        before.add(&mesh, flapper, &all_but(&[flapper]));
+    }
     eprintln!("before: {before}; peak RSS {:?} MiB", peak_rss_mib(&mesh));
     let begun = Stopwatch::start();
     let mut flapped = Stopwatch::start();
@@ -114,7 +116,9 @@ fn honest_agents_arrive_despite_flapping_and_lying() {
         let spread = steady.iter().cycle().skip(round).step_by(steady.len() / count);
         let liars: Vec<AgentId> = spread.take(count).copied().collect();
         let honest = steady.iter().filter(|agent| !liars.contains(agent)).copied().collect();
-        mesh.others(flapper).into_iter().for_each(|number| set_fault(&mesh, number, &liars, Some(Fault::WrongOutput)));
+        for number in mesh.others(flapper) {
+            set_fault(&mesh, number, &liars, Some(Fault::WrongOutput));
+        }
         let lying = Stopwatch::start();
         let mut caught = BTreeMap::new();
         while lying.elapsed() < ROUND {
@@ -186,7 +190,9 @@ fn holder(mesh: &TestMesh, office: &str) -> Option<u32> {
 }
 
 fn release(mesh: &TestMesh, flapper: u32, liars: &[AgentId]) {
-    mesh.others(flapper).into_iter().for_each(|number| set_fault(mesh, number, liars, None));
+    for number in mesh.others(flapper) {
+        set_fault(mesh, number, liars, None);
+    }
     let operator = mesh.wallet(OPERATOR, 1);
     wait_until("all are free", MINUTE, || {
         for row in cases(mesh)?.iter().filter(|row| row.case.quarantines()) {

@@ -57,8 +57,14 @@ fn documented_procedures_work() {
     });
     assert_ne!(mesh.tree(query_node).unwrap().sectors[0].coordinator, before.coordinator);
 
-    voters.iter().for_each(|voter| mesh.kill(*voter));
-    let printed = follow(&shell, SILENT_SECTOR, |_| voters.iter().for_each(|voter| mesh.restart(*voter)));
+    for voter in voters.iter() {
+        mesh.kill(*voter);
+    }
+    let printed = follow(&shell, SILENT_SECTOR, |_| {
+        for voter in voters.iter() {
+            mesh.restart(*voter);
+        }
+    });
     assert!(printed.matches("not responding").count() >= voters.len());
 
     let mut guests = Vec::new();

@@ -133,7 +133,9 @@ impl Soak {
         let numbers: Vec<u32> = nodes.iter().map(|node| self.mesh.number_of(*node)).collect();
         let killed = Stopwatch::start();
         let killed_us = wall_us();
-        numbers.iter().for_each(|number| self.mesh.kill(*number));
+        for number in numbers.iter() {
+            self.mesh.kill(*number);
+        }
         thread::sleep(NOTICED_AFTER);
         let (elected, reports) = thread::scope(|scope| {
             let events = scope.spawn(|| until_whole(&self.operator, &sector));
@@ -165,7 +167,9 @@ impl Soak {
         eprintln!("{said}, office filled after {elected:.1?}");
         self.events += lost.len();
         self.violations.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
-        numbers.iter().for_each(|number| self.mesh.wait_caught_up(*number, self.query_node));
+        for number in numbers.iter() {
+            self.mesh.wait_caught_up(*number, self.query_node);
+        }
         whole
     }
 
@@ -215,9 +219,13 @@ fn concurrent_or_partitioned_heal_leaves_one_instance() {
     let program = only_counter(&host);
     // SIGSTOP simulates a partition: the process keeps its connections but sends nothing.
     for (cut_off, shell) in [(vec![4], &first), (vec![1, 2, 3], &host)] {
-        cut_off.iter().for_each(|number| signal(mesh.pid(*number), Signal::STOP));
+        for number in cut_off.iter() {
+            signal(mesh.pid(*number), Signal::STOP);
+        }
         let reports = heal([shell], "global");
-        cut_off.iter().for_each(|number| signal(mesh.pid(*number), Signal::CONT));
+        for number in cut_off.iter() {
+            signal(mesh.pid(*number), Signal::CONT);
+        }
         assert_eq!(saying(&reports, "not responding"), cut_off.len(), "{reports:?}");
         paste(&first, "mesh30k doctor --fix global");
         assert_eq!(only_counter(&host), program);

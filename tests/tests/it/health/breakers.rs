@@ -53,9 +53,13 @@ fn manual_breaker_blocks_work_and_survives_restart() {
     let journal = unwrapped(&shell.run_ok("node logs"));
     assert!(journal.contains("operator command: over"), "{journal}");
 
-    (1..=3).for_each(|number| net.mesh.kill(number));
+    for number in 1..=3 {
+        net.mesh.kill(number);
+    }
     std::fs::write(net.mesh.node(3).data_dir.join("breakers.json"), "[\"dam").unwrap();
-    (1..=3).for_each(|number| net.mesh.restart(number));
+    for number in 1..=3 {
+        net.mesh.restart(number);
+    }
     net.sees("it is open still", is_only_the_sector);
 }
 

@@ -43,7 +43,9 @@ impl GrownMesh {
         let mesh = TestMesh::start_with(3 + hosts.len(), 3, agents + hosts.iter().sum::<u32>(), |layout| {
             let size = Size::new(3, 3, agents).unwrap();
             let shares = (1..=3).map(|number| size.agents_of(number)).chain(hosts.iter().copied());
-            layout.nodes.iter_mut().zip(shares).for_each(|(node, agents)| node.agents = agents);
+            for (node, agents) in layout.nodes.iter_mut().zip(shares) {
+                node.agents = agents;
+            }
             layout.genesis.parameters.extend(parameters.iter().copied());
             layout.write().unwrap();
             layout.size = size;

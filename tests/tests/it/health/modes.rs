@@ -68,7 +68,9 @@ fn walk(net: &mut GrownMesh, begun: Stopwatch) -> Vec<(f64, u32)> {
         let entered = hit.elapsed();
         let least = (mode as u8).min(3);
         let name = format!("mode {mode}");
-        (0..least).for_each(|priority| is_refused(&name, || cascade(&operator, priority)));
+        for priority in 0..least {
+            is_refused(&name, || cascade(&operator, priority));
+        }
         let ready = wait_until("an event that the mode allows", TIMEOUT, || match cascade(&operator, least)? {
             report if report.acted * 2 >= agents.into() => Ok(report.acted),
             report => Err(format!("{report:?}")),

@@ -33,10 +33,16 @@ impl fmt::Display for Violation {
 
 pub(super) fn check(history: &History, observed: &Observations) -> Vec<Violation> {
     let mut checker = Checker { history, observed, violations: Vec::new() };
-    observed.incidents.iter().for_each(|incident| checker.report(Anomaly::Incident, incident.clone()));
+    for incident in observed.incidents.iter() {
+        checker.report(Anomaly::Incident, incident.clone());
+    }
     checker.chain();
-    history.requests.iter().for_each(|request| checker.request(request));
-    observed.tasks.iter().for_each(|account| checker.task(account));
+    for request in history.requests.iter() {
+        checker.request(request);
+    }
+    for account in observed.tasks.iter() {
+        checker.task(account);
+    }
     checker.money();
     checker.recovery();
     checker.load();

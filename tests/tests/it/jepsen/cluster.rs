@@ -143,7 +143,9 @@ impl Cluster {
         let founder = layout.genesis.accounts.iter_mut().find(|entry| entry.policy.account() == accounts[0]);
         founder.unwrap().balance = FOUNDER_BALANCE;
         // The nodes must discover each other from one address.
-        layout.genesis.nodes.iter_mut().for_each(|node| node.registration.addresses.clear());
+        for node in layout.genesis.nodes.iter_mut() {
+            node.registration.addresses.clear();
+        }
         layout.nodes.truncate(1);
         let peer = layout.nodes[0].address.rsplit('/').next().unwrap().to_owned();
         layout.nodes[0].address = format!("/ip4/{}/tcp/7430/p2p/{peer}", self.site(FOUNDER).machine.ip());
@@ -152,8 +154,12 @@ impl Cluster {
 
         let trusted = Vec::from_iter(accounts.iter().map(ToString::to_string)).join(",");
         let join = format!("join '{}' {NODE_FLAGS} --hub --native-jobs {trusted}", self.network_file().display());
-        self.sites.iter().for_each(|site| site.start(&join));
-        self.sites.iter().for_each(|site| site.wait_ready(Deadline::after(OUTCOME_TIMEOUT)).unwrap());
+        for site in self.sites.iter() {
+            site.start(&join);
+        }
+        for site in self.sites.iter() {
+            site.wait_ready(Deadline::after(OUTCOME_TIMEOUT)).unwrap();
+        }
         self.site(CANDIDATE).run_ok("wallet stake add 100 --role validator");
     }
 

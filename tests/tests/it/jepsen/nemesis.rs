@@ -101,12 +101,20 @@ fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
     // A running node ignores a short step, but a starting node cannot.
     let rebooted = if dice.below(2) == 0 { sites } else { &[] };
     sites.iter().copied().for_each(Site::wait_started);
-    rebooted.iter().for_each(|site| site.kill());
-    sites.iter().for_each(|site| site.set_clock(offset_s));
-    rebooted.iter().for_each(|site| site.restart());
+    for site in rebooted.iter() {
+        site.kill();
+    }
+    for site in sites.iter() {
+        site.set_clock(offset_s);
+    }
+    for site in rebooted.iter() {
+        site.restart();
+    }
     pause(length);
     rebooted.iter().copied().for_each(Site::wait_started);
-    sites.iter().for_each(|site| site.set_clock(0));
+    for site in sites.iter() {
+        site.set_clock(0);
+    }
     format!("{offset_s:+} s on the first {}, of which {} restarted", sites.len(), rebooted.len())
 }
 
@@ -123,7 +131,9 @@ fn wait_for_true_time(cluster: &Cluster) {
 
 fn separate(cluster: &Cluster, left: &[&Site], right: &[&Site], length: Duration) {
     for one in left {
-        right.iter().for_each(|other| cluster.internet.cut_link(&one.machine, &other.machine));
+        for other in right.iter() {
+            cluster.internet.cut_link(&one.machine, &other.machine);
+        }
     }
     pause(length);
     cluster.internet.restore_links();

@@ -179,7 +179,9 @@ impl Site {
 
     pub(super) fn signal(&self, signal: Signal) {
         if self.pid().is_some() {
-            self.node.lock().iter().for_each(|node| node.signal(signal));
+            for node in self.node.lock().iter() {
+                node.signal(signal);
+            }
         }
     }
 

@@ -65,7 +65,9 @@ fn join_and_doctor_diagnose_each_bootstrap_node() {
     let bootstrap = format!("--set=network.bootstrap={}", ways.map(|(address, _)| address).join(","));
     let stuck = shell.start(&["join", "other/network.json", &bootstrap, &listen, &api]);
     let wanted = [&ways.map(|(_, words)| words)[..], &["ALL_PROXY is set", "wait peers"]].concat();
-    wanted.iter().for_each(|words| stuck.wait_for(words));
+    for words in wanted.iter() {
+        stuck.wait_for(words);
+    }
     says(&shell.run(&["doctor"]), 1, &wanted);
     says(&stuck.interrupt(), 0, &["Stopped."]);
 

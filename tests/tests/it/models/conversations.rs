@@ -84,7 +84,9 @@ fn conversations_outlive_contexts_servers_and_restarts() {
     wait_for_servers(&setup.node(), "qwen3", 2);
     let shell = setup.shell(REQUESTER);
     shell.run_ok("chat move long --model qwen3@*");
-    FACTS.iter().for_each(|fact| assert_eq!(shell.run(&["chat", "pin", "long", fact]).code, Some(0)));
+    for fact in FACTS.iter() {
+        assert_eq!(shell.run(&["chat", "pin", "long", fact]).code, Some(0));
+    }
 
     let first_host = talk(&setup.node(), 0..20);
     let used = HOSTS.iter().position(|(node, _)| Some(setup.mesh.id(*node)) == first_host).unwrap();
@@ -257,7 +259,9 @@ fn unknown_context_size_is_learned(setup: &Setup, server: &StandIn) {
     let shell = setup.shell(REQUESTER);
     let node = setup.node();
     shell.run_ok("chat move small --model liar");
-    (0..12).for_each(|_| drop(say(&node, "small", &"word ".repeat(50))));
+    for _ in 0..12 {
+        say(&node, "small", &"word ".repeat(50));
+    }
     let member = node.get::<ConversationRow>("/v1/conversations/small").unwrap().members.remove(0);
     assert_eq!(member.context_tokens, Some(400));
     assert_eq!(server.stats().requests, 12 + u64::from(member.handovers) + 1, "one context error");

@@ -15,7 +15,9 @@ pub(super) fn check(user: &Member) {
 
 fn awkward_names_come_back(user: &Member) {
     let names = ["with space", "new\nline", "-n", "$(exit 3)", "mon/log", "tue/log"];
-    names.iter().for_each(|name| write(user, &format!("names/{name}.txt"), name));
+    for name in names.iter() {
+        write(user, &format!("names/{name}.txt"), name);
+    }
     let each = "mesh30k run --remote --each names/ --out copies/";
     ok(user, &format!("{each} -- cp {{}} out/{{name}}.copy"));
     exits(user, MESH_FAILED, &format!("{each} -- sh -c 'cat {{}}'"), &["would become part of the code"]);

@@ -51,7 +51,9 @@ impl Lab {
         let ana = started("ana", "init", &format!("lab {}", flags("ana", "none")));
         let [ben, cleo] = ["ben", "cleo"].map(|name| joined(&ana, name, &flags(name, "all")));
         let lab = Self { members: [ana, ben, cleo], tools };
-        lab.members.iter().for_each(|member| member.wait_validators(3));
+        for member in lab.members.iter() {
+            member.wait_validators(3);
+        }
         lab
     }
 

@@ -31,7 +31,9 @@ fn impossible_requests_fail_at_once(lab: &Lab) {
 
 fn all_members_share_the_work(lab: &Lab) {
     let names = ["ana", "ben", "cleo"];
-    names.iter().for_each(|name| lab.install(name, "locate-me", &format!("sleep 0.5; echo {name}")));
+    for name in names.iter() {
+        lab.install(name, "locate-me", &format!("sleep 0.5; echo {name}"));
+    }
     let output = exits(lab.ana(), 0, "mesh30k run --array 1-18 -- locate-me", &["different versions"]);
     assert!(names.iter().all(|name| output.stdout.contains(name)), "{output:?}");
 }

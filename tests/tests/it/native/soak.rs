@@ -55,7 +55,9 @@ fn content(round: u8, part: u32) -> String {
 }
 
 fn submit(user: &Member, round: u8, placement: &str) -> String {
-    (1..=PARTS).for_each(|part| write(user, &format!("inputs/{part:02}"), content(round, part)));
+    for part in 1..=PARTS {
+        write(user, &format!("inputs/{part:02}"), content(round, part));
+    }
     let copy = "echo started >&2; sleep 0.3; cp {} out/; echo $(({index} + 1))";
     ok(user, &format!("mesh30k run {placement} --each inputs --detach -- sh -c '{copy}'"))
 }

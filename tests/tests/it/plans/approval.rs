@@ -181,7 +181,9 @@ fn tokens_can_only_propose(scene: &Scene) {
     assert!(path_of(&again) == plan && again["simulation"].is_null(), "a diff would show the run's output");
     let count = || scene.owner.get::<Vec<Value>>("/v1/plans").unwrap().len();
     let before = count();
-    (0..10).for_each(|number| drop(post(&spender, "/v1/plans", &proposal(&number.to_string()))));
+    for number in 0..10 {
+        post(&spender, "/v1/plans", &proposal(&number.to_string()));
+    }
     assert_eq!((count() - before, fs::read_dir(scene.plans.join("folders")).unwrap().count()), (8, 9));
     assert_eq!(scene.row(&plan)["may_run"], true);
 }

@@ -64,7 +64,9 @@ fn accuracy(
     for part in 0..parts {
         let mut csv = "NAME,K,V\n".to_owned();
         let rows = rows_min * ((part * 7 % parts) * 10 / parts + 1).pow(2) + part * 13;
-        (0..rows).for_each(|row| writeln!(csv, "{name},{name}{part}-{},{row}.5", row % 9).unwrap());
+        for row in 0..rows {
+            writeln!(csv, "{name},{name}{part}-{},{row}.5", row % 9).unwrap();
+        }
         user.write(&format!("{name}/data/{part}.csv"), csv);
     }
     let source = format!(

@@ -74,7 +74,9 @@ fn keeps_order(count: u32) {
     wait_for_count(ana, "running", 3);
     fs::write(dir.path().join("open"), "").unwrap();
     wait_for_count(ana, "done", count + 3);
-    lab.members[..2].iter().for_each(|host| draining_host_gets_no_orders(lab.ana(), host));
+    for host in lab.members[..2].iter() {
+        draining_host_gets_no_orders(lab.ana(), host);
+    }
 }
 
 /// Each refused order would enter the task's journal.

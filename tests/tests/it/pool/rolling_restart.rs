@@ -21,7 +21,9 @@ fn drains_restarts_and_a_freeze_repeat_no_job() {
     let ana = started("ana", "init", &format!("lab {HOST_FLAGS}"));
     let [ben, cleo] = ["ben", "cleo"].map(|name| joined(&ana, name, HOST_FLAGS));
     let mut members = [ana, ben, cleo];
-    members.iter().for_each(|member| member.wait_validators(3));
+    for member in members.iter() {
+        member.wait_validators(3);
+    }
     let mut load = Load::new();
 
     for (turn, signal) in [Signal::TERM, Signal::KILL, Signal::INT].into_iter().enumerate() {

@@ -58,7 +58,9 @@ fn full_queue_refuses_tasks_until_some_are_cancelled() {
         spec.options.within_ms = Some(3_600_000);
         bob.submit_task(&spec).map(drop).map_err(|error| error.to_string())
     };
-    (0..DEFERRED_MAX).for_each(|_| submit().unwrap());
+    for _ in 0..DEFERRED_MAX {
+        submit().unwrap();
+    }
     let refusal = submit().unwrap_err();
     assert!(refusal.contains("the queue is full") && refusal.contains("task cancel"), "{refusal}");
     assert_eq!(ok(&ana, "mesh30k task cancel --person bob"), format!("cancelled {DEFERRED_MAX} tasks"));

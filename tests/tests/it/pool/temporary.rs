@@ -27,7 +27,9 @@ impl Cluster {
     fn lend<const N: usize>(&self, names: [&str; N]) -> [Background; N] {
         let script = "export TMPDIR=$HOME/scratch SLURM_CPUS_ON_NODE=1\nexec mesh30k join --native-jobs all";
         let nodes = names.map(|name| self.0.shell.paste(name, &format!("{script} --name {name}")));
-        nodes.iter().for_each(|node| node.wait_for("Ctrl-C stops the node"));
+        for node in nodes.iter() {
+            node.wait_for("Ctrl-C stops the node");
+        }
         nodes
     }
 

@@ -28,7 +28,9 @@ fn wait_pool(viewer: &Member, what: &str, holds: impl Fn(&PoolUsage) -> bool) ->
 
 fn job_is_listed_while_its_inputs_arrive(lab: &Lab) {
     let [ana, ben, cleo] = &lab.members;
-    (0..1_000).for_each(|number| write(ana, &format!("many/{number}"), number.to_string()));
+    for number in 0..1_000 {
+        write(ana, &format!("many/{number}"), number.to_string());
+    }
     let task = ok(ana, "mesh30k run --detach --host ben --mount many -- sleep 600");
     ben.prints("node blob list --all", "ana");
     let listed: JobList = serde_json::from_str(&ok(ben, "mesh30k node jobs --json")).unwrap();
@@ -82,7 +84,9 @@ fn command_agent_returns_both_streams(lab: &Lab) {
         "read n; echo stdout-$n; echo stderr-$n >&2; ulimit -c 0; case $n in 2) exit 1;; 3) kill -SEGV $$;; esac";
     ok(ben, &format!("mesh30k agent attach logger --save --no-trial --slots 3 -- sh -c '{script}'"));
     ana.prints("mesh agents --best --capability attached", "logger@ben");
-    (1..=3).for_each(|number| write(ana, &format!("numbers/{number}"), format!("{number}\n")));
+    for number in 1..=3 {
+        write(ana, &format!("numbers/{number}"), format!("{number}\n"));
+    }
     let logs = ok(ana, "mesh30k task logs --follow $(mesh30k run logger --each numbers --detach)");
     for words in ["stdout-1", "stderr-1", "stdout-2", "stderr-2", "stdout-3", "stderr-3"] {
         assert!(logs.contains(words), "no {words} in {logs}");
@@ -91,7 +95,9 @@ fn command_agent_returns_both_streams(lab: &Lab) {
 
 /// Two of the three validators sleep, so there is no quorum either.
 fn sleeping_members_are_not_free(lab: &Lab) {
-    lab.members[1..].iter().for_each(|member| member.node.as_ref().unwrap().signal(Signal::STOP));
+    for member in lab.members[1..].iter() {
+        member.node.as_ref().unwrap().signal(Signal::STOP);
+    }
     let pool = wait_pool(lab.ana(), "two are silent", |pool| pool.machines[1..].iter().all(|row| row.error.is_some()));
     assert_eq!(pool.free, pool.machines[0].usage.as_ref().unwrap().free);
     lab.ana().prints("status", "1 of 3 machines answered");

@@ -64,8 +64,12 @@ fn mesh_survives_steps_of_one_and_of_all_clocks() {
     }
     for wrong_s in [YEAR_S, -YEAR_S] {
         for error_s in [wrong_s, 0] {
-            clocks.iter().for_each(|clock| clock.set(error_s));
-            lab.members.iter().for_each(|member| wait_ready_at(member, error_s));
+            for clock in clocks.iter() {
+                clock.set(error_s);
+            }
+            for member in lab.members.iter() {
+                wait_ready_at(member, error_s);
+            }
         }
         lab.members[0].invite("");
         lab.members[1].run_remote_task(&format!("after{wrong_s}"));

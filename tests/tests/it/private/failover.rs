@@ -25,7 +25,9 @@ fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
         eprintln!("both tasks had finished {took:.1?} after {} was killed", victim.name);
         victim.resume();
         victim.wait_ready();
-        members.iter().for_each(|member| member.wait_validators(3));
+        for member in members.iter() {
+            member.wait_validators(3);
+        }
         members.rotate_left(1);
         took
     })
@@ -40,13 +42,17 @@ fn two_of_three_can_restart_without_the_founder() {
         .for_each(|member| drop(member.shell.run_ok("agent attach shout --save --no-trial -- tr a-z A-Z")));
 
     let height = members[0].api().status().unwrap().final_height;
-    members.iter_mut().for_each(|member| member.node = None);
+    for member in members.iter_mut() {
+        member.node = None;
+    }
     let [ana, ben, cleo] = &mut members;
     cleo.resume();
     cleo.wait_members("it is alone", |members| members.iter().filter(|member| member.is_online).count() == 1);
     cleo.prints("status", "ana or ben");
     ben.resume();
-    [&*ben, &*cleo].iter().for_each(|member| member.wait_ready());
+    for member in [&*ben, &*cleo].iter() {
+        member.wait_ready();
+    }
     cleo.run_remote_task("morning");
     assert_eq!(cleo.shell.run_ok("run shout --text pool"), "POOL", "ben's agent must stand in for ana's");
     ana.resume();
@@ -91,7 +97,9 @@ fn work_without_a_quorum_is_counted_once_after_a_kill() {
     ben.node = None;
     ana.resume();
     ben.resume();
-    [&ana, &ben].iter().for_each(|member| member.wait_ready());
+    for member in [&ana, &ben].iter() {
+        member.wait_ready();
+    }
     ben.run_remote_task("three");
     // Batches are recorded in order, so the remote part comes last.
     let members = ana.wait_members("the remote part is counted", |members| members[0].usage.hosted.parts == 1);

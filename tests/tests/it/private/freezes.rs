@@ -10,7 +10,9 @@ fn thaw_does_not_wait_for_the_operators_frozen_payments() {
     operator.run_ok("wallet faucet");
     let pay = "while :; do mesh30k wallet send 0.001 ben || :; done";
     let payers = ["first", "second", "third"].map(|name| operator.paste(name, pay));
-    payers.iter().for_each(|payer| payer.wait_for("final"));
+    for payer in payers.iter() {
+        payer.wait_for("final");
+    }
     for _ in 0..10 {
         operator.run_ok("freeze --reason drill");
         operator.run_ok("thaw --reason over");

@@ -73,8 +73,12 @@ fn bad_tokens_are_refused_and_a_race_has_one_winner() {
     // Both applicants wait for the sleeping founder, so their applications arrive together.
     ana.node.as_ref().unwrap().signal(Signal::STOP);
     let mut racers = ["ben", "cleo"].map(Member::new);
-    racers.iter_mut().for_each(|racer| racer.start("join", &token));
-    racers.iter().for_each(|racer| racer.node.as_ref().unwrap().wait_for("no member of this mesh answers"));
+    for racer in racers.iter_mut() {
+        racer.start("join", &token);
+    }
+    for racer in racers.iter() {
+        racer.node.as_ref().unwrap().wait_for("no member of this mesh answers");
+    }
     ana.node.as_ref().unwrap().signal(Signal::CONT);
     let admitted = ana.wait_members("a winner", |members| members.len() == 2).remove(1).name;
     racers.sort_by_key(|racer| racer.name != admitted.as_str());

@@ -153,6 +153,8 @@ fn three_members() -> [Member; 3] {
     let ben = ana.add("ben");
     let cleo = ana.add("cleo");
     let members = [ana, ben, cleo];
-    members.iter().for_each(|member| member.wait_validators(3));
+    for member in members.iter() {
+        member.wait_validators(3);
+    }
     members
 }

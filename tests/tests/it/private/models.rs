@@ -58,11 +58,15 @@ fn auto_falls_back(ana: &Member) {
             StandIn::start(&ana.shell, &format!("--model {name} --parameters {size}00000000 --always '{always}'"));
         (server.attach(&ana.shell, &format!("--model {name} --no-trial")), server)
     });
-    models.iter().for_each(|(name, ..)| drop(wait_for_servers(&ana.api(), name, 1)));
+    for (name, ..) in models.iter() {
+        wait_for_servers(&ana.api(), name, 1);
+    }
     let says = |model: &str, stream: bool, wanted: &[&str]| {
         let body = json!({ "model": model, "messages": [{ "role": "user", "content": "Hello" }], "stream": stream });
         let said = chat(&ana.shell, ana.api().base(), &body);
-        wanted.iter().for_each(|words| assert!(said.contains(words), "`{words}` is not in: {said}"));
+        for words in wanted.iter() {
+            assert!(said.contains(words), "`{words}` is not in: {said}");
+        }
     };
     says("auto", false, &["mesh30k-model: big", r#""model":"broken""#, r#""model":"picky""#, r#""content": "big""#]);
     says("auto:gone,picky,tiny,big", true, &[r#""model":"picky"}],"model":"tiny""#, r#""content": "tiny""#]);

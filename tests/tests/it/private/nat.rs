@@ -141,12 +141,18 @@ fn file_between_symmetric_nats_falls_back_to_the_relay() {
 fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
     let mut internet = Internet::new().expect("root, iproute2 and nftables");
     let machines: [Machine; 3] = internet.lan();
-    machines.iter().for_each(|machine| machine.use_only_ipv6(1));
+    for machine in machines.iter() {
+        machine.use_only_ipv6(1);
+    }
     let (sites, _) = set_up(machines);
-    sites.iter().for_each(|site| site.enter().wait_validators(3));
+    for site in sites.iter() {
+        site.enter().wait_validators(3);
+    }
 
     // Only multicast DNS can tell the members the new addresses.
-    sites.iter().for_each(|site| site.machine.use_only_ipv6(2));
+    for site in sites.iter() {
+        site.machine.use_only_ipv6(2);
+    }
     sites[0].works_again("all addresses changed");
 }
 
@@ -154,7 +160,9 @@ fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
 fn lan_survives_a_partition_and_new_addresses() {
     let Some(mut internet) = Internet::new() else { return };
     let (mut sites, _) = set_up(internet.lan());
-    sites.iter().for_each(|site| site.enter().wait_validators(3));
+    for site in sites.iter() {
+        site.enter().wait_validators(3);
+    }
     let [ana, ben, _] = &sites;
     ana.machine.unplug();
     ben.works_again("two against one");
@@ -162,9 +170,13 @@ fn lan_survives_a_partition_and_new_addresses() {
     let refused = ana.enter().shell.run(&["invite"]);
     assert!(refused.code == Some(4) && refused.stderr.contains("ben or cleo"), "{refused:?}");
 
-    sites.iter_mut().for_each(|site| site.machine.reconnect());
+    for site in sites.iter_mut() {
+        site.machine.reconnect();
+    }
     sites[0].works_again("all addresses changed");
-    sites.iter().for_each(|site| site.enter().wait_validators(3));
+    for site in sites.iter() {
+        site.enter().wait_validators(3);
+    }
 }
 
 #[test]

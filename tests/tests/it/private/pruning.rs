@@ -28,7 +28,9 @@ fn absent_validator_returns_to_a_pruned_mesh_and_recovers_it() {
     let mut ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    for member in [&ana, &ben, &cleo].iter() {
+        member.wait_validators(3);
+    }
     ana.node = None;
     let left_at = height(&ben).next();
     for member in [&ben, &cleo] {
@@ -51,7 +53,9 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     let mut ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    for member in [&ana, &ben, &cleo].iter() {
+        member.wait_validators(3);
+    }
     let token = ana.invite("");
     ana.node = None;
     let left_at = height(&ben).next();
@@ -78,7 +82,9 @@ fn joining_without_the_inviter_needs_consent_only_if_the_membership_differs() {
     let ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    [&ana, &ben, &cleo].iter().for_each(|member| member.wait_validators(3));
+    for member in [&ana, &ben, &cleo].iter() {
+        member.wait_validators(3);
+    }
     let outdated = ana.invite("");
     ana.invite("--admin");
     let current = ana.invite("");

@@ -257,11 +257,15 @@ fn mesh_under_load_is_upgraded_one_member_at_a_time() {
         member.wait_ready();
         clients.insert(index, Client::start(member, &next, "new"));
         fs::write(&gate, "").unwrap();
-        long_tasks.iter().for_each(|task| task.wait(&member.shell));
+        for task in long_tasks.iter() {
+            task.wait(&member.shell);
+        }
         tasks.extend(long_tasks);
         check_data(member, token, &tasks);
 
-        members.iter().for_each(|member| member.wait_validators(3));
+        for member in members.iter() {
+            member.wait_validators(3);
+        }
         check_status(&members, index + 1);
         check_new_request(&members, index + 1);
         wait_for_progress(&clients);

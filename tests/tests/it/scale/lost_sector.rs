@@ -48,7 +48,9 @@ fn sector_gets_new_voters_after_all_its_hubs_are_killed() {
     let _ordinary = NodeProcess::start(&node.name, &program(), &arguments, &node.log).unwrap();
     wait_served_by(&mesh, &HUBS.map(|hub| mesh.id(hub)));
 
-    HUBS.into_iter().for_each(|hub| mesh.kill(hub));
+    for hub in HUBS {
+        mesh.kill(hub);
+    }
     let voters = [mesh.id(VALIDATOR)];
     wait_served_by(&mesh, &voters);
     // A restart drops the validator's cached view, so the heartbeats can only come from the new Raft group.

@@ -121,7 +121,9 @@ fn flights(rows: u32) -> (String, String) {
 
 fn files_go_in_and_out(user: &Requester) {
     let photos = [("a", &b"\x89first"[..]), ("b", b""), ("with space", b"third")];
-    photos.iter().for_each(|(name, content)| user.write(&format!("photos/{name}.raw"), content));
+    for (name, content) in photos.iter() {
+        user.write(&format!("photos/{name}.raw"), content);
+    }
     user.ok(&format!("{TOOLBOX} --each photos --out small -- cp '{{}}' '/out/{{name}}.png'"));
     for (name, content) in photos {
         assert_eq!(user.read(&format!("small/{name}.png")), content, "{name}");

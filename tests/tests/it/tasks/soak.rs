@@ -41,7 +41,9 @@ fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
     let mut mesh = four_nodes();
     let Some(_tmpfs) = SmallDisk::install(&mut mesh, 2, 1) else { return };
     let user = Requester::at(&mesh, 1);
-    (0..50).for_each(|number| user.write(&format!("files/{}", number * 37 % 101), number.to_string()));
+    for number in 0..50 {
+        user.write(&format!("files/{}", number * 37 % 101), number.to_string());
+    }
     for command in ["ls /m", "random", "clock", "spin 50"] {
         let run = |turn: u32| {
             let host = mesh.id(turn % 4 + 1);

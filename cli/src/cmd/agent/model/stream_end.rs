@@ -61,7 +61,9 @@ mod tests {
             let stream = format!("data: {{\"choices\":[{{\"delta\":{{\"content\":\"data: [DONE]\"}}}}]}}\n\n{end}");
             for size in 1..=stream.len() {
                 let mut stream_end = StreamEnd::new();
-                stream.as_bytes().chunks(size).for_each(|chunk| stream_end.feed(chunk));
+                for chunk in stream.as_bytes().chunks(size) {
+                    stream_end.feed(chunk);
+                }
                 assert_eq!(stream_end.is_complete(), is_complete, "{end}");
             }
         }

@@ -53,7 +53,9 @@ impl Text {
             }
             Format::Json => self.read(&Payload::parse(&body), &body),
             Format::Events => {
-                self.parser.take().iter().flat_map(EventParser::unterminated).for_each(|event| self.read_event(&event))
+                for event in self.parser.take().iter().flat_map(EventParser::unterminated) {
+                    self.read_event(&event);
+                }
             }
         }
         self.content = self.completion.text().to_owned();

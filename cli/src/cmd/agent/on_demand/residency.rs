@@ -117,13 +117,17 @@ mod tests {
     fn waiting_requests_share_one_load_and_keep_the_model_loaded() {
         let mut model = Residency::new();
         assert!(!model.wants_load(TimeMs(0)));
-        (0..50).for_each(|_| model.enter());
+        for _ in 0..50 {
+            model.enter();
+        }
         assert!(model.wants_load(TimeMs(0)));
         model.on_loaded("server", TimeMs(1));
         assert!(!model.wants_load(TimeMs(1)) && matches!(model.outcome(TimeMs(1)), Some(Ok("server"))));
         model.evict();
         assert!(!model.unload_if_idle(0, TimeMs(9_000)));
-        (0..50).for_each(|_| model.leave(TimeMs(10_000)));
+        for _ in 0..50 {
+            model.leave(TimeMs(10_000));
+        }
         assert!(!model.unload_if_idle(1_000, TimeMs(10_999)));
         assert!(model.unload_if_idle(1_000, TimeMs(11_000)) && !model.wants_load(TimeMs(11_000)));
     }

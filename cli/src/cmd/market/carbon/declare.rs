@@ -101,7 +101,9 @@ pub(crate) fn attest(session: &Session, args: &AttestArgs) -> Result<Output> {
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let answer = session.client()?.carbon_account(&session.account(account)?)?;
     let mut out = Output::new(&answer);
-    lines(&answer).iter().for_each(|(name, value)| out.line(format!("{name:<10} {value}")));
+    for (name, value) in lines(&answer).iter() {
+        out.line(format!("{name:<10} {value}"));
+    }
     Ok(out)
 }
 

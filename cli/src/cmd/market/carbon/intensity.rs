@@ -38,7 +38,9 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
     }
     let mut out = Output::new(&answer);
     if args.hourly {
-        answer.zones.iter().for_each(|zone| write_history(&mut out, zone));
+        for zone in answer.zones.iter() {
+            write_history(&mut out, zone);
+        }
         return Ok(out);
     }
     let row = |row: &ZoneIntensity| {
@@ -52,7 +54,9 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
     if answer.feeds.is_empty() {
         out.line("This node has no live feed. To add one, set carbon.zone and carbon.key_file.");
     }
-    answer.feeds.iter().for_each(|feed| write_feed(&mut out, feed));
+    for feed in answer.feeds.iter() {
+        write_feed(&mut out, feed);
+    }
     Ok(out)
 }
 

@@ -130,7 +130,9 @@ impl Snapshot {
     /// Renders node counts by group, largest first.
     fn nodes_by(&self, group: impl Fn(&NodeRow) -> &str) -> Html {
         let mut groups: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
-        self.nodes.iter().for_each(|node| groups.entry(group(node)).or_insert((0, presence(node))).0 += 1);
+        for node in self.nodes.iter() {
+            groups.entry(group(node)).or_insert((0, presence(node))).0 += 1;
+        }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, (count, _))| Reverse(*count));
         let others = groups.split_off(groups.len().min(GROUPS_SHOWN)).iter().map(|(_, (count, _))| count).sum();

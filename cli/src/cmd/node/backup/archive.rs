@@ -92,7 +92,9 @@ impl<W: Write> ArchiveWriter<W> {
 
 impl<W: Write> Write for ArchiveWriter<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        bytes.chunks(CHUNK_BYTES).try_for_each(|chunk| self.push(CONTENT, chunk))?;
+        for chunk in bytes.chunks(CHUNK_BYTES) {
+            self.push(CONTENT, chunk)?;
+        }
         Ok(bytes.len())
     }
 

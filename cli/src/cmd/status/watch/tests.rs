@@ -54,7 +54,9 @@ fn key(code: KeyCode) -> Input {
 
 /// Applies the inputs and renders an 80 by 24 screen.
 fn after(app: &mut App, inputs: impl IntoIterator<Item = Input>, now_ms: u64) -> String {
-    inputs.into_iter().for_each(|input| assert!(app.take(input, now_ms).is_continue()));
+    for input in inputs {
+        assert!(app.take(input, now_ms).is_continue());
+    }
     app.screen(80, 24, now_ms).iter().map(|line| format!("{}\n", line.to_string().trim_end())).collect()
 }
 

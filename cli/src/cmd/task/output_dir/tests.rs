@@ -161,7 +161,9 @@ fn restarted_delivery_keeps_edits() {
     };
     deliver();
     let paths = ["a", "part-0/b", "part-1/b"].map(|path| home.path().join(path));
-    paths.iter().for_each(|path| fs::write(path, "edited").unwrap());
+    for path in paths.iter() {
+        fs::write(path, "edited").unwrap();
+    }
     let dir = deliver();
     assert_eq!(paths.map(|path| fs::read_to_string(path).unwrap()), ["edited"; 3]);
     assert!(!home.path().join("b").exists());

@@ -55,7 +55,9 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
     if failures.len() == count && count > 0 {
         return Err(failures.swap_remove(0));
     }
-    failures.iter().for_each(|failure| note(sentence(failure)));
+    for failure in failures.iter() {
+        note(sentence(failure));
+    }
     Ok(if rows.is_empty() { Output::empty() } else { Output::new(&rows) })
 }
 

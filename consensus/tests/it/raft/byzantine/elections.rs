@@ -254,7 +254,9 @@ fn pre_votes_cannot_be_collected_for_later_use() {
 fn suspended_leader_is_replaced_but_still_follows() {
     in_every_group(async |mesh| {
         let (offender, at) = mesh.commit().await;
-        mesh.groups.values().for_each(|group| group.suspend(offender, OffenceKind::Stalled, at.term, String::new()));
+        for group in mesh.groups.values() {
+            group.suspend(offender, OffenceKind::Stalled, at.term, String::new());
+        }
         let (leader, _) = mesh.commit().await;
         assert_ne!(leader, offender);
         mesh.groups[&leader].transfer_leader(offender).await.unwrap();
@@ -268,7 +270,9 @@ fn group_recovers_if_only_suspended_member_can_win() {
     SimRuntime::with_seed(1).block_on(async {
         let mut mesh = Mesh::start(SECTOR, 3).await;
         let (_, leader, term) = corrupt_follower(&mut mesh).await;
-        mesh.groups.values().for_each(|group| group.suspend(leader, OffenceKind::Stalled, term, String::new()));
+        for group in mesh.groups.values() {
+            group.suspend(leader, OffenceKind::Stalled, term, String::new());
+        }
         // The leader's log is now longer than that of the only other member, which refuses its entries.
         let proposed = SimRuntime::timeout(std::time::Duration::from_secs(60), mesh.groups[&leader].propose(&b"x"[..]));
         proposed.await.unwrap().unwrap();

@@ -155,7 +155,9 @@ impl Client {
                     host,
                 };
                 remember(&mut self.tasks, task);
-                op.listing.into_iter().for_each(|listing| remember(&mut self.bought, (listing, opener)));
+                for listing in op.listing {
+                    remember(&mut self.bought, (listing, opener));
+                }
             }
             (Operation::RegisterHost(op), Effect::HostRegistered(HostRegistered { node, first_agent, .. })) => {
                 let from = self.keys_used - op.agents.len() as u16;

@@ -86,6 +86,8 @@ impl Client {
 
     pub fn status_changed(&mut self, id: ProposalId, status: ProposalStatus) {
         self.proposals.retain(|known| known.id != id || !status.is_settled());
-        self.proposals.iter_mut().filter(|known| known.id == id).for_each(|known| known.is_queued = true);
+        for known in self.proposals.iter_mut().filter(|known| known.id == id) {
+            known.is_queued = true;
+        }
     }
 }

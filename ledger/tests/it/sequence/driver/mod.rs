@@ -177,7 +177,9 @@ impl Driver {
         invariants::check_step(&self.state, &execution.changes)
             .unwrap_or_else(|breach| panic!("block {}: {breach}", block.header.height));
         self.auditor.begin(now);
-        execution.due.iter().for_each(|event| self.coverage.fell_due(event));
+        for event in execution.due.iter() {
+            self.coverage.fell_due(event);
+        }
         let is_dividend = |event: &&DueEvent| matches!(event, DueEvent::DividendPaid { .. });
         let (at_end, at_begin): (Vec<_>, Vec<_>) = execution.due.iter().partition(is_dividend);
         for event in at_begin {
@@ -197,7 +199,9 @@ impl Driver {
             if outcome.is_executed() { figures.0 += 1 } else { figures.1 += 1 }
         }
         let mut accounts = self.auditor.end(&at_end);
-        self.auditor.reached.drain(..).for_each(|label| self.coverage.learned(label));
+        for label in self.auditor.reached.drain(..) {
+            self.coverage.learned(label);
+        }
         for id in changed(&execution.changes, b"a").map(AccountId) {
             assert_eq!(self.auditor.owed(&id), 0, "audit of {id}: touched and still owed a dividend");
             accounts.insert(id);

@@ -254,7 +254,9 @@ impl ClockLink {
                 self.step();
             }
         } else if self.certain == 0 && from_known_us + bound_us <= from_suspect_us {
-            std::mem::take(&mut self.suspects).into_iter().for_each(|exchange| self.accept(exchange));
+            for exchange in std::mem::take(&mut self.suspects) {
+                self.accept(exchange);
+            }
         }
     }
 

@@ -82,7 +82,9 @@ mod tests {
     fn detects_and_measures_shifted_parent_clock() {
         let mut errors: Vec<f64> = (0..30).map(|k| 200_000.0 + f64::from(k % 7) * 1_000.0 - 3_000.0).collect();
         // A fifth of the agents report an extreme false value.
-        errors.iter_mut().step_by(5).for_each(|e| *e = -1e12);
+        for e in errors.iter_mut().step_by(5) {
+            *e = -1e12;
+        }
         let verdict = check_parent_clock(&samples(&errors));
         assert!(verdict.alarm && (verdict.error_us - 200_000.0).abs() < 3_000.0, "{verdict:?}");
     }
@@ -101,7 +103,9 @@ mod tests {
     #[test]
     fn noise_and_few_dishonest_children_raise_no_alarm() {
         let mut errors: Vec<f64> = (0..30).map(|k| f64::from(k % 11) * 2_000.0 - 10_000.0).collect();
-        errors.iter_mut().step_by(6).for_each(|e| *e = 500_000.0);
+        for e in errors.iter_mut().step_by(6) {
+            *e = 500_000.0;
+        }
         assert_eq!(check_parent_clock(&samples(&errors)), ParentClockCheck::default());
         assert_eq!(check_parent_clock(&samples(&[9e9, 9e9])), ParentClockCheck::default());
         assert_eq!(check_parent_clock(&samples(&[f64::NAN; 9])), ParentClockCheck::default());

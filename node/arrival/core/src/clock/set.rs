@@ -77,7 +77,9 @@ impl ClockSet {
 
     /// Shifts all stored measurements after the parent's clock was corrected by `by_us`.
     pub fn correct(&mut self, by_us: i64) {
-        self.links.values_mut().for_each(|link| link.correct(by_us));
+        for link in self.links.values_mut() {
+            link.correct(by_us);
+        }
         if let Some((heard, _)) = &mut self.host {
             *heard = heard.plus_us(by_us);
         }

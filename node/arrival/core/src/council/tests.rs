@@ -79,7 +79,9 @@ fn transcript_verifies_and_detects_tampering() {
     let mut scene = Scene::new(3, &["no", "Yes.\n", " yes"]);
     assert_eq!(scene.close(READY), []);
     assert_eq!(scene.revealed(T.minus_us(1)), []);
-    scene.revealed(T).into_iter().for_each(|statement| scene.hear(statement).unwrap());
+    for statement in scene.revealed(T) {
+        scene.hear(statement).unwrap();
+    }
     assert_eq!((scene.council.poll(T), scene.council.is_complete(), scene.barrier.next_wakeup()), (None, true, None));
     let groups = [("Yes.".to_owned(), vec![AgentId(1), AgentId(2)]), ("no".to_owned(), vec![AgentId(0)])];
     assert_eq!(scene.council.transcript().groups(), groups);

@@ -126,7 +126,9 @@ mod tests {
             assert!(from.is_some() || to.is_some());
         }
         let mut errors = ErrorHistogram::new();
-        [40, -40, -9_000, 70_000_000].into_iter().for_each(|error_us| errors.record(error_us));
+        for error_us in [40, -40, -9_000, 70_000_000] {
+            errors.record(error_us);
+        }
         let ranges: Vec<_> = errors.ranges().map(|(from, to, _)| (from, to)).collect();
         let edges = [(-10_000, -8_000), (-50, 0), (0, 50)].map(|(from, to)| (Some(from), Some(to)));
         assert_eq!(ranges, [edges.as_slice(), &[(Some(60_000_000), None)]].concat());

@@ -53,7 +53,9 @@ impl PathRing {
             self.by_delay.remove(at);
             self.sorted_len = self.sorted_len.saturating_sub(usize::from(at < self.sorted_len));
         }
-        self.by_delay.iter_mut().for_each(|place| *place = place.saturating_sub(1));
+        for place in self.by_delay.iter_mut() {
+            *place = place.saturating_sub(1);
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -88,7 +90,9 @@ impl PathRing {
         if self.skew_ppm.to_bits() != clock.skew_ppm.to_bits() {
             insertion_sort(by_delay, delay_at);
         } else {
-            (self.sorted_len..by_delay.len()).for_each(|new| insert_sorted(by_delay, new, delay_at));
+            for new in self.sorted_len..by_delay.len() {
+                insert_sorted(by_delay, new, delay_at);
+            }
         }
         self.sorted_len = by_delay.len();
         self.skew_ppm = clock.skew_ppm;

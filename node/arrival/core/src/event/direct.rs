@@ -125,7 +125,9 @@ impl DirectLines {
         }
         if self.next_reminder <= now {
             self.next_reminder = now.plus_us(now.since_us(self.target));
-            self.hosts.values_mut().for_each(|line| line.resend = ResendTimer::new(now, self.target));
+            for line in self.hosts.values_mut() {
+                line.resend = ResendTimer::new(now, self.target);
+            }
             return self.orders(event, Stage::Started);
         }
         let up_to = self.listed_up_to();

@@ -89,7 +89,9 @@ mod tests {
     #[test]
     fn slot_keeps_release_time_and_releases_once() {
         let mut releases = Releases::default();
-        [(50, 1), (10, 2), (30, 3), (30, 4)].into_iter().for_each(|(due_us, agent)| releases.hold(due_us, key(agent)));
+        for (due_us, agent) in [(50, 1), (10, 2), (30, 3), (30, 4)] {
+            releases.hold(due_us, key(agent));
+        }
         releases.release_due(9);
         assert_eq!((releases.next_us(), releases.len()), (Some(10), 4));
         let together = [0, 19, 20, 39, 40].map(|grain_us| releases.next_held_together_us(grain_us));

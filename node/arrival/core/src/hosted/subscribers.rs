@@ -131,7 +131,9 @@ impl Subscribers {
     /// Says whether the host knows mesh time. Until it does, as after a restart, no agent prepares. Call it before
     /// each [`Self::poll`].
     pub fn set_has_mesh_time(&mut self, has_mesh_time: bool) {
-        self.deliveries.values_mut().for_each(|delivery| delivery.has_mesh_time = has_mesh_time);
+        for delivery in self.deliveries.values_mut() {
+            delivery.has_mesh_time = has_mesh_time;
+        }
     }
 
     /// Lets the agents of an event with a minimum act.
@@ -185,7 +187,9 @@ impl Subscribers {
     /// Returns a session's unacknowledged notices. Call it only to answer an open poll: they count as delivered.
     pub fn deliver(&mut self, now: HostTime, session: SessionId) -> Vec<SessionNotice> {
         if self.outbox.sessions.contains(session) {
-            self.deliveries.values_mut().for_each(|delivery| delivery.deliver(now, session, &mut self.outbox));
+            for delivery in self.deliveries.values_mut() {
+                delivery.deliver(now, session, &mut self.outbox);
+            }
         }
         self.outbox.sessions.unacknowledged(session)
     }
@@ -201,7 +205,9 @@ impl Subscribers {
     pub fn poll(&mut self, now: MeshTimeUs, agents: &impl AttachedAgents) -> Vec<SessionId> {
         let ended = self.outbox.sessions.take_ended(now);
         for delivery in self.deliveries.values_mut() {
-            ended.iter().for_each(|session| delivery.on_session_end(*session, &mut self.outbox));
+            for session in ended.iter() {
+                delivery.on_session_end(*session, &mut self.outbox);
+            }
             delivery.poll(now, agents, &mut self.limits, &mut self.outbox);
         }
         for (event, _) in self.deliveries.extract_if(.., |_, delivery| delivery.expires <= now) {

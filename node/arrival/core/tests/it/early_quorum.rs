@@ -162,7 +162,9 @@ impl Tree {
                     let answered = local(done_ms);
                     let work_us = probe.work.then_some(30_000);
                     let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock: None, waited_us: 0 };
-                    probe.agents.iter().for_each(|agent| self.answer(done_ms, probe.cluster, *agent, body.clone()));
+                    for agent in probe.agents.iter() {
+                        self.answer(done_ms, probe.cluster, *agent, body.clone());
+                    }
                 }
                 LeadAction::ToHost { message: HostMessage::Prepare(prepare), .. } => {
                     for entry in &prepare.entries {

@@ -359,7 +359,9 @@ fn tally_of(parts: &[(u32, u32, u32)], error: i64, agent: u64) -> Tally {
         counts.released = *released;
         counts.conflict = *conflict;
         counts.transit = *transit;
-        (0..*released).for_each(|k| tally.errors.record(error + i64::from(k)));
+        for k in 0..*released {
+            tally.errors.record(error + i64::from(k));
+        }
     }
     tally.note_slowest(Slowest { agent: AgentId(agent), error_us: error });
     tally

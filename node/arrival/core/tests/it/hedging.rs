@@ -386,9 +386,9 @@ fn summary_does_not_await_unattended_slots() {
     // One agent substitutes for at most two others, and for none if hedging is disabled.
     for (params, unattended) in [(ArrivalParams::default(), 1), (ArrivalParams::default().unhedged(), 3)] {
         let mut field = TestCluster::new(4, params);
-        (2..=4).for_each(|n| {
+        for n in 2..=4 {
             field.behaviours.insert(AgentId(n), Behaviour::Dead);
-        });
+        }
         field.run(field.now + 30_000_000);
         let (target, fold) = field.wave(false, 1);
         assert_eq!((fold.tally.unattended, fold.tally.awaited(), field.folds.len()), (unattended, 0, 1));
@@ -399,9 +399,9 @@ fn summary_does_not_await_unattended_slots() {
 #[test]
 fn exhausted_budget_stops_hedging_and_is_reported() {
     let mut field = TestCluster::new(40, ArrivalParams::default());
-    (1..=20).for_each(|n| {
+    for n in 1..=20 {
         field.behaviours.insert(AgentId(n), Behaviour::Dead);
-    });
+    }
     let (_, fold) = field.wave(false, 1);
     assert_eq!((fold.tally.hedged, fold.tally.unhedged), (8, 12), "4 events x 2 standbys");
     let (_, fold) = field.wave(false, 2);

@@ -149,7 +149,9 @@ impl Tree {
             for packet in std::mem::replace(&mut self.packets, later).into_values().flatten() {
                 self.deliver(packet);
             }
-            (0..AGENTS).for_each(|agent| self.run_program(agent));
+            for agent in 0..AGENTS {
+                self.run_program(agent);
+            }
             let is_due = |wakeup: Option<MeshTimeUs>| wakeup.is_some_and(|wakeup| wakeup <= now);
             for scope in [lead_of(0), lead_of(1)] {
                 if !self.stopped.contains(&scope) && is_due(self.leads[&scope].next_wakeup()) {
@@ -285,7 +287,9 @@ impl Tree {
     /// Runs to the end and checks every summary. Returns the reasons in the last one.
     fn finish(&mut self) -> Vec<Option<MissReason>> {
         self.run_until(END_MS);
-        self.summaries.iter().for_each(|summary| self.check(summary));
+        for summary in self.summaries.iter() {
+            self.check(summary);
+        }
         assert!(self.parents.values().all(|parent| parent.counters().inconsistent == 0));
         assert_eq!(self.parents[&Scope::Global].active(), 0);
         let rows = &self.summaries.last().unwrap().tally.outcomes;
@@ -369,7 +373,9 @@ fn returning_host_and_new_cluster_lead_get_the_event() {
 #[test]
 fn only_its_host_reports_a_program_as_frozen() {
     let mut tree = Tree::healthy(&[Program::Declines(MissReason::Frozen), QUICK, QUICK, QUICK, QUICK, QUICK]);
-    tree.leads.values_mut().for_each(|lead| lead.set_frozen([0, 1, 2].map(AgentId).into()));
+    for lead in tree.leads.values_mut() {
+        lead.set_frozen([0, 1, 2].map(AgentId).into());
+    }
     tree.stopped.insert(Scope::Agent(AgentId(1)));
     assert_eq!(tree.finish()[..3], [Some(MissReason::Frozen), Some(MissReason::NoAnswer), None]);
 }

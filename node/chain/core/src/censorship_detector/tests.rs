@@ -140,7 +140,9 @@ fn elections_do_not_clear_delay() {
 fn delay_of_short_tenures_adds_up_until_it_expires() {
     for (pause_s, seconds) in [(10, 2), (BACKOFF_RESET_MS / SECOND + 1, 5)] {
         let mut follower = Follower::default();
-        (0..=3).for_each(|_| assert_eq!(follower.check(Some(LEADER), Some(id(1))), None));
+        for _ in 0..=3 {
+            assert_eq!(follower.check(Some(LEADER), Some(id(1))), None);
+        }
         follower.recover(pause_s);
         assert_eq!(follower.until_accused(false, Some(id(2))).0, seconds);
     }
@@ -158,7 +160,9 @@ fn postdated_block_is_charged_to_its_proposer() {
 fn persistently_stale_blocks_trigger_complaint() {
     let mut detector = CensorshipDetector::default();
     let mut check = |second: u64, ages: &[u64]| {
-        ages.iter().for_each(|age| detector.on_block(BlockConduct { age_ms: age * SECOND, ..block() }));
+        for age in ages.iter() {
+            detector.on_block(BlockConduct { age_ms: age * SECOND, ..block() });
+        }
         detector.check(TimeMs(second * SECOND), view(second), []).is_some()
     };
     // Blocks committed while this validator was offline arrive in a burst and are stale.

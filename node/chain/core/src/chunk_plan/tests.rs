@@ -85,7 +85,9 @@ impl World {
             let (due, waiting) = std::mem::take(&mut self.flights).into_iter().partition(|one| one.at <= self.now);
             self.flights = waiting;
             let due: Vec<Flight> = due;
-            due.into_iter().for_each(|flight| self.arrive(flight));
+            for flight in due {
+                self.arrive(flight);
+            }
         }
         self
     }
@@ -251,7 +253,9 @@ fn source_count_is_limited() {
 /// Answers every due request with `outcome`, and returns their number.
 fn answer_all(plan: &mut ChunkPlan<char>, outcome: ChunkOutcome) -> usize {
     let asks = plan.due(TimeMs(0)).asks;
-    asks.iter().for_each(|ask| plan.on_outcome(ask.source, ask.chunk, outcome));
+    for ask in asks.iter() {
+        plan.on_outcome(ask.source, ask.chunk, outcome);
+    }
     asks.len()
 }
 

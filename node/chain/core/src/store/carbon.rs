@@ -62,7 +62,9 @@ impl CarbonRange {
     /// A rollup cannot be split, so the rest of one that starts too early counts as missing.
     fn add_rollup(&mut self, rollup: &Self) {
         if rollup.from >= self.next {
-            rollup.sums.rows().for_each(|row| self.sums.add_row(&row));
+            for row in rollup.sums.rows() {
+                self.sums.add_row(&row);
+            }
             self.sums.add_awards(rollup.sums.awards());
             self.counted_blocks += rollup.counted_blocks;
         }

@@ -24,7 +24,9 @@ impl LedgerStore {
             copied = emit(&encode(&height)).and_then(|()| copy_table(Table::State, scan, &mut *emit));
         });
         copied?;
-        misc.chunks(STATE_PAGE).try_for_each(|rows| emit(&page(Table::Misc, rows)))?;
+        for rows in misc.chunks(STATE_PAGE) {
+            emit(&page(Table::Misc, rows))?;
+        }
         emit(&page(Table::Blocks, block.as_slice()))
     }
 

@@ -77,7 +77,9 @@ impl LedgerStore {
         self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         put_tip(&mut batch, tip);
-        validator_set_changes.iter().for_each(|handover| put_set_change(&mut batch, handover));
+        for handover in validator_set_changes.iter() {
+            put_set_change(&mut batch, handover);
+        }
         batch.delete(Table::Misc, IMPORT_KEY.to_vec());
         let _writing = self.commit.write();
         self.cache.replace(changes, || self.kv.write(&batch))

@@ -19,7 +19,9 @@ impl LedgerStore {
     /// Fails on a storage error.
     pub fn store_set_changes(&self, validator_set_changes: &[ValidatorSetChange]) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
-        validator_set_changes.iter().for_each(|handover| put_set_change(&mut batch, handover));
+        for handover in validator_set_changes.iter() {
+            put_set_change(&mut batch, handover);
+        }
         self.kv.write(&batch)
     }
 

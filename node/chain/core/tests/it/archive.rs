@@ -169,7 +169,9 @@ fn imported_state_continues_like_original() {
     let genesis = genesis("archive");
     let old = newcomer(&genesis);
     assert!(matches!(old.archive(History::Kept, drop), Err(ArchiveError::NothingFinal)));
-    (0..5).for_each(|_| step(&old, &genesis));
+    for _ in 0..5 {
+        step(&old, &genesis);
+    }
     let lines = written(&old, History::StateOnly);
     let new = newcomer(&genesis);
     assert_eq!(read(&new, &genesis, &lines).unwrap(), Height(5));
@@ -189,12 +191,16 @@ fn snapshot_is_isolated_from_new_blocks() {
     let old = newcomer(&genesis);
     let new = newcomer(&genesis);
     old.with_snapshot(genesis.context(), |view| assert!(view.is_none(), "the genesis needs none")).unwrap();
-    (0..3).for_each(|_| step(&old, &genesis));
+    for _ in 0..3 {
+        step(&old, &genesis);
+    }
     let position = LogPosition { term: 1, index: 7 };
     new.advance_position(position).unwrap();
     let shown = old.with_snapshot(genesis.context(), |view| {
         let view = view.unwrap();
-        (0..2).for_each(|_| step(&old, &genesis));
+        for _ in 0..2 {
+            step(&old, &genesis);
+        }
         let manifest = view.manifest.clone().verify(&genesis.context(), &genesis.validators, Height(0)).unwrap();
         let mut assembler = Assembler::new(manifest);
         let mut pairs = Vec::new();
@@ -255,9 +261,13 @@ fn ordered(store: &LedgerStore, genesis: &Genesis) -> ValidatorSetChange {
 /// Returns a chain of three blocks, a restart, and two more blocks.
 fn recovered(genesis: &Genesis) -> LedgerStore {
     let store = newcomer(genesis);
-    (0..3).for_each(|_| step(&store, genesis));
+    for _ in 0..3 {
+        step(&store, genesis);
+    }
     store.apply_set_change(&ordered(&store, genesis)).unwrap();
-    (0..2).for_each(|_| step(&store, genesis));
+    for _ in 0..2 {
+        step(&store, genesis);
+    }
     store
 }
 
@@ -290,7 +300,9 @@ fn archive_and_journal_include_restart() {
 fn export_fails_directly_after_restart() {
     for genesis in [two_validators(), genesis("archive")] {
         let store = newcomer(&genesis);
-        (0..3).for_each(|_| step(&store, &genesis));
+        for _ in 0..3 {
+            step(&store, &genesis);
+        }
         store.apply_set_change(&ordered(&store, &genesis)).unwrap();
         assert!(matches!(store.archive(History::Kept, drop), Err(ArchiveError::JustRestarted(Height(3)))));
         step(&store, &genesis);
@@ -307,10 +319,14 @@ fn export_fails_directly_after_restart() {
 fn partial_history_round_trips() {
     let genesis = genesis("archive");
     let old = newcomer(&genesis);
-    (0..4).for_each(|_| step(&old, &genesis));
+    for _ in 0..4 {
+        step(&old, &genesis);
+    }
     let late = newcomer(&genesis);
     read(&late, &genesis, &written(&old, History::StateOnly)).unwrap();
-    (0..3).for_each(|_| step(&late, &genesis));
+    for _ in 0..3 {
+        step(&late, &genesis);
+    }
     let mut lines = Vec::new();
     let held = late.archive(History::Kept, |line| lines.push(line)).unwrap();
     assert_eq!((held.first, held.last), (Some(Height(5)), Height(7)));
@@ -411,7 +427,9 @@ fn uncertified_archive_is_rejected_without_changes() {
 fn journal_needs_and_lists_every_block() {
     let genesis = genesis("archive");
     let old = newcomer(&genesis);
-    (0..4).for_each(|_| step(&old, &genesis));
+    for _ in 0..4 {
+        step(&old, &genesis);
+    }
     assert_eq!(journal(&old, &genesis).unwrap().len(), 5, "the opening and four blocks");
     let new = newcomer(&genesis);
     read(&new, &genesis, &written(&old, History::StateOnly)).unwrap();

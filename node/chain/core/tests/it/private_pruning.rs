@@ -58,7 +58,9 @@ fn pruning_does_not_change_the_carbon_report() {
     // The hour changes after block 256, which ends the first rollup.
     let genesis = Genesis { time: TimeMs(3_600_000 - 25_650), ..private_genesis() };
     let store = newcomer(&genesis).with_retention(Some(0));
-    (1..=300).for_each(|batch| record_work(&store, &genesis, batch));
+    for batch in 1..=300 {
+        record_work(&store, &genesis, batch);
+    }
     let report = |from| {
         let page = store.carbon_page(Height(from), CarbonReport::default()).unwrap();
         assert_eq!(page.next, Height(301));
@@ -81,7 +83,9 @@ fn history_above_the_limit_is_deleted_oldest_first() {
     let genesis = private_genesis();
     let store = newcomer(&genesis).with_retention(Some(0));
     store.keep_history_of(&BTreeSet::from([account(1)])).unwrap();
-    (10..20).for_each(|seed| invite_members(&store, &genesis, seed));
+    for seed in 10..20 {
+        invite_members(&store, &genesis, seed);
+    }
     record_work(&store, &genesis, 1);
     record_work(&store, &genesis, 2);
     while store.prune(None).unwrap() {}

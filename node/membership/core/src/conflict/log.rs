@@ -247,7 +247,9 @@ impl ConflictLog {
         let replaced = self.newest.insert(case.number, number);
         self.records.insert(number, ConflictRecord { number, previous, case });
         let horizon = self.horizon();
-        replaced.into_iter().chain([horizon]).filter(|old| *old <= horizon).for_each(|old| self.prune(old));
+        for old in replaced.into_iter().chain([horizon]).filter(|old| *old <= horizon) {
+            self.prune(old);
+        }
     }
 
     fn prune(&mut self, number: u64) {

@@ -135,7 +135,9 @@ fn receipt_is_reviewed_and_punished_only_once() {
     {
         let mut log = ConflictLog::default();
         assert_eq!(offer(&mut log, 0, charge(Finding::Nothing)), 1);
-        verdicts.iter().for_each(|verdict| log.resolve(AT, decided(1, *verdict)));
+        for verdict in verdicts.iter() {
+            log.resolve(AT, decided(1, *verdict));
+        }
         assert_eq!(offer(&mut log, PERIOD_MS, charge(Finding::Nothing)), 0);
         assert_eq!(offer(&mut log, PERIOD_MS, charge(Finding::Ran(RIGHT))), convictions);
         assert_eq!(log.has_run(&repeated(RIGHT, Hash::ZERO)), convictions == 1);
@@ -337,7 +339,9 @@ fn inherited_log_equals_the_original_and_ignores_an_outdated_copy() {
     let complete: Vec<Case> = old.history().cloned().collect();
     for copies in [[&outdated, &complete], [&complete, &outdated], [&complete, &complete]] {
         let mut new = ConflictLog::default();
-        copies.iter().flat_map(|copy| copy.chunks(2)).for_each(|page| new.inherit(AT, page.to_vec()));
+        for page in copies.iter().flat_map(|copy| copy.chunks(2)) {
+            new.inherit(AT, page.to_vec());
+        }
         assert_eq!(new, old);
     }
 

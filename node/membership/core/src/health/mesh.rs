@@ -84,7 +84,9 @@ impl MeshMonitor {
     pub fn poll(&mut self, now: TimeUs, rules: &HealthRules, orders: &BreakerOverrides) -> HealthView {
         if !(-STALL_US..STALL_US).contains(&now.since_us(std::mem::replace(&mut self.polled, now))) {
             // This node was suspended or its clock jumped, so restart every sector's silence timer.
-            self.sectors.values_mut().for_each(|heard| heard.at = now);
+            for heard in self.sectors.values_mut() {
+                heard.at = now;
+            }
             self.awake_since = now;
         }
         let manual_overrides = orders.open(now);

@@ -45,7 +45,9 @@ impl LeadCounts {
         let mut loads = Self::default();
         for lease in leases.iter().filter(|lease| lease.until > now) {
             bump(&mut loads.leads, lease.lead);
-            lease.deputy.into_iter().for_each(|deputy| bump(&mut loads.deputies, deputy));
+            for deputy in lease.deputy {
+                bump(&mut loads.deputies, deputy);
+            }
         }
         loads
     }
@@ -83,7 +85,9 @@ impl LeaseManager {
         self.proposed.retain(|cluster, _| clusters.contains_key(cluster));
         self.clusters = clusters;
         self.others = others;
-        newcomers.into_iter().for_each(|node| self.on_seen(node, now));
+        for node in newcomers {
+            self.on_seen(node, now);
+        }
     }
 
     /// Resets the state after this node became the coordinator. All candidates are assumed to be alive.
@@ -91,7 +95,9 @@ impl LeaseManager {
         self.proposed.clear();
         let all: BTreeSet<NodeId> =
             self.clusters.values().flat_map(BTreeMap::keys).chain(&self.others).copied().collect();
-        all.into_iter().for_each(|node| self.on_seen(node, now));
+        for node in all {
+            self.on_seen(node, now);
+        }
     }
 
     /// Records that a message was received from `node`. Only candidates are recorded, because a peer can name any id.
@@ -124,7 +130,9 @@ impl LeaseManager {
             let Some((lead, from)) = self.next_lead(*cluster, old, &loads, (now, renew_us)) else { continue };
             let deputy = self.next_deputy(*cluster, lead, old, &loads, now);
             bump(&mut loads.leads, lead);
-            deputy.into_iter().for_each(|deputy| bump(&mut loads.deputies, deputy));
+            for deputy in deputy {
+                bump(&mut loads.deputies, deputy);
+            }
             grants.push(LeaseGrant { cluster: *cluster, lead, deputy, from, until: now.plus_us(LEASE_US), after });
         }
         self.proposed.extend(grants.iter().map(|grant| (grant.cluster, (grant.after, now))));
@@ -242,7 +250,9 @@ mod tests {
         let mut manager = LeaseManager::new();
         manager.set_members([(cluster, [(NodeId(1), 1)].into())].into(), [NodeId(2)].into(), MeshTimeUs(0));
         assert_eq!(manager.seen.len(), 2, "new candidates count as alive");
-        (1..100).for_each(|node| manager.on_seen(NodeId(node), MeshTimeUs(5)));
+        for node in 1..100 {
+            manager.on_seen(NodeId(node), MeshTimeUs(5));
+        }
         assert_eq!(manager.seen, BTreeMap::from([(NodeId(1), MeshTimeUs(5)), (NodeId(2), MeshTimeUs(5))]));
     }
 }

@@ -217,7 +217,9 @@ fn reader_follows_coordinator_deltas() {
                     let told =
                         news.batches.into_iter().map(|b| (b.position, VerifiedBatch::trusted(b.signed).unwrap()));
                     reader.follow(news.sector, (news.from, news.to), told).unwrap();
-                    news.leases.into_iter().for_each(|lease| assert!(leases.follow(lease).unwrap()));
+                    for lease in news.leases {
+                        assert!(leases.follow(lease).unwrap());
+                    }
                 }
                 CoordinatorAction::GossipSummary(_) => summaries += 1,
                 CoordinatorAction::AskFull { .. } => panic!("nothing is missing"),

@@ -178,13 +178,17 @@ impl<const N: usize> Ring<N> {
         let sample = self.open.sample();
         self.put(self.open.index, sample);
         let silent = next.saturating_sub(self.open.index).saturating_sub(1).min(u32::try_from(N).unwrap_or(u32::MAX));
-        (1..=silent).for_each(|back| self.put(next.saturating_sub(back), NOTHING));
+        for back in 1..=silent {
+            self.put(next.saturating_sub(back), NOTHING);
+        }
         self.open = Open { index: next, ..Open::default() };
     }
 
     fn put(&mut self, index: u32, sample: Sample) {
         let place = (index as usize).checked_rem(N).unwrap_or(0);
-        self.samples.get_mut(place).into_iter().for_each(|slot| *slot = sample);
+        for slot in self.samples.get_mut(place) {
+            *slot = sample;
+        }
     }
 
     fn periods(&self, minute: u32, step: u32) -> Vec<Period> {

@@ -37,7 +37,11 @@ impl Rankings {
             return;
         }
         let mut is_changed = vec![false; records.len()];
-        changed.iter().for_each(|slot| is_changed.get_mut(*slot).into_iter().for_each(|flag| *flag = true));
+        for slot in changed.iter() {
+            for flag in is_changed.get_mut(*slot) {
+                *flag = true;
+            }
+        }
         let news: Vec<(u32, &Record)> =
             changed.iter().filter_map(|slot| Some((u32::try_from(*slot).ok()?, &**records.get(*slot)?))).collect();
         let ranked =

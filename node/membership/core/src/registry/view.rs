@@ -208,7 +208,9 @@ impl SectorView {
         for (record, state) in self.with_states(now) {
             sum.add(record, state);
         }
-        self.unreported.values().for_each(|agents| sum.add_unreported(*agents));
+        for agents in self.unreported.values() {
+            sum.add_unreported(*agents);
+        }
         sum
     }
 }

@@ -48,7 +48,9 @@ impl Mesh {
             if let Some(plan) = self.planner.plan(self.now).filter(|_| self.has_majority()) {
                 assert!(self.planner.approves(self.now, &plan));
                 let before = self.validators();
-                self.members.iter_mut().for_each(|it| it.is_validator = plan.contains(&it.node));
+                for it in self.members.iter_mut() {
+                    it.is_validator = plan.contains(&it.node);
+                }
                 assert!(self.members.iter().all(|it| !it.is_validator || (it.is_online && !it.is_leaving)));
                 assert!(matches!(plan.len(), 1 | 3) && self.validators() != before, "{plan:?}");
                 self.changes += 1;

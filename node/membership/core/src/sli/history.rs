@@ -158,7 +158,9 @@ impl SliHistory {
         let periods: BTreeMap<_, _> =
             by.starts(now).filter_map(|start| Some((start, kept.get(&start)?.clone()))).collect();
         let mut total = Counts::default();
-        periods.values().for_each(|counts| total.merge(counts));
+        for counts in periods.values() {
+            total.merge(counts);
+        }
         match window {
             Window::Total | Window::Canary(_) => SliExcerpt { total, ..SliExcerpt::default() },
             Window::Each(_) => SliExcerpt { total, periods, last_event: self.last_event.clone() },

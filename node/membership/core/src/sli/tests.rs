@@ -118,16 +118,22 @@ fn canary_counts_only_its_own_events_and_old_canaries_are_evicted() {
         history.on_event(at(1), EventOutcome { canary: canary.map(ProposalId), ..outcome(&cascade(1)).unwrap() });
     };
     let events = |history: &SliHistory, id| history.excerpt(at(2), Window::Canary(ProposalId(id))).total.quorum.whole;
-    [None, Some(9), Some(2), Some(9), None].into_iter().for_each(|canary| record(&mut history, canary));
+    for canary in [None, Some(9), Some(2), Some(9), None] {
+        record(&mut history, canary);
+    }
     assert_eq!([9, 2, 3].map(|id| events(&history, id)), [2, 1, 0]);
-    (3..6).for_each(|id| record(&mut history, Some(id)));
+    for id in 3..6 {
+        record(&mut history, Some(id));
+    }
     assert_eq!([9, 2, 5].map(|id| events(&history, id)), [0, 1, 1]);
 }
 
 #[test]
 fn old_periods_are_evicted() {
     let mut book = SliHistory::default();
-    (0..40 * 24).for_each(|hour| book.on_event(at(hour * HOUR_S), outcome(&cascade(1)).unwrap()));
+    for hour in 0..40 * 24 {
+        book.on_event(at(hour * HOUR_S), outcome(&cascade(1)).unwrap());
+    }
     let events = |day: i64, window| book.excerpt(at(day * 24 * HOUR_S - 1), window).total.quorum.whole;
     assert_eq!([events(40, Window::Total), events(40, HOURS), events(40, DAYS)], [24, 24, 720]);
     assert_eq!([events(41, HOURS), events(41, DAYS)], [0, 696]);

@@ -240,7 +240,9 @@ impl Dispatcher {
                         // Accept the batches anyway: they are signed by their hosts, so the forwarder does not matter.
                         Err(error) => {
                             tracing::debug!(%error, "heartbeat batches forwarded by a node that is not the cluster lead");
-                            verified.into_iter().for_each(|batch| coordinator.on_batch(batch, now));
+                            for batch in verified {
+                                coordinator.on_batch(batch, now);
+                            }
                         }
                     }
                 }

@@ -134,7 +134,9 @@ impl Host {
     fn renew_signatures(&mut self) {
         let signs = self.post.key().public();
         if std::mem::replace(&mut self.signed_by, signs) != signs {
-            self.heartbeats.values_mut().for_each(|heartbeat| heartbeat.sender.on_full_requested());
+            for heartbeat in self.heartbeats.values_mut() {
+                heartbeat.sender.on_full_requested();
+            }
         }
     }
 

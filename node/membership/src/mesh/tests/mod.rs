@@ -239,7 +239,9 @@ async fn plan_waits_for_failover_despite_reconnected_hosts() {
     let (_, dead) = agreed_coordinator(&nodes).unwrap();
     nodes.remove(nodes.iter().position(|node| node.handle().me() == dead).unwrap()).crash().await;
     until("the crashed coordinator is disconnected", Duration::from_secs(15), || !asker.post().reaches(dead)).await;
-    (1..=HOSTS).for_each(|host| asker.departures.note(NodeId(host)));
+    for host in 1..=HOSTS {
+        asker.departures.note(NodeId(host));
+    }
 
     let plan = serde_json::from_value(serde_json::json!({ "purpose": "action" })).unwrap();
     let is_held = tokio::time::timeout(Duration::from_millis(900), asker.await_failover(&plan)).await.is_err();

@@ -185,7 +185,9 @@ impl Checker<'_> {
         let value = typed.file.clone().map(Value::Text).or_else(|| typed.constant().cloned());
         if let Some(value) = value.filter(|_| !is_literal) {
             // Each step's text is stored and sent, so it counts for more than a shared constant.
-            (0..4).for_each(|_| self.charge_value(&value, 0, node.span));
+            for _ in 0..4 {
+                self.charge_value(&value, 0, node.span);
+            }
             *node = literal(&value, &typed.kind, node.span);
         }
     }

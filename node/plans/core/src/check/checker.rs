@@ -175,11 +175,17 @@ impl<'a> Checker<'a> {
             _ if depth > DEPTH_MAX => {
                 self.stop(span.error(format!("the value is nested more than {DEPTH_MAX} levels deep")))
             }
-            Value::List(items) => items.iter().for_each(|item| self.charge_value(item, depth + 1, span)),
-            Value::Record(fields) => fields.iter().for_each(|(name, field)| {
-                self.charge(name.len(), span);
-                self.charge_value(field, depth + 1, span);
-            }),
+            Value::List(items) => {
+                for item in items.iter() {
+                    self.charge_value(item, depth + 1, span);
+                }
+            }
+            Value::Record(fields) => {
+                for (name, field) in fields.iter() {
+                    self.charge(name.len(), span);
+                    self.charge_value(field, depth + 1, span);
+                }
+            }
             _ => {}
         }
     }

@@ -98,7 +98,9 @@ impl<'a> Checker<'a> {
     }
 
     fn statement(&mut self, statement: &'a Statement) {
-        statement.name.iter().for_each(|name| self.check_new_name(name));
+        for name in statement.name.iter() {
+            self.check_new_name(name);
+        }
         let name = match (&statement.name, &statement.body) {
             (Some(name), _) => name.text.clone(),
             (None, syntax::Body::Node(Node { form: Form::Call(action, _), .. })) => self.fresh_name(&action.text),

@@ -57,7 +57,9 @@ impl Form {
         let actions = Self::actions(brief).into_iter().filter(|action| is_allowed(&action.name.as_str()));
         let mut forms: Vec<_> = own.chain(actions.map(Self::of_action)).collect();
         forms.retain(|form| form.fields.iter().all(|field| !field.is_required || is_possible(&field.kind)));
-        forms.iter_mut().for_each(|form| form.fields.retain(|field| is_possible(&field.kind)));
+        for form in forms.iter_mut() {
+            form.fields.retain(|field| is_possible(&field.kind));
+        }
         forms
     }
 

@@ -172,7 +172,9 @@ impl Interpreter {
     /// Lets the next [`Self::advance`] repeat the expressions that could not read a file.
     pub fn read_again(&mut self) {
         let waiting = std::mem::take(&mut self.shared.state().unreadable);
-        waiting.into_iter().for_each(|(_, waiting)| waiting.send(()).unwrap_or_default());
+        for (_, waiting) in waiting {
+            waiting.send(()).unwrap_or_default();
+        }
     }
 
     /// Returns `None` until the program has ended. An error means that it has reached a limit and cannot be resumed.

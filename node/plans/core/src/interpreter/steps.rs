@@ -30,7 +30,9 @@ impl Shared {
             let mut missing: Vec<usize> = steps.iter().map(|step| step.needs.len()).collect();
             let mut dependents = vec![Vec::new(); steps.len()];
             for (index, step) in steps.iter().enumerate() {
-                step.needs.iter().for_each(|need| dependents[*need].push(index));
+                for need in step.needs.iter() {
+                    dependents[*need].push(index);
+                }
             }
             let mut ready: VecDeque<usize> = (0..steps.len()).filter(|index| missing[*index] == 0).collect();
             let mut results = vec![Value::Null; steps.len()];

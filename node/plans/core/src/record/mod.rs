@@ -170,7 +170,9 @@ impl RunRecord {
             Event::Resumed { budget, retried } => {
                 self.is_paused = false;
                 self.budget.total = budget;
-                retried.into_iter().for_each(|failure| self.on_retry(failure));
+                for failure in retried {
+                    self.on_retry(failure);
+                }
             }
             Event::Changed(_) if self.is_final() => {}
             Event::Changed(status) => {

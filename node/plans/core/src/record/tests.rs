@@ -140,7 +140,9 @@ fn only_the_owner_can_repeat_a_delivered_call() {
     for (events, expected) in cases {
         let mut record = RunRecord::default();
         apply(&mut record, &Event::Delivered { call: call.to_owned(), arguments });
-        events.iter().for_each(|event| apply(&mut record, event));
+        for event in events.iter() {
+            apply(&mut record, event);
+        }
         apply(&mut record, &Event::Restored);
         assert_eq!(record.delivered_outcome(retry, arguments), expected);
         assert_eq!(matches!(record.delivered_outcome(retry, Hash::ZERO), Some(Err(_))), expected.is_some());

@@ -9,7 +9,9 @@ impl Cursor<'_> {
         if !self.is_at_assignment() && self.eat("plan") {
             self.expect("(")?;
             plan.settings = self.arguments()?;
-            plan.settings.iter().try_for_each(|field| known_name(&field.name, "setting", &SETTINGS))?;
+            for field in plan.settings.iter() {
+                known_name(&field.name, "setting", &SETTINGS)?;
+            }
             plan.comments = self.end_of_statement()?;
         }
         plan.block = self.block(0)?;
@@ -40,7 +42,9 @@ impl Cursor<'_> {
         }
         if self.eat("do") {
             let modifiers = if self.eat("(") { self.arguments()? } else { Vec::new() };
-            modifiers.iter().try_for_each(|field| known_name(&field.name, "modifier", &MODIFIERS))?;
+            for field in modifiers.iter() {
+                known_name(&field.name, "modifier", &MODIFIERS)?;
+            }
             let open = self.ahead(1);
             self.expect("{")?;
             let mut comments = self.take_comments();

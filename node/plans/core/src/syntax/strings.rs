@@ -66,7 +66,9 @@ impl Cursor<'_> {
         let mut parts = Vec::new();
         while let Some((before, _)) = self.rest().split_once("${") {
             let backslashes = before.len() - before.trim_end_matches('\\').len();
-            before[..before.len() - backslashes.div_ceil(2)].chars().for_each(|it| push(&mut parts, it));
+            for it in before[..before.len() - backslashes.div_ceil(2)].chars() {
+                push(&mut parts, it);
+            }
             self.at += before.len();
             if backslashes % 2 == 0 {
                 parts.push(self.interpolation()?);
@@ -75,7 +77,9 @@ impl Cursor<'_> {
                 self.at += 1;
             }
         }
-        self.rest().chars().for_each(|it| push(&mut parts, it));
+        for it in self.rest().chars() {
+            push(&mut parts, it);
+        }
         Ok(parts)
     }
 

@@ -36,7 +36,9 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
     };
     let body = if message.is_null() { Body::from(bytes) } else { Body::from(message.to_string()) };
     if message["method"] == "notifications/cancelled" {
-        call_key(&head.headers, &message["params"]["requestId"]).into_iter().for_each(|key| calls.cancel(key));
+        for key in call_key(&head.headers, &message["params"]["requestId"]) {
+            calls.cancel(key);
+        }
     }
     let key = call_key(&head.headers, &message["id"]);
     let is_first = message["method"] == "initialize";

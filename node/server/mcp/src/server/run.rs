@@ -82,7 +82,9 @@ impl Run {
     fn request(self, node: ToolApi) -> Result<CallRequest, ToolError> {
         let mut input = Input { directories: node.directories(), files: BTreeMap::new(), bytes: 0, paths: 0 };
         // Refuse before anything is paid.
-        self.out.iter().try_for_each(|out| input.directories.confine_directory(out.as_ref()).map(drop))?;
+        for out in self.out.iter() {
+            input.directories.confine_directory(out.as_ref()).map(drop)?;
+        }
         let module = match (self.program.as_deref(), self.module_base64) {
             (Some(name), None) => match programs::built_in(name) {
                 Some((_, module)) => Content::new(module.to_vec()),
@@ -96,7 +98,9 @@ impl Run {
             (None, Some(path)) => input.read(path.as_ref())?,
             _ => return Err(ToolError::new("give only one of `stdin` and `stdin_path`")),
         };
-        self.paths.iter().try_for_each(|path| input.add_tree(path.as_ref()))?;
+        for path in self.paths.iter() {
+            input.add_tree(path.as_ref())?;
+        }
         for InlineFile { name, text } in self.files {
             input.add(&Path::new("/in").join(name.strip_prefix("/in/").unwrap_or(&name)), Content::Text(text))?;
         }

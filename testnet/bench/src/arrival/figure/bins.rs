@@ -71,7 +71,9 @@ mod tests {
     #[test]
     fn outline_area_equals_fraction_of_slots() {
         let mut errors = ErrorHistogram::new();
-        (-9_000..9_000).step_by(10).for_each(|us| errors.record(us));
+        for us in (-9_000..9_000).step_by(10) {
+            errors.record(us);
+        }
         errors.record(200_000);
         let bins = bins(&errors, 10.0);
         assert_eq!(bins.iter().map(|bin| bin.count).sum::<u64>(), 1_800);

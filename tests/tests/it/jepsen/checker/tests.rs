@@ -162,6 +162,8 @@ fn damage_excuses_only_the_loss_of_what_the_file_held() {
 fn crash_or_missing_load_fails_the_run() {
     finds(&[Anomaly::Incident], |run| run.observed.incidents.push("node 1 exited".to_owned()));
     finds(&[Anomaly::NoLoad], |run| {
-        run.history.requests[..4].iter_mut().for_each(|request| request.answer = Err("refused".to_owned()));
+        for request in run.history.requests[..4].iter_mut() {
+            request.answer = Err("refused".to_owned());
+        }
     });
 }

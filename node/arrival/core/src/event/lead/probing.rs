@@ -61,7 +61,9 @@ impl Outstanding {
     }
 
     pub(super) fn correct(&mut self, by_us: i64) {
-        self.rounds.iter_mut().for_each(|sent| *sent = sent.plus_us(by_us));
+        for sent in self.rounds.iter_mut() {
+            *sent = sent.plus_us(by_us);
+        }
     }
 
     fn set_sent(&mut self, seq: u32, now: MeshTimeUs) {
@@ -129,7 +131,9 @@ impl LeadMachine {
     /// Reschedules the pending probes at the shorter interval when an idle cluster becomes active.
     pub(super) fn wake_probes(&mut self, now: MeshTimeUs) {
         let next = on_grid(now, PERIOD_US, self.cluster.sector);
-        self.members.values_mut().for_each(|member| member.next_probe = member.next_probe.min(next));
+        for member in self.members.values_mut() {
+            member.next_probe = member.next_probe.min(next);
+        }
     }
 
     /// Records the actual send time of probe round `seq`. Probes of several clusters are batched, so they may be sent

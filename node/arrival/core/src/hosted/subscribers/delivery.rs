@@ -100,7 +100,9 @@ impl Delivery {
 
     pub(super) fn on_minimum_met(&mut self, outbox: &mut Outbox) {
         self.may_go = true;
-        self.by_token.keys().for_each(|token| outbox.sessions.notify(*token));
+        for token in self.by_token.keys() {
+            outbox.sessions.notify(*token);
+        }
     }
 
     pub(super) fn deliver(&mut self, now: HostTime, session: SessionId, outbox: &mut Outbox) {
@@ -137,7 +139,9 @@ impl Delivery {
         }
         if self.next_timer == Timer::Go && self.timer_at() <= now {
             self.next_timer = Timer::Target;
-            self.by_token.keys().for_each(|token| outbox.sessions.notify(*token));
+            for token in self.by_token.keys() {
+                outbox.sessions.notify(*token);
+            }
         }
         if self.next_timer == Timer::Target && self.target <= now {
             self.next_timer = Timer::Expiry;

@@ -121,7 +121,9 @@ impl Sessions {
 
     /// Discards the notices of an expired event, which bounds the queue of a process that acknowledges nothing.
     pub(super) fn forget(&mut self, event: EventId) {
-        self.open.values_mut().for_each(|session| session.notices.retain(|notice| notice.event != event));
+        for session in self.open.values_mut() {
+            session.notices.retain(|notice| notice.event != event);
+        }
     }
 
     pub(super) fn contains(&self, id: SessionId) -> bool {

@@ -46,7 +46,9 @@ impl Scene {
     fn new(agents: u64, target_us: i64) -> Self {
         let now = HostTime { mesh: MeshTimeUs(0), wall_us: AHEAD_US, monotonic_us: AHEAD_US.unsigned_abs() };
         let mut scene = Self { host: Subscribers::new(0), event: event(target_us), now, after: BTreeMap::new() };
-        (0..agents).for_each(|agent| scene.enrol(agent));
+        for agent in 0..agents {
+            scene.enrol(agent);
+        }
         scene.at(BATCH_US);
         scene
     }

@@ -70,7 +70,9 @@ fn chain_pauses_while_all_disks_are_full() {
         }
         SimRuntime::sleep(DRAINED).await;
         let top = scene.top();
-        nodes.iter().for_each(|node| scene.world.fill(*node, true));
+        for node in nodes.iter() {
+            scene.world.fill(*node, true);
+        }
         SimRuntime::sleep(Duration::from_secs(60)).await;
         assert_eq!(scene.top(), top, "nothing becomes final");
         for node in &nodes {

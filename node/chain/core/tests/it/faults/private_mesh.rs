@@ -299,9 +299,13 @@ fn member_without_seat_recovers() {
 async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
     let clock_of = |member: &u64| mesh.scene.world.common.process(NodeId(*member)).unwrap().clock;
     let clocks: Vec<_> = wrong.iter().map(clock_of).collect();
-    clocks.iter().for_each(|clock| clock.set_error_ms(error_ms));
+    for clock in clocks.iter() {
+        clock.set_error_ms(error_ms);
+    }
     SimRuntime::sleep(Duration::from_secs(12)).await;
-    clocks.iter().for_each(|clock| clock.set_error_ms(0));
+    for clock in clocks.iter() {
+        clock.set_error_ms(0);
+    }
     let corrected = clocks[0].now();
     let store = mesh.store(1);
     kept_running(&mut mesh.scene, STEP_MS, |_| (corrected..EXPIRES).contains(&query::tip(&store).unwrap().time)).await;

@@ -257,7 +257,9 @@ fn recovery_leaves_out_block_from_future() {
         let followers: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != scene.leader).collect();
         let survivors = [scene.leader, followers[0]];
         let clocks = survivors.map(|node| scene.world.common.process(node).unwrap().clock);
-        clocks.iter().for_each(|clock| clock.set_error_ms(3_600_000));
+        for clock in clocks.iter() {
+            clock.set_error_ms(3_600_000);
+        }
         let refuser = scene.world.common.process(followers[1]).unwrap().group;
         scene.wait_for(10_000, |_| refuser.refused_entry().is_some()).await;
         SimRuntime::sleep(Duration::from_millis(200)).await;
@@ -267,7 +269,9 @@ fn recovery_leaves_out_block_from_future() {
         for node in survivors {
             scene.world.stop_cleanly(node).await;
         }
-        clocks.iter().for_each(|clock| clock.set_error_ms(0));
+        for clock in clocks.iter() {
+            clock.set_error_ms(0);
+        }
         scene.world.recover(&survivors, None).await;
         scene.goes_on().await;
         same_history(&scene, &survivors).await;

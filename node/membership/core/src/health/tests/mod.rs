@@ -207,7 +207,9 @@ fn mode_is_unset_while_mesh_forms() {
 #[test]
 fn mode_is_unset_without_counted_agents() {
     let mut world = World::formed();
-    (0..6).for_each(|sector| manual_overrides(&mut world, Scope::Sector(SectorId(sector)), 60_000));
+    for sector in 0..6 {
+        manual_overrides(&mut world, Scope::Sector(SectorId(sector)), 60_000);
+    }
     world.run(1, Up, |_| true);
     assert_eq!((world.view.mode, world.view.active, world.view.counted), (Some(Full), 600, 600));
     world.rules.census = HostWeights::default();

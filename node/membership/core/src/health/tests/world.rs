@@ -110,7 +110,9 @@ impl World {
     pub(super) fn run(&mut self, seconds: u64, fate: Fate, hit: impl Fn(u64) -> bool) {
         for _ in 0..seconds {
             self.second += 1;
-            (0..SECTORS).for_each(|sector| self.live(sector, |host| if hit(host) { fate } else { Fate::Up }));
+            for sector in 0..SECTORS {
+                self.live(sector, |host| if hit(host) { fate } else { Fate::Up });
+            }
             let view = self.mesh.poll(self.now(), &self.rules, &self.orders);
             self.modes.extend(view.mode.filter(|_| view.mode != self.view.mode));
             let changed = view.breakers.iter().filter(|(scope, status)| self.view.breakers.get(scope) != Some(status));

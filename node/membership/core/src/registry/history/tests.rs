@@ -70,7 +70,9 @@ fn trend_detects_slowdown_and_expires_old_data() {
 fn history_has_fixed_size_and_round_trips() {
     let mut history = History::new();
     let empty = borsh::to_vec(&history).unwrap().len();
-    (0..100_000).for_each(|minute| assert!(history.record(minute, u64::from(minute), u64::MAX)));
+    for minute in 0..100_000 {
+        assert!(history.record(minute, u64::from(minute), u64::MAX));
+    }
     let bytes = borsh::to_vec(&history).unwrap();
     assert_eq!(bytes.len(), empty);
     assert!(bytes.len() <= HISTORY_BYTES);

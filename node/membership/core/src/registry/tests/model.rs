@@ -129,7 +129,9 @@ impl Pair {
             hosts: BTreeMap::new(),
         };
         let mut registries = [Registry::new(SectorId(0)), Registry::new(SectorId(1))];
-        registries.iter_mut().for_each(|r| r.set_registrations(naive.registrations.values().copied()));
+        for r in registries.iter_mut() {
+            r.set_registrations(naive.registrations.values().copied());
+        }
         Self { naive, registries, view: RegistryView::new(), now: T0, index: 0 }
     }
 
@@ -181,7 +183,9 @@ impl Pair {
                     .filter(|s| !self.naive.gone.contains(&s.agent.0))
                     .copied()
                     .collect();
-                self.registries.iter_mut().for_each(|r| r.set_registrations(registrations.clone()));
+                for r in self.registries.iter_mut() {
+                    r.set_registrations(registrations.clone());
+                }
             }
         }
         for registry in &self.registries {
@@ -260,7 +264,9 @@ fn check_statistics(pair: &Pair) {
     assert_eq!(value(summary.least_reliable), machines.iter().filter_map(reliability).min());
     let mut by_cluster = Summary::default();
     for sector in pair.view.sectors() {
-        sector.cluster_summaries(now).values().for_each(|cluster| by_cluster.merge(cluster));
+        for cluster in sector.cluster_summaries(now).values() {
+            by_cluster.merge(cluster);
+        }
     }
     assert_eq!(by_cluster, summary, "clusters and mesh agree, quantiles included");
 }

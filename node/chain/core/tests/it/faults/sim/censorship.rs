@@ -31,12 +31,16 @@ impl Process {
                 let left_out = Arc::new(check.left_out);
                 self.common.net.send(self.me.0, leader, move || {
                     if let Some(peer) = common.process(NodeId(leader)) {
-                        left_out.iter().for_each(|signed| peer.submit_forwarded(signed));
+                        for signed in left_out.iter() {
+                            peer.submit_forwarded(signed);
+                        }
                     }
                 });
             }
         }
-        check.complaints.into_iter().for_each(|signed| self.complain(signed));
+        for signed in check.complaints {
+            self.complain(signed);
+        }
         for Suspension { complaint, accusers } in check.suspensions.iter().filter_map(|one| one.suspension()) {
             let mut truth = self.common.truth.lock();
             truth.recalls.insert((self.epoch, complaint.term));
