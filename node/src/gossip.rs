@@ -44,7 +44,7 @@ async fn dispatch(
                 let _ = control.validate(token, ValidationResult::Ignore);
             }
             Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_BLOCK => {
-                let node = ledger.roster().node_of(&from).unwrap_or(NodeId(0));
+                let node = ledger.reader().roster().node_of(&from).unwrap_or(NodeId(0));
                 let verdict = announcer.on_announcement(node, &data);
                 // An error means that validation took too long and gossip has already dropped the message, so ignore
                 // it.
@@ -52,7 +52,7 @@ async fn dispatch(
             }
             Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_EVIDENCE => {
                 // Persist new evidence before relaying it.
-                let verdict = tokio::task::block_in_place(|| ledger.on_evidence(from, &data));
+                let verdict = tokio::task::block_in_place(|| ledger.evidence().on_gossip(from, &data));
                 let _ = control.validate(token, verdict);
             }
             Event::Gossip { topic, from, data, token } => {

@@ -266,8 +266,8 @@ impl Node {
 
 /// Returns the reason why this node cannot continue in its private mesh.
 fn exclusion(ledger: &LedgerHandle) -> NodeError {
-    let chain = ledger.context().chain;
-    if ledger.branch().is_ledger_abandoned() { NodeError::LostFork(chain) } else { NodeError::Removed(chain) }
+    let chain = ledger.reader().context().chain;
+    if ledger.trust().branch().is_ledger_abandoned() { NodeError::LostFork(chain) } else { NodeError::Removed(chain) }
 }
 
 /// Binds the API's address, loads its tokens, and reports the startup progress there.

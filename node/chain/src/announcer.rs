@@ -54,7 +54,7 @@ impl Announcer {
         if self.sink.knows(certificate) {
             return ValidationResult::Ignore;
         }
-        let known = self.handle.read(|state| {
+        let known = self.handle.reader().read(|state| {
             Ok::<_, StateError>((query::validator_set(state)?, query::epoch(state)?, query::tip(state)?))
         });
         let Ok((validators, epoch, tip)) = known else { return ValidationResult::Ignore };
@@ -64,10 +64,10 @@ impl Announcer {
         if is_of_others || !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
             return ValidationResult::Ignore;
         }
-        let context = self.handle.context();
+        let context = self.handle.reader().context();
         if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
             // Rival recoveries have the same epoch and round. A ban would keep their sides from meeting.
-            let may_be_rival = self.handle.genesis().kind().is_private() && tip.round.0 > 0;
+            let may_be_rival = self.handle.reader().genesis().kind().is_private() && tip.round.0 > 0;
             return if may_be_rival { ValidationResult::Ignore } else { ValidationResult::Reject };
         }
         self.relayed(|relayed| relayed.note(certificate.height, subject));

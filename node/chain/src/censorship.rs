@@ -12,7 +12,11 @@ use super::wire::{TxMessage, ValidatorNotice};
 impl ValidatorDriver {
     /// Runs a censorship check if one is due, and performs its side effects.
     pub(super) fn check_leader(&self) {
-        let check = self.validator.check_leader(&self.group, self.ledger.shared_pool(), self.ledger.signatures());
+        let check = self.validator.check_leader(
+            &self.group,
+            self.ledger.transactions().shared_pool(),
+            self.ledger.transactions().signatures(),
+        );
         let Some(check) = check.unwrap_or_else(|error| super::stop_process(&error)) else { return };
         if check.steps_down {
             let group = self.group.clone();
@@ -28,9 +32,9 @@ impl ValidatorDriver {
         }
         for evidence in &check.suspensions {
             metrics.recalls.inc();
-            tokio::task::block_in_place(|| self.ledger.keep_evidence(evidence));
+            tokio::task::block_in_place(|| self.ledger.evidence().keep(evidence));
         }
-        self.ledger.resume_suspensions();
+        self.ledger.replication().resume_suspensions();
         self.send_disputed(check.disputed);
     }
 

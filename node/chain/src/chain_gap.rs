@@ -32,18 +32,18 @@ const TIP_TIMEOUT: Duration = Duration::from_secs(3);
 /// Never returns on a validator of a public network, or on an archive node. An archive node sends other peers'
 /// blocks to `feeder` instead.
 pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Sender<Feed>) {
-    let is_private = ledger.genesis().kind().is_private();
-    if !is_private && ledger.validator().is_some() {
+    let is_private = ledger.reader().genesis().kind().is_private();
+    if !is_private && ledger.role().validator().is_some() {
         return std::future::pending().await;
     }
     let mut attempt = 0_usize;
     let mut sources_asked = 0_usize;
     let mut behind_at = None;
     loop {
-        let height = ledger.chain_status().tip.height;
+        let height = ledger.reader().tip().height;
         shared_tick::sleep(STUCK_AFTER).await;
-        let is_waiting = ledger.halted().is_some() || ledger.disk().is_read_only();
-        if is_waiting || ledger.chain_status().tip.height != height {
+        let is_waiting = ledger.halt_state().reason().is_some() || ledger.disk().is_read_only();
+        if is_waiting || ledger.reader().tip().height != height {
             continue;
         }
         if behind_at == Some(height) {
@@ -56,7 +56,7 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers, feeder: &mpsc::Se
         } else {
             ask_blocks(ledger.control(), peer, height, 1).await == Some(SyncAnswer::Pruned)
         };
-        if has_gap && ledger.is_archive() {
+        if has_gap && ledger.reader().is_archive() {
             fetch_history(ledger, peers, sources_asked, feeder).await;
             sources_asked = sources_asked.wrapping_add(1);
         } else if has_gap {
@@ -73,7 +73,7 @@ async fn fetch_history(ledger: &LedgerHandle, peers: &Peers, attempt: usize, fee
     let others: Vec<_> = others.filter(|other| !sources.contains(other)).collect();
     sources.extend(others);
     let Some(&(node, peer)) = attempt.checked_rem(sources.len()).and_then(|at| sources.get(at)) else { return };
-    let mut finals = ledger.finals();
+    let mut finals = ledger.reader().finals();
     loop {
         let own = finals.borrow().height;
         let answer = ask_blocks(ledger.control(), peer, own, BLOCKS_PER_ANSWER).await;
@@ -107,15 +107,16 @@ pub(crate) async fn ask_blocks(control: &Control, peer: PeerId, after: Height, c
 /// A validator stops voting to look for a snapshot, so it needs proof. The block must also belong to a later epoch, or
 /// the peer must have pruned the next one. Otherwise the Raft log or block sync will deliver it.
 async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
-    if ledger.validator().is_none() {
+    if ledger.role().validator().is_none() {
         return credible_tip(ledger, peer).await > Some(own);
     }
-    let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
-    let Ok(known) = place.and_then(|place| ledger.authority(place)) else { return false };
+    let place = ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)));
+    let Ok(known) = place.and_then(|place| ledger.reader().authority(place)) else { return false };
     let place = known.place();
     let shown = validator_set_proof::ask(ledger.control(), peer, place).await;
     // Otherwise any member could interrupt a validator with a recovery of its own.
-    let shown = shown.filter(|shown| shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)));
+    let shown =
+        shown.filter(|shown| shown.validator_set_changes.iter().all(|change| ledger.trust().branch().admits(change)));
     let Some(shown) = shown else { return false };
     let Ok(later) = shown.verify(known) else { return false };
     if later.place() > place {
@@ -128,11 +129,11 @@ async fn is_ahead(ledger: &LedgerHandle, peer: PeerId, own: Height) -> bool {
 /// Asks a peer of a private mesh for its last block. A guest must prove every answer, and a member must prove a block
 /// that this node lacks. An answer without the required proof counts as no answer.
 pub(crate) async fn credible_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
-    if ledger.roster().node_of(&peer).is_none() {
+    if ledger.reader().roster().node_of(&peer).is_none() {
         return proven_tip(ledger, peer).await;
     }
     let claimed = ask_tip(ledger.control(), peer).await?;
-    let own = ledger.chain_status().tip.height;
+    let own = ledger.reader().tip().height;
     check_claim(claimed, own, proven_tip(ledger, peer)).await
 }
 
@@ -150,7 +151,7 @@ async fn proven_tip(ledger: &LedgerHandle, peer: PeerId) -> Option<Height> {
     let known = authority_here(ledger).unwrap_or_else(|error| crate::stop_process(&error));
     let request = validator_set_proof::ask(ledger.control(), peer, known.place());
     let shown = tokio::time::timeout(TIP_TIMEOUT, request).await.ok()??;
-    shown.proven_height(known, &ledger.branch().record().branch)
+    shown.proven_height(known, &ledger.trust().branch().record().branch)
 }
 
 /// Asks `peer` for the height of its last final block. The answer is not verified.

@@ -89,7 +89,7 @@ impl DiskTask {
     /// This runs on every check while the disk is full, because new groups may have started. This node may also have
     /// been re-elected leader if there was no other candidate.
     async fn set_writers_read_only(&self, is_read_only: bool) {
-        self.ledger.set_read_only(is_read_only);
+        self.ledger.role().set_read_only(is_read_only);
         let Some(groups) = self.groups.made() else { return };
         groups.set_read_only(is_read_only);
         if is_read_only {

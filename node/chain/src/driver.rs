@@ -96,12 +96,12 @@ impl ValidatorDriver {
             let pause = self.pause(propose_at);
             tokio::select! {
                 () = self.woken.notified() => {}
-                () = self.ledger.pool_changed() => {}
+                () = self.ledger.transactions().pool_changed() => {}
                 inbound = votes.recv() => match inbound {
                     Some(inbound) => self.on_notice(inbound),
                     None => return Ended::Closed,
                 },
-                _ = still.tick() => if let Some(sentence) = self.ledger.stalled() {
+                _ = still.tick() => if let Some(sentence) = self.ledger.health().stalled() {
                     tracing::warn!("{sentence}");
                 },
                 () = tokio::time::sleep(pause) => {}
@@ -126,7 +126,7 @@ impl ValidatorDriver {
         let from = self.peers.node_of(&inbound.peer).unwrap_or(NodeId(0));
         match notice {
             ValidatorNotice::Vote(vote) => {
-                if let Some(side) = self.ledger.validator() {
+                if let Some(side) = self.ledger.role().validator() {
                     side.vote_tracker().on_vote(from);
                 }
                 self.shared.core().push(|tracker| tracker.on_vote(now(), from, *vote));
@@ -158,26 +158,26 @@ impl ValidatorDriver {
             Effect::Finalized(done) => {
                 let _span = block_span(done.stored.certificate.height, done.stored.certificate.block).entered();
                 self.track_votes(&done.stored.certificate);
-                self.ledger.publish(&done.stored, &done.changes, &done.transactions, true);
+                self.ledger.replication().publish(&done.stored, &done.changes, &done.transactions, true);
             }
             Effect::AskForVotes { height, attempt } => self.ask_for_votes(height, attempt),
-            Effect::StopSigning(reason) => self.ledger.set_silent(Some(&reason)),
+            Effect::StopSigning(reason) => self.ledger.health().set_silent(Some(&reason)),
             Effect::Report(evidence) => {
                 tracing::error!(?evidence, "validator misbehaviour detected; storing the evidence");
-                tokio::task::block_in_place(|| self.ledger.keep_evidence(&evidence));
+                tokio::task::block_in_place(|| self.ledger.evidence().keep(&evidence));
             }
             Effect::Halt(report) => {
                 tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
                 // Do not wait for the next check: the other validators soon forget the votes at this height.
                 let disputed = self.shared.core().tracker.disputed_header();
                 self.send_disputed(disputed);
-                self.ledger.halt(&report);
+                self.ledger.replication().halt(&report);
             }
         }
     }
 
     fn track_votes(&self, certificate: &Certificate) {
-        let Some(side) = self.ledger.validator() else { return };
+        let Some(side) = self.ledger.role().validator() else { return };
         let mut call = side.vote_tracker();
         call.on_final(
             clock::monotonic(),
@@ -271,7 +271,11 @@ impl ValidatorDriver {
             // Blocks on disk I/O once per term.
             tokio::task::block_in_place(|| self.validator.record_leadership(term));
         }
-        match self.validator.propose(term, self.ledger.shared_pool(), self.ledger.signatures()) {
+        match self.validator.propose(
+            term,
+            self.ledger.transactions().shared_pool(),
+            self.ledger.transactions().signatures(),
+        ) {
             Ok(Proposal::Block(block)) => {
                 let order = order(self.group.clone(), Arc::clone(&self.shared), Bytes::from(encode(&*block)), term);
                 supervise::spawn("order", order);

@@ -25,11 +25,13 @@ use mesh30k_runtime::{clock, lanes, supervise};
 use tokio::sync::{Notify, mpsc};
 
 use super::driver::{Ended, ValidatorDriver};
-use super::handle::{FinalBlockTip, LedgerHandle, ValidatorSide};
+use super::handle::LedgerHandle;
 use super::hub_sync::HubSync;
 use super::member_recovery::{self, RecoveryOrder};
 use super::observer::{Feed, ObserverDriver};
 use super::peers::Peers;
+use super::reader::FinalBlockTip;
+use super::role::ValidatorSide;
 use super::snapshot_sync::SnapshotSync;
 use super::start::{LedgerStartError, open_sign_log};
 use super::{chain_gap, database, fencing, halt, upgrade};
@@ -109,10 +111,10 @@ impl Epochs {
     pub(super) async fn start(mut self, groups: Arc<ProcessGroups>) -> Result<(), LedgerStartError> {
         let first = self.begin(&groups).await?;
         let (orders, ordered) = mpsc::channel(1);
-        if self.ledger.genesis().kind().is_private() {
+        if self.ledger.reader().genesis().kind().is_private() {
             let serve = member_recovery::serve(self.ledger.clone(), self.dir.clone(), self.account_key.clone(), orders);
             supervise::spawn_critical("recovery", serve);
-            supervise::spawn_critical("state-size", self.ledger.clone().watch_state_size());
+            supervise::spawn_critical("state-size", self.ledger.transactions().clone().watch_state_size());
             supervise::spawn_restarted("ledger-copy", (self.ledger.clone(), self.dir.clone()), |(ledger, dir)| {
                 Box::pin(database::keep_current(ledger, dir))
             });
@@ -125,8 +127,9 @@ impl Epochs {
         if matches!(role, EpochRole::Observer(_)) {
             self.ledger.disk().writable().await;
             // The only validator may have no peer, and cannot start a round from a snapshot.
-            let is_only_validator = matches!(fencing::only_seat(&self.ledger, self.ledger.store()), Ok(Some(_)));
-            if self.ledger.halted().is_none() && !self.ledger.is_archive() && !is_only_validator {
+            let is_only_validator =
+                matches!(fencing::only_seat(&self.ledger, self.ledger.reader().store()), Ok(Some(_)));
+            if self.ledger.halt_state().reason().is_none() && !self.ledger.reader().is_archive() && !is_only_validator {
                 role = EpochRole::Syncing { after_blocks: self.snapshot_after_blocks };
             }
         }
@@ -142,14 +145,14 @@ impl Epochs {
                     );
                     let outcome = tokio::select! {
                         outcome = voting => outcome,
-                        () = self.ledger.branch().ended(seat.round) => Outcome::Replaced,
+                        () = self.ledger.trust().branch().ended(seat.round) => Outcome::Replaced,
                     };
                     self.votes = Some(seat.votes);
                     // At the end of an epoch, the group lingers. See `delete_old_groups`.
                     let lingers = matches!(outcome, Outcome::Ended(Ended::Closed | Ended::EpochOver));
-                    if !matches!(self.ledger.outdated(), Ok(None)) || !lingers {
+                    if !matches!(self.ledger.reader().outdated(), Ok(None)) || !lingers {
                         leave(seat.groups, seat.group).await;
-                        self.ledger.set_validator(None);
+                        self.ledger.role().set_validator(None);
                     }
                     outcome
                 }
@@ -196,8 +199,8 @@ impl Epochs {
     async fn begin(&mut self, groups: &Arc<ProcessGroups>) -> Result<EpochRole, LedgerStartError> {
         let epochal = self.read()?;
         self.peers.follow(epochal.validators.clone());
-        if let Some(outdated) = self.ledger.outdated()? {
-            self.ledger.set_validator(None);
+        if let Some(outdated) = self.ledger.reader().outdated()? {
+            self.ledger.role().set_validator(None);
             return Ok(EpochRole::Outdated(outdated));
         }
         let current = GroupId::global(epochal.epoch.0, epochal.round.0);
@@ -206,17 +209,17 @@ impl Epochs {
         let epoch = epochal.epoch;
         let validators = epochal.validators.len();
         // Only an observer can apply a recovery.
-        let seat = seat.filter(|_| !self.ledger.branch().has_ended(epochal.round));
-        let is_fenced = self.ledger.store().fence()?.is_some();
-        if is_fenced && self.ledger.silent().is_none() {
+        let seat = seat.filter(|_| !self.ledger.trust().branch().has_ended(epochal.round));
+        let is_fenced = self.ledger.reader().store().fence()?.is_some();
+        if is_fenced && self.ledger.health().silent().is_none() {
             let advice = "it waits for the other members. If they are all lost, run `mesh30k node recover`";
-            self.ledger.set_silent(Some(&format!("{}; {advice}", fencing::CAUSE)));
+            self.ledger.health().set_silent(Some(&format!("{}; {advice}", fencing::CAUSE)));
         }
         match seat.filter(|_| !is_fenced) {
             Some(me) => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
-                if !self.ledger.genesis().kind().is_private() {
-                    self.ledger.store().keep_all_blocks()?;
+                if !self.ledger.reader().genesis().kind().is_private() {
+                    self.ledger.reader().store().keep_all_blocks()?;
                 }
                 self.vote(me, epochal, groups).await
             }
@@ -228,16 +231,16 @@ impl Epochs {
     }
 
     fn read(&self) -> Result<EpochStart, LedgerStartError> {
-        let store = self.ledger.store();
-        let (epoch, validators, here) = self.ledger.read(|state| {
+        let store = self.ledger.reader().store();
+        let (epoch, validators, here) = self.ledger.reader().read(|state| {
             Ok::<_, StateError>((query::epoch(state)?, query::validator_set(state)?, query::tip(state)?))
         })?;
         let genesis = FinalTip { height: here.height, block: here.block, commitment: Hash::ZERO, time: here.time };
         let tip = store.final_tip()?.unwrap_or(genesis);
-        let path = self.ledger.halt_path();
+        let path = self.ledger.halt_state().path();
         let halted = halt::read(&path).map_err(|source| LedgerStartError::File { path, source })?;
         if let Some(report) = &halted {
-            self.ledger.set_halted(report);
+            self.ledger.halt_state().set(report);
         }
         Ok(EpochStart { epoch, round: here.round, validators, tip, halted })
     }
@@ -249,8 +252,8 @@ impl Epochs {
         groups: &ProcessGroups,
     ) -> Result<EpochRole, LedgerStartError> {
         let EpochStart { epoch, round, validators, tip, halted } = epochal;
-        let context = self.ledger.context();
-        let store = self.ledger.store().clone();
+        let context = self.ledger.reader().context();
+        let store = self.ledger.reader().store().clone();
         let members: BTreeSet<u64> = validators.0.iter().map(|seat| seat.node.0).collect();
         let validator_count = validators.len();
         let keys = validators.0.iter().map(|seat| (seat.node.0, seat.key));
@@ -267,9 +270,9 @@ impl Epochs {
             tracker.resume_halt(report);
         }
         let proposer = Proposer::new(TimeMs(clock::wall_ms()));
-        let mut core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.signatures()));
-        core.set_network_kind(self.ledger.genesis().kind());
-        let (shared, woken) = shared_in_process(core.supporting(self.ledger.supported_version()));
+        let mut core = Core::new(tracker, proposer, store.clone(), Arc::clone(self.ledger.transactions().signatures()));
+        core.set_network_kind(self.ledger.reader().genesis().kind());
+        let (shared, woken) = shared_in_process(core.supporting(self.ledger.reader().supported_version()));
         let validator = Validator::new(me, self.key.clone(), context, Arc::clone(&shared), log.ok())
             .with_block_gap_max_ms(self.block_gap_max_ms);
         let votes = match self.votes.take() {
@@ -281,12 +284,12 @@ impl Epochs {
         // Each validator set has its own Raft group.
         let app = LedgerApp::new(Arc::clone(&shared), store);
         let group = groups.start(groups.preset(id), electorate, Box::new(app)).await?;
-        self.ledger.set_evidence_turn(me, validator_count);
+        self.ledger.evidence().set_turn(me, validator_count);
         let side =
             ValidatorSide { shared: Arc::clone(&shared), group: group.clone(), vote_tracker: Default::default() };
-        self.ledger.set_validator(Some(side));
-        self.ledger.set_silent(silent.as_deref());
-        self.ledger.resume_suspensions();
+        self.ledger.role().set_validator(Some(side));
+        self.ledger.health().set_silent(silent.as_deref());
+        self.ledger.replication().resume_suspensions();
         let initializer = group.clone();
         supervise::spawn_critical("validators", async move {
             if let Err(error) = initializer.initialize(&members).await {
@@ -303,14 +306,14 @@ impl Epochs {
 
     fn observe(&self, epochal: EpochStart) -> Result<ObserverDriver, LedgerStartError> {
         let EpochStart { validators, tip, halted, .. } = epochal;
-        self.ledger.set_validator(None);
+        self.ledger.role().set_validator(None);
         // A private mesh would otherwise seat this node again, with the same unusable sign-log.
-        if !self.ledger.genesis().kind().is_private() {
-            self.ledger.set_silent(None);
+        if !self.ledger.reader().genesis().kind().is_private() {
+            self.ledger.health().set_silent(None);
         }
         self.ledger.metrics().conduct.missed.set(0);
-        let own = self.ledger.read(|state| query::node_of_account(state, &self.account))?;
-        let mut observer = Observer::new(self.ledger.context(), validators, tip, own);
+        let own = self.ledger.reader().read(|state| query::node_of_account(state, &self.account))?;
+        let mut observer = Observer::new(self.ledger.reader().context(), validators, tip, own);
         if let Some(report) = halted {
             observer.resume_halt(report);
         }
@@ -337,8 +340,8 @@ impl Epochs {
         let sync = SnapshotSync::new(ledger, &self.control, &self.peers, after_blocks);
         let Some(tip) = sync.run().await else { return };
         tracing::info!(height = %tip.height, "state synced from a certified snapshot");
-        ledger.refresh_roster();
-        ledger.skip_to(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
+        ledger.replication().refresh_roster();
+        ledger.reader().skip_to(FinalBlockTip { height: tip.height, time: tip.time, block: tip.block });
     }
 }
 

@@ -41,12 +41,12 @@ enum LiftError {
 pub(crate) fn only_seat(ledger: &LedgerHandle, state: &dyn StateRead) -> Result<Option<NodeId>, StateError> {
     let validators = query::validator_set(state)?;
     let [seat] = validators.0.as_slice() else { return Ok(None) };
-    Ok((seat.key == ledger.validator_key()).then_some(seat.node))
+    Ok((seat.key == ledger.wallet().validator_key()).then_some(seat.node))
 }
 
 /// Returns once the fence may end. Never returns on a node without a fence.
 pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) -> FenceExit {
-    let fence = ledger.store().fence().unwrap_or_else(|error| crate::stop_process(&error));
+    let fence = ledger.reader().store().fence().unwrap_or_else(|error| crate::stop_process(&error));
     let Some(fence) = fence else { return std::future::pending().await };
     let mut watch = FenceWatch::new(fence, clock::monotonic());
     loop {
@@ -56,16 +56,18 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) -> FenceExit {
         // A node that keeps up fetches the reported blocks in this time.
         shared_tick::sleep(POLL_INTERVAL).await;
         let tips = answers.into_iter().flatten().collect();
-        let surveyed = ledger.read(|state| survey(ledger, state, tips));
+        let surveyed = ledger.reader().read(|state| survey(ledger, state, tips));
         let (surveyed, absent) = surveyed.unwrap_or_else(|error| crate::stop_process(&error));
         // Only the owner may end a halt.
-        let is_able = ledger.halted().is_none() && !ledger.disk().is_read_only();
+        let is_able = ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
         if let Some(exit) = watch.step(clock::monotonic(), &surveyed).filter(|_| is_able) {
             return exit;
         }
         if surveyed.is_only_validator && !absent.is_empty() {
             let advice = "start them, or run `mesh30k node recover` to continue without those blocks";
-            ledger.set_silent(Some(&format!("{CAUSE}, because {} may have later blocks; {advice}", absent.join(", "))));
+            ledger
+                .health()
+                .set_silent(Some(&format!("{CAUSE}, because {} may have later blocks; {advice}", absent.join(", "))));
         }
     }
 }
@@ -76,7 +78,7 @@ fn survey(
     state: &dyn StateRead,
     mut tips: BTreeMap<PeerId, Height>,
 ) -> Result<(FenceSurvey, Vec<String>), StateError> {
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     let mut member_height = None;
     let mut absent = Vec::new();
     for member in query::members(state)?.into_iter().filter(|member| member.account != ledger.wallet().account()) {
@@ -111,19 +113,19 @@ pub(crate) async fn lift(
     match lifted {
         Ok(()) => {
             tracing::info!(?exit, "this node may vote again");
-            ledger.set_silent(None);
+            ledger.health().set_silent(None);
         }
         Err(error) => {
             tracing::error!(rate_limited = true, %error, "this node cannot vote again yet; will retry");
-            ledger.set_silent(Some(&format!("{CAUSE}: {error}")));
+            ledger.health().set_silent(Some(&format!("{CAUSE}: {error}")));
         }
     }
 }
 
 fn renew_key(ledger: &LedgerHandle, dir: &Path, key: &mut SecretKey) -> Result<(), LiftError> {
     *key = renew_validator_key(&keys_of(dir))?;
-    ledger.set_validator_key(key.clone());
-    Ok(ledger.store().set_fence(None)?)
+    ledger.wallet().set_validator_key(key.clone());
+    Ok(ledger.reader().store().set_fence(None)?)
 }
 
 async fn start_round(
@@ -132,7 +134,7 @@ async fn start_round(
     account_key: &SecretKey,
     height: Height,
 ) -> Result<(), LiftError> {
-    let store = ledger.store();
+    let store = ledger.reader().store();
     let Some(me) = only_seat(ledger, store)? else { return Ok(()) };
     let round = query::tip(store)?.round;
     // A round cannot end before its first block. Nobody has one, so the round is as good as new.

@@ -1,18 +1,65 @@
-//! Persistence of the halt report, which keeps a node halted across restarts.
+//! The halt state and its report, which keeps a node halted across restarts.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use mesh30k_consensus::finality::HaltReport;
 use mesh30k_files::Access;
 
-/// Writes the report. A failure is only logged, because the halt must take effect regardless.
-pub(crate) fn write(path: &Path, report: &HaltReport) {
-    let bytes = serde_json::to_vec_pretty(report).map_err(std::io::Error::from);
-    let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Shared));
-    if let Err(error) = written {
-        tracing::error!(path = %path.display(), %error, "cannot write the halt report");
+/// Whether the chain is halted on this node. Clones share the same state.
+#[derive(Clone)]
+pub struct HaltState(Arc<Inner>);
+
+struct Inner {
+    path: PathBuf,
+    reason: ArcSwapOption<String>,
+}
+
+impl HaltState {
+    pub(crate) fn new(dir: &Path) -> Self {
+        Self(Arc::new(Inner { path: halt_path(dir), reason: ArcSwapOption::empty() }))
     }
+
+    /// Returns the reason for the halt, if the chain is halted.
+    #[must_use]
+    pub fn reason(&self) -> Option<String> {
+        self.0.reason.load_full().map(|reason| reason.as_ref().clone())
+    }
+
+    pub(crate) fn path(&self) -> PathBuf {
+        self.0.path.clone()
+    }
+
+    pub(crate) fn set(&self, report: &HaltReport) {
+        self.0.reason.store(Some(Arc::new(report.sentence.clone())));
+    }
+
+    /// Ends a halt after a recovery. The report is kept under another name.
+    pub(crate) fn clear(&self) {
+        let path = &self.0.path;
+        if self.0.reason.swap(None).is_some()
+            && let Err(error) = fs::rename(path, path.with_extension("json.before-recovery"))
+        {
+            tracing::error!(%error, path = %path.display(), "cannot rename the halt report; delete it and restart");
+        }
+    }
+
+    /// Writes the report. A failure is only logged, because the halt must take effect regardless.
+    pub(crate) fn persist(&self, report: &HaltReport) {
+        let path = &self.0.path;
+        let bytes = serde_json::to_vec_pretty(report).map_err(std::io::Error::from);
+        let written = bytes.and_then(|bytes| mesh30k_files::replace(path, &bytes, Access::Shared));
+        if let Err(error) = written {
+            tracing::error!(path = %path.display(), %error, "cannot write the halt report");
+        }
+    }
+}
+
+/// Returns the path of the halt report.
+pub fn halt_path(dir: &Path) -> PathBuf {
+    dir.join("halted.json")
 }
 
 /// Reads the report of an earlier halt, if there is one.

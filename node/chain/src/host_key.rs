@@ -10,33 +10,36 @@ use tokio_util::sync::CancellationToken;
 
 use crate::LedgerHandle;
 
-impl LedgerHandle {
-    /// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the ledger until
-    /// `stop` is cancelled.
-    #[must_use]
-    pub fn follow_host_key(&self, me: NodeId, identity: Arc<NodeIdentity>, stop: CancellationToken) -> ActiveHostKey {
-        let key = ActiveHostKey::from(identity.host_keys().newest().host());
-        let ledger = self.clone();
-        let finals = self.finals();
-        let mut known = None;
-        let signs = key.clone();
-        let mut refresh = move || {
-            let public = ledger.roster().nodes.get(&me).map(|node| node.record.host_key);
-            let Some(public) = public.filter(|public| known != Some(*public)) else { return };
-            known = Some(public);
-            if !signs.take(identity.host_keys(), &public) {
-                tracing::error!(%public, "the host key recorded in the ledger is missing from this node's key \
-                     directory; a new key will be registered");
+/// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the ledger until
+/// `stop` is cancelled.
+#[must_use]
+pub fn follow_host_key(
+    ledger: &LedgerHandle,
+    me: NodeId,
+    identity: Arc<NodeIdentity>,
+    stop: CancellationToken,
+) -> ActiveHostKey {
+    let key = ActiveHostKey::from(identity.host_keys().newest().host());
+    let ledger = ledger.clone();
+    let finals = ledger.reader().finals();
+    let mut known = None;
+    let signs = key.clone();
+    let mut refresh = move || {
+        let public = ledger.reader().roster().nodes.get(&me).map(|node| node.record.host_key);
+        let Some(public) = public.filter(|public| known != Some(*public)) else { return };
+        known = Some(public);
+        if !signs.take(identity.host_keys(), &public) {
+            tracing::error!(%public, "the host key recorded in the ledger is missing from this node's key \
+                 directory; a new key will be registered");
+        }
+    };
+    refresh();
+    spawn_restarted("host-key", (refresh, finals, stop), |(refresh, finals, stop)| {
+        Box::pin(async move {
+            while let Some(Ok(())) = stop.run_until_cancelled(finals.changed()).await {
+                refresh();
             }
-        };
-        refresh();
-        spawn_restarted("host-key", (refresh, finals, stop), |(refresh, finals, stop)| {
-            Box::pin(async move {
-                while let Some(Ok(())) = stop.run_until_cancelled(finals.changed()).await {
-                    refresh();
-                }
-            })
-        });
-        key
-    }
+        })
+    });
+    key
 }

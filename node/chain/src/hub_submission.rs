@@ -29,9 +29,9 @@ impl HubSubmission {
     pub(crate) fn send_fresh(&mut self, ledger: &LedgerHandle, peers: &Peers) {
         let hubs = self.schedule.order(peers.hubs().peers());
         let first = hubs.first().copied();
-        let mut fresh = ledger.outbox().take();
+        let mut fresh = ledger.transactions().outbox().take();
         if needs_mempool(std::mem::replace(&mut self.first_hub, first), &hubs) {
-            fresh = ledger.pool().iter().cloned().collect();
+            fresh = ledger.transactions().pool().iter().cloned().collect();
         }
         let now = monotonic();
         for signed in &fresh {
@@ -42,10 +42,10 @@ impl HubSubmission {
 
     /// Sends the transactions that are due again.
     pub(crate) fn resend(&mut self, ledger: &LedgerHandle, peers: &Peers) {
-        let is_stalled = ledger.still_ms() > POLL_HOLD_MS;
+        let is_stalled = ledger.reader().still_ms() > POLL_HOLD_MS;
         let mut batches: BTreeMap<Recipients, Vec<SignedTransaction>> = BTreeMap::new();
         let hubs = peers.hubs().peers();
-        let pool = ledger.pool();
+        let pool = ledger.transactions().pool();
         self.schedule.retain(hubs, |(account, nonce)| pool.holds_nonce(account, *nonce));
         for (recipients, (account, nonce)) in self.schedule.due(monotonic(), is_stalled, BATCH_TRANSACTIONS_MAX) {
             let may_escalate = pool.is_gapless(&account, nonce);
@@ -72,7 +72,7 @@ impl HubSubmission {
                 // The second validator passes the transaction to the others if the leader censors it too.
                 let validators: Vec<PeerId> = peers.validators().map(|(_, peer)| peer).collect();
                 self.turn = self.turn.wrapping_add(1);
-                chosen.extend(ledger.likely_leader().and_then(|leader| peers.peer_of(leader)));
+                chosen.extend(ledger.role().likely_leader().and_then(|leader| peers.peer_of(leader)));
                 chosen.extend(self.turn.checked_rem(validators.len()).and_then(|at| validators.get(at).copied()));
                 chosen.sort_unstable();
                 chosen.dedup();

@@ -120,8 +120,8 @@ impl ObserverDriver {
     fn probe_hub(&mut self) {
         let wall = TimeMs(clock::wall_ms());
         let tip = self.observer.tip().height;
-        let age_ms = self.ledger.block_age_ms();
-        let is_overdue = || self.ledger.pool().has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)));
+        let age_ms = self.ledger.reader().block_age_ms();
+        let is_overdue = || self.ledger.transactions().pool().has_older(TimeMs(wall.0.saturating_sub(OVERDUE_MS)));
         if self.observer.halted().is_some() || (age_ms < POLL_TIMEOUT_MS && !is_overdue()) {
             return;
         }
@@ -136,7 +136,7 @@ impl ObserverDriver {
         let next = self.observer.tip().height.next();
         let wall = TimeMs(clock::wall_ms());
         self.on_hub_answer(answer);
-        if let Ok(Some(stored)) = self.ledger.store().block(next) {
+        if let Ok(Some(stored)) = self.ledger.reader().store().block(next) {
             let late = self.hub_sync.poller.on_overtaken(hub, wall.since_ms(stored.block.header.time));
             self.hub_sync.deprioritise(late);
         }

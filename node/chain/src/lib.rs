@@ -12,9 +12,13 @@
 //! # Main types
 //! - [`base_services::BaseServices`] starts the network and the ledger. [`start()`] and [`LedgerService`] start only the
 //!   ledger.
-//! - [`LedgerHandle`] is the interface for the rest of the node: it reads final state, submits transactions, waits for
-//!   finality and builds proofs.
-//! - [`NodeWallet`] signs every transaction from the node's own account and assigns its nonce.
+//! - [`LedgerHandle`] is the interface for the rest of the node. It only holds these parts:
+//!   - [`LedgerReader`] reads final state and builds proofs.
+//!   - [`Transactions`] submits transactions and waits for finality.
+//!   - [`ChainHealth`] and [`HaltState`] report whether the chain advances, and why not.
+//!   - [`ChainTrust`] holds the trusted checkpoint and branch.
+//!   - [`EvidenceStore`] holds evidence against validators.
+//!   - [`NodeWallet`] signs every transaction from the node's own account and assigns its nonce.
 //! - [`Announcer`] validates gossiped blocks.
 //! - [`SyncRequest`], [`TxMessage`] and [`ValidatorNotice`] are the messages between nodes.
 //!
@@ -24,7 +28,7 @@
 //! and sponsor the registration of new nodes. An ordinary node sends its transactions to a hub, which forwards them.
 //!
 //! # Invariants
-//! - Reads through [`LedgerHandle::read`] see only final state, and never part of a block.
+//! - Reads through [`LedgerReader::read`] see only final state, and never part of a block.
 //! - A halt is persisted, so the node stays halted after a restart.
 //! - If the state cannot be read or written while blocks are applied, the process exits.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -44,6 +48,7 @@ mod evidence;
 mod fencing;
 mod halt;
 mod handle;
+mod health;
 mod host_key;
 mod hub_service;
 mod hub_submission;
@@ -56,10 +61,13 @@ pub mod offences;
 mod peers;
 mod poll_server;
 mod pruning;
+mod reader;
 mod recent;
 pub mod recovery;
+mod replication;
 mod requests;
 pub mod retry_policy;
+mod role;
 mod set_change_sync;
 mod snapshot_server;
 mod snapshot_sync;
@@ -71,23 +79,31 @@ pub mod stopped_node;
 mod submission;
 mod submission_queue;
 mod sync;
+mod transactions;
+mod trust;
 mod upgrade;
 mod validator_set_proof;
+mod wallet;
 mod wire;
 
 pub use mesh30k_chain_core::{LedgerStore, Mempool, MempoolError, SignatureCache, StoredBlock};
 
 pub use announcer::Announcer;
-pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState};
-pub use halt::read as halt_report;
-pub use handle::{
-    ChainStatus, Executed, FinalBlockTip, LedgerHandle, NodeWallet, NonceReservation, StateProofError, SubmitError,
-    TxStatus, VALIDITY_MS, WalletError, halt_path,
-};
+pub use evidence::{EvidenceKind, EvidenceRow, EvidenceState, EvidenceStore};
+pub use halt::{HaltState, halt_path, read as halt_report};
+pub use handle::LedgerHandle;
+pub use health::{ChainHealth, ChainStatus};
+pub use host_key::follow_host_key;
 pub use hub_service::RosterTopology;
+pub use pruning::block_retention_ms;
+pub use reader::{FinalBlockTip, LedgerReader, StateProofError};
 pub use snapshot_sync::request_snapshot_part;
+pub use snapshot_trust::is_known_operator;
 pub use sponsor::{DIFFICULTY_FACTOR_MAX, Puzzle, Solution};
 pub use start::{LedgerParts, LedgerService, LedgerStartError, account_of, open_sign_log, start};
+pub use transactions::{SubmitError, Transactions, TxStatus};
+pub use trust::ChainTrust;
+pub use wallet::{Executed, NodeWallet, NonceReservation, VALIDITY_MS, WalletError};
 pub use wire::{Announcement, SponsorAnswer, SponsorRequest, SyncAnswer, SyncRequest, TxMessage, ValidatorNotice};
 
 use mesh30k_runtime::supervise::end_process;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use parking_lot::MutexGuard;
 
-use super::handle::{LedgerHandle, ValidatorSide};
+use super::role::ValidatorSide;
 
 /// Minimum number of consecutive missed votes before a validator is reported.
 const MISSED_BLOCKS: u64 = 8;
@@ -52,20 +52,6 @@ impl MissedVoteTracker {
 impl ValidatorSide {
     pub(crate) fn vote_tracker(&self) -> MutexGuard<'_, MissedVoteTracker> {
         self.vote_tracker.lock()
-    }
-}
-
-impl LedgerHandle {
-    /// Returns one diagnostic message for each validator whose votes are missing.
-    #[must_use]
-    pub fn missing_votes(&self) -> Vec<String> {
-        let missed = self.validator().map(|side| side.vote_tracker().missed()).unwrap_or_default();
-        let sentence = |(node, blocks)| {
-            format!(
-                "validator {node} has not voted on the last {blocks} blocks; ask its operator to run `mesh30k doctor`"
-            )
-        };
-        missed.into_iter().map(sentence).collect()
     }
 }
 

@@ -130,7 +130,7 @@ impl ObserverDriver {
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
         let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
         // The peer that relayed an announcement need not be the one that published it.
-        let is_unsafe = self.ledger.contradicts_checkpoint(header) || self.block_sources().is_some();
+        let is_unsafe = self.ledger.trust().contradicts_checkpoint(header) || self.block_sources().is_some();
         if is_unsafe || !self.is_current_round(header.round) {
             return Vec::new();
         }
@@ -173,7 +173,7 @@ impl ObserverDriver {
             if self.is_epoch_over {
                 break;
             }
-            if self.ledger.contradicts_checkpoint(&block.header) {
+            if self.ledger.trust().contradicts_checkpoint(&block.header) {
                 tracing::warn!(%from, height = %block.header.height, "peer's chain contradicts the trusted checkpoint");
                 break;
             }
@@ -202,7 +202,7 @@ impl ObserverDriver {
                 ObserverAction::FetchRange { from, to, attempt } => self.fetch(from, to, attempt),
                 ObserverAction::Halt { report } => {
                     tracing::error!(sentence = %report.sentence, "the chain is halted on this node");
-                    self.ledger.halt(&report);
+                    self.ledger.replication().halt(&report);
                 }
             }
         }
@@ -229,8 +229,8 @@ impl ObserverDriver {
     /// Returns a halt report if the block violates a ledger invariant.
     fn execute(&mut self, block: Block, certificate: Certificate) -> Result<Option<Commitment>, Box<HaltReport>> {
         let height = block.header.height;
-        let store = self.ledger.store().clone();
-        let execution = match execute_with(&store, &block, self.ledger.signatures().as_ref()) {
+        let store = self.ledger.reader().store().clone();
+        let execution = match execute_with(&store, &block, self.ledger.transactions().signatures().as_ref()) {
             Ok(execution) => execution,
             Err(BlockError::Broken(breach)) => return Err(self.invariant_violated(height, &breach)),
             Err(BlockError::State(error)) => super::stop_process(&error),
@@ -255,8 +255,8 @@ impl ObserverDriver {
             if let Err(error) = written {
                 super::stop_process(&error);
             }
-            self.ledger.publish(&stored, &changes, &transactions, false);
-            self.is_epoch_over = ends_epoch(&changes) || !matches!(self.ledger.outdated(), Ok(None));
+            self.ledger.replication().publish(&stored, &changes, &transactions, false);
+            self.is_epoch_over = ends_epoch(&changes) || !matches!(self.ledger.reader().outdated(), Ok(None));
         }
         Ok(Some(commitment))
     }
@@ -264,11 +264,11 @@ impl ObserverDriver {
     /// Halts the observer because a block violated a ledger invariant.
     fn invariant_violated(&mut self, height: Height, breach: &InvariantViolation) -> Box<HaltReport> {
         let tip = self.observer.tip();
-        let context = self.ledger.context();
+        let context = self.ledger.reader().context();
         let at = HaltContext {
             context: &context,
             last_final: (tip.height, tip.block),
-            reporter: self.ledger.roster().node_of(&self.control.local_peer_id()),
+            reporter: self.ledger.reader().roster().node_of(&self.control.local_peer_id()),
             now: now(),
         };
         let report = HaltReport::invariant_violated(height, &breach.to_string(), &at);
@@ -279,7 +279,7 @@ impl ObserverDriver {
     /// Returns this node's current epoch and round.
     fn place(&self) -> (Epoch, Round) {
         let place = |state: &dyn StateRead| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round));
-        match self.ledger.read(place) {
+        match self.ledger.reader().read(place) {
             Ok(place) => place,
             Err(error) => super::stop_process(&error),
         }
@@ -298,7 +298,7 @@ impl ObserverDriver {
         if self.observer.halted().is_some() {
             return Vec::new();
         }
-        match self.ledger.read(|state| shown.contradicts(state)) {
+        match self.ledger.reader().read(|state| shown.contradicts(state)) {
             Ok(false) => {}
             Ok(true) => {
                 tracing::warn!(%from, "ignoring a recovery that drops a final block or whose signers were removed");
@@ -308,10 +308,10 @@ impl ObserverDriver {
         }
         let place = self.place();
         let next = shown.validator_set_changes.iter().find(|change| change.leads_to() > place);
-        if next.is_some_and(|next| !self.ledger.branch().admits(next)) {
+        if next.is_some_and(|next| !self.ledger.trust().branch().admits(next)) {
             return Vec::new();
         }
-        let authority = match self.ledger.authority(place) {
+        let authority = match self.ledger.reader().authority(place) {
             Ok(authority) => authority,
             Err(error) => super::stop_process(&error),
         };
@@ -333,9 +333,9 @@ impl ObserverDriver {
         let voted = certificate.commitment;
         match self.execute(block, certificate) {
             Ok(Some(own)) if own.hash() == voted => {
-                match self.ledger.read(|state| query::validator_set(state)) {
+                match self.ledger.reader().read(|state| query::validator_set(state)) {
                     Ok(validators) => {
-                        self.observer = Observer::new(self.ledger.context(), validators, tip, self.own);
+                        self.observer = Observer::new(self.ledger.reader().context(), validators, tip, self.own);
                     }
                     Err(error) => super::stop_process(&error),
                 }
@@ -355,11 +355,11 @@ impl ObserverDriver {
     fn apply_due_restart(&mut self) {
         let Some(handover) = self.follower.due(self.observer.tip()) else { return };
         // A rival recovery may have won since the proof arrived.
-        if !self.ledger.branch().admits(&handover) {
+        if !self.ledger.trust().branch().admits(&handover) {
             return;
         }
-        match self.ledger.store().apply_set_change(&handover) {
-            Ok(()) => self.ledger.refresh_roster(),
+        match self.ledger.reader().store().apply_set_change(&handover) {
+            Ok(()) => self.ledger.replication().refresh_roster(),
             Err(error @ ApplySetChangeError::Removed(_)) => {
                 tracing::warn!(%error, "ignoring a recovery");
                 return;
@@ -387,7 +387,7 @@ impl ObserverDriver {
         let is_changing = |state: &dyn StateRead| {
             Ok::<_, StateError>(query::next_validator_set(state)? != query::validator_set(state)?)
         };
-        if self.observer.halted().is_none() && (is_silent || self.ledger.read(is_changing) != Ok(false)) {
+        if self.observer.halted().is_none() && (is_silent || self.ledger.reader().read(is_changing) != Ok(false)) {
             self.polls = self.polls.wrapping_add(1);
             self.fetch_ahead(self.polls);
             self.fetch_validator_set_proof(self.polls);
@@ -407,7 +407,7 @@ impl ObserverDriver {
     }
 
     pub(super) fn fetch_validator_set_proof_from(&self, node: NodeId, peer: PeerId) {
-        let Ok(known) = self.ledger.authority(self.place()) else { return };
+        let Ok(known) = self.ledger.reader().authority(self.place()) else { return };
         let control = self.control.clone();
         let feeder = self.feeder.clone();
         supervise::spawn("validator-sets", async move {
@@ -455,7 +455,7 @@ impl AnnouncementSink {
     /// Returns whether this node is a validator that has already finalised the certified block. If so, it has announced
     /// the block itself.
     pub(crate) fn knows(&self, certificate: &Certificate) -> bool {
-        let Some(side) = self.ledger.validator() else { return false };
+        let Some(side) = self.ledger.role().validator() else { return false };
         let names = |one: &Certificate| (one.height, one.block, one.commitment);
         let answer = side.shared.core().tracker.answer(certificate.height);
         matches!(answer, VoteAnswer::Certificate(own) if names(&own) == names(certificate))
@@ -463,7 +463,7 @@ impl AnnouncementSink {
 
     /// Delivers an announcement received from `from`.
     pub(crate) fn take(&self, from: NodeId, announcement: Announcement) {
-        let Some(side) = self.ledger.validator() else {
+        let Some(side) = self.ledger.role().validator() else {
             // If the queue is full, drop the announcement. The observer fetches missing blocks.
             let _ = self.feeder.try_send(Feed::Announced(from, Box::new(announcement)));
             return;

@@ -96,10 +96,11 @@ impl PollServer {
     /// Turns a poll from far behind or from an unregistered peer into a request for a range, so that the limits for
     /// expensive reads apply to it.
     pub(super) fn classify(&self, from: &PeerId, request: SyncRequest) -> SyncRequest {
-        let tip = self.ledger.finals().borrow().height;
+        let tip = self.ledger.reader().tip().height;
         match request {
             SyncRequest::NextBlocks { after }
-                if tip.0.saturating_sub(after.0) > RECENT_BLOCKS || self.ledger.roster().node_of(from).is_none() =>
+                if tip.0.saturating_sub(after.0) > RECENT_BLOCKS
+                    || self.ledger.reader().roster().node_of(from).is_none() =>
             {
                 SyncRequest::Blocks { from: after.next(), to: tip }
             }
@@ -115,7 +116,7 @@ impl PollServer {
         asked: PendingRequest,
         read: impl FnOnce(SyncRequest) -> Option<SyncAnswer> + Send + 'static,
     ) {
-        let mut finals = self.ledger.finals();
+        let mut finals = self.ledger.reader().finals();
         let hold = Duration::from_millis(POLL_HOLD_MS);
         // The tip below shows whether this timed out.
         let _ = tokio::time::timeout(hold, finals.wait_for(|tip| tip.height > after)).await;

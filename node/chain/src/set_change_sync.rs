@@ -30,14 +30,14 @@ pub(crate) async fn follow_set_changes(
     while let Some(shown) = validator_set_proof::ask(control, peer, authority.place()).await {
         let next = shown.verify(authority.clone())?;
         check_source(ledger, peer, shown.validator_set_changes.iter().map(ValidatorSetChange::validators))?;
-        if !shown.validator_set_changes.iter().all(|change| ledger.branch().admits(change)) {
+        if !shown.validator_set_changes.iter().all(|change| ledger.trust().branch().admits(change)) {
             return Err(SnapshotSyncError::OtherBranch);
         }
-        let contradicts = ledger.read(|state| shown.contradicts(state));
+        let contradicts = ledger.reader().read(|state| shown.contradicts(state));
         if contradicts.map_err(|error| SnapshotSyncError::Storage(error.to_string()))? {
             return Err(SnapshotSyncError::Recovery);
         }
-        if let Some(checkpoint) = ledger.checkpoint() {
+        if let Some(checkpoint) = ledger.trust().checkpoint() {
             checkpoint.check_validators(authority.place().0, authority.validators())?;
             for handover in &shown.validator_set_changes {
                 checkpoint.check_validators(handover.leads_to().0, handover.validators())?;
@@ -52,7 +52,11 @@ pub(crate) async fn follow_set_changes(
                 "the validator-set proof is incomplete but contains no new changes".to_owned(),
             ));
         }
-        ledger.store().store_set_changes(&last).map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
+        ledger
+            .reader()
+            .store()
+            .store_set_changes(&last)
+            .map_err(|error| SnapshotSyncError::Storage(error.to_string()))?;
         let mut followed = followed.lock();
         if followed.as_ref().is_none_or(|known| known.place() < authority.place()) {
             *followed = Some(authority);

@@ -181,7 +181,7 @@ impl SnapshotServer {
     /// Responds with the manifest of a recent snapshot, creating one if necessary. `place` is the current epoch and
     /// round.
     pub(super) fn manifest(self: &Arc<Self>, place: Option<(Epoch, Round)>, asked: PendingRequest) {
-        let stale = self.ledger.chain_status().tip.height.0.checked_sub(self.age_max).map(Height);
+        let stale = self.ledger.reader().tip().height.0.checked_sub(self.age_max).map(Height);
         let mut available = self.available();
         if let Some(snapshot) = available.current(monotonic(), stale, place) {
             let answer = manifest_parts::cut(snapshot.height, &snapshot.manifest, 0);
@@ -261,7 +261,7 @@ fn create_and_serve(server: Arc<SnapshotServer>) {
     let sending = Arc::clone(&server.sending);
     let weak = Arc::downgrade(&server);
     let making = CreationGuard(Some(server));
-    let made = ledger.store().with_snapshot(ledger.context(), |view| {
+    let made = ledger.reader().store().with_snapshot(ledger.reader().context(), |view| {
         let Some(view) = view else {
             for asked in making.end(None) {
                 asked.answer(&SyncAnswer::Nothing);

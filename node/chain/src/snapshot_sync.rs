@@ -151,7 +151,7 @@ pub(super) struct SnapshotSync<'a> {
 impl<'a> SnapshotSync<'a> {
     /// Creates the sync task. It uses a snapshot if this node is at least `after_blocks` behind.
     pub(super) fn new(ledger: &'a LedgerHandle, control: &'a Control, peers: &'a Peers, after_blocks: u64) -> Self {
-        let far = Height(ledger.chain_status().tip.height.0.saturating_add(after_blocks));
+        let far = Height(ledger.reader().tip().height.0.saturating_add(after_blocks));
         let offers = Offers::new(after_blocks, wall_us().unsigned_abs());
         let requests = Requests::new();
         Self { ledger, control, peers, far, followed: Arc::default(), started: monotonic(), offers, requests }
@@ -235,7 +235,7 @@ impl<'a> SnapshotSync<'a> {
                 None => {}
             }
         }
-        let store = self.ledger.store();
+        let store = self.ledger.reader().store();
         let Download { assembler, pairs, .. } = download;
         let sources = self.offers.sources(content);
         let allowed = snapshot_trust::allows(self.ledger, assembler.manifest().manifest(), &pairs, &sources).await;
@@ -266,7 +266,7 @@ impl<'a> SnapshotSync<'a> {
             }
             connected.extend(self.peers.for_snapshots(|peer| self.offers.is_spent(peer)));
         }
-        let own = self.ledger.chain_status().tip.height;
+        let own = self.ledger.reader().tip().height;
         for peer in self.offers.to_ask(monotonic(), connected) {
             let ledger = self.ledger.clone();
             let control = self.control.clone();
@@ -443,12 +443,12 @@ async fn offer_of(
     let manifest = tokio::time::timeout(MANIFEST_TIMEOUT, manifest_of(control, peer)).await;
     let manifest = manifest.map_err(|_| SnapshotSyncError::Peer("the manifest download timed out".to_owned()))??;
     let (authority, validator_set_changes) = follow_set_changes(ledger, control, peer, followed).await?;
-    let own = ledger.chain_status().tip.height;
-    let manifest = manifest.verify(&ledger.context(), authority.validators(), own)?;
-    if ledger.branch().drops(&manifest.manifest().header) {
+    let own = ledger.reader().tip().height;
+    let manifest = manifest.verify(&ledger.reader().context(), authority.validators(), own)?;
+    if ledger.trust().branch().drops(&manifest.manifest().header) {
         return Err(SnapshotSyncError::OtherBranch);
     }
-    if let Some(checkpoint) = ledger.checkpoint() {
+    if let Some(checkpoint) = ledger.trust().checkpoint() {
         let (epoch, _) = authority.place();
         checkpoint.check_header(&manifest.manifest().header)?;
         checkpoint.check_validators(epoch, authority.validators())?;
@@ -478,8 +478,8 @@ async fn manifest_of(control: &Control, peer: PeerId) -> Result<Manifest, Snapsh
 ///
 /// There is no fallback to the genesis set, because its retired keys could certify a forged chain.
 pub(crate) fn authority_here(ledger: &LedgerHandle) -> Result<Authority, StateError> {
-    let place = ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
-    ledger.authority(place)
+    let place = ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))?;
+    ledger.reader().authority(place)
 }
 
 /// Fetches a chunk without verifying it. The error is the outcome to report to the plan.

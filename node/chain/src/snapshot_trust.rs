@@ -25,15 +25,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::chain_gap::ask_blocks;
 use crate::handle::LedgerHandle;
-use crate::stall_diagnostics::NO_PROGRESS_MS;
 use crate::wire::SyncAnswer;
 
 /// A snapshot that this node has refused. It has no effect once the node has a later block than `own_height`.
 #[derive(Clone, Debug)]
 pub(crate) struct RefusedSnapshot {
-    own_height: Height,
+    pub(crate) own_height: Height,
     /// A member that offered it.
-    source: Option<MemberName>,
+    pub(crate) source: Option<MemberName>,
 }
 
 /// A member, as this node last knew it.
@@ -78,8 +77,8 @@ impl TokenTrust {
 
 /// Returns the token if it is newer than this node's ledger. An abandoned ledger may have been newer still.
 fn newer_token(ledger: &LedgerHandle) -> Option<TokenTrust> {
-    let record = ledger.branch().record();
-    let own_height = ledger.chain_status().tip.height;
+    let record = ledger.trust().branch().record();
+    let own_height = ledger.reader().tip().height;
     record.token.filter(|token| own_height < token.height && record.former_members.is_empty())
 }
 
@@ -89,11 +88,13 @@ fn is_operator_among(members: &[KnownMember], peer: PeerId) -> bool {
 
 /// Returns the keys of the operators on this node's ledger that are no operators among the [`known_members`].
 pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicKey>, StateError> {
-    let operators = ledger.read(query::operators)?.keys;
+    let operators = ledger.reader().read(query::operators)?.keys;
     let known = known_members(ledger)?;
     let mut unconfirmed = Vec::new();
-    for member in ledger.read(query::members)?.into_iter().filter(|member| operators.contains(&member.account_key)) {
-        let node = ledger.read(|state| query::node(state, member.node))?;
+    for member in
+        ledger.reader().read(query::members)?.into_iter().filter(|member| operators.contains(&member.account_key))
+    {
+        let node = ledger.reader().read(|state| query::node(state, member.node))?;
         let peer = node.and_then(|node| roster::peer_of(&node.transport_key));
         if peer.is_none_or(|peer| !is_operator_among(&known, peer)) {
             unconfirmed.push(member.account_key);
@@ -106,10 +107,10 @@ pub(crate) fn unconfirmed_operators(ledger: &LedgerHandle) -> Result<Vec<PublicK
 /// current. Otherwise validators could make a node forget its operators by winning a fork.
 pub(crate) fn known_members(ledger: &LedgerHandle) -> Result<Vec<KnownMember>, StateError> {
     if let Some(token) = newer_token(ledger) {
-        return Ok(token.merged_with(ledger.read(members_in)?));
+        return Ok(token.merged_with(ledger.reader().read(members_in)?));
     }
-    let former = ledger.branch().record().former_members;
-    if former.is_empty() { ledger.read(members_in) } else { Ok(former) }
+    let former = ledger.trust().branch().record().former_members;
+    if former.is_empty() { ledger.reader().read(members_in) } else { Ok(former) }
 }
 
 /// Returns the only peers from which this node may take its next blocks, or `None` if any peer will do.
@@ -120,8 +121,8 @@ pub(crate) fn block_sources(ledger: &LedgerHandle) -> Result<Option<Vec<PeerId>>
     if members.is_empty() {
         return Ok(None);
     }
-    let validators = ledger.read(|state| query::validator_set(state))?;
-    let roster = ledger.roster();
+    let validators = ledger.reader().read(|state| query::validator_set(state))?;
+    let roster = ledger.reader().roster();
     Ok(sources_among(&members, &validators, |node| roster.peer_of(node)))
 }
 
@@ -131,16 +132,16 @@ pub(crate) fn may_relay<'a>(
     peer: PeerId,
     sets: impl IntoIterator<Item = &'a ValidatorSet>,
 ) -> bool {
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     is_source_for(&later_members(ledger), peer, sets, |node| roster.peer_of(node))
 }
 
 /// Returns the members that a newer token or an abandoned ledger names. It is empty unless this node is replaying.
 fn later_members(ledger: &LedgerHandle) -> Vec<KnownMember> {
-    if !ledger.genesis().kind().is_private() {
+    if !ledger.reader().genesis().kind().is_private() {
         return Vec::new();
     }
-    newer_token(ledger).map_or_else(|| ledger.branch().record().former_members, |token| token.contacts)
+    newer_token(ledger).map_or_else(|| ledger.trust().branch().record().former_members, |token| token.contacts)
 }
 
 fn is_source_for<'a>(
@@ -183,8 +184,8 @@ fn trusted_peers(ledger: &LedgerHandle, members: &[KnownMember]) -> Option<Vec<P
     if members.iter().all(|member| member.peer() == Some(ledger.control().local_peer_id())) {
         return None;
     }
-    let own_height = ledger.chain_status().tip.height;
-    let accepted = ledger.branch().record().accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
+    let own_height = ledger.reader().tip().height;
+    let accepted = ledger.trust().branch().record().accepted.filter(|(_, at)| own_height <= *at).map(|(name, _)| name);
     let mut trusted = Vec::new();
     for member in members {
         if member.is_operator || accepted.as_ref() == Some(&member.name) {
@@ -208,7 +209,7 @@ pub(crate) async fn allows(
     sources: &[PeerId],
 ) -> Result<bool, StateError> {
     let members = known_members(ledger)?;
-    let own_height = ledger.chain_status().tip.height;
+    let own_height = ledger.reader().tip().height;
     let Some(trusted) = trusted_peers(ledger, &members) else { return Ok(true) };
     if trusted.iter().any(|peer| sources.contains(peer))
         || tokio::task::block_in_place(|| keeps_members(ledger, pairs))?
@@ -220,13 +221,16 @@ pub(crate) async fn allows(
         return Ok(true);
     }
     let source = members.into_iter().find(|it| it.peer().is_some_and(|peer| sources.contains(&peer)));
-    ledger.branch().set_refused_snapshot(RefusedSnapshot { own_height, source: source.map(|member| member.name) });
+    ledger
+        .trust()
+        .branch()
+        .set_refused_snapshot(RefusedSnapshot { own_height, source: source.map(|member| member.name) });
     Ok(false)
 }
 
 fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateError> {
     // The replayed state is old, and may list operators that were removed long ago.
-    if !ledger.branch().record().former_members.is_empty() {
+    if !ledger.trust().branch().record().former_members.is_empty() {
         return Ok(false);
     }
     let mut offered = MemoryState::new();
@@ -240,7 +244,7 @@ fn keeps_members(ledger: &LedgerHandle, pairs: &[Pair]) -> Result<bool, StateErr
         undo_admission(&mut offered, ledger.wallet().account(), |key| roster::peer_of(key) == Some(own_peer))?;
         return Ok(admission_digest(&offered)? == token.admission_digest);
     }
-    Ok(query::membership_digest(&offered)? == ledger.read(query::membership_digest)?)
+    Ok(query::membership_digest(&offered)? == ledger.reader().read(query::membership_digest)?)
 }
 
 async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> bool {
@@ -249,37 +253,18 @@ async fn has_block(ledger: &LedgerHandle, peer: PeerId, result: BlockResult) -> 
     blocks.first().is_some_and(|(_, certificate)| BlockResult::of(certificate) == result)
 }
 
-impl LedgerHandle {
-    /// Returns whether this node may rely on the word of `peer` as an operator.
-    ///
-    /// A ledger that is being replayed lists operators that were removed later. A newer token therefore overrides it,
-    /// and after a lost fork the abandoned ledger must agree with it.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
-    pub fn is_known_operator(&self, peer: PeerId) -> Result<bool, StateError> {
-        if let Some(token) = newer_token(self) {
-            return Ok(is_operator_among(&token.contacts, peer));
-        }
-        Ok(self.is_operator(&peer)? && is_operator_among(&known_members(self)?, peer))
+/// Returns whether this node may rely on the word of `peer` as an operator.
+///
+/// A ledger that is being replayed lists operators that were removed later. A newer token therefore overrides it,
+/// and after a lost fork the abandoned ledger must agree with it.
+///
+/// # Errors
+/// Fails if the state cannot be read.
+pub fn is_known_operator(ledger: &LedgerHandle, peer: PeerId) -> Result<bool, StateError> {
+    if let Some(token) = newer_token(ledger) {
+        return Ok(is_operator_among(&token.contacts, peer));
     }
-
-    /// Warns, in the form `problem; advice`, if this node has refused a snapshot and has received no block since.
-    #[must_use]
-    pub fn snapshot_warning(&self) -> Option<String> {
-        let refused = self.branch().refused_snapshot()?;
-        if refused.own_height != self.chain_status().tip.height || self.still_ms() <= NO_PROGRESS_MS {
-            return None;
-        }
-        let remedy = match &refused.source {
-            Some(name) => format!("run `mesh30k node recover --accept {name}` if you trust {name}"),
-            None => "stop this node and run `mesh30k join TOKEN` with a new token".to_owned(),
-        };
-        Some(format!(
-            "this machine can catch up only from a snapshot that changes the members, invitations or proposals, and no \
-             operator has confirmed it; start another operator, or {remedy}"
-        ))
-    }
+    Ok(ledger.reader().is_operator(&peer)? && is_operator_among(&known_members(ledger)?, peer))
 }
 
 #[cfg(test)]

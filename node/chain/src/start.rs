@@ -27,14 +27,15 @@ use tokio::sync::mpsc;
 use super::announcer::Announcer;
 use super::branch_store::BranchStore;
 use super::epochs::Epochs;
-use super::evidence::EvidenceStore;
-use super::handle::evidence;
-use super::handle::{FinalBlockTip, HandleParts, LedgerHandle, halt_path};
+use super::evidence::submitter;
+use super::handle::{HandleInputs, LedgerHandle};
 use super::observer::{AnnouncementSink, FEED_MAX};
 use super::peers::Peers;
+use super::reader::{FinalBlockTip, LedgerReader};
 use super::sponsor::{SponsorQueue, SponsorService};
 use super::submission_queue::{self, SubmissionQueue};
 use super::sync::SyncServer;
+use super::trust::ChainTrust;
 use super::{pruning, submission, upgrade};
 
 /// An error from starting the ledger.
@@ -153,24 +154,21 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
     let branch = BranchStore::open(&dir);
     branch.adopt_applied(&store)?;
     let (submissions, requests) = SubmissionQueue::new();
-    let handle = LedgerHandle::new(HandleParts {
-        genesis,
-        checkpoint: parts.checkpoint,
-        branch,
-        store,
-        roster: roster.clone(),
-        tip: FinalBlockTip { height: tip.height, time: tip.time, block: tip.block },
-        halt_path: halt_path(&dir),
-        evidence: EvidenceStore::open(&dir),
+    let tip = FinalBlockTip { height: tip.height, time: tip.time, block: tip.block };
+    let reader = LedgerReader::new(genesis, store, roster.clone(), settings.supported_version(), tip);
+    let trust = ChainTrust::new(reader.clone(), parts.checkpoint, branch);
+    let handle = LedgerHandle::new(HandleInputs {
+        reader,
+        trust,
+        dir: &dir,
         control: control.clone(),
         metrics,
         submissions,
         disk,
-        supported_version: settings.supported_version(),
         account_key: identity.account(),
         validator_key: identity.validator(),
     });
-    handle.refresh_roster();
+    handle.replication().refresh_roster();
     let sync = SyncServer::new(handle.clone(), settings.snapshot_after_blocks);
     let peers = Peers::new(roster, control.clone());
     peers.follow(validators);
@@ -262,9 +260,9 @@ impl LedgerService {
         let sink = AnnouncementSink { ledger: handle.clone(), feeder: epochs.feeder.clone() };
         spawn_restarted("sync", (sync, control.accept(lanes::SYNC)?), |(sync, inbox)| Box::pin(sync.run(inbox)));
         spawn_critical("submission-queue", submission_queue::run(requests, handle.clone()));
-        spawn_critical("evidence", evidence::run_submitter(handle.clone()));
+        spawn_critical("evidence", submitter::run(handle.evidence().clone(), handle.role().clone()));
         spawn_restarted("upgrades", handle.clone(), |ledger| Box::pin(upgrade::watch(ledger)));
-        if let Some(retention_ms) = handle.store().retention_ms() {
+        if let Some(retention_ms) = handle.reader().store().retention_ms() {
             spawn_restarted("pruning", handle.clone(), move |ledger| Box::pin(pruning::run(ledger, retention_ms)));
         }
         let (sponsoring, asked) = SponsorQueue::new();

@@ -15,10 +15,11 @@ use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use parking_lot::Mutex;
 
-use super::handle::{LedgerHandle, Origin, SubmitError};
+use super::handle::LedgerHandle;
 use super::hub_submission::HubSubmission;
 use super::peers::Peers;
 use super::sponsor::SponsorQueue;
+use super::transactions::{Origin, SubmitError};
 use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
 
 /// Interval between rebroadcast checks.
@@ -59,7 +60,7 @@ pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
     let mut through_hubs = HubSubmission::default();
     loop {
         let is_resend = tokio::select! {
-            () = ledger.outbox_filled() => false,
+            () = ledger.transactions().outbox_filled() => false,
             _ = resend.tick() => true,
         };
         // After a change of role, the fresh state sends the whole mempool along the new path.
@@ -91,13 +92,13 @@ impl DirectSubmission {
     /// transactions to all validators.
     fn send(&mut self, ledger: &LedgerHandle, peers: &Peers, is_resend: bool) {
         let now = clock::monotonic();
-        let tip = ledger.finals().borrow().height;
-        let leader = ledger.likely_leader().and_then(|leader| peers.peer_of(leader));
+        let tip = ledger.reader().tip().height;
+        let leader = ledger.role().likely_leader().and_then(|leader| peers.peer_of(leader));
         let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
-        let mut fresh = ledger.outbox().take();
+        let mut fresh = ledger.transactions().outbox().take();
         if leader.is_some() && leader != self.last_leader {
             // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
-            fresh = ledger.pool().iter().cloned().collect();
+            fresh = ledger.transactions().pool().iter().cloned().collect();
             self.last_leader = leader;
         }
         // If this node is the leader, nothing needs to be sent.
@@ -106,10 +107,10 @@ impl DirectSubmission {
         send_as(TxMessage::Submit, ledger.control(), &to, fresh);
         if is_resend && self.rebroadcasts.is_due(now, tip) {
             let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));
-            let mut overdue = ledger.pool().overdue(since, BATCH_TRANSACTIONS_MAX);
+            let mut overdue = ledger.transactions().pool().overdue(since, BATCH_TRANSACTIONS_MAX);
             // Only hubs are numerous enough to need these limits.
             if peers.own_role() == Some(Role::Hub) {
-                let pool = ledger.pool();
+                let pool = ledger.transactions().pool();
                 overdue.retain(|signed| pool.is_gapless(&signed.tx.account, signed.tx.nonce));
                 if !overdue.is_empty() {
                     self.rebroadcasts.on_sent(now, tip);
@@ -175,10 +176,12 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
             }
         };
         // Only relayed transactions are forwarded, and only when they enter the mempool, so they cannot loop.
-        let may_relay =
-            || !ledger.shared_roster().hubs().is_ordinary() && ledger.roster().node_of(&inbound.peer).is_some();
-        let sender = ledger.roster().node_of(&inbound.peer);
-        let is_validator = sender.is_some_and(|node| ledger.shared_roster().validators().contains(&node));
+        let may_relay = || {
+            !ledger.reader().shared_roster().hubs().is_ordinary()
+                && ledger.reader().roster().node_of(&inbound.peer).is_some()
+        };
+        let sender = ledger.reader().roster().node_of(&inbound.peer);
+        let is_validator = sender.is_some_and(|node| ledger.reader().shared_roster().validators().contains(&node));
         let origin = match &message {
             TxMessage::Relay(_) if may_relay() => Origin::Relayed,
             _ if is_validator => Origin::Validator,
@@ -189,7 +192,7 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                 inbound.blame()
             }
             TxMessage::Submit(batch) | TxMessage::Relay(batch) => {
-                let answers = tokio::task::block_in_place(|| ledger.submit_all(batch, origin));
+                let answers = tokio::task::block_in_place(|| ledger.transactions().submit_all(batch, origin));
                 if answers.iter().any(|answer| matches!(answer, Err(SubmitError::Unverified))) {
                     tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
                     inbound.blame();

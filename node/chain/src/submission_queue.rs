@@ -5,7 +5,9 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::TxId;
 use tokio::sync::{mpsc, oneshot};
 
-use super::handle::{LedgerHandle, Origin, SubmitError};
+use super::handle::LedgerHandle;
+use super::pruning::keep_history_of;
+use super::transactions::{Origin, SubmitError};
 
 /// Capacity of the queue. Further requests wait in their connections (backpressure).
 const WAITING_MAX: usize = 512;
@@ -54,9 +56,9 @@ pub(crate) async fn run(mut requests: mpsc::Receiver<Request>, ledger: LedgerHan
         let is_large = batch.len() >= LARGE_BATCH;
         let submit = || {
             let senders: Vec<_> = batch.iter().map(|signed| signed.tx.account).collect();
-            let answers = ledger.submit_all(batch, Origin::Here);
+            let answers = ledger.transactions().submit_all(batch, Origin::Here);
             let accepted = senders.into_iter().zip(&answers).filter(|(_, answer)| answer.is_ok());
-            ledger.keep_history_of(&accepted.map(|(sender, _)| sender).collect());
+            keep_history_of(&ledger, &accepted.map(|(sender, _)| sender).collect());
             answers
         };
         let mut answers = if is_large { tokio::task::block_in_place(submit) } else { submit() };

@@ -71,7 +71,7 @@ impl SyncServer {
         let places = Arc::clone(places);
         match request {
             SyncRequest::Tip => {
-                let tip = self.ledger.chain_status().tip;
+                let tip = self.ledger.reader().tip();
                 asked.answer(&SyncAnswer::Tip { height: tip.height, block: tip.block });
             }
             SyncRequest::NextBlocks { after } => {
@@ -126,12 +126,12 @@ impl SyncServer {
         Ok(match request {
             SyncRequest::Blocks { from, to } => {
                 // Read the tip first, so that a block that becomes final meanwhile is not reported as pruned.
-                let is_final = (Height(1)..=self.ledger.finals().borrow().height.min(*to)).contains(from);
+                let is_final = (Height(1)..=self.ledger.reader().tip().height.min(*to)).contains(from);
                 let blocks = self.blocks(*from, *to)?;
                 if is_final && blocks.is_empty() { SyncAnswer::Pruned } else { SyncAnswer::Blocks(blocks) }
             }
             SyncRequest::Votes { height } => {
-                let known = self.ledger.validator().and_then(|side| votes_answer(&side.shared, *height));
+                let known = self.ledger.role().validator().and_then(|side| votes_answer(&side.shared, *height));
                 match known {
                     Some(answer) => answer,
                     None => self
@@ -140,7 +140,7 @@ impl SyncServer {
                 }
             }
             SyncRequest::Candidate { height, block } => {
-                let unfinal = self.ledger.validator().and_then(|side| side.shared.core().unfinal_block(*block));
+                let unfinal = self.ledger.role().validator().and_then(|side| side.shared.core().unfinal_block(*block));
                 let found = match unfinal {
                     Some(found) => Some(found),
                     None => self.stored(*height)?.map(|stored| stored.block).filter(|found| found.id() == *block),
@@ -148,12 +148,12 @@ impl SyncServer {
                 found.map_or(SyncAnswer::Nothing, |found| SyncAnswer::Candidate(Box::new(found)))
             }
             SyncRequest::ValidatorSetProof { epoch, round } => {
-                let known = self.ledger.validator_set_proof((*epoch, *round));
+                let known = self.ledger.reader().validator_set_proof((*epoch, *round));
                 let known = known.map_err(|error| SyncError(error.to_string()))?;
                 known.map_or(SyncAnswer::Nothing, |proof| SyncAnswer::ValidatorSetProof(Box::new(proof)))
             }
             SyncRequest::Branch => {
-                SyncAnswer::Branch(self.ledger.branch_status().map_err(|error| SyncError(error.to_string()))?)
+                SyncAnswer::Branch(self.ledger.trust().branch_status().map_err(|error| SyncError(error.to_string()))?)
             }
             // Handled in `begin` and `answer`.
             SyncRequest::Tip
@@ -166,12 +166,12 @@ impl SyncServer {
 
     /// Returns the epoch and round of the last final block.
     fn place(&self) -> Result<Option<(Epoch, Round)>, SyncError> {
-        let stored = self.stored(self.ledger.chain_status().tip.height)?;
+        let stored = self.stored(self.ledger.reader().tip().height)?;
         Ok(stored.map(|stored| stored.block.header).map(|header| (header.epoch, header.round)))
     }
 
     fn stored(&self, height: Height) -> Result<Option<mesh30k_chain_core::StoredBlock>, SyncError> {
-        self.ledger.store().block(height).map_err(|error| SyncError(error.to_string()))
+        self.ledger.reader().store().block(height).map_err(|error| SyncError(error.to_string()))
     }
 
     fn blocks(
@@ -181,7 +181,7 @@ impl SyncServer {
     ) -> Result<Vec<(mesh30k_ledger::block::Block, mesh30k_ledger::finality::Certificate)>, SyncError> {
         let mut last = to.0.min(from.0.saturating_add(BLOCKS_PER_ANSWER - 1));
         // An outdated node must be able to decode the block that activates an upgrade, or it never learns why it stops.
-        let protocol = self.ledger.read(query::protocol).map_err(|error| SyncError(error.to_string()))?;
+        let protocol = self.ledger.reader().read(query::protocol).map_err(|error| SyncError(error.to_string()))?;
         if let Some(since) = protocol.next_activation(from) {
             last = last.min(since.0.saturating_sub(1));
         }

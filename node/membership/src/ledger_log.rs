@@ -34,7 +34,7 @@ pub fn start(ledger: &LedgerHandle, log: &EventLog, stop: &CancellationToken) {
 async fn follow(ledger: &LedgerHandle, log: &EventLog) {
     let mut known: Option<Participants> = None;
     loop {
-        match ledger.read(Participants::read) {
+        match ledger.reader().read(Participants::read) {
             Ok(new) => {
                 new.log_changes(known.as_ref().unwrap_or(&new), log);
                 known = Some(new);

@@ -73,46 +73,46 @@ pub trait MeshLedger: Send + Sync + 'static {
 
 impl MeshLedger for LedgerHandle {
     fn context(&self) -> ChainContext {
-        Self::context(self)
+        self.reader().context()
     }
 
     fn is_private(&self) -> bool {
-        self.genesis().kind().is_private()
+        self.reader().genesis().kind().is_private()
     }
 
     fn finals(&self) -> watch::Receiver<FinalBlockTip> {
-        Self::finals(self)
+        self.reader().finals()
     }
 
     fn operators(&self) -> Result<Operators, StateError> {
-        self.read(|state| query::operators(state))
+        self.reader().read(|state| query::operators(state))
     }
 
     fn freezes(&self) -> Result<Vec<FreezeRecord>, StateError> {
-        self.read(|state| query::freezes(state))
+        self.reader().read(|state| query::freezes(state))
     }
 
     fn freeze_bars(&self) -> Result<Vec<FreezeBar>, StateError> {
-        self.read(|state| query::freeze_bars(state))
+        self.reader().read(|state| query::freeze_bars(state))
     }
 
     fn policy(&self) -> Result<Policy, StateError> {
-        self.read(|state| query::policy(state))
+        self.reader().read(|state| query::policy(state))
     }
 
     fn is_recorded(&self, id: &TxId) -> Result<bool, StateError> {
-        Ok(matches!(self.status_of(id)?, TxStatus::Final(..)))
+        Ok(matches!(self.transactions().status_of(id)?, TxStatus::Final(..)))
     }
 
     fn is_past(&self, signed: &SignedTransaction) -> Result<bool, StateError> {
-        Self::is_past(self, signed)
+        self.transactions().is_past(signed)
     }
 
     fn validators(&self) -> Result<Vec<NodeId>, StateError> {
-        Ok(self.read(|state| query::validator_set(state))?.0.iter().map(|validator| validator.node).collect())
+        Ok(self.reader().read(|state| query::validator_set(state))?.0.iter().map(|validator| validator.node).collect())
     }
 
     fn submit(&self, signed: SignedTransaction) -> Result<TxId, SubmitError> {
-        Self::submit(self, signed)
+        self.transactions().submit(signed)
     }
 }

@@ -42,9 +42,10 @@ pub(super) async fn report(
 }
 
 fn page(ledger: &LedgerHandle, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
-    ledger.read(|state| {
+    ledger.reader().read(|state| {
         let tip = query::tip(state)?;
-        let range = ledger.store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
+        let range =
+            ledger.reader().store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
         Ok(CarbonPage {
             from,
             next: range.next,
@@ -53,7 +54,7 @@ fn page(ledger: &LedgerHandle, from: Height, sums: CarbonReport) -> Result<Carbo
             missing_blocks: range.missing_blocks(),
             uses: range.sums.rows().collect(),
             awards: range.sums.awards(),
-            opening: ledger.genesis().pools,
+            opening: ledger.reader().genesis().pools,
             totals: query::totals(state)?,
         })
     })
@@ -66,7 +67,7 @@ const fn credit_row((account, record): (AccountId, CreditRecord)) -> CreditRow {
 pub(super) async fn credits(State(state): State<ApiState>) -> Result<Json<CreditsAnswer>, ApiError> {
     let ledger = state.ledger().clone();
     let answer = blocking(move || {
-        ledger.read(|state| {
+        ledger.reader().read(|state| {
             let mut accounts = query::credit_accounts(state, CREDIT_ROWS + 1)?;
             let is_truncated = accounts.len() > CREDIT_ROWS;
             accounts.truncate(CREDIT_ROWS);
@@ -85,7 +86,7 @@ pub(super) async fn account(
     State(state): State<ApiState>,
     Segment(account): Segment<AccountId>,
 ) -> Result<Json<CarbonAccount>, ApiError> {
-    let read = state.ledger().read(|state| account_of(state, account));
+    let read = state.ledger().reader().read(|state| account_of(state, account));
     Ok(Json(read.map_err(|error| ApiError::internal(&error))?))
 }
 

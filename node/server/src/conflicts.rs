@@ -80,9 +80,9 @@ async fn chain(
     State(state): State<ApiState>,
     Params(ConflictLogParams { sector, after }): Params<ConflictLogParams>,
 ) -> Result<Json<ConflictChain>, ApiError> {
-    let today = period_of(state.ledger().chain_status().tip.time);
+    let today = period_of(state.ledger().reader().tip().time);
     let head = |days_ago| {
-        let record = state.ledger().read(|state| query::anchor(state, today.saturating_sub(days_ago), sector));
+        let record = state.ledger().reader().read(|state| query::anchor(state, today.saturating_sub(days_ago), sector));
         record.map(|record| Some(record?.anchored?.conflicts_head)).map_err(|error| ApiError::internal(&error))
     };
     let attested_head = head(1)?.or(head(2)?);

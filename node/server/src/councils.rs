@@ -89,9 +89,11 @@ async fn verify(
     if transcript.reveals.is_empty() {
         return Err(ApiError::refused("the transcript has no answers, so there are no signatures to verify"));
     }
-    let roster = state.ledger().roster();
+    let roster = state.ledger().reader().roster();
     let host_of = |agent| roster.agents.get(&agent).map(|record| record.node);
     let host_key = |agent| Some(roster.nodes.get(&host_of(agent)?)?.record.host_key);
-    transcript.verify(&state.ledger().context(), host_key).map_err(|forgery| ApiError::refused(sentence(&forgery)))?;
+    transcript
+        .verify(&state.ledger().reader().context(), host_key)
+        .map_err(|forgery| ApiError::refused(sentence(&forgery)))?;
     Ok(Json(CouncilReport::from(&Council::recorded(transcript, host_of))))
 }

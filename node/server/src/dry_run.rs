@@ -28,7 +28,7 @@ pub(super) async fn simulate(
     }
     let ledger = state.ledger().clone();
     let simulated = blocking(move || {
-        ledger.read(|state| {
+        ledger.reader().read(|state| {
             let tip = query::tip(state)?;
             let now = TimeMs(clock::wall_ms()).max(tip.time);
             Ok::<_, StateError>((tip.height, execute::simulate(state, now, tx, body.policy, &body.signers)?))

@@ -73,7 +73,7 @@ fn check_login_event(state: &ApiState, signed: &SignedEvent) -> Result<(), ApiEr
     if !event.is_action() || KeyPolicy::single(signed.authority()).account() != member.tasks.account() {
         return Ok(());
     }
-    let roster = state.ledger().roster();
+    let roster = state.ledger().reader().roster();
     let may_be_selected = |agent: &AgentId| {
         let subscribes = roster.agents.get(agent).is_some_and(|it| it.capabilities.contains(Capabilities::ACTUATE));
         event.agents.contains(agent) || (event.agents.is_empty() && subscribes)

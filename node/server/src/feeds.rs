@@ -35,7 +35,7 @@ pub(super) async fn intensity(
 ) -> Result<Json<IntensityAnswer>, ApiError> {
     let ledger = state.ledger().clone();
     let feeds = state.grid().map(|grid| grid.intensity_feeds(TimeMs(clock::wall_ms()))).unwrap_or_default();
-    let answer = blocking(move || ledger.read(|state| intensities(state, filter.zone, feeds))).await?;
+    let answer = blocking(move || ledger.reader().read(|state| intensities(state, filter.zone, feeds))).await?;
     Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
 }
 
@@ -77,7 +77,7 @@ fn intensities(
 
 /// Returns the emergencies that have at least one unexpired signal.
 pub(super) async fn emergencies(State(state): State<ApiState>) -> Result<Json<Vec<EmergencyRow>>, ApiError> {
-    let rows = state.ledger().read(|state| {
+    let rows = state.ledger().reader().read(|state| {
         let now = query::tip(state)?.time;
         let needed = Emergency::signals_needed(query::holders(state, ElectedRole::Oracle)?.len()) as u64;
         let rows = query::emergencies(state)?.into_iter().flat_map(|(region, record)| {

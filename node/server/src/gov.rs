@@ -42,13 +42,13 @@ pub(super) fn routes() -> Routes {
 
 async fn parameters(State(state): State<ApiState>) -> Result<Json<Vec<ParameterRow>>, ApiError> {
     let parameters =
-        state.ledger().read(|state| query::parameters(state)).map_err(|error| ApiError::internal(&error))?;
-    let constitution = &state.ledger().genesis().constitution;
+        state.ledger().reader().read(|state| query::parameters(state)).map_err(|error| ApiError::internal(&error))?;
+    let constitution = &state.ledger().reader().genesis().constitution;
     Ok(Json(parameters.all().map(|(parameter, value)| parameter_row(parameter, value, constitution)).collect()))
 }
 
 async fn constitution(State(state): State<ApiState>) -> Result<Json<ConstitutionAnswer>, ApiError> {
-    let answer = state.ledger().read(|state| {
+    let answer = state.ledger().reader().read(|state| {
         let constitution = query::constitution(state)?;
         let treasury_allowance_uftns = query::treasury_allowance(state)?;
         Ok::<_, StateError>(ConstitutionAnswer { constitution, treasury_allowance_uftns })
@@ -57,11 +57,11 @@ async fn constitution(State(state): State<ApiState>) -> Result<Json<Constitution
 }
 
 async fn operators(State(state): State<ApiState>) -> Result<Json<Operators>, ApiError> {
-    state.ledger().read(|state| query::operators(state)).map(Json).map_err(|error| ApiError::internal(&error))
+    state.ledger().reader().read(|state| query::operators(state)).map(Json).map_err(|error| ApiError::internal(&error))
 }
 
 async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnswer>, ApiError> {
-    let answer = state.ledger().read(|state| {
+    let answer = state.ledger().reader().read(|state| {
         let now = query::validator_set(state)?;
         let next = query::next_validator_set(state)?;
         let row = |seat: &Validator| {
@@ -87,7 +87,7 @@ async fn validators(State(state): State<ApiState>) -> Result<Json<ValidatorsAnsw
 
 /// Lists the current role holders.
 async fn roles(State(state): State<ApiState>) -> Result<Json<Vec<RoleHolderRow>>, ApiError> {
-    let read = state.ledger().read(|state| {
+    let read = state.ledger().reader().read(|state| {
         let now = query::tip(state)?.time;
         let mut rows = Vec::new();
         for role in [ElectedRole::Oracle, ElectedRole::Reviewer, ElectedRole::Guardian] {

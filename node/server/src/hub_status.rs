@@ -11,8 +11,8 @@ use super::state::ApiState;
 
 /// Returns `None` unless this node is a hub or a volunteer on a public network, or if the state is unreadable.
 pub(super) fn hub_status(state: &ApiState) -> Option<HubStatus> {
-    let node = state.node().filter(|_| !state.ledger().genesis().kind().is_private())?;
-    state.ledger().read(|state| read(state, node)).ok()?
+    let node = state.node().filter(|_| !state.ledger().reader().genesis().kind().is_private())?;
+    state.ledger().reader().read(|state| read(state, node)).ok()?
 }
 
 fn read(state: &dyn StateRead, id: NodeId) -> Result<Option<HubStatus>, StateError> {

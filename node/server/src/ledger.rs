@@ -63,7 +63,7 @@ impl std::str::FromStr for BlockName {
 }
 
 pub(super) async fn genesis(State(state): State<ApiState>) -> Json<Genesis> {
-    Json(state.ledger().genesis().clone())
+    Json(state.ledger().reader().genesis().clone())
 }
 
 /// Submits a signed transaction and optionally waits for finality.
@@ -83,7 +83,12 @@ pub(super) async fn submit(
     if wait.duration().is_zero() {
         return Ok(Submitted { is_final: false, answer: transaction_row(id, TxStatus::Accepted) });
     }
-    let status = state.ledger().wait_final(&id, wait.duration()).await.map_err(|error| ApiError::internal(&error))?;
+    let status = state
+        .ledger()
+        .transactions()
+        .wait_final(&id, wait.duration())
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     let is_final = matches!(status, TxStatus::Final(..));
     Ok(Submitted { is_final, answer: transaction_row(id, status) })
 }
@@ -112,7 +117,11 @@ pub(super) async fn submit_batch(
         }
     }
     let accepted = ids.len();
-    let done = if wait.duration().is_zero() { Vec::new() } else { state.ledger().wait_all(ids, wait.duration()).await };
+    let done = if wait.duration().is_zero() {
+        Vec::new()
+    } else {
+        state.ledger().transactions().wait_all(ids, wait.duration()).await
+    };
     let answer = BatchAnswer {
         accepted,
         refused,
@@ -130,7 +139,7 @@ fn read_signed(field: &str, hex: &str) -> Result<SignedTransaction, ApiError> {
 }
 
 async fn admit(state: &ApiState, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, ApiError> {
-    state.ledger().admit(batch).await.map_err(|error| submit_problem(&error))
+    state.ledger().transactions().admit(batch).await.map_err(|error| submit_problem(&error))
 }
 
 fn submit_problem(error: &SubmitError) -> ApiError {
@@ -161,7 +170,12 @@ pub(super) async fn transaction(
     Segment(id): Segment<TxId>,
     Params(wait): Params<Wait>,
 ) -> Result<Json<TransactionRow>, ApiError> {
-    let status = state.ledger().wait_final(&id, wait.duration()).await.map_err(|error| ApiError::internal(&error))?;
+    let status = state
+        .ledger()
+        .transactions()
+        .wait_final(&id, wait.duration())
+        .await
+        .map_err(|error| ApiError::internal(&error))?;
     Ok(Json(transaction_row(id, status)))
 }
 
@@ -173,7 +187,7 @@ pub(super) async fn account(
 }
 
 pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow, ApiError> {
-    let read = state.ledger().read(|state| {
+    let read = state.ledger().reader().read(|state| {
         Ok::<_, mesh30k_ledger::state::StateError>((
             query::account(state, id)?,
             query::grant(state, id)?,
@@ -189,7 +203,7 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         grant_uftns,
         held_uftns,
         next_nonce: account.nonce,
-        pending_nonce: state.ledger().pending_nonce(id, account.nonce),
+        pending_nonce: state.ledger().transactions().pending_nonce(id, account.nonce),
         height: tip.height,
     })
 }
@@ -199,7 +213,7 @@ pub(super) async fn keys(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<KeysAnswer>, ApiError> {
-    let read = state.ledger().read(|state| {
+    let read = state.ledger().reader().read(|state| {
         let tip = query::tip(state)?;
         let account = query::account(state, &id)?;
         Ok::<_, mesh30k_ledger::state::StateError>((tip.height, account, query::operators(state)?.keys))
@@ -226,8 +240,8 @@ pub(super) async fn history(
 
 fn history_rows(ledger: &LedgerHandle, account: &AccountId, limit: usize) -> Result<Vec<HistoryRow>, StoreError> {
     let mut rows = Vec::new();
-    for (height, index) in ledger.store().history(account, limit)? {
-        if let Some((signed, outcome)) = ledger.store().executed(height, index)? {
+    for (height, index) in ledger.reader().store().history(account, limit)? {
+        if let Some((signed, outcome)) = ledger.reader().store().executed(height, index)? {
             rows.push(HistoryRow {
                 transaction: transaction_row(signed.id(), TxStatus::Final(height, outcome)),
                 account: signed.tx.account,
@@ -245,13 +259,13 @@ pub(super) async fn receipt(
     Segment(id): Segment<TxId>,
 ) -> Result<Json<Receipt>, ApiError> {
     let ledger = state.ledger().clone();
-    let receipt = blocking(move || ledger.receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
+    let receipt = blocking(move || ledger.reader().receipt(&id)).await?.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(receipt.ok_or_else(|| no_receipt(state.ledger(), &id))?))
 }
 
 fn no_receipt(ledger: &LedgerHandle, id: &TxId) -> ApiError {
     // The node remembers the height of a pruned transaction only while it is among the recent ones.
-    ApiError::not_found(match (ledger.status_of(id), pruned_below(ledger)) {
+    ApiError::not_found(match (ledger.transactions().status_of(id), pruned_below(ledger)) {
         (Ok(TxStatus::Final(height, _)), Some(below)) if height < below => {
             format!("block {height} was pruned on this node, so it has no receipt for transaction {id}; {ASK_ARCHIVE}")
         }
@@ -266,7 +280,7 @@ fn no_receipt(ledger: &LedgerHandle, id: &TxId) -> ApiError {
 /// Lists this node's evidence of validator misbehaviour, with the status of each item.
 pub(super) async fn evidence(State(state): State<ApiState>) -> Result<Json<Vec<EvidenceRow>>, ApiError> {
     let ledger = state.ledger().clone();
-    Ok(Json(blocking(move || ledger.evidence()).await?))
+    Ok(Json(blocking(move || ledger.evidence().rows()).await?))
 }
 
 pub(super) async fn block(
@@ -274,12 +288,13 @@ pub(super) async fn block(
     Segment(name): Segment<BlockName>,
 ) -> Result<Json<BlockRow>, ApiError> {
     let ledger = state.ledger().clone();
-    let tip = ledger.chain_status().tip.height;
+    let tip = ledger.reader().tip().height;
     let height = match name {
         BlockName::Latest => tip,
         BlockName::At(height) => height,
     };
-    let stored = blocking(move || ledger.store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
+    let stored =
+        blocking(move || ledger.reader().store().block(height)).await?.map_err(|error| ApiError::internal(&error))?;
     let missing = || {
         ApiError::not_found(match pruned_below(state.ledger()) {
             Some(below) if (Height(1)..below).contains(&height) => {
@@ -305,7 +320,7 @@ pub(super) async fn block(
 
 /// Returns the height below which this node has pruned blocks, or `None` if pruning has not started.
 fn pruned_below(ledger: &LedgerHandle) -> Option<Height> {
-    ledger.store().pruned_below().ok().filter(|below| *below > Height(1))
+    ledger.reader().store().pruned_below().ok().filter(|below| *below > Height(1))
 }
 
 /// Runs an expensive read on the blocking thread pool, once the [`gate`] admits it. The read holds the request's share

@@ -16,13 +16,13 @@ use super::state::ApiState;
 pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberList>, ApiError> {
     let ledger = state.ledger();
     let internal = |error: StateError| ApiError::internal(&error);
-    let now = ledger.finals().borrow().time;
-    let mut invitations = ledger.read(query::invitations).map_err(internal)?;
+    let now = ledger.reader().tip().time;
+    let mut invitations = ledger.reader().read(query::invitations).map_err(internal)?;
     invitations.retain(|invitation| invitation.is_usable(now));
     let members = rows(&state).map_err(internal)?;
-    let mut unconfirmed = ledger.branch().unacknowledged(&members.iter().map(|member| member.node).collect());
+    let mut unconfirmed = ledger.trust().branch().unacknowledged(&members.iter().map(|member| member.node).collect());
     unconfirmed.retain(|node| state.node() != Some(*node));
-    let digest = ledger.genesis().kind().is_private().then(|| ledger.read(admission_digest));
+    let digest = ledger.reader().genesis().kind().is_private().then(|| ledger.reader().read(admission_digest));
     let digest = digest.transpose().map_err(internal)?;
     Ok(Json(MemberList { members, invitations, unconfirmed, admission_digest: digest }))
 }
@@ -36,13 +36,13 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let ledger = state.ledger();
     let me = state.node();
     let mut seen = candidates(ledger, state.control())?;
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     for member in seen.iter_mut() {
         member.is_online &= !state.has_forked(member.node);
     }
     let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));
     let relay = only_relay(&seen, &roster, state.control());
-    ledger.read(|view| {
+    ledger.reader().read(|view| {
         let operators = query::operators(view)?;
         let mut rows = Vec::new();
         for member in query::members(view)? {

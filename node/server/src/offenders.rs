@@ -16,9 +16,10 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
     let ledger = state.ledger();
     let now = TimeMs(clock::wall_ms());
     // If the seats are unreadable, the node reports that it is not ready, and no offender is hidden.
-    let seats = ledger.read(|state| query::validator_set(state)).map(|set| set.0).ok();
-    let split_order = ledger.split_order();
-    let offences = ledger.offences().into_iter().filter(|offence| is_reported(offence.kind, split_order.is_some()));
+    let seats = ledger.reader().read(|state| query::validator_set(state)).map(|set| set.0).ok();
+    let split_order = ledger.health().split_order();
+    let offences =
+        ledger.health().offences().into_iter().filter(|offence| is_reported(offence.kind, split_order.is_some()));
     let mut rows: Vec<OffenderRow> = offences.map(|offence| suspended(None, offence, now)).collect();
     rows.extend(seats.iter().flatten().filter_map(|seat| jailed(ledger, seat, now)));
     rows.extend(equivocators(ledger));
@@ -63,7 +64,8 @@ fn suspended(sector: Option<SectorId>, offence: Offence, now: TimeMs) -> Offende
 }
 
 fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<OffenderRow> {
-    let jail = ledger.read(|state| query::jail(state, &seat.account)).ok()?.filter(|jail| jail.is_in_force(now))?;
+    let jail =
+        ledger.reader().read(|state| query::jail(state, &seat.account)).ok()?.filter(|jail| jail.is_in_force(now))?;
     let kind = OffenceKind::Jailed;
     let evidence = format!("transaction {}", jail.because.short());
     let row = row(seat.node, kind.name(), kind.to_string(), evidence);
@@ -72,7 +74,7 @@ fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<Offend
 
 /// Returns the validators whose double signing the ledger has not punished yet, for example because it has stopped.
 fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
-    let pending = ledger.evidence().into_iter().filter_map(|kept| {
+    let pending = ledger.evidence().rows().into_iter().filter_map(|kept| {
         let node = kept.offender.filter(|_| matches!(kept.state, EvidenceState::Waiting | EvidenceState::GivenUp))?;
         let what = if kept.kind == EvidenceKind::DoubleVote { "votes" } else { "headers" };
         let evidence = format!("two {what} at height {}", kept.height);

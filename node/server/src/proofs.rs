@@ -34,7 +34,7 @@ pub(super) async fn key(
 
 async fn prove(state: &ApiState, key: Vec<u8>) -> Result<Json<StateReceipt>, ApiError> {
     let ledger = state.ledger().clone();
-    let proven = blocking(move || ledger.state_receipt(&key)).await?;
+    let proven = blocking(move || ledger.reader().state_receipt(&key)).await?;
     proven.map(Json).map_err(|error| match &error {
         StateProofError::Prove(ProveError::NoDomain(_)) => ApiError::bad_request(sentence(&error)),
         StateProofError::NoCertificate(_) | StateProofError::Prove(ProveError::NotCertified) => {

@@ -22,16 +22,20 @@ impl ApiState {
     /// nodes fail their readiness probes too.
     pub(super) fn not_ready(&self) -> Vec<ReportedProblem> {
         let ledger = self.ledger();
-        let remedy = if ledger.genesis().kind().is_private() {
+        let remedy = if ledger.reader().genesis().kind().is_private() {
             " If the validators are at fault, run `mesh30k node recover --force` on an operator."
         } else {
             ""
         };
-        let mut missing =
-            about(Kind::Behind, ledger.halted().map(|reason| format!("the chain is halted: {reason}{remedy}")));
-        let readable =
-            ledger.read(|state| query::validator_set(state)).and_then(|_| ledger.read(|state| query::members(state)));
-        match readable.and_then(|_| ledger.outdated()) {
+        let mut missing = about(
+            Kind::Behind,
+            ledger.halt_state().reason().map(|reason| format!("the chain is halted: {reason}{remedy}")),
+        );
+        let readable = ledger
+            .reader()
+            .read(|state| query::validator_set(state))
+            .and_then(|_| ledger.reader().read(|state| query::members(state)));
+        match readable.and_then(|_| ledger.reader().outdated()) {
             Ok(outdated) => missing.extend(about(Kind::Upgrade, outdated.map(|outdated| outdated.to_string()))),
             // The rest of the status omits what it cannot read, so this problem tells the operator that it is incomplete.
             Err(error) => {
@@ -39,14 +43,16 @@ impl ApiState {
             }
         }
         missing.extend(about(Kind::Disk, ledger.disk().refusal()));
-        missing.extend(about(Kind::NotReady, ledger.checkpoint_warning()));
+        missing.extend(about(Kind::NotReady, ledger.trust().checkpoint_warning()));
         let members = super::members::rows(self).unwrap_or_default();
         // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing about an outage.
-        if let Some(warning) = ledger.snapshot_warning().filter(|_| ledger.branch().fork_warning().is_none()) {
+        if let Some(warning) =
+            ledger.trust().snapshot_warning().filter(|_| ledger.trust().branch().fork_warning().is_none())
+        {
             missing.push((Kind::Paused, warning));
         } else if let Some(outage) = ledger_outage(&members) {
             missing.push(self.fork(&members).map_or((Kind::Paused, outage), |fork| (Kind::Unreachable, fork)));
-        } else if let Some(stalled) = ledger.stalled() {
+        } else if let Some(stalled) = ledger.health().stalled() {
             missing.extend(about(Kind::Unreachable, self.unreached()));
             missing.push((Kind::Behind, stalled));
         }
@@ -74,14 +80,15 @@ impl ApiState {
         // Wait for latency measurements only if the mesh has agents. Otherwise a new network would deadlock: its
         // validators must be ready before any agent can join. A private mesh never waits, because some of its members
         // may be asleep, and only the timing of its first events would gain.
-        let must_measure = !member.mesh.roster().sectors.is_empty() && !self.ledger().genesis().kind().is_private();
+        let must_measure =
+            !member.mesh.roster().sectors.is_empty() && !self.ledger().reader().genesis().kind().is_private();
         missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| must_measure));
         missing
     }
 
     /// Describes the fork if another member has recovered the mesh without this node.
     fn fork(&self, members: &[MemberRow]) -> Option<String> {
-        if let Some(warning) = self.ledger().branch().fork_warning() {
+        if let Some(warning) = self.ledger().trust().branch().fork_warning() {
             return Some(warning);
         }
         let name = &members.iter().find(|member| self.has_forked(member.node))?.name;
@@ -93,7 +100,7 @@ impl ApiState {
 
     /// Warns while a replaced validator may be making blocks on the other side of a partition.
     fn possible_fork(&self, members: &[MemberRow]) -> Option<String> {
-        let branch = self.ledger().branch();
+        let branch = self.ledger().trust().branch();
         let name = &members.iter().find(|member| !member.is_online && branch.is_unconfirmed(member.node))?.name;
         Some(format!(
             "a recovery replaced the validator {name}, which is offline and may still run the old ledger; \
@@ -104,14 +111,14 @@ impl ApiState {
     /// Returns a troubleshooting hint if fewer than a quorum of validators are connected. The usual cause is that a
     /// validator's address has changed. An ordinary node needs only one hub.
     fn unreached(&self) -> Option<String> {
-        let hubs = self.ledger().shared_roster().hubs();
+        let hubs = self.ledger().reader().shared_roster().hubs();
         if hubs.is_ordinary() {
             let hint = "no hub is connected: if this machine is online, its hubs' addresses may have changed; add the \
                         address of a running node to `network.bootstrap` and restart this node";
             return hubs.connected().is_empty().then(|| hint.to_owned());
         }
-        let validators = self.ledger().read(|state| query::validator_set(state)).ok()?;
-        let roster = self.ledger().roster();
+        let validators = self.ledger().reader().read(|state| query::validator_set(state)).ok()?;
+        let roster = self.ledger().reader().roster();
         let control = self.control();
         let is_reached = |peer: &PeerId| *peer == control.local_peer_id() || control.is_connected(peer);
         let peers = validators.0.iter().filter_map(|validator| roster.peer_of(validator.node));
@@ -120,16 +127,16 @@ impl ApiState {
 
     /// Returns the problems that do not affect readiness.
     pub(super) fn warnings(&self) -> Vec<ReportedProblem> {
-        let mut warnings = about(Kind::Validator, self.ledger().silent());
+        let mut warnings = about(Kind::Validator, self.ledger().health().silent());
         let members = super::members::rows(self).unwrap_or_default();
         // An offline member has its own alert.
         if members.iter().all(|member| member.is_online || member.is_temporary) {
-            warnings.extend(about(Kind::Validator, self.ledger().missing_votes()));
+            warnings.extend(about(Kind::Validator, self.ledger().health().missing_votes()));
         }
         warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
         warnings.extend(about(Kind::Disk, mesh30k_runtime::losses::warning(self.ledger().disk().path())));
         warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
-        warnings.extend(about(Kind::Upgrade, self.ledger().upgrade_warning()));
+        warnings.extend(about(Kind::Upgrade, self.ledger().reader().upgrade_warning()));
         warnings.extend(super::versions::warnings(self, &members));
         let now = TimeMs(clock::wall_ms());
         warnings.extend(about(Kind::Feed, self.grid().into_iter().flat_map(|grid| grid.warnings(now))));
@@ -152,7 +159,7 @@ impl ApiState {
             clock_offset_us: clock.map_or(0, |clock| round_us(clock.offset_us)),
             system_ahead_us: clock::system_ahead_us(),
             clock_bound_us: clock.map(|clock| round_us(clock.bound_us).unsigned_abs()),
-            account: self.account().and_then(|id| self.ledger().read(|state| own_account(state, id)).ok()),
+            account: self.account().and_then(|id| self.ledger().reader().read(|state| own_account(state, id)).ok()),
             network_ends: self.network_ends(),
             outage: self.member().map(|member| self.outage(member)).unwrap_or_default(),
             last_event: self.member().ok().and_then(|member| member.arrival.last_ended_action()),
@@ -161,7 +168,7 @@ impl ApiState {
     }
 
     fn outage(&self, Member { mesh, .. }: &Member) -> Outage {
-        if self.ledger().genesis().kind().is_private() {
+        if self.ledger().reader().genesis().kind().is_private() {
             let members = super::members::rows(self).unwrap_or_default().into_iter();
             let names = members.filter(|it| !it.is_online && !it.is_temporary).map(|member| member.name).collect();
             return Outage { names, ..Outage::default() };
@@ -174,9 +181,10 @@ impl ApiState {
         );
         let is_self_reported_down = down.remove(&mesh.me());
         let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();
-        let blocks_finality = self.ledger().read(|state| query::validator_set(state)).is_ok_and(|validators| {
-            validators.0.iter().filter(|validator| !down.contains(&validator.node)).count() < validators.quorum()
-        });
+        let blocks_finality =
+            self.ledger().reader().read(|state| query::validator_set(state)).is_ok_and(|validators| {
+                validators.0.iter().filter(|validator| !down.contains(&validator.node)).count() < validators.quorum()
+            });
         Outage {
             nodes: down.into_iter().collect(),
             names: Vec::new(),

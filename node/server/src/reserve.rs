@@ -28,7 +28,7 @@ pub(super) async fn reserve(
     Params(wanted): Params<ReserveParams>,
 ) -> Result<Json<ReserveAnswer>, ApiError> {
     let ReserveParams { account, price_uftns, listing } = wanted;
-    let needed = state.ledger().read(|state| needed_reserve(state, &account, price_uftns, listing));
+    let needed = state.ledger().reader().read(|state| needed_reserve(state, &account, price_uftns, listing));
     let needed = needed.map_err(|error| ApiError::internal(&error))?;
     Ok(Json(ReserveAnswer {
         needed_uftns: needed.total(),

@@ -31,7 +31,8 @@ pub(super) async fn awards(
     Params(cursor): Params<AwardCursor>,
 ) -> Result<Json<AwardsPage>, ApiError> {
     let ledger = state.ledger().clone();
-    let page = blocking(move || ledger.read(|state| page_from(state, &cursor.from.unwrap_or(Hash::ZERO)))).await?;
+    let page =
+        blocking(move || ledger.reader().read(|state| page_from(state, &cursor.from.unwrap_or(Hash::ZERO)))).await?;
     Ok(Json(page.map_err(|error| ApiError::internal(&error))?))
 }
 
@@ -55,6 +56,6 @@ pub(super) async fn account_rewards(
     State(state): State<ApiState>,
     Segment(id): Segment<AccountId>,
 ) -> Result<Json<RewardsAnswer>, ApiError> {
-    let dividends = state.ledger().read(|state| query::dividends(state, &id));
+    let dividends = state.ledger().reader().read(|state| query::dividends(state, &id));
     Ok(Json(RewardsAnswer { dividends: dividends.map_err(|error| ApiError::internal(&error))? }))
 }

@@ -20,7 +20,8 @@ pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
     // Read the pending freezes first, so that one that is recorded in between appears in at least one list.
     let view = mesh.freezes().view();
     let now = mesh.now();
-    let recorded = state.ledger().read(|state| query::freezes(state)).map_err(|error| ApiError::internal(&error))?;
+    let recorded =
+        state.ledger().reader().read(|state| query::freezes(state)).map_err(|error| ApiError::internal(&error))?;
     let row = |FreezeRecord { scope, by, reason, until }, recorded| FreezeRow { scope, by, reason, until, recorded };
     let pending = view.active().pending().filter(|freeze| !recorded.contains(freeze));
     let mut rows: Vec<_> = pending.map(|freeze| row(freeze, false)).collect();
@@ -31,6 +32,7 @@ pub(super) fn in_force(state: &ApiState) -> Result<Vec<FreezeRow>, ApiError> {
 }
 
 pub(super) async fn policy(State(state): State<ApiState>) -> Result<Json<Vec<Denial>>, ApiError> {
-    let policy = state.ledger().read(|state| query::policy(state)).map_err(|error| ApiError::internal(&error))?;
+    let policy =
+        state.ledger().reader().read(|state| query::policy(state)).map_err(|error| ApiError::internal(&error))?;
     Ok(Json(policy.denials().copied().collect()))
 }

@@ -60,10 +60,10 @@ fn record_usage(state: &ApiState, now: &Totals) {
     let wire = state.control().counters().node;
     let reading = UsageReading {
         monotonic: now.monotonic,
-        block_time: state.ledger().chain_status().tip.time,
+        block_time: state.ledger().reader().tip().time,
         is_ready: now.is_ready,
         traffic_bytes: wire.wire_bytes_in.saturating_add(wire.wire_bytes_out),
-        growth_bytes: state.ledger().store().growth_bytes(),
+        growth_bytes: state.ledger().reader().store().growth_bytes(),
     };
     state.usage().record(reading);
 }
@@ -112,7 +112,8 @@ fn sample(state: &ApiState, member: &Member, before: &Totals, now: &Totals) -> S
     let report = health.report();
     let online = roster.nodes.keys().filter(|node| !view.down.contains(*node)).count();
     let mg_per_kwh = roster.nodes.get(&member.mesh.me()).and_then(|node| {
-        let intensity = state.ledger().read(|it| query::intensity(it, query::location(it, &node.record)?.zone));
+        let intensity =
+            state.ledger().reader().read(|it| query::intensity(it, query::location(it, &node.record)?.zone));
         Some(intensity.ok()?.mg_per_kwh)
     });
     let kwh_per_minute = (now.energy_j - before.energy_j) / JOULES_PER_KWH / minutes;

@@ -49,7 +49,7 @@ pub(super) async fn agents(
 fn bonded_first(state: &ApiState, rows: Vec<FoundRow>) -> Result<Vec<FoundRow>, StateError> {
     let mut bonded = Vec::new();
     for row in rows {
-        let bond = state.ledger().read(|state| query::host_bond(state, &row.owner))?;
+        let bond = state.ledger().reader().read(|state| query::host_bond(state, &row.owner))?;
         bonded.push((Reverse(bond.min(BOND_MAX)), row));
     }
     bonded.sort_by_key(|(bond, _)| *bond);

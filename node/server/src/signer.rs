@@ -36,7 +36,8 @@ pub(super) fn routes() -> Routes {
 
 async fn keys(State(state): State<ApiState>) -> Result<Json<Option<SignerAnswer>>, ApiError> {
     let Some(key) = &state.access().member_key else { return Ok(Json(None)) };
-    let operators = state.ledger().read(|state| query::operators(state)).map_err(|error| ApiError::internal(&error))?;
+    let operators =
+        state.ledger().reader().read(|state| query::operators(state)).map_err(|error| ApiError::internal(&error))?;
     let account = KeyPolicy::single(key.public()).account();
     let is_operator = operators.keys.contains(&key.public());
     let keys = vec![SignerKey { name: KEY_NAME.to_owned(), account, is_operator }];

@@ -75,7 +75,7 @@ pub(super) async fn stakes(
     let ledger = state.ledger().clone();
     let from = page.from.unwrap_or(AccountId([0; 20]));
     let rows = blocking(move || {
-        ledger.read(|state| {
+        ledger.reader().read(|state| {
             let bonds = query::bonds(state, &from, ROWS_MAX)?.into_iter();
             let row =
                 |(account, record)| Ok(StakeRow { account, node: query::node_of_account(state, &account)?, record });
@@ -90,7 +90,7 @@ pub(super) async fn stake(
     State(state): State<ApiState>,
     Segment(owner): Segment<Owner>,
 ) -> Result<Json<StakeAnswer>, ApiError> {
-    let read = state.ledger().read(|state| stake_of(state, owner));
+    let read = state.ledger().reader().read(|state| stake_of(state, owner));
     let found = read.map_err(|error| ApiError::internal(&error))?;
     found.map(Json).ok_or_else(|| match owner {
         Owner::Account(account) => ApiError::not_found(format!("account {account} does not exist; {HOW_TO_GET_FUNDS}")),
@@ -127,7 +127,7 @@ pub(super) async fn escrow(
     State(state): State<ApiState>,
     Segment(id): Segment<EscrowId>,
 ) -> Result<Json<EscrowAnswer>, ApiError> {
-    let read = state.ledger().read(|state| {
+    let read = state.ledger().reader().read(|state| {
         let globals = query::globals(state)?;
         let now = query::tip(state)?.time;
         let escrow = query::escrow(state, &id)?;
@@ -147,7 +147,7 @@ pub(super) async fn schedules(
     Params(page): Params<SchedulePage>,
 ) -> Result<Json<SchedulesPage>, ApiError> {
     let ledger = state.ledger().clone();
-    let answer = blocking(move || ledger.read(|state| schedules_of(state, &page))).await?;
+    let answer = blocking(move || ledger.reader().read(|state| schedules_of(state, &page))).await?;
     Ok(Json(answer.map_err(|error| ApiError::internal(&error))?))
 }
 

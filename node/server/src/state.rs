@@ -129,7 +129,7 @@ impl ApiState {
     }
 
     pub(super) fn has_forked(&self, node: NodeId) -> bool {
-        self.0.removal.has_forked(node) || self.ledger().branch().has_forked(node)
+        self.0.removal.has_forked(node) || self.ledger().trust().branch().has_forked(node)
     }
 
     pub(super) fn finding(&self) -> Option<Reachability> {
@@ -175,7 +175,7 @@ impl ApiState {
 
     /// Returns this node's account, once the node is registered.
     pub(super) fn account(&self) -> Option<AccountId> {
-        Some(self.ledger().roster().nodes.get(&self.node()?)?.record.account)
+        Some(self.ledger().reader().roster().nodes.get(&self.node()?)?.record.account)
     }
 
     pub(super) fn grid(&self) -> Option<&GridHandle> {
@@ -199,6 +199,6 @@ impl ApiState {
 
     /// Returns this node's id, once the node is registered.
     pub(super) fn node(&self) -> Option<NodeId> {
-        self.ledger().roster().node_of(&self.control().local_peer_id())
+        self.ledger().reader().roster().node_of(&self.control().local_peer_id())
     }
 }

@@ -58,8 +58,8 @@ pub(super) async fn status(State(state): State<ApiState>) -> Json<Status> {
 pub(super) fn current_status(state: &ApiState) -> Status {
     let ledger = state.ledger();
     let control = state.control();
-    let chain = ledger.chain_status();
-    let context = ledger.context();
+    let chain = ledger.health().chain_status();
+    let context = ledger.reader().context();
     let node = state.node();
     let (disk, DiskReading { free_bytes, total_bytes }) = ledger.disk().seen();
     let alert_inputs = state.alert_inputs();
@@ -69,18 +69,18 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         version: control.version().release.to_string(),
         chain: context.chain.to_string(),
         genesis: context.genesis,
-        kind: ledger.genesis().kind(),
+        kind: ledger.reader().genesis().kind(),
         // Other fields report an unreadable ledger.
-        one_party: ledger.read(|view| sole_powers(view, ledger.genesis())).unwrap_or_default(),
+        one_party: ledger.reader().read(|view| sole_powers(view, ledger.reader().genesis())).unwrap_or_default(),
         name: members.iter().find(|member| member.is_self).map(|member| member.name.clone()),
         must_stay: members.iter().filter(|member| member.must_stay).map(|member| member.name.clone()).collect(),
         node,
         registration_failure: state.registration_failure(),
         peer_id: control.local_peer_id().to_string(),
         role: role(state, chain.is_validator).to_owned(),
-        hubs: ledger.shared_roster().hubs().nodes(),
+        hubs: ledger.reader().shared_roster().hubs().nodes(),
         usage,
-        retention_ms: ledger.retention_ms(),
+        retention_ms: mesh30k_chain::block_retention_ms(ledger),
         peers: control.peers().len(),
         peer_versions: super::versions::rows(state),
         reachability: reachability(state),
@@ -94,9 +94,14 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         leader: chain.leader,
         halted: chain.halted,
         protocol: protocol_row(ledger).unwrap_or_default(),
-        disk: DiskRow { state: disk.as_str().to_owned(), free_bytes, total_bytes, is_archive: ledger.is_archive() },
+        disk: DiskRow {
+            state: disk.as_str().to_owned(),
+            free_bytes,
+            total_bytes,
+            is_archive: ledger.reader().is_archive(),
+        },
         mempool: chain.pool,
-        hosted_agents: node.map_or(0, |node| ledger.roster().hosted_by(node).count()),
+        hosted_agents: node.map_or(0, |node| ledger.reader().roster().hosted_by(node).count()),
         health: super::health::brief(state),
         conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
         background_jobs: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
@@ -115,7 +120,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
 }
 
 fn role(state: &ApiState, is_validator: bool) -> &'static str {
-    match state.node().and_then(|node| state.ledger().shared_roster().role_of(node)) {
+    match state.node().and_then(|node| state.ledger().reader().shared_roster().role_of(node)) {
         _ if is_validator => "validator",
         Some(Role::Hub) => "hub",
         Some(Role::Ordinary) => "ordinary",
@@ -135,7 +140,7 @@ fn addresses(state: &ApiState) -> Vec<AddressRow> {
 
 fn paths(state: &ApiState, members: &[MemberRow]) -> Paths {
     let peers = state.control().peers();
-    let roster = state.ledger().roster();
+    let roster = state.ledger().reader().roster();
     let mut paths = Paths { relayed_peers: peers.iter().filter(|it| it.is_relayed()).count(), ..Paths::default() };
     for member in members {
         match peers.iter().find(|it| Some(it.peer) == roster.peer_of(member.node)) {
@@ -157,8 +162,8 @@ fn reachability(state: &ApiState) -> Reachability {
 }
 
 fn protocol_row(ledger: &LedgerHandle) -> Option<ProtocolRow> {
-    let record = ledger.read(query::protocol).ok()?;
-    let supported = ledger.supported_version();
-    let pending = ledger.pending_upgrade();
+    let record = ledger.reader().read(query::protocol).ok()?;
+    let supported = ledger.reader().supported_version();
+    let pending = ledger.reader().pending_upgrade();
     Some(ProtocolRow { version: record.version, since: record.since, supported, pending })
 }

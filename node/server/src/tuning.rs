@@ -30,13 +30,15 @@ pub(super) fn routes() -> Routes {
 }
 
 async fn canaries(State(state): State<ApiState>) -> Result<Json<Vec<CanaryRow>>, ApiError> {
-    let running = state.ledger().read(query::running_canaries).map_err(|error| ApiError::internal(&error))?;
+    let running = state.ledger().reader().read(query::running_canaries).map_err(|error| ApiError::internal(&error))?;
     Ok(Json(running.into_iter().map(|record| canary_row(record, ProposalStatus::Canary)).collect()))
 }
 
 async fn canary(State(state): State<ApiState>, Segment(id): Segment<ProposalId>) -> Result<Json<CanaryRow>, ApiError> {
-    let found =
-        state.ledger().read(|ledger| Ok::<_, StateError>(query::canary(ledger, id)?.zip(query::proposal(ledger, id)?)));
+    let found = state
+        .ledger()
+        .reader()
+        .read(|ledger| Ok::<_, StateError>(query::canary(ledger, id)?.zip(query::proposal(ledger, id)?)));
     let (record, proposal) = found.map_err(|error| ApiError::internal(&error))?.ok_or_else(|| {
         ApiError::not_found(format!("proposal {id} has not started a canary; see `mesh30k gov show {id}`"))
     })?;
@@ -77,7 +79,7 @@ async fn suggestions(State(state): State<ApiState>) -> Result<Json<Suggestions>,
     let daily = mesh.sectors().sli_store().daily();
     let now = mesh.now();
     let mesh_sectors = mesh.roster().sectors.len();
-    let draft = state.ledger().read(|ledger| {
+    let draft = state.ledger().reader().read(|ledger| {
         let suggestion = daily.suggest(now, &query::parameters(ledger)?, mesh_sectors);
         suggestion.map(|suggestion| draft(ledger, &daily, suggestion)).transpose()
     });

@@ -23,7 +23,7 @@ pub(super) fn release_of(control: &Control, peer: &PeerId) -> Option<Release> {
 
 /// Groups the registered nodes that have a connection to this one by their release.
 pub(super) fn rows(state: &ApiState) -> Vec<VersionRow> {
-    let roster = state.ledger().roster();
+    let roster = state.ledger().reader().roster();
     let compatible = state.control().peers().into_iter().filter_map(|info| Some((info.peer, info.version?)));
     let refused = state.control().incompatible().into_iter().map(|(peer, versions)| (peer, versions.peer));
     let registered = compatible.chain(refused).filter_map(|(peer, version)| Some((roster.node_of(&peer)?, version)));
@@ -50,8 +50,8 @@ fn group(own: Version, versions: impl Iterator<Item = (NodeId, Version)>) -> Vec
 /// Describes the incompatible peers that this node needs: members of a private mesh, validators, or any registered node
 /// if there is no other peer. On a public network, anyone could otherwise raise an alert.
 pub(super) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<ReportedProblem> {
-    let roster = state.ledger().roster();
-    let validators = state.ledger().shared_roster().validators();
+    let roster = state.ledger().reader().roster();
+    let validators = state.ledger().reader().shared_roster().validators();
     let warnings = state.control().incompatible().into_iter().filter_map(|(peer, versions)| {
         let node = roster.node_of(&peer)?;
         if let Some(member) = members.iter().find(|member| member.node == node) {

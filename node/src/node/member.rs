@@ -76,7 +76,7 @@ pub(super) async fn start_member(
     attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
-    let host_key = ledger.follow_host_key(me, Arc::clone(&identity), stop.clone());
+    let host_key = mesh30k_chain::follow_host_key(ledger, me, Arc::clone(&identity), stop.clone());
     let service = start_mesh(base, groups, data, (me, host_key.clone()), Arc::clone(&reports), &metrics)?;
     let mesh = service.handle().clone();
     mesh.clock().wait_until_plausible(ledger).await;
@@ -254,11 +254,11 @@ fn start_blobs(
     metrics: &Metrics,
     stop: &CancellationToken,
 ) -> Result<Blobs, BlobError> {
-    let purchases = ledger.clone();
-    let members = ledger.clone();
+    let purchases = ledger.reader().clone();
+    let members = ledger.reader().clone();
     Blobs::start(BlobParts {
         me,
-        context: ledger.context(),
+        context: ledger.reader().context(),
         key: Arc::new(move || host_key.get()),
         control: control.clone(),
         roster: roster.clone(),
@@ -290,10 +290,10 @@ fn start_arrival(
     host_key: ActiveHostKey,
     harness: Harness,
 ) -> Result<ArrivalHandle, NodeError> {
-    let rules_of = ledger.clone();
+    let rules_of = ledger.reader().clone();
     Ok(arrival::start(ArrivalParts {
         me: mesh.me(),
-        context: ledger.context(),
+        context: ledger.reader().context(),
         key: Arc::new(move || host_key.get()),
         roster: roster.clone(),
         view: Arc::new(mesh.clone()),
@@ -326,14 +326,16 @@ fn serve_events(base: &BaseServices, arrival: &ArrivalHandle, stop: &Cancellatio
         (arrival.clone(), inbox, roster.clone(), stop.clone()),
         |(arrival, inbox, roster, stop)| Box::pin(arrival::serve(arrival, inbox, roster, stop)),
     );
-    spawn_restarted("event-rules", (arrival.clone(), ledger.finals(), stop.clone()), |(arrival, finals, stop)| {
-        Box::pin(arrival::follow_rules(arrival, finals, stop))
-    });
+    spawn_restarted(
+        "event-rules",
+        (arrival.clone(), ledger.reader().finals(), stop.clone()),
+        |(arrival, finals, stop)| Box::pin(arrival::follow_rules(arrival, finals, stop)),
+    );
     Ok(())
 }
 
 fn left_behind(ledger: LedgerHandle) -> LeftBehind {
-    Arc::new(move || ledger.is_left_behind())
+    Arc::new(move || ledger.reader().is_left_behind())
 }
 
 /// Provides agent reports from the event delivery thread's measurements. There are no reports until that thread has

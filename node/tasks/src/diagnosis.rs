@@ -12,7 +12,7 @@ use crate::services::Services;
 /// Examines this machine. What it lacks is a warning only if other nodes may send native jobs.
 pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
     let settings = &services.native_settings;
-    let members = services.ledger.read(|state| query::members(state))?;
+    let members = services.ledger.reader().read(|state| query::members(state))?;
     let names: Vec<&str> = members.iter().filter(|it| !it.is_temporary).map(|it| it.name.as_str()).collect();
     Ok(vec![
         consent(settings, &names),

@@ -306,7 +306,7 @@ impl Executor {
     pub(crate) fn priority(&self, account: &AccountId, purpose: Purpose) -> Result<SchedulingPriority, Failure> {
         let services = &self.services;
         let me = services.node(services.me()).ok_or_else(|| Failure::failed("the host is not registered"))?;
-        Ok(services.ledger.read(|state| query::scheduling_priority(state, account, purpose, &me))?)
+        Ok(services.ledger.reader().read(|state| query::scheduling_priority(state, account, purpose, &me))?)
     }
 
     /// Runs a job again to check a receipt. Returns `None` if the job is still running after about `fuel_max`.

@@ -317,7 +317,7 @@ impl TaskHandle {
     }
 
     async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<TaskAnswer, Failure> {
-        let from = self.services.ledger.roster().node_of(&peer).and_then(|node| self.services.node(node));
+        let from = self.services.ledger.reader().roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         if self.services.is_leaving(from.id)? {
             return Err(Failure::declined("the requester was removed from the mesh"));

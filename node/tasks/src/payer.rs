@@ -85,15 +85,15 @@ pub(crate) fn of_wallet(error: &WalletError) -> Failure {
 
 impl LedgerView for Services {
     fn has_expired(&self, signed_at: TimeMs) -> Result<bool, StateError> {
-        Ok(self.ledger.read(|state| query::tip(state))?.time > signed_at.plus_ms(VALIDITY_MS))
+        Ok(self.ledger.reader().read(|state| query::tip(state))?.time > signed_at.plus_ms(VALIDITY_MS))
     }
 
     fn status(&self, escrow: &EscrowId) -> Result<Option<EscrowStatus>, StateError> {
-        Ok(self.ledger.read(|state| query::escrow(state, escrow))?.map(|escrow| escrow.status))
+        Ok(self.ledger.reader().read(|state| query::escrow(state, escrow))?.map(|escrow| escrow.status))
     }
 
     fn is_released(&self, slot: &Slot) -> Result<bool, StateError> {
-        let escrow = self.ledger.read(|state| query::escrow(state, &slot.escrow))?;
+        let escrow = self.ledger.reader().read(|state| query::escrow(state, &slot.escrow))?;
         Ok(escrow.is_some_and(|escrow| escrow.is_released(slot.index)))
     }
 

@@ -81,7 +81,7 @@ impl Services {
     }
 
     pub(crate) fn is_private(&self) -> bool {
-        self.ledger.genesis().kind().is_private()
+        self.ledger.reader().genesis().kind().is_private()
     }
 
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
@@ -90,18 +90,18 @@ impl Services {
     }
 
     pub(crate) fn node(&self, id: NodeId) -> Option<NodeRecord> {
-        self.ledger.roster().nodes.get(&id).map(|node| node.record.clone())
+        self.ledger.reader().roster().nodes.get(&id).map(|node| node.record.clone())
     }
 
     /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
     pub(crate) fn is_leaving(&self, id: NodeId) -> Result<bool, Failure> {
-        Ok(self.ledger.is_leaving(id)?)
+        Ok(self.ledger.reader().is_leaving(id)?)
     }
 
     /// Returns whether a receipt has valid signatures of the host and the agent that it names.
     pub(crate) fn is_signed(&self, receipt: &TaskReceipt) -> bool {
-        let context = self.ledger.context();
-        let roster = self.ledger.roster();
+        let context = self.ledger.reader().context();
+        let roster = self.ledger.reader().roster();
         let report = &receipt.report;
         roster.nodes.get(&report.host).is_some_and(|node| receipt.is_signed_by_host(&node.record.host_key, &context))
             && roster.agents.get(&report.agent).is_some_and(|agent| receipt.is_signed_by_agent(&agent.key, &context))
@@ -109,13 +109,13 @@ impl Services {
 
     /// Returns the status of the payment for a sealed report, or `None` if it was never made or has reached its host.
     pub(crate) fn hold_status(&self, report: &TaskReport) -> Result<Option<HoldStatus>, StateError> {
-        let id = report.payment_id(&self.ledger.context());
-        Ok(self.ledger.read(|state| query::held_payment(state, &id))?.map(|payment| payment.status))
+        let id = report.payment_id(&self.ledger.reader().context());
+        Ok(self.ledger.reader().read(|state| query::held_payment(state, &id))?.map(|payment| payment.status))
     }
 
     /// Returns the price of 10^9 fuel that governance has set as the reference.
     pub(crate) fn reference_rate(&self) -> Result<Uftns, StateError> {
-        self.ledger.read(|state| query::parameter(state, Parameter::TaskUnitPrice)).map(reference_rate)
+        self.ledger.reader().read(|state| query::parameter(state, Parameter::TaskUnitPrice)).map(reference_rate)
     }
 
     /// Returns a fresh reading of this machine's grid in mg of CO2e per kWh, if it has a feed.
@@ -130,10 +130,10 @@ impl Services {
         host: &NodeRecord,
         reading: Option<u64>,
     ) -> Result<(Location, Intensity, u32), StateError> {
-        let location = self.ledger.read(|state| query::location(state, host))?;
+        let location = self.ledger.reader().read(|state| query::location(state, host))?;
         let intensity = match reading.filter(|_| self.is_private()) {
             Some(mg_per_kwh) => Intensity { mg_per_kwh, source: IntensitySource::Host },
-            None => self.ledger.read(|state| query::intensity(state, location.zone))?,
+            None => self.ledger.reader().read(|state| query::intensity(state, location.zone))?,
         };
         Ok((location, intensity, host.renewable_ppm))
     }
@@ -146,7 +146,7 @@ impl Services {
         payer: &AccountId,
     ) -> Option<Footprint> {
         let power = self.power(&self.node(host)?, reading).ok()?;
-        self.ledger.read(|state| {
+        self.ledger.reader().read(|state| {
             let region = query::baseline_region(state, payer).ok()?;
             Some(Footprint::new(energy_mj, power, region, &query::regions(state).ok()?))
         })

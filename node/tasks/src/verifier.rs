@@ -71,10 +71,10 @@ impl Verifier {
     ) -> Result<Attestation, Failure> {
         let services = &self.services;
         let report = &receipt.report;
-        if services.ledger.read(|state| query::validator_set(state))?.get(services.me()).is_none() {
+        if services.ledger.reader().read(|state| query::validator_set(state))?.get(services.me()).is_none() {
             return Err(Failure::declined("this node is not a validator"));
         }
-        if !services.ledger.read(|state| query::is_slashable_receipt(state, receipt))? {
+        if !services.ledger.reader().read(|state| query::is_slashable_receipt(state, receipt))? {
             return Err(Failure::declined("the receipt is not signed by its host"));
         }
         let is_false = match evidence {
@@ -84,7 +84,12 @@ impl Verifier {
         if !is_false {
             return Err(Failure::declined("the receipt is correct"));
         }
-        Ok(Attestation::sign(services.me(), report, &services.ledger.context(), &services.identity.validator()))
+        Ok(Attestation::sign(
+            services.me(),
+            report,
+            &services.ledger.reader().context(),
+            &services.identity.validator(),
+        ))
     }
 
     /// Runs a report's job, and returns whether the result differs.

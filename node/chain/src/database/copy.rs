@@ -57,12 +57,12 @@ pub(super) fn sync(store: &LedgerStore) -> Result<(), StoreError> {
 
 /// Renews the copy in the data directory `dir` soon after each change. Runs until the future is dropped.
 pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
-    let mut finals = ledger.finals();
+    let mut finals = ledger.reader().finals();
     let mut copied = None;
     loop {
         ledger.disk().writable().await;
         let height = finals.borrow_and_update().height;
-        match tokio::task::block_in_place(|| renew(ledger.store(), dir, copied, height)) {
+        match tokio::task::block_in_place(|| renew(ledger.reader().store(), dir, copied, height)) {
             Ok(Some(bytes)) => {
                 copied = Some(height);
                 shared_tick::sleep(CHECK_INTERVAL.max(Duration::from_secs(bytes / WRITE_BYTES_PER_S))).await;
@@ -85,10 +85,10 @@ pub(crate) async fn keep_current(ledger: &LedgerHandle, dir: &Path) {
 /// # Errors
 /// The ledger cannot be read, or the copy cannot be written. The old copy then stays.
 pub fn flush_copy(ledger: &LedgerHandle, dir: &Path) -> Result<(), DatabaseError> {
-    let height = ledger.finals().borrow().height;
+    let height = ledger.reader().tip().height;
     let is_current = read(&dir.join(LEDGER_COPY_FILE)).is_ok_and(|(copied, _)| copied >= height);
-    if ledger.genesis().kind().is_private() && !is_current {
-        renew(ledger.store(), dir, None, height)?;
+    if ledger.reader().genesis().kind().is_private() && !is_current {
+        renew(ledger.reader().store(), dir, None, height)?;
     }
     Ok(())
 }

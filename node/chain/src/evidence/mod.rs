@@ -2,19 +2,32 @@
 //! automatically by validators.
 
 pub(crate) mod file;
+mod gossip;
 pub(crate) mod pool;
+pub(crate) mod submitter;
 
 pub use pool::{EvidenceKind, EvidenceState};
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_consensus::raft::Offence;
+use mesh30k_ledger::finality::{Equivocation, SigningSlot};
+use mesh30k_ledger::operation::{Operation, ProveEquivocation};
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Height, NodeId, TimeMs, TxId};
+use mesh30k_p2p::Control;
+use mesh30k_runtime::clock;
+use mesh30k_runtime::telemetry::Metrics;
 use parking_lot::{Mutex, MutexGuard};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use pool::EvidencePool;
+use self::pool::{EvidencePool, InsertResult, View};
+use crate::reader::LedgerReader;
+use crate::wallet::NodeWallet;
 
 /// A piece of evidence held by this node.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
@@ -33,11 +46,116 @@ pub struct EvidenceRow {
     pub evidence_hex: String,
 }
 
-/// The evidence pool and the file that persists it.
-pub(crate) struct EvidenceStore {
-    pub(crate) path: PathBuf,
+/// Stores evidence against validators on disk and gossips it. Clones share the same state.
+#[derive(Clone)]
+pub struct EvidenceStore(Arc<Inner>);
+
+struct Inner {
+    reader: LedgerReader,
+    wallet: NodeWallet,
+    control: Control,
+    metrics: Metrics,
+    path: PathBuf,
     entries: Mutex<EvidencePool>,
-    pub(crate) filed: Notify,
+    filed: Notify,
+}
+
+impl EvidenceStore {
+    pub(crate) fn new(
+        reader: LedgerReader,
+        wallet: NodeWallet,
+        control: Control,
+        metrics: Metrics,
+        dir: &Path,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            path: path_in(dir),
+            entries: Mutex::new(load(dir)),
+            filed: Notify::new(),
+            reader,
+            wallet,
+            control,
+            metrics,
+        }))
+    }
+
+    pub(crate) fn entries(&self) -> MutexGuard<'_, EvidencePool> {
+        self.0.entries.lock()
+    }
+
+    /// Stores and gossips evidence found by this node. The evidence must already be verified. Blocks on disk I/O.
+    pub(crate) fn keep(&self, evidence: &Evidence) {
+        if self.file_evidence(evidence) == InsertResult::New {
+            self.gossip_evidence(evidence);
+        }
+    }
+
+    /// Stores verified evidence and writes it to disk before returning.
+    fn file_evidence(&self, evidence: &Evidence) -> InsertResult {
+        let mut entries = self.entries();
+        let taken = entries.keep(TimeMs(clock::wall_ms()), evidence.clone());
+        match taken {
+            InsertResult::Known => {}
+            InsertResult::Dropped => self.0.metrics.count_drops("evidence", 1),
+            InsertResult::New => {
+                if let Err(error) = file::write(&self.0.path, &entries) {
+                    tracing::error!(path = %self.0.path.display(), %error, "cannot write the evidence file");
+                }
+                self.count_evidence(&entries);
+                self.0.filed.notify_one();
+            }
+        }
+        taken
+    }
+
+    /// Returns all evidence that this node holds against validators, in height order.
+    #[must_use]
+    pub fn rows(&self) -> Vec<EvidenceRow> {
+        let mut entries = self.entries();
+        entries.settle(self);
+        let row = |(place, kept): (&pool::EvidenceKey, &pool::PoolEntry)| EvidenceRow {
+            height: place.height,
+            kind: place.kind,
+            offender: place.offender,
+            seen_at: kept.seen_at,
+            state: kept.state,
+            tries: kept.tries,
+            evidence_hex: hex::encode(kept.evidence.encode()),
+        };
+        entries.iter().map(row).collect()
+    }
+
+    pub(crate) fn proven_offences(&self) -> Vec<Offence> {
+        let entries = self.entries();
+        let now = TimeMs(clock::wall_ms());
+        entries.iter().filter_map(|(_, kept)| kept.evidence.suspension()?.offence(now)).collect()
+    }
+
+    /// Sets this validator's position in the staggered schedule for submitting evidence.
+    pub(crate) fn set_turn(&self, me: NodeId, validators: usize) {
+        self.entries().turn = (me.0, validators as u64);
+    }
+
+    fn count_evidence(&self, entries: &EvidencePool) {
+        let metrics = &self.0.metrics;
+        metrics.evidence_kept.set(i64::try_from(entries.iter().count()).unwrap_or(i64::MAX));
+        metrics.evidence_unsettled.set(i64::try_from(entries.unsettled()).unwrap_or(i64::MAX));
+    }
+}
+
+impl View for EvidenceStore {
+    fn punished(&self, place: &SigningSlot) -> Option<TxId> {
+        let found = self.0.reader.read(|state| query::punished(state, place));
+        found.unwrap_or_else(|error| {
+            tracing::error!(%error, "cannot read the ledger state");
+            None
+        })
+    }
+
+    fn can_pay(&self, proof: &Equivocation) -> bool {
+        let op = Operation::ProveEquivocation(ProveEquivocation(Box::new(*proof)));
+        self.0.wallet.can_pay(op)
+    }
 }
 
 /// Returns the path of the evidence file.
@@ -45,30 +163,24 @@ fn path_in(dir: &Path) -> PathBuf {
     dir.join("evidence.json")
 }
 
-impl EvidenceStore {
-    /// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the node from
-    /// starting.
-    pub(crate) fn open(dir: &Path) -> Self {
-        let path = path_in(dir);
-        let mut entries = EvidencePool::default();
-        match file::read(&path) {
-            Ok(kept) => {
-                for (seen_at, evidence) in kept {
-                    entries.keep(seen_at, evidence);
-                }
-            }
-            Err(error) => {
-                tracing::error!(path = %path.display(), %error, "cannot read the evidence file; moving it aside");
-                // A failed rename is harmless: the next write replaces the unreadable file.
-                let _ = std::fs::rename(&path, path.with_extension("json.damaged"));
+/// Loads the stored evidence. An unreadable file is moved aside, so that it does not prevent the node from
+/// starting.
+fn load(dir: &Path) -> EvidencePool {
+    let path = path_in(dir);
+    let mut entries = EvidencePool::default();
+    match file::read(&path) {
+        Ok(kept) => {
+            for (seen_at, evidence) in kept {
+                entries.keep(seen_at, evidence);
             }
         }
-        Self { path, entries: Mutex::new(entries), filed: Notify::new() }
+        Err(error) => {
+            tracing::error!(path = %path.display(), %error, "cannot read the evidence file; moving it aside");
+            // A failed rename is harmless: the next write replaces the unreadable file.
+            let _ = std::fs::rename(&path, path.with_extension("json.damaged"));
+        }
     }
-
-    pub(crate) fn entries(&self) -> MutexGuard<'_, EvidencePool> {
-        self.entries.lock()
-    }
+    entries
 }
 
 #[cfg(test)]
@@ -79,7 +191,7 @@ mod tests {
     fn unreadable_file_is_moved_aside() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(path_in(dir.path()), "not json").unwrap();
-        assert_eq!(EvidenceStore::open(dir.path()).entries().iter().count(), 0);
+        assert_eq!(load(dir.path()).iter().count(), 0);
         assert!(dir.path().join("evidence.json.damaged").exists() && !path_in(dir.path()).exists());
     }
 }

@@ -96,7 +96,7 @@ impl HubService {
     }
 
     async fn run(mut self) {
-        let mut finals = self.ledger.finals();
+        let mut finals = self.ledger.reader().finals();
         let mut peers = self.control.peer_changes();
         while !self.control.is_closed() {
             self.decide();
@@ -156,16 +156,16 @@ impl HubService {
         let Assignment { roster, validators, plan, candidates } = &self.assignment;
         let ledger = &self.ledger;
         if !plan.is_ordinary
-            || ledger.halted().is_some()
-            || !matches!(ledger.outdated(), Ok(None))
+            || ledger.halt_state().reason().is_some()
+            || !matches!(ledger.reader().outdated(), Ok(None))
             || ledger.disk().is_read_only()
         {
             return None;
         }
         let unused = candidates.iter().copied().filter(|hub| !kept.contains(hub));
         let (validators, stand_ins): (Vec<Hub>, Vec<Hub>) = unused.partition(|hub| validators.contains(&hub.node));
-        let still_ms = ledger.still_ms();
-        let age_ms = ledger.block_age_ms();
+        let still_ms = ledger.reader().still_ms();
+        let age_ms = ledger.reader().block_age_ms();
         let nodes = roster.nodes.len() as u64;
         let outlook = Outlook { age_ms, still_ms, nodes, stand_ins: &stand_ins, validators: &validators };
         self.scout.step(clock::monotonic(), &outlook)

@@ -48,9 +48,9 @@ pub(super) async fn fetch(
     peer: PeerId,
     status: BranchStatus,
 ) -> Result<Option<PeerBranch>, RecoverError> {
-    let own = ledger.branch().record().branch;
-    let is_operator = ledger.is_known_operator(peer)?;
-    let is_member = ledger.roster().node_of(&peer).is_some();
+    let own = ledger.trust().branch().record().branch;
+    let is_operator = crate::is_known_operator(ledger, peer)?;
+    let is_member = ledger.reader().roster().node_of(&peer).is_some();
     if let Some(branch) = own.prefix_with_id(status.branch) {
         let missed = own.0.get(branch.0.len());
         let mut proven_height = Height(0);
@@ -60,9 +60,9 @@ pub(super) async fn fetch(
         return Ok(Some(PeerBranch { branch, status, proven_height, is_operator, extends_own_chain: false }));
     }
     let here = own_place(ledger)?;
-    let mut starts = vec![ledger.authority(here)?];
+    let mut starts = vec![ledger.reader().authority(here)?];
     for back in EPOCHS_BACK {
-        starts.push(ledger.authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?);
+        starts.push(ledger.reader().authority((Epoch(here.0.0.saturating_sub(back)), Round(0)))?);
     }
     starts.dedup_by_key(|start| start.place());
     let search = async {
@@ -87,12 +87,12 @@ async fn height_without(
     point: &BranchPoint,
 ) -> Result<Height, RecoverError> {
     let start = replaced_by(ledger, point)?;
-    let members = ledger.read(query::members)?;
-    let operators = ledger.read(query::operators)?.keys;
+    let members = ledger.reader().read(query::members)?;
+    let operators = ledger.reader().read(query::operators)?.keys;
     if !are_still_trusted(start.validators(), &members, &operators) {
         return Ok(Height(0));
     }
-    let own = ledger.branch().record().branch;
+    let own = ledger.trust().branch().record().branch;
     let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
     Ok(proven.ok().flatten().filter(|(shown, _)| shown == branch).map_or(Height(0), |(_, height)| height))
 }
@@ -113,9 +113,9 @@ pub(super) async fn fetch_contested(
     status: BranchStatus,
 ) -> Result<Option<PeerBranch>, RecoverError> {
     let Some(mut theirs) = fetch(ledger, peer, status).await? else { return Ok(None) };
-    let own = ledger.branch().record().branch;
-    if theirs.branch == own && theirs.status.height > ledger.chain_status().tip.height {
-        let start = ledger.authority(own_place(ledger)?)?;
+    let own = ledger.trust().branch().record().branch;
+    if theirs.branch == own && theirs.status.height > ledger.reader().tip().height {
+        let start = ledger.reader().authority(own_place(ledger)?)?;
         let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
         if let Ok(Some((shown, height))) = proven
             && shown == own
@@ -127,14 +127,14 @@ pub(super) async fn fetch_contested(
 }
 
 fn own_place(ledger: &LedgerHandle) -> Result<(Epoch, Round), StateError> {
-    ledger.read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))
+    ledger.reader().read(|state| Ok::<_, StateError>((query::epoch(state)?, query::tip(state)?.round)))
 }
 
 /// Returns the last validator set before the recovery `point` that this node knows. Earlier ones could forge a chain.
 fn replaced_by(ledger: &LedgerHandle, point: &BranchPoint) -> Result<Authority, RecoverError> {
-    let changes = ledger.store().validator_set_changes()?;
+    let changes = ledger.reader().store().validator_set_changes()?;
     let earlier = changes.iter().map(ValidatorSetChange::leads_to).filter(|(_, round)| *round < point.round);
-    Ok(ledger.authority(earlier.max().unwrap_or((Epoch(0), Round(0))))?)
+    Ok(ledger.reader().authority(earlier.max().unwrap_or((Epoch(0), Round(0))))?)
 }
 
 /// Verifies the peer's validator-set changes after `authority`, which is a validator set of the branch `own`.

@@ -42,20 +42,21 @@ impl ForkWatch {
     /// Compares the branches if that is due, if a member has connected, or if the member list has changed.
     pub(super) async fn step(&mut self, ledger: &LedgerHandle) -> Result<(), RecoverError> {
         // A block may have become final just after a recovery was accepted.
-        if drops_tip(ledger, &ledger.branch().record().branch)? {
-            follow(ledger, ledger.branch().record().branch)?;
+        if drops_tip(ledger, &ledger.trust().branch().record().branch)? {
+            follow(ledger, ledger.trust().branch().record().branch)?;
         }
         undone_removals::settle(ledger).await?;
         let connected: BTreeSet<PeerId> = ledger.control().peers().iter().map(|info| info.peer).collect();
         let has_arrival = !connected.is_subset(&self.connected);
         self.connected = connected;
-        let is_silent = ledger.still_ms() >= SILENCE_MS || ledger.chain_status().tip.height == Height(0);
-        let (members, tip) = ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
+        let is_silent = ledger.reader().still_ms() >= SILENCE_MS || ledger.reader().tip().height == Height(0);
+        let (members, tip) =
+            ledger.reader().read(|state| Ok::<_, StateError>((query::members(state)?, query::tip(state)?)))?;
         let members: BTreeSet<NodeId> = members.iter().map(|member| member.node).collect();
-        let has_new_list = ledger.branch().acks().observe(members.clone(), tip.height);
+        let has_new_list = ledger.trust().branch().acks().observe(members.clone(), tip.height);
         let is_connected =
-            |node: NodeId| ledger.roster().peer_of(node).is_some_and(|peer| self.connected.contains(&peer));
-        let awaits_ack = ledger.branch().unacknowledged(&members).into_iter().any(is_connected);
+            |node: NodeId| ledger.reader().roster().peer_of(node).is_some_and(|peer| self.connected.contains(&peer));
+        let awaits_ack = ledger.trust().branch().unacknowledged(&members).into_iter().any(is_connected);
         let is_troubled = is_silent || awaits_ack || self.has_disagreement;
         let interval_ms = if is_troubled { TROUBLED_INTERVAL_MS } else { HEALTHY_INTERVAL_MS };
         if has_arrival
@@ -73,11 +74,11 @@ impl ForkWatch {
 ///
 /// The members are judged first, so that a guest cannot delay that. A guest may have joined while this node was away.
 pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError> {
-    let before = ledger.branch().id();
+    let before = ledger.trust().branch().id();
     let (has_disagreement, guests) = tokio::join!(compare_with(ledger, Vec::new()), recoveries_of_guests(ledger));
     let has_disagreement = has_disagreement?;
     let guests = guests?;
-    if guests.is_empty() || ledger.branch().id() != before {
+    if guests.is_empty() || ledger.trust().branch().id() != before {
         return Ok(has_disagreement);
     }
     compare_with(ledger, guests).await
@@ -87,7 +88,7 @@ pub(super) async fn compare(ledger: &LedgerHandle) -> Result<bool, RecoverError>
 async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, RecoverError> {
     let ask = |peer: PeerId| async move {
         let status = ask_status(ledger.control(), peer).await;
-        match status.filter(|status| ledger.branch().record().branch.prefix_with_id(status.branch).is_none()) {
+        match status.filter(|status| ledger.trust().branch().record().branch.prefix_with_id(status.branch).is_none()) {
             Some(status) => fetch(ledger, peer, status).await,
             None => Ok(None),
         }
@@ -103,9 +104,9 @@ async fn recoveries_of_guests(ledger: &LedgerHandle) -> Result<Vec<PeerBranch>, 
 
 /// Like [`compare`], for the members and these branches of guests.
 async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<bool, RecoverError> {
-    let record = ledger.branch().record();
+    let record = ledger.trust().branch().record();
     let own_id = record.branch.id();
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     let known: BTreeSet<PeerId> = known_members(ledger)?.iter().filter_map(KnownMember::peer).collect();
     let statuses = survey(ledger, &record.branch, &known, !guests.is_empty()).await;
     let has_disagreement = statuses.iter().any(|(_, status)| status.branch != own_id);
@@ -126,7 +127,7 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         let node = roster.node_of(&peer);
         if let Some(node) = node.filter(|_| theirs.status.branch == own_id) {
             confirmed.insert(node);
-            ledger.branch().acks().on_report(node, theirs.status.height);
+            ledger.trust().branch().acks().on_report(node, theirs.status.height);
         }
         if node.is_some() || known.contains(&peer) {
             witnesses.push(theirs.clone());
@@ -134,11 +135,11 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         others.push((node, theirs));
     }
     others.extend(guests.into_iter().map(|theirs| (None, theirs)));
-    ledger.branch().update(|record| {
+    ledger.trust().branch().update(|record| {
         record.unconfirmed.retain(|node| !confirmed.contains(node));
         record.unseen.retain(|node, _| !confirmed.contains(node));
     });
-    let BranchStatus { height, operators, .. } = ledger.branch_status()?;
+    let BranchStatus { height, operators, .. } = ledger.trust().branch_status()?;
     let unconfirmed = unconfirmed_operators(ledger)?;
     let choice = ForkChoice {
         own: &record.branch,
@@ -149,7 +150,7 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         invited: record.invited,
         witnesses: &witnesses,
     };
-    let members = ledger.read(query::members)?;
+    let members = ledger.reader().read(query::members)?;
     let mut forks = BTreeMap::new();
     for (node, theirs) in others {
         let describe: fn(&MemberName) -> String = match choice.judge(&theirs) {
@@ -165,7 +166,7 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
         let member = members.iter().find(|member| Some(member.node) == node);
         forks.extend(member.map(|member| (member.node, describe(&member.name))));
     }
-    ledger.branch().set_forks(forks);
+    ledger.trust().branch().set_forks(forks);
     Ok(has_disagreement)
 }
 
@@ -196,7 +197,7 @@ async fn survey(
     let mut answers = ask_all(ledger, connected.clone()).await;
     if has_new_recovery || answers.iter().any(|(_, status)| own.prefix_with_id(status.branch).is_none()) {
         // Any member may know that the signer of the new recovery was removed, so dial the others too.
-        let mut others: BTreeSet<PeerId> = ledger.roster().nodes.values().map(|node| node.peer).collect();
+        let mut others: BTreeSet<PeerId> = ledger.reader().roster().nodes.values().map(|node| node.peer).collect();
         others.extend(known.iter().copied());
         others.retain(|peer| !connected.contains(peer) && *peer != control.local_peer_id());
         answers.extend(ask_all(ledger, others).await);
@@ -218,28 +219,29 @@ pub(super) async fn accept(ledger: &LedgerHandle, name: MemberName) -> Result<()
     let peer = peer.ok_or_else(|| Refusal::UnknownMember(name.clone()))?;
     let status = ask_status(ledger.control(), peer).await.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
     let theirs = fetch(ledger, peer, status).await?.ok_or_else(|| Refusal::NoAnswer(name.clone()))?;
-    let accepted = Some((name, ledger.chain_status().tip.height));
-    ledger.branch().update(|record| record.accepted = accepted);
+    let accepted = Some((name, ledger.reader().tip().height));
+    ledger.trust().branch().update(|record| record.accepted = accepted);
     follow(ledger, theirs.branch)
 }
 
 fn drops_tip(ledger: &LedgerHandle, branch: &Branch) -> Result<bool, StateError> {
-    let tip = ledger.read(query::tip)?;
+    let tip = ledger.reader().read(query::tip)?;
     Ok(branch.drops(tip.round, tip.height, tip.block))
 }
 
 /// Makes `branch` this node's branch, and abandons the ledger if it cannot continue there.
 fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
-    if ledger.branch().is_ledger_abandoned() {
+    if ledger.trust().branch().is_ledger_abandoned() {
         return Ok(());
     }
-    let applied = Branch::of(&ledger.store().validator_set_changes()?);
-    let can_continue = branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)? && ledger.halted().is_none();
+    let applied = Branch::of(&ledger.reader().store().validator_set_changes()?);
+    let can_continue =
+        branch.0.starts_with(&applied.0) && !drops_tip(ledger, &branch)? && ledger.halt_state().reason().is_none();
     tracing::warn!(branch = %branch.id(), can_continue, "following another branch of the ledger");
     let contacts = contacts(ledger);
     let members = known_members(ledger)?;
     let removed = tokio::task::block_in_place(|| undone_removals::collect(ledger, &applied, &branch))?;
-    ledger.branch().update(|record| {
+    ledger.trust().branch().update(|record| {
         record.switch_to(branch);
         if !can_continue {
             record.set_aside_as = Some(format!("abandoned-{}", clock::wall_ms()));
@@ -249,13 +251,13 @@ fn follow(ledger: &LedgerHandle, branch: Branch) -> Result<(), RecoverError> {
             record.invited = None;
         }
     });
-    ledger.branch().set_forks(BTreeMap::new());
+    ledger.trust().branch().set_forks(BTreeMap::new());
     Ok(())
 }
 
 /// Returns the addresses of the connected members.
 fn contacts(ledger: &LedgerHandle) -> Vec<String> {
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     let mut contacts = Vec::new();
     let reachable = roster.nodes.values().filter(|node| node.record.service.is_reachable);
     for node in reachable.filter(|node| ledger.control().is_connected(&node.peer)) {

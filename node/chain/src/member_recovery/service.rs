@@ -73,7 +73,7 @@ pub(crate) async fn serve(
             }
             Action::Accept(name) => {
                 let accepted = fork_watch::accept(&ledger, name).await;
-                accepted.map(|()| Reply::Accepted { must_restart: ledger.branch().is_ledger_abandoned() })
+                accepted.map(|()| Reply::Accepted { must_restart: ledger.trust().branch().is_ledger_abandoned() })
             }
         };
         let outcome = outcome.map_err(|error| with_causes(&error));
@@ -97,13 +97,13 @@ async fn handle(
 ) -> Result<RecoveryPlan, RecoverError> {
     if !is_forced {
         wait_for_stall(ledger).await?;
-        let round = ledger.read(query::tip)?.round;
+        let round = ledger.reader().read(query::tip)?.round;
         fork_watch::compare(ledger).await?;
-        if ledger.branch().has_ended(round) {
+        if ledger.trust().branch().has_ended(round) {
             return Err(Refusal::AlreadyRecovered.into());
         }
     }
-    if ledger.branch().is_ledger_abandoned() {
+    if ledger.trust().branch().is_ledger_abandoned() {
         return Err(RecoverError::Closed);
     }
     let (me, plan) = survey(ledger, account_key.public(), is_forced).await?.plan()?;
@@ -117,7 +117,7 @@ async fn handle(
     orders.send(order).await.map_err(|_| RecoverError::Closed)?;
     applied.await.map_err(|_| RecoverError::Closed)??;
     // The recovery is stored either way. Other members follow it only once the survivor has certified a block.
-    tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.finals().changed()).await.ok();
+    tokio::time::timeout(FIRST_BLOCK_TIMEOUT, ledger.reader().finals().changed()).await.ok();
     Ok(plan)
 }
 
@@ -125,9 +125,9 @@ async fn handle(
 async fn wait_for_stall(ledger: &LedgerHandle) -> Result<(), Refusal> {
     let asked = TimeMs(clock::wall_ms());
     let started = clock::monotonic();
-    let first = ledger.chain_status().tip.height;
-    while ledger.still_ms() < STALLED_AFTER_MS {
-        let tip = ledger.chain_status().tip;
+    let first = ledger.reader().tip().height;
+    while ledger.reader().still_ms() < STALLED_AFTER_MS {
+        let tip = ledger.reader().tip();
         if tip.height > first && tip.time >= asked {
             return Err(Refusal::Working);
         }
@@ -141,23 +141,23 @@ async fn wait_for_stall(ledger: &LedgerHandle) -> Result<(), Refusal> {
 
 /// Asks every other member for its last block.
 async fn survey(ledger: &LedgerHandle, own_account_key: PublicKey, is_forced: bool) -> Result<StalledMesh, StateError> {
-    let roster = ledger.roster();
+    let roster = ledger.reader().roster();
     let control = ledger.control();
     let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
     let mut others: Vec<_> = others.map(|node| (node.record.id, node.peer)).collect();
-    others.retain(|(node, _)| !ledger.branch().has_forked(*node));
+    others.retain(|(node, _)| !ledger.trust().branch().has_forked(*node));
     let tips = join_all(others.into_iter().map(|(node, peer)| async move {
         // A member that is connected but does not answer is not lost, even if its version is incompatible.
         let tip = ask_tip(control, peer).await.or_else(|| control.peer(&peer).map(|_| Height(0)));
         tip.map(|tip| (node, tip))
     }));
     let reachable = tips.await.into_iter().flatten().collect();
-    ledger.read(|state| {
+    ledger.reader().read(|state| {
         Ok(StalledMesh {
             own_account_key,
-            own_validator_key: ledger.validator_key(),
+            own_validator_key: ledger.wallet().validator_key(),
             is_forced,
-            is_fenced: matches!(ledger.store().fence(), Ok(Some(_))),
+            is_fenced: matches!(ledger.reader().store().fence(), Ok(Some(_))),
             height: query::tip(state)?.height,
             members: query::members(state)?,
             validators: query::validator_set(state)?,
@@ -181,36 +181,37 @@ pub(crate) async fn recover(
     me: NodeId,
     planned_at: Option<Height>,
 ) -> Result<(), RecoverError> {
-    let height = ledger.chain_status().tip.height;
+    let height = ledger.reader().tip().height;
     if planned_at.is_some_and(|planned_at| planned_at != height) {
         return Err(Refusal::Changed.into());
     }
-    if planned_at.is_some() && ledger.branch().has_ended(ledger.read(query::tip)?.round) {
+    if planned_at.is_some() && ledger.trust().branch().has_ended(ledger.reader().read(query::tip)?.round) {
         return Err(Refusal::AlreadyRecovered.into());
     }
     // A recovery makes its signer an operator, so a plain member must never make one without being forced.
-    if planned_at.is_some() && !ledger.is_operator(&ledger.control().local_peer_id())? {
+    if planned_at.is_some() && !ledger.reader().is_operator(&ledger.control().local_peer_id())? {
         return Err(Refusal::NotOperator.into());
     }
-    let members = ledger.read(permanent_members)?;
+    let members = ledger.reader().read(permanent_members)?;
     let now = TimeMs(clock::wall_ms());
     let is_forced = planned_at.is_none();
-    let retained =
-        tokio::task::block_in_place(|| recover_as_member(ledger.store(), me, key, account_key, now, is_forced))?;
+    let retained = tokio::task::block_in_place(|| {
+        recover_as_member(ledger.reader().store(), me, key, account_key, now, is_forced)
+    })?;
     let (synced, on_disk) = oneshot::channel();
-    ledger.store().flush(Box::new(move |result| drop(synced.send(result))));
+    ledger.reader().store().flush(Box::new(move |result| drop(synced.send(result))));
     if let Err(error) = on_disk.await.unwrap_or(Err(StoreError::Closed)) {
         crate::stop_process(&error);
     }
     for Finalized { stored, changes, transactions } in &retained {
-        ledger.publish(stored, changes, transactions, false);
+        ledger.replication().publish(stored, changes, transactions, false);
     }
-    if let Err(error) = ledger.branch().adopt_applied(ledger.store()) {
+    if let Err(error) = ledger.trust().branch().adopt_applied(ledger.reader().store()) {
         crate::stop_process(&error);
     }
-    ledger.branch().update(|record| record.unseen.extend(members));
-    ledger.clear_halt();
-    ledger.refresh_roster();
+    ledger.trust().branch().update(|record| record.unseen.extend(members));
+    ledger.halt_state().clear();
+    ledger.replication().refresh_roster();
     tracing::warn!(
         %height,
         retained = retained.len(),

@@ -28,7 +28,7 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the removals on this node's ledger, whose branch `own` has lost to `winner`. Blocks.
 pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> Result<Vec<Removal>, RecoverError> {
-    let removed = ledger.read(query::removed_members)?;
+    let removed = ledger.reader().read(query::removed_members)?;
     if removed.is_empty() {
         return Ok(Vec::new());
     }
@@ -37,8 +37,8 @@ pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> R
     let signers = fork.map_or_else(|| Ok(BTreeMap::new()), |fork| signers_after(ledger, fork))?;
     let mut removals = Vec::new();
     for transport_key in removed {
-        let gone = ledger.read(|state| query::removed_node(state, &transport_key))?;
-        let leaving = ledger.read(|state| query::node_of_transport(state, &transport_key))?;
+        let gone = ledger.reader().read(|state| query::removed_node(state, &transport_key))?;
+        let leaving = ledger.reader().read(|state| query::node_of_transport(state, &transport_key))?;
         let signer = gone.or(leaving).and_then(|node| signers.get(&node).copied());
         removals.push(Removal { transport_key, signer });
     }
@@ -48,8 +48,8 @@ pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> R
 /// Returns the key that removed each member after block `fork`. Pruning keeps at least this node's own removals.
 fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId, PublicKey>, RecoverError> {
     let mut signers = BTreeMap::new();
-    for height in fork.next().0..=ledger.read(query::tip)?.height.0 {
-        for (signed, outcome) in ledger.store().executed_in(Height(height))? {
+    for height in fork.next().0..=ledger.reader().read(query::tip)?.height.0 {
+        for (signed, outcome) in ledger.reader().store().executed_in(Height(height))? {
             if let Operation::RemoveMember(removal) = &signed.tx.op
                 && let [signature] = signed.signatures.as_slice()
                 && outcome.is_executed()
@@ -64,24 +64,24 @@ fn signers_after(ledger: &LedgerHandle, fork: Height) -> Result<BTreeMap<NodeId,
 /// Repeats the undone revocations, and repeats or reports each undone removal, once this node has caught up with the
 /// winning branch. It then also forgets the members of the abandoned ledger.
 pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
-    let BranchRecord { removed, undone_recovery_base, .. } = ledger.branch().record();
-    let tip = ledger.read(query::tip)?;
-    let is_current = tip.height > Height(0) && ledger.block_age_ms() < NO_PROGRESS_MS;
-    if !is_current || ledger.branch().has_ended(tip.round) {
+    let BranchRecord { removed, undone_recovery_base, .. } = ledger.trust().branch().record();
+    let tip = ledger.reader().read(query::tip)?;
+    let is_current = tip.height > Height(0) && ledger.reader().block_age_ms() < NO_PROGRESS_MS;
+    if !is_current || ledger.trust().branch().has_ended(tip.round) {
         return Ok(());
     }
-    ledger.branch().update(BranchRecord::on_caught_up);
+    ledger.trust().branch().update(BranchRecord::on_caught_up);
     if undone_recovery_base.is_some_and(|base| tip.height >= base) {
         revoke_invitations(ledger).await?;
     }
     if removed.is_empty() {
         return Ok(());
     }
-    let is_operator = ledger.is_operator(&ledger.control().local_peer_id())?;
+    let is_operator = ledger.reader().is_operator(&ledger.control().local_peer_id())?;
     // Judge all removals first, because one of them may remove the signer of another.
-    let operators = ledger.read(query::operators)?.keys;
-    for member in ledger.read(query::members)?.into_iter().filter(|member| !member.is_leaving) {
-        let Some(node) = ledger.read(|state| query::node(state, member.node))? else { continue };
+    let operators = ledger.reader().read(query::operators)?.keys;
+    for member in ledger.reader().read(query::members)?.into_iter().filter(|member| !member.is_leaving) {
+        let Some(node) = ledger.reader().read(|state| query::node(state, member.node))? else { continue };
         let Some(removal) = removed.iter().find(|removal| removal.transport_key == node.transport_key) else {
             continue;
         };
@@ -94,7 +94,7 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
                 return Ok(());
             }
         }
-        if ledger.read(|state| query::member(state, member.node))?.is_some_and(|member| !member.is_leaving) {
+        if ledger.reader().read(|state| query::member(state, member.node))?.is_some_and(|member| !member.is_leaving) {
             let name = member.name;
             let loss = format!(
                 "a fork undid the removal of {name}. If it is still a member, run `mesh30k mesh member remove {name}` \
@@ -102,9 +102,12 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
             );
             tokio::task::block_in_place(|| losses::record(ledger.disk().path(), &loss));
         }
-        ledger.branch().update(|record| record.removed.retain(|other| other.transport_key != node.transport_key));
+        ledger
+            .trust()
+            .branch()
+            .update(|record| record.removed.retain(|other| other.transport_key != node.transport_key));
     }
-    ledger.branch().update(|record| record.removed.clear());
+    ledger.trust().branch().update(|record| record.removed.clear());
     Ok(())
 }
 
@@ -112,23 +115,23 @@ pub(super) async fn settle(ledger: &LedgerHandle) -> Result<(), RecoverError> {
 async fn revoke_invitations(ledger: &LedgerHandle) -> Result<(), StateError> {
     let wallet = ledger.wallet();
     // The roster follows the state a moment later, so read the state.
-    let operators = ledger.read(query::operators)?.keys;
-    let members = ledger.read(query::members)?;
+    let operators = ledger.reader().read(query::operators)?.keys;
+    let members = ledger.reader().read(query::members)?;
     if members.iter().any(|member| member.account == wallet.account() && operators.contains(&member.account_key)) {
-        let open = ledger.read(open_invitations)?;
+        let open = ledger.reader().read(open_invitations)?;
         let mut revocations = Vec::new();
         for key in &open {
             revocations.push(wallet.execute(Operation::RevokeInvitation(RevokeInvitation { key: *key }), |_| {}));
         }
         // Another operator may be faster, so the state decides and not the outcomes.
         tokio::time::timeout(SUBMIT_TIMEOUT, join_all(revocations)).await.ok();
-        if ledger.read(open_invitations)?.iter().any(|key| open.contains(key)) {
+        if ledger.reader().read(open_invitations)?.iter().any(|key| open.contains(key)) {
             tracing::warn!(rate_limited = true, "cannot revoke the invitations after a lost fork yet; will retry");
             return Ok(());
         }
         tracing::warn!(count = open.len(), "a fork undid a recovery, so this node revoked the open invitations");
     }
-    ledger.branch().update(|record| record.undone_recovery_base = None);
+    ledger.trust().branch().update(|record| record.undone_recovery_base = None);
     Ok(())
 }
 

@@ -7,7 +7,7 @@ use mesh30k_ledger::types::Height;
 use tokio::task::JoinError;
 
 use super::rate_limit::Declined;
-use crate::handle::SubmitError;
+use crate::transactions::SubmitError;
 
 /// The reason why a sponsorship request is refused. The requester receives the message.
 #[derive(Debug, thiserror::Error)]

@@ -29,7 +29,8 @@ use mesh30k_runtime::{clock, roster, supervise};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 
-use super::handle::{LedgerHandle, SubmitError};
+use super::handle::LedgerHandle;
+use super::transactions::SubmitError;
 use super::wire::{SponsorAnswer, SponsorRequest};
 use error::SponsorError;
 use rate_limit::{Declined, SponsorLimits, SponsorRateLimiter};
@@ -109,7 +110,7 @@ impl SponsorService {
     /// Validates a request, running the cheapest checks first.
     async fn examine(&self, peer: PeerId, request: SponsorRequest) -> Result<Examined, SponsorError> {
         let SponsorRequest { mut signed, solution } = request;
-        if self.ledger.validator().is_none() {
+        if self.ledger.role().validator().is_none() {
             return Err(SponsorError::NotValidator);
         }
         if !signed.tx.op.is_sponsorable() {
@@ -118,7 +119,7 @@ impl SponsorService {
         if signed.tx.sponsor != Some(KeyPolicy::single(self.key.public()).account()) {
             return Err(SponsorError::OtherSponsor);
         }
-        let terms = self.ledger.read(terms)?;
+        let terms = self.ledger.reader().read(terms)?;
         let quota = quota(&self.ledger)?;
         locked(&self.limiter).check_quota(clock::monotonic(), quota)?;
         // The rate limit is per IP address prefix, and a relay would hide the requester's address.
@@ -133,8 +134,8 @@ impl SponsorService {
         }
         signed.add_sponsor_signature(&self.key);
         let now = TimeMs(clock::wall_ms());
-        let oracle = self.ledger.signatures().as_ref();
-        let verdict = self.ledger.read(|state| check(state, now, &signed, oracle))?;
+        let oracle = self.ledger.transactions().signatures().as_ref();
+        let verdict = self.ledger.reader().read(|state| check(state, now, &signed, oracle))?;
         verdict?;
         if terms.tries > 0 {
             check_work(&self.ledger, &signed.tx, solution, now).await?;
@@ -156,7 +157,7 @@ fn locked(limiter: &Mutex<SponsorRateLimiter>) -> MutexGuard<'_, SponsorRateLimi
 }
 
 fn quota(ledger: &LedgerHandle) -> Result<u64, StateError> {
-    ledger.read(|state| query::parameter(state, Parameter::SponsoredPerMinute))
+    ledger.reader().read(|state| query::parameter(state, Parameter::SponsoredPerMinute))
 }
 
 /// Submits the transaction. The quota is charged only after the dial-back, so a slow or failed one holds no slot.
@@ -169,7 +170,8 @@ async fn pay(
     check_addresses(ledger, asker, &signed.tx).await?;
     let quota = quota(ledger)?;
     let key = (signed.tx.account, signed.tx.nonce);
-    let submitted = locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.submit(signed));
+    let submitted =
+        locked(limiter).submit_within_quota(clock::monotonic(), quota, key, || ledger.transactions().submit(signed));
     match submitted? {
         Ok(id) => Ok(SponsorAnswer::Sponsored(id)),
         Err(SubmitError::Rejected(rejection)) => Err(rejection.into()),
@@ -192,7 +194,7 @@ async fn check_work(
 ) -> Result<(), SponsorError> {
     let solution = solution.ok_or(SponsorError::NoSolution)?;
     let height = solution.height;
-    let known = ledger.store().block(height)?;
+    let known = ledger.reader().store().block(height)?;
     let block = known.ok_or(SponsorError::UnknownBlock { height })?.block;
     let age_ms = now.since_ms(block.header.time);
     if age_ms > PUZZLE_MAX_AGE_MS {
@@ -200,7 +202,7 @@ async fn check_work(
         let limit_s = PUZZLE_MAX_AGE_MS / 1_000;
         return Err(SponsorError::StalePuzzle { height, age_s, limit_s });
     }
-    let puzzle = Puzzle::new(&ledger.context(), &tx.account, tx.nonce, &block.id());
+    let puzzle = Puzzle::new(&ledger.reader().context(), &tx.account, tx.nonce, &block.id());
     let checked = supervise::spawn_blocking("puzzle", move || puzzle.is_solved_by(&solution)).await;
     let is_solved = checked?;
     if is_solved { Ok(()) } else { Err(SponsorError::InvalidSolution) }
@@ -214,8 +216,8 @@ async fn check_addresses(ledger: &LedgerHandle, asker: &PeerInfo, tx: &Transacti
             (roster::peer_of(&node.registration.transport_key), &node.registration.addresses)
         }
         Operation::ChangeAddresses(change) => {
-            let node = ledger.read(|state| query::node_of_account(state, &tx.account))?;
-            (node.and_then(|node| ledger.roster().peer_of(node)), &change.addresses)
+            let node = ledger.reader().read(|state| query::node_of_account(state, &tx.account))?;
+            (node.and_then(|node| ledger.reader().roster().peer_of(node)), &change.addresses)
         }
         _ => return Ok(()),
     };

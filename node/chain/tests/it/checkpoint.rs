@@ -9,7 +9,7 @@ use super::fixture::{Mesh, transfer};
 use super::sources::ahead;
 
 async fn reach(ledger: &LedgerHandle, height: Height) {
-    let mut finals = ledger.finals();
+    let mut finals = ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= height)).await.unwrap().unwrap();
 }
 
@@ -25,17 +25,18 @@ async fn newcomer(mesh: &mut Mesh, checkpoint: Checkpoint, reaches: Height) -> L
 async fn chain_contradicting_checkpoint_is_never_synced() {
     let mut mesh = ahead(0).await;
     let validator = mesh.nodes[0].ledger.clone();
-    let block = validator.store().block(Height(3)).unwrap().unwrap().block.header.id();
+    let block = validator.reader().store().block(Height(3)).unwrap().unwrap().block.header.id();
     let real = Checkpoint { height: Height(3), block, epoch: Epoch(0), validators: mesh.genesis.validators.hash() };
     let believer = newcomer(&mut mesh, real, Height(3)).await;
-    assert!(believer.store().block(Height(1)).unwrap().is_none(), "it took no snapshot");
-    assert_eq!(believer.checkpoint_warning(), None);
+    assert!(believer.reader().store().block(Height(1)).unwrap().is_none(), "it took no snapshot");
+    assert_eq!(believer.trust().checkpoint_warning(), None);
 
     // According to this checkpoint, the validators were replaced before block 3, so their later blocks are forgeries.
     let other = Checkpoint { block: Hash::of(b"block"), epoch: Epoch(1), validators: Hash::of(b"heirs"), ..real };
     let doubter = newcomer(&mut mesh, other, Height(2)).await;
-    let id = validator.submit(transfer(&mesh, super::SNAPSHOT_AFTER_BLOCKS + 2, Uftns::ftns(1))).unwrap();
-    believer.wait_final(&id, FINAL).await.unwrap();
-    assert_eq!(doubter.chain_status().tip.height, Height(2));
-    assert!(doubter.checkpoint_warning().unwrap().contains("block 3"));
+    let id =
+        validator.transactions().submit(transfer(&mesh, super::SNAPSHOT_AFTER_BLOCKS + 2, Uftns::ftns(1))).unwrap();
+    believer.transactions().wait_final(&id, FINAL).await.unwrap();
+    assert_eq!(doubter.reader().tip().height, Height(2));
+    assert!(doubter.trust().checkpoint_warning().unwrap().contains("block 3"));
 }

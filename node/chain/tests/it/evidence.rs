@@ -82,7 +82,7 @@ async fn gossiped_equivocation_reaches_all_nodes_and_is_punished() {
     witness.subscribe(lanes::TOPIC_EVIDENCE).await.unwrap();
     let key = NodeIdentity::load_or_create(&mesh.home(3).join("keys")).unwrap().validator();
     let everybody_holds =
-        |kind| mesh.nodes.iter().all(|node| node.ledger.evidence().iter().any(|row| row.kind == kind));
+        |kind| mesh.nodes.iter().all(|node| node.ledger.evidence().rows().iter().any(|row| row.kind == kind));
     tell(&witness, |height| two_votes(&mesh, &key, height).encode(), || everybody_holds(EvidenceKind::DoubleVote))
         .await;
     let headers = |height| two_headers(&mesh, &key, height).encode();
@@ -90,15 +90,15 @@ async fn gossiped_equivocation_reaches_all_nodes_and_is_punished() {
 
     let offender = mesh.genesis.validators.0[3].account;
     for node in &mesh.nodes {
-        let mut finals = node.ledger.finals();
+        let mut finals = node.ledger.reader().finals();
         let wait = async {
-            while !node.ledger.evidence().iter().all(|row| matches!(row.state, EvidenceState::Punished(_))) {
+            while !node.ledger.evidence().rows().iter().all(|row| matches!(row.state, EvidenceState::Punished(_))) {
                 finals.changed().await.unwrap();
             }
         };
         tokio::time::timeout(FINAL, wait).await.expect("the ledger punishes it");
-        assert!(node.ledger.read(|state| query::jail(state, &offender)).unwrap().is_some());
-        assert!(node.ledger.evidence().iter().all(|row| row.offender == Some(NodeId(4))));
+        assert!(node.ledger.reader().read(|state| query::jail(state, &offender)).unwrap().is_some());
+        assert!(node.ledger.evidence().rows().iter().all(|row| row.offender == Some(NodeId(4))));
     }
     assert!(mesh.metrics.iter().all(|metrics| metrics.conduct.false_evidence.get() == 0));
 }
@@ -116,15 +116,15 @@ async fn peer_cannot_suppress_evidence_by_exhausting_its_rate_limit_first() {
         first.vote.epoch = Epoch(1_000);
     }
     for _ in 0..2 * mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
-        assert_eq!(ledger.on_evidence(honest, &of_later_epoch.encode()), ValidationResult::Ignore);
+        assert_eq!(ledger.evidence().on_gossip(honest, &of_later_epoch.encode()), ValidationResult::Ignore);
     }
     assert_eq!(mesh.nodes[0].control.counters().node.misbehaviour, 0, "a node that is behind must not ban its hubs");
     for _ in 0..mesh30k_runtime::access::TOPIC_EVIDENCE.quota.per_minute {
-        let _ = ledger.on_evidence(flooder, &two_votes(&mesh, &forger, 1_000).encode());
+        let _ = ledger.evidence().on_gossip(flooder, &two_votes(&mesh, &forger, 1_000).encode());
     }
-    assert!(ledger.evidence().is_empty());
-    let _ = ledger.on_evidence(flooder, &two_votes(&mesh, &key, 1_000).encode());
-    assert!(ledger.evidence().iter().any(|row| row.kind == EvidenceKind::DoubleVote));
+    assert!(ledger.evidence().rows().is_empty());
+    let _ = ledger.evidence().on_gossip(flooder, &two_votes(&mesh, &key, 1_000).encode());
+    assert!(ledger.evidence().rows().iter().any(|row| row.kind == EvidenceKind::DoubleVote));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -137,7 +137,7 @@ async fn invalid_evidence_is_rejected_and_not_relayed() {
     tell(&liar, |height| two_votes(&mesh, &forger, height).encode(), || refused() > 0).await;
     let before = refused();
     tell(&liar, |height| height.to_be_bytes().to_vec(), || refused() > before).await;
-    assert!(mesh.nodes.iter().all(|node| node.ledger.evidence().is_empty()));
+    assert!(mesh.nodes.iter().all(|node| node.ledger.evidence().rows().is_empty()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -145,8 +145,8 @@ async fn unknown_evidence_and_validator_messages_are_not_penalised() {
     let mesh = Mesh::start(4, 0).await;
     let later = &mesh.nodes[0].control;
     let node = &mesh.nodes[1];
-    assert_eq!(node.ledger.on_evidence(later.local_peer_id(), &[u8::MAX]), ValidationResult::Ignore);
-    assert_eq!(node.ledger.on_evidence(later.local_peer_id(), &[0]), ValidationResult::Reject);
+    assert_eq!(node.ledger.evidence().on_gossip(later.local_peer_id(), &[u8::MAX]), ValidationResult::Ignore);
+    assert_eq!(node.ledger.evidence().on_gossip(later.local_peer_id(), &[0]), ValidationResult::Reject);
 
     let ask = || later.request(node.control.local_peer_id(), lanes::VOTE, Bytes::from_static(&[u8::MAX]), FINAL);
     let is_unsupported = async {

@@ -248,7 +248,7 @@ fn relay_gossip(node: &mut BaseServices) {
         while let Some(event) = events.recv().await {
             if let Event::Gossip { topic, from, data, token } = event {
                 let verdict = match topic.as_str() {
-                    lanes::TOPIC_EVIDENCE => tokio::task::block_in_place(|| ledger.on_evidence(from, &data)),
+                    lanes::TOPIC_EVIDENCE => tokio::task::block_in_place(|| ledger.evidence().on_gossip(from, &data)),
                     _ => announcer.on_announcement(NodeId(0), &data),
                 };
                 let _ = control.validate(token, verdict);

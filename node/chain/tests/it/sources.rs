@@ -113,9 +113,9 @@ pub(crate) async fn ahead(accounts: u32) -> Mesh {
     // order.
     let mesh = Mesh::start_with(2, 0, crowd(accounts), SNAPSHOT_REFRESH_BLOCKS).await;
     for nonce in 0..SNAPSHOT_AFTER_BLOCKS + 2 {
-        let id = mesh.nodes[0].ledger.submit(transfer(&mesh, nonce, Uftns::ftns(1))).unwrap();
+        let id = mesh.nodes[0].ledger.transactions().submit(transfer(&mesh, nonce, Uftns::ftns(1))).unwrap();
         for node in &mesh.nodes {
-            node.ledger.wait_final(&id, FINAL).await.unwrap();
+            node.ledger.transactions().wait_final(&id, FINAL).await.unwrap();
         }
     }
     mesh
@@ -153,9 +153,9 @@ async fn sync_survives_corrupt_and_disconnecting_sources() {
     mesh.introduce_last();
     may.notify_one();
 
-    let mut finals = newcomer.ledger.finals();
+    let mut finals = newcomer.ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= height)).await.unwrap().unwrap();
-    assert!(newcomer.ledger.store().block(Height(1)).unwrap().is_none(), "it has the history");
+    assert!(newcomer.ledger.reader().store().block(Height(1)).unwrap().is_none(), "it has the history");
     assert_eq!(chunks(&mesh, "kept"), all, "what came before one was gone stayed");
     assert!(chunks(&mesh, "wrong") >= 1, "the liar was not found out");
     let served: u64 = mesh.metrics[..2].iter().map(|metrics| metrics.sync_chunks_served.get()).sum();
@@ -197,9 +197,9 @@ async fn forged_snapshot_falls_back_to_next_offer() {
     tokio::time::timeout(FINAL, introduced).await.expect("the validators were not reached");
     may.notify_one();
 
-    let mut finals = newcomer.ledger.finals();
+    let mut finals = newcomer.ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= honest.height())).await.unwrap().unwrap();
-    assert!(newcomer.ledger.store().block(Height(1)).unwrap().is_none(), "it has the history");
+    assert!(newcomer.ledger.reader().store().block(Height(1)).unwrap().is_none(), "it has the history");
     assert_eq!(chunks(&mesh, "kept"), 2 * honest.chunks.len(), "one was taken whole, and then the other");
     assert_eq!(chunks(&mesh, "wrong"), 0, "each chunk was as its list says");
 }
@@ -216,10 +216,10 @@ async fn manifest_is_downloaded_in_parts() {
     let newcomer = mesh.nodes.last().unwrap();
     connect(&newcomer.control, &source);
 
-    let mut finals = newcomer.ledger.finals();
+    let mut finals = newcomer.ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= manifest.height())).await.unwrap().unwrap();
     assert_eq!(chunks(&mesh, "kept"), manifest.chunks.len());
-    assert!(newcomer.ledger.store().block(Height(1)).unwrap().is_none(), "it followed block by block");
+    assert!(newcomer.ledger.reader().store().block(Height(1)).unwrap().is_none(), "it followed block by block");
 }
 
 /// The store panics once, inside the only running request.
@@ -238,7 +238,7 @@ async fn panicked_request_is_retried_with_single_source() {
     store.break_once();
     connect(&newcomer.control, &source);
 
-    let mut finals = newcomer.ledger.finals();
+    let mut finals = newcomer.ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= height)).await.expect("it waits for ever").unwrap();
     assert!(store.is_broken(), "no request ended in a defect");
 }

@@ -15,10 +15,10 @@ use super::fixture::{Mesh, bare_peer};
 
 /// Waits until the newest version is active, and returns the height of its first block.
 async fn activation(ledger: &LedgerHandle) -> Height {
-    let mut finals = ledger.finals();
+    let mut finals = ledger.reader().finals();
     let activated = async {
         loop {
-            let record = ledger.read(query::protocol).unwrap();
+            let record = ledger.reader().read(query::protocol).unwrap();
             if record.version == NEWEST_VERSION {
                 return record.since;
             }
@@ -47,7 +47,7 @@ async fn private_mesh_upgrades_by_itself_and_a_sync_answer_ends_there() {
     // Any transaction makes a block under the new rules.
     let operation = Operation::SignalVersion(SignalVersion { version: NEWEST_VERSION });
     ledger.wallet().execute(operation, |_| ()).await.unwrap();
-    let mut finals = ledger.finals();
+    let mut finals = ledger.reader().finals();
     tokio::time::timeout(FINAL, finals.wait_for(|tip| tip.height >= since)).await.unwrap().unwrap();
 
     let client = bare_peer(&mesh, 77).await;

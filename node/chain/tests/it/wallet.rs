@@ -26,14 +26,14 @@ async fn concurrent_operations_execute_once_despite_gaps_and_rivals() {
 
     // Another program uses the same key through another node.
     let key = NodeIdentity::load_or_create(&mesh.home(0).join("keys")).unwrap().account();
-    let context = ledger.context();
+    let context = ledger.reader().context();
     let valid_until = TimeMs(clock::wall_ms() + 60_000);
     let rival = |nonce| {
         let tx =
             Transaction::new(&context, wallet.account(), nonce, valid_until, Uftns::ftns(1), pay(wallet.account()));
-        mesh.nodes[4].ledger.submit(tx.sign(&[&key])).unwrap()
+        mesh.nodes[4].ledger.transactions().submit(tx.sign(&[&key])).unwrap()
     };
-    ledger.wait_final(&rival(0), FINAL).await.unwrap();
+    ledger.transactions().wait_final(&rival(0), FINAL).await.unwrap();
 
     // Nonce 1 is abandoned after later ones were submitted. The caller of nonce 2 leaves, and a rival wants nonce 3.
     let abandoned = wallet.reserve_turn(FINAL).await.unwrap();
@@ -51,13 +51,15 @@ async fn concurrent_operations_execute_once_despite_gaps_and_rivals() {
     let mut heights = BTreeSet::new();
     for executed in join_all(calls).await.into_iter().map(Result::unwrap) {
         assert!(executed.outcome.is_executed(), "{executed:?}");
-        let TxStatus::Final(height, _) = ledger.status_of(&executed.id).unwrap() else { panic!("{executed:?}") };
+        let TxStatus::Final(height, _) = ledger.transactions().status_of(&executed.id).unwrap() else {
+            panic!("{executed:?}")
+        };
         heights.insert(height);
         assert_eq!(wallet.executed(&executed.id).unwrap(), Some(executed));
     }
     assert!(heights.len() < CALLS / 2, "calls share blocks: {heights:?}");
     assert!(wallet.executed(&dropped.unwrap()).unwrap().is_some());
-    let balance = ledger.read(|state| query::account(state, &mesh.bob())).unwrap().unwrap().balance;
+    let balance = ledger.reader().read(|state| query::account(state, &mesh.bob())).unwrap().unwrap().balance;
     assert_eq!(balance, Uftns(BALANCE.0 + CALLS as u64));
 
     let unfunded = mesh.nodes[4].ledger.wallet().execute(pay(mesh.bob()), |_| ()).await;

@@ -23,7 +23,7 @@ const REPORTS_MAX: usize = 16;
 pub(super) async fn run(parts: &BackgroundJobParts) {
     let mut watch = LossWatch::default();
     loop {
-        let delay = parts.ledger.read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
+        let delay = parts.ledger.reader().read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
         let delay_ms = delay.inspect_err(unreadable).unwrap_or(u64::MAX);
         let submit = |report: ReportLostSector| {
             tracing::warn!(sector = %report.sector, lost = ?report.lost, "sector has lost its quorum; reporting it");
@@ -35,7 +35,7 @@ pub(super) async fn run(parts: &BackgroundJobParts) {
 }
 
 fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
-    let status = parts.ledger.chain_status();
+    let status = parts.ledger.health().chain_status();
     let post = parts.sectors.post();
     if !status.is_validator || post.control().is_private() || is_cut_off(parts) {
         *watch = LossWatch::default();
@@ -55,7 +55,7 @@ fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<
 /// Returns whether this validator has no peers, or reaches no majority of the validators.
 fn is_cut_off(parts: &BackgroundJobParts) -> bool {
     let post = parts.sectors.post();
-    let Ok(validators) = parts.ledger.read(|state| query::validator_set(state)) else { return true };
+    let Ok(validators) = parts.ledger.reader().read(|state| query::validator_set(state)) else { return true };
     let reached = validators.0.iter().filter(|seat| post.reaches(seat.node)).count();
     reached <= validators.0.len() / 2 || post.control().peers().is_empty()
 }

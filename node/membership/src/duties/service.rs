@@ -170,7 +170,7 @@ impl Service {
     /// submitted concurrently.
     async fn report_canaries(&self) {
         let BackgroundJobParts { ledger, sectors, .. } = &*self.parts;
-        let Ok(running) = ledger.read(query::running_canaries).inspect_err(unreadable) else { return };
+        let Ok(running) = ledger.reader().read(query::running_canaries).inspect_err(unreadable) else { return };
         let due = self.handle.schedulers().canaries.due(
             sectors.now().to_ms(),
             &running,
@@ -188,7 +188,7 @@ impl Service {
 
     /// Returns the key rotations to submit, after creating a new key generation if one is due.
     fn rotations(&self, now: TimeMs, book: &mut KeyRotationScheduler) -> Vec<RotateKey> {
-        let roster = self.parts.ledger.roster();
+        let roster = self.parts.ledger.reader().roster();
         let keys = self.parts.identity.host_keys();
         let Some(node) = roster.nodes.get(&self.parts.me) else { return Vec::new() };
         let agents = roster.hosted_by(self.parts.me).map(|agent| (agent.id, agent.key)).collect();
@@ -226,7 +226,12 @@ impl Service {
     /// Returns `None` if the node has no feeds or the ledger cannot be read.
     fn oracle_view(&self, now: TimeMs) -> Option<OracleView> {
         let grid = self.parts.grid.as_ref()?;
-        self.parts.ledger.read(|state| OracleView::read(state, grid, &self.account, now)).inspect_err(unreadable).ok()
+        self.parts
+            .ledger
+            .reader()
+            .read(|state| OracleView::read(state, grid, &self.account, now))
+            .inspect_err(unreadable)
+            .ok()
     }
 
     /// Updates the job metrics, and logs a warning once when the account cannot pay a fee.
@@ -278,7 +283,7 @@ struct View<'a> {
 
 impl AttestationView for View<'_> {
     fn words(&self, period: u64, sector: SectorId) -> Option<SectorAttestationRecord> {
-        let found = self.ledger.read(|state| query::anchor(state, period, sector));
+        let found = self.ledger.reader().read(|state| query::anchor(state, period, sector));
         found.map_err(|error| unreadable(&error)).ok().flatten()
     }
 

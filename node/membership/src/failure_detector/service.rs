@@ -132,7 +132,7 @@ impl<'a> Service<'a> {
         let mut new =
             if is_ordinary { state.followed.view(now, &rules, &book) } else { state.mesh.poll(now, &rules, &book) };
         drop(state);
-        if self.orders.ledger.genesis().kind().is_private() {
+        if self.orders.ledger.reader().genesis().kind().is_private() {
             // The machines of a private mesh are often switched off. That is no reason to refuse work on the others.
             new.mode = new.mode.and(Some(Mode::Full));
         } else if !is_ordinary {
@@ -190,13 +190,13 @@ impl<'a> Service<'a> {
         self.orders.book().prune(&operators, now.to_ms());
         let ledger = &self.orders.ledger;
         let rules = Arc::new(HealthRules {
-            thresholds: ledger.read(|state| Thresholds::read(state))?,
+            thresholds: ledger.reader().read(|state| Thresholds::read(state))?,
             census: if self.is_ordinary {
                 HostWeights::default()
             } else {
                 read_weights(ledger, &roster, &mut self.bonds)?
             },
-            has_second_operator: ledger.read(|state| query::operators(state))?.threshold > 1,
+            has_second_operator: ledger.reader().read(|state| query::operators(state))?.threshold > 1,
         });
         self.rules = Some((Arc::clone(&rules), now, roster));
         Ok(rules)
@@ -293,7 +293,7 @@ fn first_recipients(sectors: &SectorHandle, book: &BreakerOverrides) -> BTreeSet
 fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -> Result<HostWeights, StateError> {
     let placed = || roster.nodes.values().filter_map(|node| Some((&node.record, node.record.sector?)));
     let read = |accounts: &[AccountId]| {
-        ledger.read(|state| {
+        ledger.reader().read(|state| {
             let host_bond = |account: &AccountId| -> Result<Uftns, StateError> {
                 let bonds = query::bond(state, account)?.unwrap_or_default();
                 Ok(bonds.bonded.get(&StakeRole::Host).copied().unwrap_or_default())
@@ -303,7 +303,7 @@ fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -
     };
     bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
     // Temporary members are expected to vanish, so they have no weight.
-    let members = ledger.read(query::members)?;
+    let members = ledger.reader().read(query::members)?;
     let is_temporary = |node| members.iter().any(|member| member.node == node && member.is_temporary);
     let hosts = placed().map(|(record, sector)| LedgerHostRecord {
         node: record.id,
@@ -317,6 +317,6 @@ fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -
         account: record.account,
         bond: bonds.get(&record.account),
     });
-    let unproven_agents_max = ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
+    let unproven_agents_max = ledger.reader().read(|state| query::parameter(state, Parameter::NewHostAgents))?;
     Ok(HostWeights::take(&hosts.collect::<Vec<_>>(), u32::try_from(unproven_agents_max).unwrap_or(u32::MAX)))
 }

@@ -44,7 +44,7 @@ impl BreakerCommandStore {
             Vec::new()
         });
         let orders = Self { ledger, path, book: Mutex::default() };
-        let chain = orders.ledger.context();
+        let chain = orders.ledger.reader().context();
         let operators = orders.operators().unwrap_or_default();
         for line in lines {
             let signed = hex::decode(line).ok().and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
@@ -57,9 +57,9 @@ impl BreakerCommandStore {
 
     /// Applies a newly signed command.
     pub(crate) fn submit(&self, signed: SignedCommand<BreakerCommand>, now: TimeMs) -> Result<(), ApplyBreakerError> {
-        signed.check(&self.ledger.context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
+        signed.check(&self.ledger.reader().context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
         let scope = signed.order.scope;
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         match scope {
             Scope::Sector(sector) if !roster.sectors.contains_key(&sector) => Err(ApplyBreakerError::Unknown(scope)),
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
@@ -76,7 +76,7 @@ impl BreakerCommandStore {
         orders: Vec<SignedCommand<BreakerCommand>>,
         now: TimeMs,
     ) -> Result<bool, ApplyBreakerError> {
-        let chain = self.ledger.context();
+        let chain = self.ledger.reader().context();
         let operators = self.operators()?;
         let mut book = self.book();
         let mut has_news = false;
@@ -91,7 +91,7 @@ impl BreakerCommandStore {
     }
 
     pub(crate) fn operators(&self) -> Result<Vec<PublicKey>, StateError> {
-        Ok(self.ledger.read(|state| query::operators(state))?.keys)
+        Ok(self.ledger.reader().read(|state| query::operators(state))?.keys)
     }
 
     pub(crate) fn book(&self) -> MutexGuard<'_, BreakerOverrides> {

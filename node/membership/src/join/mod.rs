@@ -237,7 +237,7 @@ impl Registrar {
         }
         // Do not withdraw an unreachable validator's addresses. That would not help, because only its operator can
         // restore connectivity. A private mesh does need to know, because it prefers reachable validators.
-        let may_withdraw = self.control.is_private() || !self.ledger.chain_status().is_validator;
+        let may_withdraw = self.control.is_private() || !self.ledger.health().chain_status().is_validator;
         let present = self.present_addresses().filter(|at| !at.is_empty() || may_withdraw);
         if let Some(addresses) = present.and_then(|present| self.addresses.due(now, &known.addresses, &present)) {
             tracing::info!(?addresses, "addresses changed; updating the ledger");
@@ -259,14 +259,14 @@ impl Registrar {
 
     /// Returns whether `p2p.hub` differs from the ledger's record on a public network.
     fn is_volunteer_flag_stale(&self, known: &Registration) -> bool {
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         let recorded = known.node.and_then(|node| roster.nodes.get(&node)).map(|node| node.record.service.is_volunteer);
         !self.control.is_private() && recorded.is_some_and(|recorded| recorded != self.profile.is_volunteer)
     }
 
     /// Returns whether the configured region differs from the one on the ledger, and the ledger allows the change.
     fn has_moved(&self, known: &Registration) -> bool {
-        let recorded = known.node.and_then(|node| Some(self.ledger.roster().nodes.get(&node)?.record.region));
+        let recorded = known.node.and_then(|node| Some(self.ledger.reader().roster().nodes.get(&node)?.record.region));
         let may_change = |region| region == Region::UNKNOWN || self.control.is_private();
         recorded.is_some_and(|region| region != self.profile.region && may_change(region))
     }
@@ -287,8 +287,8 @@ impl Registrar {
 
     fn registration(&self) -> Result<Registration, StateError> {
         let account = self.account();
-        let roster = self.ledger.roster();
-        self.ledger.read(|state| {
+        let roster = self.ledger.reader().roster();
+        self.ledger.reader().read(|state| {
             let node = query::node_of_account(state, &account)?;
             let record = node.map(|node| query::node(state, node)).transpose()?.flatten();
             let nonce = query::next_nonce(state, &account)?;
@@ -317,7 +317,7 @@ impl Registrar {
 
     /// Waits until this member's record has arrived from the other members.
     async fn await_own_record(&self) -> Result<(), RegistrationError> {
-        let mut finals = self.ledger.finals();
+        let mut finals = self.ledger.reader().finals();
         let synced = async {
             while self.registration()?.node.is_none() {
                 if finals.changed().await.is_err() {
@@ -363,7 +363,7 @@ impl Registrar {
                 region: self.profile.region,
                 is_volunteer: self.profile.is_volunteer,
             };
-            node.sign(&self.ledger.context(), &self.account(), &transport)
+            node.sign(&self.ledger.reader().context(), &self.account(), &transport)
         });
         let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
         let agents = self.batch.after(registration.agents, registration.attached, &self.identity, kinds);
@@ -381,10 +381,10 @@ impl Registrar {
         if self.registration()? != registration {
             return Ok(());
         }
-        let id = if self.control.is_private() || self.ledger.chain_status().is_validator {
-            self.ledger.submit(turn.sign(op, None))?
+        let id = if self.control.is_private() || self.ledger.health().chain_status().is_validator {
+            self.ledger.transactions().submit(turn.sign(op, None))?
         } else {
-            let validators = self.ledger.read(|state| query::validator_set(state))?;
+            let validators = self.ledger.reader().read(|state| query::validator_set(state))?;
             let (peer, sponsor) = self.next_sponsor(&validators).ok_or(RegistrationError::NoValidator)?;
             let account = self.account();
             let solution = self.work.solution(&self.ledger, account, turn.nonce()).await?;
@@ -407,11 +407,11 @@ impl Registrar {
     /// Returns `None` if the ledger record changed but the transaction was never seen. This happens after installing a
     /// snapshot, because snapshots contain no transactions.
     async fn settled(&self, before: Registration, id: &Hash) -> Result<Option<TxStatus>, StateError> {
-        let mut finals = self.ledger.finals();
+        let mut finals = self.ledger.reader().finals();
         let wait = async {
             loop {
                 finals.borrow_and_update();
-                let status = self.ledger.status_of(id)?;
+                let status = self.ledger.transactions().status_of(id)?;
                 let is_final = matches!(status, TxStatus::Final(..));
                 if !is_final && self.registration()? != before {
                     return Ok(None);
@@ -423,7 +423,7 @@ impl Registrar {
         };
         match tokio::time::timeout(FINAL_TIMEOUT, wait).await {
             Ok(settled) => settled,
-            Err(_) => self.ledger.status_of(id).map(Some),
+            Err(_) => self.ledger.transactions().status_of(id).map(Some),
         }
     }
 
@@ -431,10 +431,10 @@ impl Registrar {
     ///
     /// An ordinary node has no preference, because it is connected only to the validator that it last asked.
     fn next_sponsor(&mut self, validators: &ValidatorSet) -> Option<(PeerId, AccountId)> {
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         let seats = validators.0.iter();
         let mut known: Vec<_> = seats.filter_map(|seat| Some((roster.peer_of(seat.node)?, seat.account))).collect();
-        if self.ledger.shared_roster().hubs().is_ordinary() {
+        if self.ledger.reader().shared_roster().hubs().is_ordinary() {
             let own = roster.node_of(&self.control.local_peer_id()).map_or(0, |node| node.0);
             let first = own.checked_rem(known.len() as u64)?;
             known.rotate_left(usize::try_from(first).ok()?);

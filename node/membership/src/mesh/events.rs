@@ -108,7 +108,7 @@ impl Events<'_> {
     }
 
     async fn directory(&self) -> Result<Directory, EventError> {
-        let members = self.ledger.read(query::members)?;
+        let members = self.ledger.reader().read(query::members)?;
         let members = members.into_iter().map(|member| (member.node, member.name.to_string())).collect();
         let mut directory = Directory { members, ..Directory::default() };
         let capabilities = Capabilities::ATTACHED;

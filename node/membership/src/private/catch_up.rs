@@ -34,12 +34,12 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until this node has the final blocks of the members that it can reach. Does nothing on a public network.
 pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
-    let can_store_blocks = ledger.halted().is_none() && !ledger.disk().is_read_only();
+    let can_store_blocks = ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
     if !control.is_private() || !can_store_blocks {
         return;
     }
     let Some(target) = height_of_others(ledger, control).await else { return };
-    if timeout(CATCH_UP_TIMEOUT, reach(ledger.finals(), target)).await != Ok(true) {
+    if timeout(CATCH_UP_TIMEOUT, reach(ledger.reader().finals(), target)).await != Ok(true) {
         tracing::warn!(%target, "starting before this node has caught up; it may not know of a freeze or a removal");
     }
 }
@@ -47,7 +47,7 @@ pub async fn catch_up(ledger: &LedgerHandle, control: &Control) {
 /// Returns the greatest height that another member on this branch reports, or `None` if none answers.
 async fn height_of_others(ledger: &LedgerHandle, control: &Control) -> Option<Height> {
     let mut checks = FuturesUnordered::new();
-    for node in ledger.roster().nodes.values().filter(|node| node.peer != control.local_peer_id()) {
+    for node in ledger.reader().roster().nodes.values().filter(|node| node.peer != control.local_peer_id()) {
         checks.push(height_of(ledger, control, node.record.id, node.peer));
     }
     let mut heights = Vec::new();
@@ -64,7 +64,7 @@ async fn height_of(ledger: &LedgerHandle, control: &Control, node: NodeId, peer:
     let request = Request::Check;
     let answer = first_answer(|| request.send(control, peer, CHECK_TIMEOUT), || control.is_connected(&peer)).await;
     let Some(Response::Member { height, branch, .. }) = answer else { return None };
-    let own = ledger.branch();
+    let own = ledger.trust().branch();
     let decided = async {
         while own.id() != branch && !own.is_ahead_of(branch) && !own.has_forked(node) {
             shared_tick::sleep(POLL_INTERVAL).await;

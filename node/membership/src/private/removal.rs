@@ -72,19 +72,19 @@ impl RemovalWatch {
     pub fn non_voting(&self, ledger: &LedgerHandle, control: &Control) -> BTreeSet<NodeId> {
         let standings = self.standings.load_full();
         let others = standings.iter().filter(|(_, standing)| **standing != Standing::CanVote).map(|(node, _)| *node);
-        let me = ledger.roster().node_of(&control.local_peer_id()).filter(|_| !can_vote(ledger));
+        let me = ledger.reader().roster().node_of(&control.local_peer_id()).filter(|_| !can_vote(ledger));
         others.chain(me).collect()
     }
 
     /// Returns once this node's own ledger or an operator says that this node was removed.
     pub(super) async fn run(&self, ledger: &LedgerHandle, control: &Control) {
-        let mut finals = ledger.finals();
+        let mut finals = ledger.reader().finals();
         let mut heard_at = clock::monotonic();
         let mut asked_at = None;
         let unreadable = |error: &StateError| tracing::warn!(rate_limited = true, %error, "cannot check whether this node was removed");
         while was_removed(ledger, &control.local_peer_id()).inspect_err(unreadable) != Ok(true) {
             shared_tick::sleep(POLL_INTERVAL).await;
-            if ledger.branch().is_ledger_abandoned() {
+            if ledger.trust().branch().is_ledger_abandoned() {
                 break;
             }
             let now = clock::monotonic();
@@ -106,22 +106,23 @@ impl RemovalWatch {
 
     /// Records the members' answers, and returns whether one of them confirms this node's removal.
     async fn ask_members(&self, ledger: &LedgerHandle, control: &Control) -> Result<bool, StateError> {
-        let roster = ledger.roster();
+        let roster = ledger.reader().roster();
         let others = roster.nodes.values().filter(|node| node.peer != control.local_peer_id());
         let answers = join_all(others.map(|node| async move {
             (node.record.id, node.peer, Request::Check.send(control, node.peer, CHECK_TIMEOUT).await)
         }));
         let answers = answers.await;
         let me = roster.node_of(&control.local_peer_id());
-        let own_record = ledger.read(query::members)?.into_iter().find(|member| Some(member.node) == me);
+        let own_record = ledger.reader().read(query::members)?.into_iter().find(|member| Some(member.node) == me);
         // No operator takes part in the eviction of a temporary member, or in the last step of a validator's removal.
         let expects_removal = own_record.is_some_and(|member| member.is_temporary || member.is_leaving);
-        let round = ledger.read(query::tip)?.round;
+        let round = ledger.reader().read(query::tip)?.round;
         let mut standings = BTreeMap::new();
         for (node, peer, answer) in answers {
             let Ok(answer) = answer else { continue };
-            let is_trusted = expects_removal || ledger.is_known_operator(peer)?;
-            standings.extend(Standing::of(&answer, is_trusted, round, ledger.branch().id()).map(|it| (node, it)));
+            let is_trusted = expects_removal || mesh30k_chain::is_known_operator(ledger, peer)?;
+            standings
+                .extend(Standing::of(&answer, is_trusted, round, ledger.trust().branch().id()).map(|it| (node, it)));
         }
         let is_removed = standings.values().any(|standing| *standing == Standing::ConfirmsRemoval);
         self.standings.store(Arc::new(standings));

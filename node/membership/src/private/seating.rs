@@ -45,9 +45,9 @@ impl SharedPlanner {
 /// Fails if the ledger state cannot be read.
 pub fn candidates(ledger: &LedgerHandle, control: &Control) -> Result<Vec<Candidate>, StateError> {
     let (members, validators) =
-        ledger.read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
-    let operators = ledger.read(query::operators)?;
-    let roster = ledger.roster();
+        ledger.reader().read(|state| Ok::<_, StateError>((query::members(state)?, query::validator_set(state)?)))?;
+    let operators = ledger.reader().read(query::operators)?;
+    let roster = ledger.reader().roster();
     let me = control.local_peer_id();
     let candidates = members.iter().map(|member| Candidate {
         node: member.node,
@@ -85,10 +85,10 @@ struct Seating<'a> {
 
 impl Seating<'_> {
     async fn step(&mut self) -> Result<(), StateError> {
-        let me = self.ledger.roster().node_of(&self.control.local_peer_id());
+        let me = self.ledger.reader().roster().node_of(&self.control.local_peer_id());
         let plan = self.plan()?;
-        let current = self.ledger.read(query::validator_set)?;
-        if me.is_none_or(|me| current.get(me).is_none()) || self.ledger.chain_status().leader.is_none() {
+        let current = self.ledger.reader().read(query::validator_set)?;
+        if me.is_none_or(|me| current.get(me).is_none()) || self.ledger.health().chain_status().leader.is_none() {
             self.unfit.clear();
             return Ok(());
         }
@@ -98,9 +98,9 @@ impl Seating<'_> {
         // A set whose members cannot vote would stop the ledger, so probe before every change.
         let probed = self.probe().await?;
         let plan = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node)));
-        let Some(validators) = plan.filter(|_| self.ledger.chain_status().leader == me) else { return Ok(()) };
+        let Some(validators) = plan.filter(|_| self.ledger.health().chain_status().leader == me) else { return Ok(()) };
         let others: Vec<NodeId> = current.0.iter().map(|seat| seat.node).filter(|node| Some(*node) != me).collect();
-        if others.is_empty() || self.ledger.is_operator(&self.control.local_peer_id())? {
+        if others.is_empty() || self.ledger.reader().is_operator(&self.control.local_peer_id())? {
             self.submit(SeatValidators { validators, approval: None }).await;
         } else {
             self.submit_approved(validators, others).await;
@@ -112,7 +112,7 @@ impl Seating<'_> {
     async fn submit_approved(&self, validators: Vec<NodeId>, others: Vec<NodeId>) {
         let request = Request::Approve { validators: validators.clone() };
         for node in others {
-            let peer = self.ledger.roster().peer_of(node).filter(|peer| self.control.is_connected(peer));
+            let peer = self.ledger.reader().roster().peer_of(node).filter(|peer| self.control.is_connected(peer));
             let Some(peer) = peer else { continue };
             if let Ok(Response::Approved(approval)) = request.send(self.control, peer, PROBE_TIMEOUT).await
                 && self.submit(SeatValidators { validators: validators.clone(), approval: Some(approval) }).await
@@ -146,13 +146,13 @@ impl Seating<'_> {
     }
 
     async fn is_fit(&self, node: NodeId) -> bool {
-        let Some(peer) = self.ledger.roster().peer_of(node) else { return false };
+        let Some(peer) = self.ledger.reader().roster().peer_of(node) else { return false };
         if peer == self.control.local_peer_id() {
             return can_vote(self.ledger);
         }
-        let needed = self.ledger.finals().borrow().height.0.saturating_sub(LAG_BLOCKS_MAX);
+        let needed = self.ledger.reader().tip().height.0.saturating_sub(LAG_BLOCKS_MAX);
         let answer = Request::Check.send(self.control, peer, PROBE_TIMEOUT).await;
-        let own = self.ledger.branch().id();
+        let own = self.ledger.trust().branch().id();
         matches!(answer, Ok(Response::Member { height, can_vote: true, branch }) if height.0 >= needed && branch == own)
     }
 

@@ -79,9 +79,9 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
 }
 
 fn check(ledger: &LedgerHandle, peer: &PeerId) -> Result<Response, Undecided> {
-    let branch = ledger.branch().id();
-    if ledger.roster().node_of(peer).is_some() {
-        return Ok(Response::Member { height: ledger.finals().borrow().height, can_vote: can_vote(ledger), branch });
+    let branch = ledger.trust().branch().id();
+    if ledger.reader().roster().node_of(peer).is_some() {
+        return Ok(Response::Member { height: ledger.reader().tip().height, can_vote: can_vote(ledger), branch });
     }
     if was_removed(ledger, peer)? { removed(ledger) } else { Ok(Response::Unknown { branch }) }
 }
@@ -92,7 +92,7 @@ fn approve(
     planner: &SharedPlanner,
     validators: &[NodeId],
 ) -> Result<Response, Undecided> {
-    let is_member = ledger.roster().node_of(peer).is_some();
+    let is_member = ledger.reader().roster().node_of(peer).is_some();
     if !is_member || !planner.lock().approves(TimeMs(clock::wall_ms()), validators) {
         return Err(Undecided::NotApproved);
     }
@@ -100,21 +100,21 @@ fn approve(
 }
 
 fn removed(ledger: &LedgerHandle) -> Result<Response, Undecided> {
-    Ok(Response::Removed { round: ledger.read(query::tip)?.round })
+    Ok(Response::Removed { round: ledger.reader().read(query::tip)?.round })
 }
 
 /// Returns whether this node votes, or would vote if it were a validator.
 pub(super) fn can_vote(ledger: &LedgerHandle) -> bool {
-    ledger.silent().or_else(|| ledger.halted()).or_else(|| ledger.disk().refusal()).is_none()
-        && ledger.read(query::tip).is_ok_and(|tip| !ledger.branch().has_ended(tip.round))
-        && matches!(ledger.outdated(), Ok(None))
+    ledger.health().silent().or_else(|| ledger.halt_state().reason()).or_else(|| ledger.disk().refusal()).is_none()
+        && ledger.reader().read(query::tip).is_ok_and(|tip| !ledger.trust().branch().has_ended(tip.round))
+        && matches!(ledger.reader().outdated(), Ok(None))
         && super::validator_key::is_outdated(ledger) == Ok(false)
 }
 
 /// Returns whether this node's ledger records the removal of `peer`.
 pub(super) fn was_removed(ledger: &LedgerHandle, peer: &PeerId) -> Result<bool, StateError> {
     let Some(key) = public_key_of(peer) else { return Ok(false) };
-    let node = ledger.read(|state| query::removed_node(state, &key))?;
+    let node = ledger.reader().read(|state| query::removed_node(state, &key))?;
     Ok(node.is_some())
 }
 
@@ -129,17 +129,17 @@ async fn apply(
     if roster::peer_of(&key) != Some(*peer) {
         return Ok(Response::Refused("the application was made for another machine".to_owned()));
     }
-    let admitted = || Response::Admitted(Box::new(ledger.genesis().clone()));
+    let admitted = || Response::Admitted(Box::new(ledger.reader().genesis().clone()));
     // The roster follows the state a moment later, so read the state.
-    let is_member = || ledger.read(|state| query::node_of_transport(state, &key)).map(|node| node.is_some());
+    let is_member = || ledger.reader().read(|state| query::node_of_transport(state, &key)).map(|node| node.is_some());
     if is_member()? {
         return Ok(admitted());
     }
     let now = TimeMs(clock::wall_ms());
-    if now.since_ms(ledger.finals().borrow().time) > CURRENT_MS {
+    if now.since_ms(ledger.reader().tip().time) > CURRENT_MS {
         return Err(Undecided::NoQuorum);
     }
-    let verdict = ledger.read(|state| admit.check(state, now))?;
+    let verdict = ledger.reader().read(|state| admit.check(state, now))?;
     // A removed machine sets its files aside after this answer, so only a valid invitation gets it.
     let is_invited = matches!(verdict, Ok(()) | Err(Rejection::AlreadyDone(Done::KeyRetired(_))));
     if is_invited && was_removed(ledger, peer)? {
@@ -174,7 +174,7 @@ fn check_clock(applicant: TimeMs, now: TimeMs) -> Result<(), Undecided> {
 /// Refuses an application, or postpones it if it lacks only a place that a temporary member will free.
 fn refuse(ledger: &LedgerHandle, rejection: Rejection) -> Result<Response, Undecided> {
     if let Rejection::TooMany { what: Limit::Members, max, .. } = rejection
-        && ledger.read(query::members)?.iter().any(|member| member.is_temporary)
+        && ledger.reader().read(query::members)?.iter().any(|member| member.is_temporary)
     {
         return Err(Undecided::Full(max));
     }

@@ -22,7 +22,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 /// Runs until the future is dropped.
 pub(super) async fn watch(ledger: &LedgerHandle, control: &Control) {
     loop {
-        let unseen = ledger.branch().unseen();
+        let unseen = ledger.trust().branch().unseen();
         join_all(unseen.into_iter().map(|(node, member)| check(ledger, control, node, member))).await;
         shared_tick::sleep(POLL_INTERVAL).await;
     }
@@ -48,7 +48,7 @@ async fn check(ledger: &LedgerHandle, control: &Control, node: NodeId, member: U
         );
         tokio::task::block_in_place(|| {
             losses::record(ledger.disk().path(), &loss);
-            ledger.branch().forget_unseen(node);
+            ledger.trust().branch().forget_unseen(node);
         });
     }
 }

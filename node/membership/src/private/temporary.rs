@@ -38,8 +38,8 @@ pub enum LeaveError {
 /// # Errors
 /// Fails if the removal is not confirmed. The leader then removes the member for its absence.
 pub async fn leave_if_temporary(ledger: &LedgerHandle, control: &Control) -> Result<(), LeaveError> {
-    let Some(me) = ledger.roster().node_of(&control.local_peer_id()) else { return Ok(()) };
-    if !ledger.read(|state| query::member(state, me))?.is_some_and(|member| member.is_temporary) {
+    let Some(me) = ledger.reader().roster().node_of(&control.local_peer_id()) else { return Ok(()) };
+    if !ledger.reader().read(|state| query::member(state, me))?.is_some_and(|member| member.is_temporary) {
         return Ok(());
     }
     let submit = async {
@@ -55,8 +55,8 @@ pub async fn leave_if_temporary(ledger: &LedgerHandle, control: &Control) -> Res
 
 /// Waits until this node is removed. It may never receive that block, so it also asks the validators.
 async fn await_removal(ledger: &LedgerHandle, control: &Control) -> Result<(), StateError> {
-    let roster = ledger.roster();
-    let validators = ledger.read(query::validator_set)?;
+    let roster = ledger.reader().roster();
+    let validators = ledger.reader().read(query::validator_set)?;
     let peers: Vec<PeerId> = validators.0.iter().filter_map(|seat| roster.peer_of(seat.node)).collect();
     let confirm = |peer| async move {
         let answer = Request::Check.send(control, peer, CONFIRM_TIMEOUT).await;
@@ -76,8 +76,8 @@ pub(super) async fn evict_absent(ledger: &LedgerHandle, control: &Control) {
     let mut timer = EvictionTimer::default();
     loop {
         shared_tick::sleep(POLL_INTERVAL).await;
-        let me = ledger.roster().node_of(&control.local_peer_id());
-        if me.is_none() || ledger.chain_status().leader != me {
+        let me = ledger.reader().roster().node_of(&control.local_peer_id());
+        if me.is_none() || ledger.health().chain_status().leader != me {
             timer = EvictionTimer::default();
             continue;
         }

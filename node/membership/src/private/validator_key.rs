@@ -15,11 +15,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Returns whether this node's member record names a validator key that the node does not have.
 pub(super) fn is_outdated(ledger: &LedgerHandle) -> Result<bool, StateError> {
-    let member = ledger.read(|state| -> Result<_, StateError> {
+    let member = ledger.reader().read(|state| -> Result<_, StateError> {
         let Some(node) = query::node_of_account(state, &ledger.wallet().account())? else { return Ok(None) };
         query::member(state, node)
     });
-    Ok(member?.is_some_and(|member| member.validator_key != ledger.validator_key()))
+    Ok(member?.is_some_and(|member| member.validator_key != ledger.wallet().validator_key()))
 }
 
 /// Runs until the future is dropped.
@@ -30,7 +30,7 @@ pub(super) async fn publish(ledger: &LedgerHandle) {
             |error| tracing::warn!(rate_limited = true, %error, "cannot read this member's validator key"),
         );
         if is_outdated == Ok(true) {
-            let op = Operation::RotateKey(ledger.validator_key_rotation());
+            let op = Operation::RotateKey(ledger.wallet().validator_key_rotation());
             if let Err(error) = ledger.wallet().execute(op, |_| {}).await {
                 tracing::warn!(%error, "cannot publish the new validator key; will retry");
             }

@@ -123,7 +123,7 @@ impl DialBackClient {
         // Spread nodes across the validators. A node keeps using the same validators while they answer.
         let mut first = self.control.local_peer_id().to_bytes().pop().map_or(0, usize::from);
         let mut mapping = None;
-        let hubs = self.ledger.shared_roster().hubs();
+        let hubs = self.ledger.reader().shared_roster().hubs();
         let mut refusals = refusal_backoff(getrandom::u64().unwrap_or(0));
         loop {
             let has_witness = self.witnesses(first).is_some();
@@ -148,7 +148,7 @@ impl DialBackClient {
     }
 
     fn agrees_with_ledger(&self, finding: &Reachability) -> bool {
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         let me = roster.node_of(&self.control.local_peer_id());
         me.is_some_and(|me| roster.is_reachable(me) != finding.addresses.is_empty())
     }
@@ -209,8 +209,8 @@ impl DialBackClient {
     /// Only validators in the widest available address scope are used: internet, VPN, LAN, loopback. A validator on
     /// the same LAN could confirm an address that other nodes cannot reach.
     fn witnesses(&self, first: usize) -> Option<Vec<PeerId>> {
-        let roster = self.ledger.roster();
-        let shared = self.ledger.shared_roster();
+        let roster = self.ledger.reader().roster();
+        let shared = self.ledger.reader().shared_roster();
         let peers: Vec<PeerId> = if shared.hubs().is_ordinary() {
             shared.hubs().peers()
         } else {

@@ -117,7 +117,7 @@ impl DialBackClient {
         local: &[LocalAddress],
         kept: Option<&Forwarded>,
     ) -> Option<Forwarded> {
-        let is_wanted = self.ledger.chain_status().is_validator || witnesses.contains_key(&IPV4_INTERNET);
+        let is_wanted = self.ledger.health().chain_status().is_validator || witnesses.contains_key(&IPV4_INTERNET);
         let is_public = local.iter().any(|one| one.scope == AddressScope::Internet && one.ip.is_ipv4());
         let on_lan = local.iter().find(|one| one.scope == AddressScope::Lan && one.ip.is_ipv4())?;
         if !self.may_map_ports || !self.announced.is_empty() || is_public || !is_wanted {
@@ -130,13 +130,13 @@ impl DialBackClient {
     }
 
     fn is_only_validator(&self) -> bool {
-        let validators = self.ledger.read(|state| query::validator_set(state));
-        self.ledger.chain_status().is_validator && validators.is_ok_and(|validators| validators.len() == 1)
+        let validators = self.ledger.reader().read(|state| query::validator_set(state));
+        self.ledger.health().chain_status().is_validator && validators.is_ok_and(|validators| validators.len() == 1)
     }
 
     /// Returns this node's addresses on the ledger.
     fn published(&self) -> Vec<String> {
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         let own = roster.node_of(&self.control.local_peer_id()).and_then(|node| roster.nodes.get(&node));
         own.map(|node| node.record.addresses.clone()).unwrap_or_default()
     }

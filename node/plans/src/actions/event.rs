@@ -157,7 +157,7 @@ async fn sign(services: &Services, event: Event) -> Result<SignedEvent, Failure>
     let path = services.data_dir.join(SESSION_FILE);
     let loaded = blocking(move || private_file::load(&path)).await;
     let session: Option<Session> = loaded.map_err(|error| Failure::internal(error.to_string()))?;
-    let context = services.ledger.context();
+    let context = services.ledger.reader().context();
     let key = services.identity.account();
     Ok(match session {
         Some(session) => event.sign_by_session(&context, &key, session),

@@ -42,7 +42,8 @@ pub(crate) async fn quote(services: &Services, call: &Call) -> Result<Quote, Fai
     let texts = ["prompt", "system"].into_iter().filter_map(|name| arguments.get(name)?.content());
     let tokens = texts.map(|text| text.size).sum::<u64>() + TEMPLATE_TOKENS + max_tokens(arguments);
     let price = token_price(tokens, rate);
-    let charges = services.ledger.read(|state| needed_reserve(state, &services.tasks.account(), price, None))?;
+    let charges =
+        services.ledger.reader().read(|state| needed_reserve(state, &services.tasks.account(), price, None))?;
     Ok(Quote { rate, price_max: price.saturating_add(charges.total()) })
 }
 

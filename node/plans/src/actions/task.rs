@@ -226,7 +226,7 @@ fn options(services: &Services, Call { action, arguments, .. }: &Call) -> Result
     }
     let hosts = match arguments.word("on") {
         Some("local") => vec![me],
-        Some("remote") => services.ledger.roster().nodes.keys().copied().filter(|node| *node != me).collect(),
+        Some("remote") => services.ledger.reader().roster().nodes.keys().copied().filter(|node| *node != me).collect(),
         _ => Vec::new(),
     };
     if hosts.is_empty() && arguments.word("on") == Some("remote") {

@@ -227,7 +227,7 @@ impl Worker {
         let is_running = !status.state.has_ended();
         // If a host is caught lying, the task withdraws that host's unverified results.
         let me = services.mesh.me();
-        let is_private = services.ledger.genesis().kind().is_private();
+        let is_private = services.ledger.reader().genesis().kind().is_private();
         let may_withdraw = is_running && task.is_sandboxed() && !is_private;
         let mut results = Vec::new();
         let mut unconfirmed = BTreeMap::new();

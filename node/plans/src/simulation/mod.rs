@@ -126,7 +126,7 @@ pub(crate) async fn simulate(services: &Arc<Services>, plan: &Prepared, is_propo
             Err(error) => report.warn_of_plan(format!("there is no estimate: {error}")),
         }
         let writes = writes.finish(&services, &plan.definition, &mut report);
-        let account = services.ledger.read(|state| query::account(state, &services.tasks.account()));
+        let account = services.ledger.reader().read(|state| query::account(state, &services.tasks.account()));
         if let Err(error) = &account {
             report.warn_of_plan(format!("cannot read the balance from the ledger: {error}"));
         }

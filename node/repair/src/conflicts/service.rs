@@ -76,7 +76,7 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 }
 
 async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
-    while let Some(mut inbound) = hub.ledger.recv_from_members(inbox).await {
+    while let Some(mut inbound) = hub.ledger.reader().recv_from_members(inbox).await {
         let Some(request) = hub.mesh.post().decode_inbound::<Request>(&mut inbound) else { continue };
         let rule = match &request {
             Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,

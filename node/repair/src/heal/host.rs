@@ -60,12 +60,12 @@ impl Healer {
         let operators = self.replicator.ledger.operators()?;
         let now = TimeMs(self.replicator.mesh.now().0.unsigned_abs() / 1_000);
         let mut replay_guard = self.replay_guard.lock();
-        Ok(replay_guard.admit(signed, &self.replicator.ledger.context(), &operators.keys, now)?)
+        Ok(replay_guard.admit(signed, &self.replicator.ledger.reader().context(), &operators.keys, now)?)
     }
 
     /// Serves heal requests until the network shuts down.
     pub(super) async fn serve(&self, inbox: &mut Inbox) {
-        while let Some(mut inbound) = self.replicator.ledger.recv_from_members(inbox).await {
+        while let Some(mut inbound) = self.replicator.ledger.reader().recv_from_members(inbox).await {
             let Some(request) = decode::<Request>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
             let admit = || {

@@ -47,7 +47,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
 }
 
 async fn submit(state: &ApiState, AgentCall { id, name, host, input, token }: AgentCall) -> Result<Task, ApiError> {
-    let roster = state.ledger().roster();
+    let roster = state.ledger().reader().roster();
     // Without the owner, a namesake on this node would be preferred.
     let owner = name.owner.or_else(|| Some(roster.nodes.get(&host?)?.record.account));
     let request = CallRequest { agent: Some(AgentAddress { owner, ..name }), input, ..CallRequest::default() };

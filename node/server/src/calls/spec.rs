@@ -84,7 +84,8 @@ impl Work {
                 let (skill, unit_price) = tasks.agent_price(*query).await?;
                 query.skill = Some(skill);
                 let price = max_price(skill, unit_price, self.stdin.size);
-                let reserve = state.ledger().read(|state| needed_reserve(state, &tasks.account(), price, None));
+                let reserve =
+                    state.ledger().reader().read(|state| needed_reserve(state, &tasks.account(), price, None));
                 let charges = reserve.map_err(|error| ApiError::internal(&error))?.total();
                 let timeout_ms = if skill == Skill::Infer { INFER_TIMEOUT_MS } else { TIMEOUT_MS };
                 (query.to_string(), options(Prefer::Cheap, price.saturating_add(charges), timeout_ms))
@@ -109,7 +110,7 @@ pub(super) fn task_id(token: TokenId, request_id: Option<&str>) -> Result<Hash, 
 /// Returns the balance of the node's account.
 pub(super) fn balance(state: &ApiState) -> Result<Uftns, ApiError> {
     let account = state.member()?.tasks.account();
-    let held = state.ledger().read(|state| query::account(state, &account));
+    let held = state.ledger().reader().read(|state| query::account(state, &account));
     Ok(held.map_err(|error| ApiError::internal(&error))?.unwrap_or_default().balance)
 }
 

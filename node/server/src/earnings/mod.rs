@@ -53,10 +53,10 @@ impl EarningsCache {
 }
 
 fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) -> Result<Option<Earnings>, StateError> {
-    let tip = ledger.read(query::tip)?;
+    let tip = ledger.reader().read(query::tip)?;
     // Scan the blocks outside `ledger.read`, because a long read would delay the next block.
     let is_complete = tally.advance(tip.height, tip.time, budget, |height| block_pay(ledger, node, height))?;
-    ledger.read(|state| {
+    ledger.reader().read(|state| {
         let Some(record) = query::node(state, node)? else { return Ok(None) };
         let zone = query::location(state, &record)?.zone;
         Ok(Some(Earnings {
@@ -71,7 +71,7 @@ fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) ->
 }
 
 fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
-    let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
+    let stored = ledger.reader().store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
     let Some(stored) = stored else { return Ok(None) };
     let mut work = Vec::new();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
@@ -87,7 +87,7 @@ fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Opti
         }
     }
     let mut report = CarbonReport::default();
-    ledger.read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
+    ledger.reader().read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
     let time = stored.block.header.time;
     let transactions = stored.block.transactions.len();
     Ok(Some(BlockPay { time, transactions, work, carbon: report.total() }))

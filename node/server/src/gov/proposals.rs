@@ -62,8 +62,9 @@ pub(crate) async fn detail(
     id: ProposalId,
     voters: Vec<AccountId>,
 ) -> Result<ProposalDetail, ApiError> {
-    let found =
-        with_ranking(state, move |ledger, ranking| ledger.read(|state| pages::detail(state, ranking, id, &voters)));
+    let found = with_ranking(state, move |ledger, ranking| {
+        ledger.reader().read(|state| pages::detail(state, ranking, id, &voters))
+    });
     found.await?.ok_or_else(|| unknown(id))
 }
 
@@ -72,7 +73,7 @@ pub(super) async fn votes(
     Segment(id): Segment<ProposalId>,
 ) -> Result<Json<Vec<BallotRow>>, ApiError> {
     let ledger = state.ledger().clone();
-    let rows = blocking(move || ledger.read(|state| ballots(state, id))).await?;
+    let rows = blocking(move || ledger.reader().read(|state| ballots(state, id))).await?;
     rows.map_err(|error| ApiError::internal(&error))?.map(Json).ok_or_else(|| unknown(id))
 }
 
@@ -90,7 +91,9 @@ pub(super) async fn simulate(
     State(state): State<ApiState>,
     Body(SimulateProposal { kind }): Body<SimulateProposal>,
 ) -> Result<Json<ProposalSimulation>, ApiError> {
-    with_ranking(&state, move |ledger, ranking| ledger.read(|state| simulation(state, ranking, &kind))).await.map(Json)
+    with_ranking(&state, move |ledger, ranking| ledger.reader().read(|state| simulation(state, ranking, &kind)))
+        .await
+        .map(Json)
 }
 
 fn simulation(state: &dyn StateRead, ranking: &Ranking, kind: &ProposalKind) -> Result<ProposalSimulation, StateError> {
@@ -114,7 +117,7 @@ pub(super) async fn delegations(
     Segment(account): Segment<AccountId>,
 ) -> Result<Json<Delegations>, ApiError> {
     let ledger = state.ledger().clone();
-    let topics = blocking(move || ledger.read(|state| delegation_rows(state, &account))).await?;
+    let topics = blocking(move || ledger.reader().read(|state| delegation_rows(state, &account))).await?;
     Ok(Json(Delegations { account, topics: topics.map_err(|error| ApiError::internal(&error))? }))
 }
 

@@ -46,7 +46,7 @@ pub(super) trait Views {
 
 impl Views for LedgerHandle {
     fn view<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
-        self.read(read)
+        self.reader().read(read)
     }
 }
 
@@ -160,7 +160,7 @@ impl RankingCache {
         let ledger = ledger.clone();
         let mut slot = Arc::clone(&self.0).lock_owned().await;
         let ranking = blocking(move || {
-            let height = ledger.read(|state| query::tip(state))?.height;
+            let height = ledger.reader().read(|state| query::tip(state))?.height;
             let is_usable = |cached: &&Cached| cached.height == height || clock::monotonic() < cached.reuse_until;
             if let Some(cached) = slot.as_ref().filter(is_usable) {
                 return Ok(Arc::clone(&cached.ranking));

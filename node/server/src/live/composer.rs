@@ -61,7 +61,7 @@ impl Composer {
     /// occurs, the last value stays and the next update tries again.
     pub(super) async fn update_earnings(&mut self, state: &ApiState) {
         let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
-        let height = Some(state.ledger().chain_status().tip.height);
+        let height = Some(state.ledger().reader().tip().height);
         if !is_complete || self.counted_at != height {
             let read = state.live().0.earnings.read(state.ledger(), state.node(), EARNINGS_BUDGET).await;
             if let Ok(earnings) = read {

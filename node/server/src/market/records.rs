@@ -18,7 +18,7 @@ pub(super) fn read<T>(
     ledger: &LedgerHandle,
     query: impl FnOnce(&dyn StateRead) -> Result<T, StateError>,
 ) -> Result<T, ApiError> {
-    ledger.read(query).map_err(|error| ApiError::internal(&error))
+    ledger.reader().read(query).map_err(|error| ApiError::internal(&error))
 }
 
 /// Calls `each` for every record. Blocks.

@@ -80,7 +80,7 @@ pub(super) async fn answer(
     let mut why = DiagnosisBuilder::from_alerts(FindingKind::Work, &status, |alert| {
         blocks_readiness(alert) || covers(alert) || (alert.kind, alert.severity) == (FindingKind::Mode, Severity::Fail)
     });
-    let offered = state.ledger().read(|state| query::locked_for_work(state, ESCROWS_MAX));
+    let offered = state.ledger().reader().read(|state| query::locked_for_work(state, ESCROWS_MAX));
     let offered = offered.map_err(|error| ApiError::internal(&error))?;
     let registry = member.mesh.registry();
     let now = member.mesh.now();

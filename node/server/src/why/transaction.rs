@@ -16,7 +16,7 @@ pub(super) async fn answer(
     State(state): State<ApiState>,
     Segment(id): Segment<TxId>,
 ) -> Result<Json<Diagnosis>, ApiError> {
-    let found = state.ledger().wait_final(&id, std::time::Duration::ZERO).await;
+    let found = state.ledger().transactions().wait_final(&id, std::time::Duration::ZERO).await;
     let found = found.map_err(|error| ApiError::internal(&error))?;
     let mut why = DiagnosisBuilder::from_alerts(FindingKind::Transaction, &current_status(&state), |alert| {
         !matches!(found, TxStatus::Final(..)) && blocks_finality(alert)

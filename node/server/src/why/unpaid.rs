@@ -45,7 +45,7 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
         let mut done = member.tasks.hosted();
         // Free parts are neither paid nor owed.
         done.retain(|part| part.escrow.is_some());
-        let facts = blocking(move || ledger.read(|state| gather(state, &account, &done))).await?;
+        let facts = blocking(move || ledger.reader().read(|state| gather(state, &account, &done))).await?;
         let facts = facts.map_err(|error| ApiError::internal(&error))?;
         if status.kind.is_private() {
             explain_private(&mut why, &facts.unpaid);

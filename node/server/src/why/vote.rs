@@ -54,8 +54,8 @@ pub(super) async fn answer(
 }
 
 fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
-    for (height, index) in ledger.store().history(&whose.account, HISTORY_MAX)? {
-        if let Some((signed, outcome)) = ledger.store().executed(height, index)?
+    for (height, index) in ledger.reader().store().history(&whose.account, HISTORY_MAX)? {
+        if let Some((signed, outcome)) = ledger.reader().store().executed(height, index)?
             && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == whose.proposal)
         {
             return Ok(Some(Attempt { id: signed.id(), height, outcome }));

@@ -62,7 +62,7 @@ impl AttachService {
         if agents.iter().all(|agent| attached.subscription(*agent).is_none()) {
             return Ok(());
         }
-        if self.ledger.stalled().is_none()
+        if self.ledger.health().stalled().is_none()
             && let Ok(published) = timeout(PUBLISH_TIMEOUT, self.await_published(mesh, agents)).await
         {
             return published;
@@ -113,7 +113,7 @@ impl AttachService {
     /// Waits until the ledger has the current subscriptions. Gives up if the ledger is down or too slow.
     pub(super) async fn await_reconciled(&self) {
         let mut is_reconciled = self.is_reconciled.subscribe();
-        if self.ledger.stalled().is_some()
+        if self.ledger.health().stalled().is_some()
             || timeout(RECONCILE_TIMEOUT, is_reconciled.wait_for(|is| *is)).await.is_err()
         {
             tracing::info!("events select a detached subscriber until the ledger has recorded the change");
@@ -121,7 +121,7 @@ impl AttachService {
     }
 
     async fn run_reconciler(&self) {
-        let class_interval_ms = match self.ledger.genesis().kind() {
+        let class_interval_ms = match self.ledger.reader().genesis().kind() {
             NetworkKind::Private => PRIVATE_CLASS_INTERVAL_MS,
             NetworkKind::Public => PUBLIC_CLASS_INTERVAL_MS,
         };
@@ -175,8 +175,8 @@ impl AttachService {
     }
 
     fn is_ledger_current(&self) -> bool {
-        let block_time = self.ledger.finals().borrow().time;
-        wall_ms().abs_diff(block_time.0) <= BLOCK_AGE_MS_MAX && self.ledger.store().fence() == Ok(None)
+        let block_time = self.ledger.reader().tip().time;
+        wall_ms().abs_diff(block_time.0) <= BLOCK_AGE_MS_MAX && self.ledger.reader().store().fence() == Ok(None)
     }
 
     /// Detaches the agents that get no work, because the ledger lacks their ids. Their programs notice that and can
@@ -209,8 +209,9 @@ impl AttachService {
 
     /// Detaching needs the registrar's lock too, so it must not be held for a ledger that has stalled.
     fn may_get_sponsor(&self) -> bool {
-        let pays_itself = self.ledger.genesis().kind().is_private() || self.ledger.chain_status().is_validator;
-        !pays_itself && self.ledger.stalled().is_none()
+        let pays_itself =
+            self.ledger.reader().genesis().kind().is_private() || self.ledger.health().chain_status().is_validator;
+        !pays_itself && self.ledger.health().stalled().is_none()
     }
 }
 

@@ -188,7 +188,7 @@ impl Replicator {
     /// replica.
     async fn restore(&self, agent: AgentId, wait_for: WaitFor) -> Result<Option<NodeId>, RepairError> {
         // The ledger of a fenced node may not list the holders yet.
-        if self.ledger.stalled().is_some() || self.ledger.store().fence() != Ok(None) {
+        if self.ledger.health().stalled().is_some() || self.ledger.reader().store().fence() != Ok(None) {
             return Err(RepairError::Behind);
         }
         let ask = |node| async move {

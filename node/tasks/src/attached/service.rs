@@ -151,7 +151,7 @@ impl AttachService {
     /// saved.
     pub async fn attach(&self, declared: Declaration) -> Result<AttachAnswer, AttachError> {
         // An agent spends before its caller pays, and strangers have as many accounts as they like.
-        let allows_strangers = declared.allow.allows_anyone() && !self.ledger.genesis().kind().is_private();
+        let allows_strangers = declared.allow.allows_anyone() && !self.ledger.reader().genesis().kind().is_private();
         if allows_strangers && !declared.spend_uftns.is_zero() {
             return Err(AttachError::SpendsForAnyone(declared.name));
         }
@@ -277,7 +277,7 @@ impl AttachService {
         let checkpoints = self.attached.checkpoints();
         let taken: BTreeSet<AgentId> = taken.iter().map(|registration| registration.agent).collect();
         let is_lost = |agent: &AgentId| checkpoints.content(*agent).is_none();
-        let was_fenced = self.ledger.store().fence() != Ok(None);
+        let was_fenced = self.ledger.reader().store().fence() != Ok(None);
         let mut known = self.ids_with(Some(declared.skill))?;
         for _ in 0..RESTORE_PAUSES {
             if known.difference(&taken).any(is_lost) {
@@ -360,7 +360,7 @@ impl AttachService {
     ) -> Result<Vec<AgentId>, AttachError> {
         // Do not register while catching up with the ledger. The node could mistake an old agent id for the new one and
         // erase that agent's state.
-        if let Some(reason) = self.ledger.stalled() {
+        if let Some(reason) = self.ledger.health().stalled() {
             return Err(AttachError::Registration(reason));
         }
         // If the attach fails or is cancelled from here on, the new ids must lose their subscriptions.
@@ -388,7 +388,7 @@ impl AttachService {
 
     /// Returns the ledger records of this node's attached agents, including the detached ones.
     pub(super) fn records(&self) -> Result<Vec<AgentRecord>, StateError> {
-        self.ledger.read(|state| {
+        self.ledger.reader().read(|state| {
             let ranges = query::node(state, self.me)?.into_iter().flat_map(|node| node.agents);
             let mut records = Vec::new();
             for agent in ranges.flat_map(|range| range.iter()) {

@@ -60,7 +60,7 @@ pub struct ReplicaStore {
 impl ReplicaStore {
     /// Serves requests one at a time until the network shuts down.
     pub async fn serve(&self, ledger: &LedgerHandle, inbox: &mut Inbox) {
-        while let Some(mut inbound) = ledger.recv_from_members(inbox).await {
+        while let Some(mut inbound) = ledger.reader().recv_from_members(inbox).await {
             let Some(request) = decode::<Request>(&mut inbound) else { continue };
             let Some(reply) = inbound.reply.take() else { continue };
             if let Err(over) = inbound.admit(&access::CHECKPOINT.quota) {

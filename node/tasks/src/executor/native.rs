@@ -81,7 +81,7 @@ impl Executor {
     pub(crate) fn check_consent(&self, requester: NodeId) -> Result<(), Failure> {
         let services = &self.services;
         let node = services.node(requester).ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
-        let member = services.ledger.read(|state| query::member(state, requester))?;
+        let member = services.ledger.reader().read(|state| query::member(state, requester))?;
         let member = member.filter(|_| services.is_private());
         consent::check(&services.native_settings.allow, &services.account(), &node.account, member.as_ref())
     }

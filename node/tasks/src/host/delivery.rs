@@ -44,7 +44,7 @@ impl DeliveryBuilder {
         fetch_us: u64,
     ) -> Result<(Delivery, Option<Lease>), Failure> {
         let (report, sent) = self.report(run, terms, finished)?;
-        let payment = report.payment_id(&self.services.ledger.context());
+        let payment = report.payment_id(&self.services.ledger.reader().context());
         let key = output_key(&self.services.identity.transport_key(), &payment);
         let (output, lease) = self.seal(run.key.0, key, sent).await?;
         let seal = Some(Seal { ciphertext: output.hash(), lock: Seal::lock_of(&key) });
@@ -117,11 +117,11 @@ impl DeliveryBuilder {
     /// before a key rotation.
     pub(super) fn sign(&self, report: TaskReport) -> Result<TaskReceipt, Failure> {
         let services = &self.services;
-        let roster = self.services.ledger.roster();
+        let roster = self.services.ledger.reader().roster();
         let agents = u32::try_from(roster.hosted_by(report.host).count()).unwrap_or(u32::MAX);
         let key = roster.agents.get(&report.agent).and_then(|agent| self.agent_keys.find(&agent.key, agents));
         let key = key.ok_or_else(|| Failure::failed(format!("the host has no key for agent {}", report.agent)))?;
-        Ok(report.sign(&services.ledger.context(), &services.host_key.get(), &key))
+        Ok(report.sign(&services.ledger.reader().context(), &services.host_key.get(), &key))
     }
 
     async fn seal(

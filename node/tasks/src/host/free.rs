@@ -197,7 +197,7 @@ impl Host {
 
     /// A draining host gets no orders, so only the connection shows that a requester could collect its results.
     fn note_presence(&self, requester: NodeId) {
-        let peer = self.services.ledger.roster().peer_of(requester);
+        let peer = self.services.ledger.reader().roster().peer_of(requester);
         if self.executor.is_draining() && peer.is_some_and(|peer| self.services.control.is_connected(&peer)) {
             self.free_runs.lock().on_present(requester, monotonic());
         }
@@ -364,6 +364,6 @@ impl Host {
 
     /// Returns whether a node was removed. It may still be registered, until others have replaced it as a validator.
     pub(super) fn is_removed(&self, node: NodeId) -> Result<bool, Failure> {
-        Ok(self.services.ledger.roster().is_removed(node) || self.services.is_leaving(node)?)
+        Ok(self.services.ledger.reader().roster().is_removed(node) || self.services.is_leaving(node)?)
     }
 }

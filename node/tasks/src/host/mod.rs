@@ -140,8 +140,8 @@ impl Host {
     /// Waits briefly until `release` is final, and returns it if it is a payment from `payer` to this host.
     pub(crate) async fn payment(&self, payer: AccountId, release: TxId) -> Result<EscrowRelease, Failure> {
         let ledger = &self.services.ledger;
-        ledger.wait_final(&release, LEDGER_WAIT).await?;
-        let proof = ledger.receipt(&release).map_err(|error| Failure::failed(error.to_string()))?;
+        ledger.transactions().wait_final(&release, LEDGER_WAIT).await?;
+        let proof = ledger.reader().receipt(&release).map_err(|error| Failure::failed(error.to_string()))?;
         match proof.map(|proof| (proof.transaction.tx.account, proof.transaction.tx.op, proof.outcome)) {
             Some((sender, Operation::EscrowRelease(paid), TxOutcome::Executed { .. }))
                 if sender == payer && paid.receipt.report.host == self.services.me() =>
@@ -167,11 +167,12 @@ impl Host {
         let services = &self.services;
         let order = &request.order.message;
         let work = &request.work;
-        if !request.order.is_signed_by(&from.host_key, &services.ledger.context()) {
+        if !request.order.is_signed_by(&from.host_key, &services.ledger.reader().context()) {
             return Err(Failure::unavailable("the order is not signed with the requester's current key"));
         }
         let is_own = services
             .ledger
+            .reader()
             .roster()
             .agents
             .get(&order.agent)
@@ -234,7 +235,7 @@ impl Host {
                 self.executor.check_limits(job)?;
                 self.check_offering()?;
                 let key = services.host_key.get().public();
-                let quote = request.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.context()));
+                let quote = request.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.reader().context()));
                 let quoted = quote.filter(|quote| now() < quote.message.expires).map(|quote| quote.message.rate);
                 let agreed = quoted.filter(|rate| *rate == offered);
                 agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
@@ -396,7 +397,7 @@ impl Host {
             return Err(Failure::declined("the requester was removed from the mesh"));
         }
         let escrow = slot_of(order)?.escrow;
-        Ok(self.services.ledger.read(|state| Backing::read(state, &escrow))?)
+        Ok(self.services.ledger.reader().read(|state| Backing::read(state, &escrow))?)
     }
 
     /// Answers the requester of a run that has ended.
@@ -424,10 +425,10 @@ impl Host {
     /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
     async fn backing(&self, id: &EscrowId) -> Result<Backing, Failure> {
         let ledger = &self.services.ledger;
-        let mut finals = self.services.ledger.finals();
+        let mut finals = self.services.ledger.reader().finals();
         let found = timeout(LEDGER_WAIT, async {
             loop {
-                let backing = ledger.read(|state| Backing::read(state, id))?;
+                let backing = ledger.reader().read(|state| Backing::read(state, id))?;
                 if backing.is_some() || finals.changed().await.is_err() {
                     return Ok::<_, Failure>(backing);
                 }

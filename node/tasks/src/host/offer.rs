@@ -78,7 +78,7 @@ impl Host {
             Some(rate) => Quote { rate, expires: now().plus_ms(QUOTE_VALID_MS) },
             None => Quote::EXPIRED,
         };
-        let quote = Signed::new(quote, &services.ledger.context(), &services.host_key.get());
+        let quote = Signed::new(quote, &services.ledger.reader().context(), &services.host_key.get());
         let intensity_mg_per_kwh = services.live_mg_per_kwh();
         Ok(HostOffer { quote, slots, queued, missing_bytes, is_compiled, intensity_mg_per_kwh, fingerprint })
     }

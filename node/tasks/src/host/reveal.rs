@@ -39,7 +39,7 @@ impl Host {
         if services.arrival.harness().has_any(Fault::WithholdKey) {
             return Err(Failure::unavailable("the test harness withholds the key"));
         }
-        Ok(output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.context())))
+        Ok(output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.reader().context())))
     }
 
     /// Publishes keys until the node stops. It finishes its batch then, because a second transaction with the same keys
@@ -76,7 +76,8 @@ impl Host {
     pub(crate) fn unpublished_keys(&self) -> Result<Vec<PaymentKey>, Failure> {
         let services = &self.services;
         let account = services.account();
-        let locked = services.ledger.read(|state| query::locked_payments(state, &account, MAX_REVEALED_KEYS))?;
+        let locked =
+            services.ledger.reader().read(|state| query::locked_payments(state, &account, MAX_REVEALED_KEYS))?;
         let mut keys = Vec::new();
         for (payment, lock) in locked {
             let output_key = output_key(&services.identity.transport_key(), &payment);

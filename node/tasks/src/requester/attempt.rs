@@ -313,7 +313,7 @@ impl Attempt {
         let report = &receipt.report;
         let account = context.services.node(report.host).map(|node| node.account);
         let bond = account.map_or(Ok(Uftns::ZERO), |account| {
-            context.services.ledger.read(|state| query::host_bond(state, &account))
+            context.services.ledger.reader().read(|state| query::host_bond(state, &account))
         })?;
         let verify = self.funding.task.submission.verify();
         let check_ppm = context.memory.trust(report.host).check_ppm(verify, report.price, report.fuel, bond);

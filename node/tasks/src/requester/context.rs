@@ -77,7 +77,7 @@ impl Context {
 
     /// Sends a request on the task lane.
     pub(super) async fn call(&self, node: NodeId, call: &TaskCall, timeout: Duration) -> Result<TaskAnswer, CallError> {
-        let peer = self.services.ledger.roster().peer_of(node);
+        let peer = self.services.ledger.reader().roster().peer_of(node);
         let peer = peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
         if self.services.is_leaving(node)? {
             return Err(CallError::Unreachable(format!("node {node} was removed from the mesh")));
@@ -123,7 +123,7 @@ impl Context {
             // The turn is kept between retries, so that a sleeping host causes little traffic.
             let _turn = permits.cancels.acquire().await;
             for retries in 0.. {
-                let has_left = context.services.ledger.roster().peer_of(host).is_none();
+                let has_left = context.services.ledger.reader().roster().peer_of(host).is_none();
                 if has_left || context.call(host, &TaskCall::Cancel(run), CANCEL_TIMEOUT).await.is_ok() {
                     return;
                 }

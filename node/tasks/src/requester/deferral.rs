@@ -67,7 +67,7 @@ fn hosts(survey: &Survey) -> BTreeSet<NodeId> {
 /// Returns a host's grid, less the host's renewable share. This node trusts its own feed, and the ledger for other hosts.
 fn grid_of(services: &Services, host: NodeId) -> Result<Option<Grid>, StateError> {
     let Some(node) = services.node(host) else { return Ok(None) };
-    let (zone, mut grid) = services.ledger.read(|state| {
+    let (zone, mut grid) = services.ledger.reader().read(|state| {
         let zone = query::location(state, &node)?.zone;
         let records =
             [query::reported_intensity(state, zone)?, query::reported_intensity(state, zone.country().into())?];

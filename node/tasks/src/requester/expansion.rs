@@ -70,7 +70,7 @@ fn check_copies(template: &PartSpec, count: usize, is_owner: bool) -> Result<(),
 }
 
 fn members(context: &Context) -> Places {
-    let roster = context.services.ledger.roster();
+    let roster = context.services.ledger.reader().roster();
     roster.nodes.keys().map(|host| (CandidateId { host: *host, agent: None }, None)).collect()
 }
 

@@ -132,7 +132,7 @@ impl Attempt {
         };
         let host = self.target.candidate.id.host;
         // A removed member never answers again, so its runs move at once.
-        let is_member = self.funding.context.services.ledger.roster().peer_of(host).is_some();
+        let is_member = self.funding.context.services.ledger.reader().roster().peer_of(host).is_some();
         // A part of a group cannot move, so without a timeout a dead host would hold up the task for ever.
         let options = &self.funding.task.submission.spec.options;
         let may_wait = !options.is_group() || is_accepted && (is_recent || options.timeout_ms.is_some());

@@ -111,7 +111,7 @@ impl FreeWork {
 
     async fn send_first(self: &Arc<Self>) -> Result<(), SendError> {
         let account = self.services.account();
-        let last_batch = self.services.ledger.read(|state| query::usage(state, &account))?.last_batch;
+        let last_batch = self.services.ledger.reader().read(|state| query::usage(state, &account))?.last_batch;
         // The time keeps the numbers increasing on a restored node whose ledger has not caught up.
         let number = now().0.max(last_batch.saturating_add(1));
         let this = Arc::clone(self);

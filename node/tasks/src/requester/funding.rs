@@ -156,7 +156,8 @@ impl Funding {
         }
         let balance = self.balance()?;
         let listing = self.task.submission.listing;
-        let reserve = |amount| Ok(ledger.read(|state| query::needed_reserve(state, &payer, amount, listing))?.total());
+        let reserve =
+            |amount| Ok(ledger.reader().read(|state| query::needed_reserve(state, &payer, amount, listing))?.total());
         let (step, room, max_cost) = {
             let mut record = self.task.record();
             let room = record.room();
@@ -197,7 +198,7 @@ impl Funding {
     /// Returns the payer's balance.
     fn balance(&self) -> Result<Uftns, Failure> {
         let payer = &self.task.submission.payer;
-        let account = self.context.services.ledger.read(|state| query::account(state, payer))?;
+        let account = self.context.services.ledger.reader().read(|state| query::account(state, payer))?;
         Ok(account.unwrap_or_default().balance)
     }
 

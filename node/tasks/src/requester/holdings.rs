@@ -35,7 +35,7 @@ impl Context {
                 continue;
             }
             asked = Some(monotonic());
-            match services.ledger.read(query::members) {
+            match services.ledger.reader().read(query::members) {
                 Ok(members) => {
                     let others = members.iter().map(|member| member.node).filter(|node| *node != services.me());
                     let requests: Vec<_> = others.map(|node| self.holdings_of(node)).collect();
@@ -49,7 +49,7 @@ impl Context {
 
     async fn holdings_of(&self, node: NodeId) -> Option<Vec<Holding>> {
         let services = &self.services;
-        services.ledger.roster().peer_of(node).filter(|peer| services.control.is_connected(peer))?;
+        services.ledger.reader().roster().peer_of(node).filter(|peer| services.control.is_connected(peer))?;
         match self.call(node, &TaskCall::Holdings, CALL_TIMEOUT).await {
             Ok(TaskAnswer::Holdings(holdings)) if holdings.len() <= HOLDINGS_MAX => Some(holdings),
             other => {

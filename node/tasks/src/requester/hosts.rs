@@ -68,7 +68,7 @@ impl Context {
 
     /// Returns a host's name for messages: its member name if that is known, and else its id.
     pub(super) fn name_of(&self, host: NodeId) -> String {
-        match self.services.ledger.read(|state| query::member(state, host)) {
+        match self.services.ledger.reader().read(|state| query::member(state, host)) {
             Ok(Some(member)) => member.name.to_string(),
             Ok(None) | Err(_) => format!("node {host}"),
         }
@@ -77,7 +77,7 @@ impl Context {
     /// Returns the nodes of `owner`, or `None` if any owner is allowed. An account has at most one node.
     pub(crate) fn hosts_of(&self, owner: Option<AccountId>) -> Result<Option<BTreeSet<NodeId>>, StateError> {
         let Some(owner) = owner else { return Ok(None) };
-        let node = self.services.ledger.read(|state| query::node_of_account(state, &owner))?;
+        let node = self.services.ledger.reader().read(|state| query::node_of_account(state, &owner))?;
         Ok(Some(node.into_iter().collect()))
     }
 
@@ -165,14 +165,14 @@ impl Context {
     pub(super) fn standing(&self, host: NodeId, prefer: Prefer) -> Result<Option<Standing>, StateError> {
         let services = &self.services;
         let Some(node) = services.node(host) else { return Ok(None) };
-        if services.ledger.read(|state| query::is_jailed(state, &node.account))? {
+        if services.ledger.reader().read(|state| query::is_jailed(state, &node.account))? {
             return Ok(None);
         }
         let power = (prefer == Prefer::Green).then(|| services.power(&node, None)).transpose()?;
         let attested = power.filter(|(location, ..)| location.is_attested || services.is_private());
         Ok(Some(Standing {
             host,
-            bond: services.ledger.read(|state| query::host_bond(state, &node.account))?,
+            bond: services.ledger.reader().read(|state| query::host_bond(state, &node.account))?,
             trust: self.memory.trust(host),
             attested_mg_per_kwh: attested
                 .map(|(_, intensity, renewable_ppm)| net_mg_per_kwh(intensity.mg_per_kwh, renewable_ppm)),

@@ -75,7 +75,7 @@ impl Surveyor<'_> {
             let records = matching(&registry, request, services.mesh.now());
             members.extend(records.into_iter().map(|record| (record.host, Some(record.agent), Some(record))));
         } else {
-            let roster = services.ledger.roster();
+            let roster = services.ledger.reader().roster();
             let is_wanted = |host: &NodeId| {
                 !request.excluded.contains(host) && request.hosts.as_ref().is_none_or(|hosts| hosts.contains(host))
             };

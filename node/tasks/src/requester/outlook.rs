@@ -61,7 +61,7 @@ impl Context {
             ..own
         };
         let is_new = |host: &NodeId| !services.is_private() && !self.memory.trust(*host).has_passed_probation();
-        let terms = services.ledger.read(|state| {
+        let terms = services.ledger.reader().read(|state| {
             let region = query::account(state, &services.account())?.and_then(|account| account.attested_region());
             let access = query::regions(state)?.has_access(region);
             Ok::<_, StateError>(ChargeTerms::now(&query::parameters(state)?, access, 0))

@@ -83,7 +83,7 @@ impl PoolView {
         let services = &self.tasks.context().services;
         let mut names = BTreeMap::from([(services.me(), format!("node {}", services.me()))]);
         if services.is_private() {
-            let members = services.ledger.read(query::members)?;
+            let members = services.ledger.reader().read(query::members)?;
             names.extend(members.iter().map(|member| (member.node, member.name.to_string())));
         }
         Ok(self.pool.get(self.collect(names)).await)
@@ -98,7 +98,7 @@ impl PoolView {
     /// Fails unless `asker` may see this node's usage.
     pub(crate) fn check_member(&self, asker: NodeId) -> Result<(), Failure> {
         let services = &self.tasks.context().services;
-        let member = services.ledger.read(|state| query::member(state, asker))?;
+        let member = services.ledger.reader().read(|state| query::member(state, asker))?;
         if !services.is_private() || member.is_none_or(|member| member.is_leaving) {
             return Err(Failure::declined("only the members of a private mesh see each other's usage"));
         }
@@ -148,7 +148,7 @@ impl PoolView {
             return Ok(self.report(node).await);
         }
         // Members stay connected to each other, so dialling one that sleeps would only delay the answer.
-        if !services.ledger.roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer)) {
+        if !services.ledger.reader().roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer)) {
             return Err(NoUsage::Offline);
         }
         match context.call(node, &TaskCall::Usage, USAGE_TIMEOUT).await {

@@ -48,7 +48,8 @@ impl Proof<'_> {
     async fn report_conflict(&self) {
         let services = &self.context.services;
         let receipt = self.lie.receipt;
-        let sector = services.ledger.roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
+        let sector =
+            services.ledger.reader().roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
         let Some(sector) = sector else { return };
         let coordinator = services.mesh.sectors().look_up_coordinator(sector).await;
         if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
@@ -70,7 +71,7 @@ pub(super) async fn prove(
     evidence: &Evidence,
 ) -> Result<(TxId, String), Failure> {
     let ledger = &context.services.ledger;
-    let validators = ledger.read(|state| query::validator_set(state))?;
+    let validators = ledger.reader().read(|state| query::validator_set(state))?;
     let mut answers: FuturesUnordered<_> =
         validators.0.iter().map(|validator| ask(context, validator, receipt, evidence)).collect();
     let mut attestations = Vec::new();
@@ -121,6 +122,6 @@ async fn ask(
     };
     let attestation = attestation.map_err(|error| error.into_failure(node))?;
     let is_valid = attestation.validator == node
-        && attestation.is_valid(&receipt.report, &services.ledger.context(), &validator.key);
+        && attestation.is_valid(&receipt.report, &services.ledger.reader().context(), &validator.key);
     if is_valid { Ok(attestation) } else { Err(Failure::failed(format!("node {node} sent an invalid attestation"))) }
 }

@@ -194,7 +194,7 @@ impl RemoteRun {
     pub(super) fn request(&self, order: Order, stdin: Option<Vec<u8>>, is_poll: bool) -> TaskCall {
         let context = &self.funding.context;
         TaskCall::Run(Box::new(RunRequest {
-            order: Signed::new(order, &context.services.ledger.context(), &context.services.host_key.get()),
+            order: Signed::new(order, &context.services.ledger.reader().context(), &context.services.host_key.get()),
             work: self.work.clone(),
             quote: self.target.quote,
             ticket: context.ticket(self.host(), &self.work, TICKET_VALID),
@@ -277,6 +277,7 @@ impl RemoteRun {
         let ordered = match order.slot {
             Some(slot) => services
                 .ledger
+                .reader()
                 .read(|state| query::escrow(state, &slot.escrow))?
                 .map(|escrow| (escrow.task, slot.index)),
             None => Some((self.id.task, self.id.part)),

@@ -100,7 +100,7 @@ pub(super) async fn prepare(
             (Some(agents), median.0.saturating_mul(AGENT_RATE_FACTOR))
         }
     };
-    let listing = services.ledger.read(|state| find_listing(state, &payer, &spec.program, agents))?;
+    let listing = services.ledger.reader().read(|state| find_listing(state, &payer, &spec.program, agents))?;
     let max_cost = options.max_cost_uftns.unwrap_or(MAX_COST_DEFAULT);
     let pins = expand(context, &mut spec, agents, is_owner).await?;
     let submission = Submission {
@@ -325,7 +325,7 @@ pub(super) async fn find_agents(
     }
     sellers.sort_by_key(|seller| seller.price);
     let Some(cheapest) = sellers.first() else { return Err(why_absent(context, &query).await?) };
-    let median = context.services.ledger.read(|state| median_of(state, &sellers))?.unwrap_or(cheapest.price);
+    let median = context.services.ledger.reader().read(|state| median_of(state, &sellers))?.unwrap_or(cheapest.price);
     Ok((AgentQuery { skill: Some(cheapest.skill), ..query }, median))
 }
 

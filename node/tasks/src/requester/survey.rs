@@ -125,8 +125,13 @@ impl Surveyor<'_> {
             return Ok(());
         }
         let ledger = &self.context.services.ledger;
-        let now = ledger.finals().borrow().time;
-        if ledger.read(query::invitations)?.iter().any(|it| it.role == InvitedRole::Temporary && it.is_usable(now)) {
+        let now = ledger.reader().tip().time;
+        if ledger
+            .reader()
+            .read(query::invitations)?
+            .iter()
+            .any(|it| it.role == InvitedRole::Temporary && it.is_usable(now))
+        {
             let cause = survey.obstacle.as_ref().map_or_else(|| "no member takes tasks".to_owned(), Failure::to_string);
             // All tasks of a class share this text, so it cannot have the task's id.
             let reason = format!(
@@ -182,7 +187,7 @@ impl Surveyor<'_> {
     fn allowed_hosts(&self, survey: &mut Survey) -> Result<(Option<PlacementRequest>, bool), StateError> {
         let services = &self.context.services;
         let options = &self.submission.spec.options;
-        let roster = services.ledger.roster();
+        let roster = services.ledger.reader().roster();
         let me = services.me();
         let mut hosts = self.context.hosts_of(self.submission.agents.and_then(|agents| agents.owner))?;
         if !options.hosts.is_empty() {
@@ -230,7 +235,7 @@ impl Surveyor<'_> {
     /// Returns the agent under which this node runs its own programs, if it hosts any.
     fn own_agent(&self) -> Result<Option<AgentId>, PlacementError> {
         let services = &self.context.services;
-        let roster = services.ledger.roster();
+        let roster = services.ledger.reader().roster();
         let freezes = services.mesh.freezes().view();
         let at = services.mesh.now();
         let mut agents =

@@ -260,7 +260,7 @@ impl Tasks {
             agents.owner.is_none_or(|owner| owner == payer)
                 && services.attached.callable_rows().iter().any(|row| agents.matches(row.name, row.skill))
         };
-        let balance = services.ledger.read(|state| query::account(state, &payer))?.unwrap_or_default().balance;
+        let balance = services.ledger.reader().read(|state| query::account(state, &payer))?.unwrap_or_default().balance;
         if balance >= cost || submission.agents.as_ref().is_some_and(is_own) {
             return Ok(());
         }

@@ -41,14 +41,14 @@ pub(crate) struct Peers {
 impl Peers {
     /// Checks that a current operator signed an event. A switch stays valid after its event has expired.
     pub(super) fn verify(&self, signed: &SignedEvent) -> Result<(), Failure> {
-        let operators = self.ledger.read(|state| query::operators(state))?.keys;
-        signed.verify(&self.ledger.context(), &operators).map_err(|error| Failure::declined(error.to_string()))
+        let operators = self.ledger.reader().read(|state| query::operators(state))?.keys;
+        signed.verify(&self.ledger.reader().context(), &operators).map_err(|error| Failure::declined(error.to_string()))
     }
 
     /// Returns whether `agent` is on `host`, and gets the event's context if it has one of the event's names.
     pub(super) fn selects(&self, event: &Event, host: NodeId, agent: AgentId) -> bool {
         event.agents.binary_search(&agent).is_ok()
-            && self.ledger.roster().agents.get(&agent).is_some_and(|record| record.node == host)
+            && self.ledger.reader().roster().agents.get(&agent).is_some_and(|record| record.node == host)
     }
 
     /// Gives `host` a ticket for a context that this node has sent to one of its agents.
@@ -105,7 +105,8 @@ impl Peers {
     }
 
     pub(super) async fn ask(&self, node: NodeId, call: &TaskCall, wait: Duration) -> Result<TaskAnswer, Failure> {
-        let peer = self.ledger.roster().peer_of(node).ok_or_else(|| Failure::unavailable("it is not registered"))?;
+        let peer =
+            self.ledger.reader().roster().peer_of(node).ok_or_else(|| Failure::unavailable("it is not registered"))?;
         let answer = self.control.request(peer, lanes::TASK, encode(call).into(), wait).await;
         let answer = answer.map_err(|error| Failure::unavailable(error.to_string()))?;
         match decode(&answer, MESSAGE_BYTES_MAX) {
@@ -131,7 +132,7 @@ impl Peers {
 
     /// Returns the other nodes that have ever attached an agent.
     fn other_hosts(&self) -> BTreeSet<NodeId> {
-        let roster = self.ledger.roster();
+        let roster = self.ledger.reader().roster();
         let attached = roster.agents.values().filter(|agent| agent.capabilities.contains(Capabilities::ATTACHED));
         attached.map(|agent| agent.node).filter(|node| *node != self.mesh.me() && !roster.is_removed(*node)).collect()
     }

@@ -104,7 +104,7 @@ impl ContextService {
                 _ => return Err(Failure::declined("unexpected answer")),
             }
         };
-        let roster = self.peers.ledger.roster();
+        let roster = self.peers.ledger.reader().roster();
         let rows = listed.into_iter().map(|(agent, name, context)| ContextRow { agent, name, context });
         Ok(rows.filter(|row| roster.agents.get(&row.agent).is_some_and(|it| it.node == host)).collect())
     }

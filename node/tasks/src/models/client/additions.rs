@@ -20,7 +20,8 @@ pub(super) async fn is_just_added(services: &Arc<Services>, name: AgentName) -> 
     // On a public network, anyone could otherwise delay the error for any name.
     let seller = (!services.is_private()).then(|| services.account());
     let listings =
-        blocking(move || services.ledger.read(|state| query::listings(state, &Hash::ZERO, SEARCHED_MAX))).await?;
+        blocking(move || services.ledger.reader().read(|state| query::listings(state, &Hash::ZERO, SEARCHED_MAX)))
+            .await?;
     let now = now();
     Ok(listings.iter().any(|(_, listing)| adds(listing, name, seller, now)))
 }

@@ -230,7 +230,7 @@ impl Debts {
         let price = receipt.report.price;
         let listing =
             self.services.node(server.host).map(|host| Item::Agent(server.name.to_string()).listing_id(&host.account));
-        let listed = listing.map(|id| ledger.read(|state| query::listing(state, &id))).transpose()?.flatten();
+        let listed = listing.map(|id| ledger.reader().read(|state| query::listing(state, &id))).transpose()?.flatten();
         let listing = listed.and(listing);
         Ok(EscrowOpen {
             task: receipt.report.task,
@@ -238,7 +238,10 @@ impl Debts {
             capability: Skill::Infer.capability(),
             parts: 1,
             amount_per_part: price,
-            reserve_per_part: ledger.read(|state| query::needed_reserve(state, &payer, price, listing))?.total(),
+            reserve_per_part: ledger
+                .reader()
+                .read(|state| query::needed_reserve(state, &payer, price, listing))?
+                .total(),
             release_deadline: now().plus_ms(ESCROW_MS),
             mandate: None,
             listing,

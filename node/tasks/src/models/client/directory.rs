@@ -190,7 +190,7 @@ impl Directory {
             return Vec::new();
         };
         let services = &self.context.services;
-        let roster = self.context.services.ledger.roster();
+        let roster = self.context.services.ledger.reader().roster();
         let row = |Served { terms, model, slots, queued, tokens_per_s }| {
             roster.agents.get(&terms.agent).filter(|agent| agent.node == host)?;
             let name = agent_name_of(&model.id).ok()?;

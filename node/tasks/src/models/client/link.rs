@@ -64,7 +64,7 @@ impl Link {
         if host == self.services.me() {
             return Box::pin(self.own.answer(Some(host), request)).await.map_err(refused);
         }
-        let peer = self.services.ledger.roster().peer_of(host);
+        let peer = self.services.ledger.reader().roster().peer_of(host);
         let peer = peer.ok_or_else(|| LinkError::Unreachable("the node is not registered".to_owned()))?;
         if self.services.is_leaving(host).map_err(LinkError::Refused)? {
             return Err(LinkError::Unreachable("the node was removed from the mesh".to_owned()));

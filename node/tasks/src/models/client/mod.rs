@@ -204,7 +204,7 @@ impl Models {
     fn address(&self, model: &str) -> Result<ModelAddress, Failure> {
         let mut address = model.to_owned();
         if let Some((id, owner)) = model.rsplit_once('@') {
-            let members = self.0.context.services.ledger.read(|state| query::members(state))?;
+            let members = self.0.context.services.ledger.reader().read(|state| query::members(state))?;
             if let Some(member) = members.iter().find(|member| member.name.to_string() == owner) {
                 address = format!("{id}@{}", member.account);
             }

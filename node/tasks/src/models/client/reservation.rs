@@ -63,7 +63,8 @@ impl Reservation {
         let more = cost.0.saturating_sub(self.amount.0);
         if more > 0 {
             let account = services.account();
-            let balance = services.ledger.read(|state| query::account(state, &account))?.unwrap_or_default().balance;
+            let balance =
+                services.ledger.reader().read(|state| query::account(state, &account))?.unwrap_or_default().balance;
             let add = |reserved: u64| reserved.checked_add(more).filter(|total| *total <= balance.0);
             if let Err(reserved) = self.shared.reserved_uftns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
                 return Err(Failure::budget(format!(
@@ -114,7 +115,8 @@ impl Reservation {
         if usage.tokens() == 0 || self.server.host == services.me() || services.is_private() && price.is_zero() {
             return Ok(Uftns::ZERO);
         }
-        let charges = services.ledger.read(|state| query::needed_reserve(state, &services.account(), price, None))?;
+        let charges =
+            services.ledger.reader().read(|state| query::needed_reserve(state, &services.account(), price, None))?;
         let payments = if services.is_private() { 0 } else { u64::from(usage.completion_tokens) / PAYMENT_TOKENS + 1 };
         Ok(price.saturating_add(charges.total()).saturating_add(Uftns(payments * PAYMENT_FEES_UFTNS)))
     }

@@ -79,7 +79,7 @@ impl ModelHost {
     }
 
     async fn forward_inbound(&self, peer: PeerId, pending: PendingTunnel, sockets: &Sockets) -> io::Result<()> {
-        let node = self.services.ledger.roster().node_of(&peer).ok_or(ErrorKind::PermissionDenied)?;
+        let node = self.services.ledger.reader().roster().node_of(&peer).ok_or(ErrorKind::PermissionDenied)?;
         let setup = async {
             let mut remote = pending.confirm().await?;
             read_route(&mut remote).await.map(|route| (remote, route))
@@ -103,7 +103,7 @@ impl ModelHost {
 
     async fn forward_outbound(&self, mut local: UnixStream) -> io::Result<()> {
         let route = timeout(SETUP_TIMEOUT, read_route(&mut local)).await??;
-        let peer = self.services.ledger.roster().peer_of(route.node);
+        let peer = self.services.ledger.reader().roster().peer_of(route.node);
         let peer = peer.filter(|_| self.allows_tunnel(route)).ok_or(ErrorKind::PermissionDenied)?;
         // The lender decides when a tunnel ends, and can take over the `llama-server` that opens them.
         let _permit = self.services.control.admit(peer, &access::RPC.quota).map_err(io::Error::other)?;

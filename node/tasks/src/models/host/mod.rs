@@ -100,7 +100,9 @@ impl ModelHost {
             let host = Arc::clone(&self);
             let mut respond = Box::pin(async move {
                 let response = match admitted {
-                    Ok((_permit, request)) => host.answer(host.services.ledger.roster().node_of(&peer), request).await,
+                    Ok((_permit, request)) => {
+                        host.answer(host.services.ledger.reader().roster().node_of(&peer), request).await
+                    }
                     Err(failure) => Err(failure),
                 };
                 reply.send(encode(&response).into());

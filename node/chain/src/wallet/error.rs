@@ -5,7 +5,7 @@ use mesh30k_ledger::rejection::Rejection;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, TxId};
 
-use crate::handle::SubmitError;
+use crate::transactions::SubmitError;
 
 /// The reason why an operation from the node's account has no result. Only after [`Self::Unresolved`] can it execute.
 #[derive(Debug, thiserror::Error)]

@@ -15,7 +15,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{Epoch, Height, Round, TxId};
 use mesh30k_ledger::validator_set_change::{ValidatorSetChange, needed_for_certificate};
 
-use super::LedgerHandle;
+use super::LedgerReader;
 use crate::wire::SET_CHANGES_PER_RESPONSE;
 
 /// The reason a state proof cannot be built.
@@ -39,7 +39,7 @@ fn failed(error: StoreError) -> StateError {
     StateError::Storage(error.to_string())
 }
 
-impl LedgerHandle {
+impl LedgerReader {
     /// Returns the receipt that proves a final transaction.
     ///
     /// # Errors

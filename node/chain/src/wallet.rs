@@ -21,7 +21,6 @@ pub use error::WalletError;
 pub use reservation::NonceReservation;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
@@ -40,7 +39,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::{Inner, LedgerHandle, SubmitError, TxStatus};
+use crate::reader::LedgerReader;
+use crate::transactions::{SubmitError, Transactions, TxStatus};
 
 /// Validity period of the node's transactions, in ms. A transaction cannot execute in a block whose time is later.
 pub const VALIDITY_MS: u64 = 30_000;
@@ -55,10 +55,11 @@ const FEE_LIMIT: Uftns = Uftns::ftns(1);
 
 /// Signs and submits the transactions of the node's own account. Clones share the same state.
 #[derive(Clone)]
-pub struct NodeWallet(pub(super) Arc<Inner>);
+pub struct NodeWallet(Arc<Inner>);
 
-/// The wallet's part of the ledger handle.
-pub(super) struct WalletState {
+struct Inner {
+    reader: LedgerReader,
+    transactions: Transactions,
     key: SecretKey,
     account: AccountId,
     validator_key: Mutex<SecretKey>,
@@ -75,15 +76,32 @@ pub struct Executed {
     pub outcome: Outcome,
 }
 
-impl WalletState {
-    pub(super) fn new(key: SecretKey, validator_key: SecretKey) -> Self {
-        let account = KeyPolicy::single(key.public()).account();
-        let validator_key = Mutex::new(validator_key);
-        Self { key, account, validator_key, nonces: Mutex::default(), in_flight: Semaphore::new(IN_FLIGHT_MAX) }
+impl Executed {
+    fn of(id: TxId, status: TxStatus) -> Option<Self> {
+        let TxStatus::Final(_, outcome) = status else { return None };
+        Some(Self { id, fee: outcome.fee(), outcome })
     }
 }
 
-impl LedgerHandle {
+impl NodeWallet {
+    pub(crate) fn new(
+        reader: LedgerReader,
+        transactions: Transactions,
+        key: SecretKey,
+        validator_key: SecretKey,
+    ) -> Self {
+        let account = KeyPolicy::single(key.public()).account();
+        Self(Arc::new(Inner {
+            reader,
+            transactions,
+            key,
+            account,
+            validator_key: Mutex::new(validator_key),
+            nonces: Mutex::default(),
+            in_flight: Semaphore::new(IN_FLIGHT_MAX),
+        }))
+    }
+
     /// Returns the public validator key that this node holds. The ledger may know an older one.
     #[must_use]
     pub fn validator_key(&self) -> PublicKey {
@@ -93,7 +111,7 @@ impl LedgerHandle {
     /// Returns the rotation that publishes the validator key that this node holds.
     #[must_use]
     pub fn validator_key_rotation(&self) -> RotateKey {
-        RotateKey::for_validator_key(&self.context(), &self.wallet().account(), &self.validator_secret())
+        RotateKey::for_validator_key(&self.0.reader.context(), &self.account(), &self.validator_secret())
     }
 
     pub(crate) fn set_validator_key(&self, key: SecretKey) {
@@ -101,21 +119,12 @@ impl LedgerHandle {
     }
 
     fn validator_secret(&self) -> MutexGuard<'_, SecretKey> {
-        self.wallet().0.wallet.validator_key.lock()
+        self.0.validator_key.lock()
     }
-}
 
-impl Executed {
-    fn of(id: TxId, status: TxStatus) -> Option<Self> {
-        let TxStatus::Final(_, outcome) = status else { return None };
-        Some(Self { id, fee: outcome.fee(), outcome })
-    }
-}
-
-impl NodeWallet {
     #[must_use]
     pub fn account(&self) -> AccountId {
-        self.0.wallet.account
+        self.0.account
     }
 
     /// Approves `validators` as the next validators of a private mesh.
@@ -123,15 +132,15 @@ impl NodeWallet {
     /// # Errors
     /// Fails if the state cannot be read.
     pub fn approve_seating(&self, validators: &[NodeId]) -> Result<KeyedSignature, StateError> {
-        let epoch = self.ledger().read(query::epoch)?;
-        Ok(SeatValidators::approve(&self.ledger().context(), epoch, validators, &self.0.wallet.key))
+        let epoch = self.0.reader.read(query::epoch)?;
+        Ok(SeatValidators::approve(&self.0.reader.context(), epoch, validators, &self.0.key))
     }
 
     /// Returns whether the account can currently pay the fee for `op`.
     #[must_use]
     pub fn can_pay(&self, op: Operation) -> bool {
         let tx = self.transaction(0, op);
-        let affordable = self.ledger().read(|state| {
+        let affordable = self.0.reader.read(|state| {
             let account = query::account(state, &tx.account)?.unwrap_or_default();
             let funds = account.balance.0.saturating_add(query::grant(state, &tx.account)?.0);
             Ok::<_, StateError>(query::base_fee(state)?.fee(tx.weight()) <= Uftns(funds))
@@ -185,7 +194,7 @@ impl NodeWallet {
     /// # Errors
     /// Fails on a storage error.
     pub fn executed(&self, id: &TxId) -> Result<Option<Executed>, StateError> {
-        Ok(Executed::of(*id, self.ledger().status_of(id)?))
+        Ok(Executed::of(*id, self.0.transactions.status_of(id)?))
     }
 
     /// Reserves a nonce and waits up to `wait` until it is the account's next one.
@@ -202,7 +211,7 @@ impl NodeWallet {
     }
 
     async fn await_turn(&self) -> Result<NonceReservation, StateError> {
-        let mut finals = self.0.finals.subscribe();
+        let mut finals = self.0.reader.finals();
         let (mut reservation, _) = self.reserve()?;
         loop {
             match self.final_state()?.0.cmp(&reservation.nonce()) {
@@ -224,7 +233,7 @@ impl NodeWallet {
         may_submit: &mut (impl FnMut(TxId) -> bool + Send),
         live: &mut Option<TxId>,
     ) -> Result<Executed, WalletError> {
-        let _permit = self.0.wallet.in_flight.acquire().await;
+        let _permit = self.0.in_flight.acquire().await;
         loop {
             let (reservation, signed_at) = self.reserve()?;
             let signed = reservation.sign(op.clone(), None);
@@ -232,7 +241,7 @@ impl NodeWallet {
                 return Err(WalletError::Withheld);
             }
             // A transaction that the mempool refuses has not left this node, so it is safe to sign another.
-            let pause = match self.ledger().submit(signed.clone()) {
+            let pause = match self.0.transactions.submit(signed.clone()) {
                 Ok(id) => {
                     *live = Some(id);
                     if let Some(executed) = self.follow(&signed, signed_at).await? {
@@ -258,19 +267,18 @@ impl NodeWallet {
 
     /// Waits until a submitted transaction is final. Returns `None` once it can no longer execute.
     async fn follow(&self, signed: &SignedTransaction, signed_at: Height) -> Result<Option<Executed>, WalletError> {
-        let ledger = self.ledger();
         let id = signed.id();
         let sent = InFlight { nonce: signed.tx.nonce, valid_until: signed.tx.valid_until, signed_at };
         loop {
-            if let Some(executed) = Executed::of(id, ledger.wait_final(&id, CHECK_INTERVAL).await?) {
+            if let Some(executed) = Executed::of(id, self.0.transactions.wait_final(&id, CHECK_INTERVAL).await?) {
                 return Ok(Some(executed));
             }
             let Some(view) = self.view()? else { continue };
             match sent.fate(&view) {
                 Fate::Pending => {
-                    if !ledger.pool().contains(&id) {
+                    if !self.0.transactions.pool().contains(&id) {
                         // If this fails, another node may still hold the transaction, so keep waiting.
-                        let _ = ledger.submit(signed.clone());
+                        let _ = self.0.transactions.submit(signed.clone());
                     }
                     self.fill_gaps(sent.nonce)?;
                 }
@@ -287,7 +295,7 @@ impl NodeWallet {
     fn fill_gaps(&self, blocked: u64) -> Result<(), StateError> {
         while let Some(gap) = self.reserve_gap(blocked)? {
             let nothing = Transfer { to: self.account(), amount: Uftns(0), memo: "fills a nonce gap".to_owned() };
-            let submitted = self.ledger().submit(gap.sign(Operation::Transfer(nothing), None));
+            let submitted = self.0.transactions.submit(gap.sign(Operation::Transfer(nothing), None));
             let Ok(id) = submitted else { break };
             tracing::info!(nonce = gap.nonce(), %id, "filled a nonce gap");
         }
@@ -314,33 +322,29 @@ impl NodeWallet {
     /// Returns `None` while the last block is stored but not yet published, because it may come from a snapshot.
     fn view(&self) -> Result<Option<AccountView>, StateError> {
         let (next_nonce, height, time) = self.final_state()?;
-        let is_published = self.0.finals.borrow().height >= height;
-        let complete_above = Height(self.0.complete_above.load(Ordering::Acquire));
+        let is_published = self.0.reader.tip().height >= height;
+        let complete_above = self.0.reader.complete_above();
         Ok(is_published.then_some(AccountView { next_nonce, time, complete_above }))
     }
 
     /// Returns the account's next nonce, and the height and time of the last final block.
     fn final_state(&self) -> Result<(u64, Height, TimeMs), StateError> {
-        self.ledger().read(|state| {
+        self.0.reader.read(|state| {
             let tip = query::tip(state)?;
             Ok((query::next_nonce(state, &self.account())?, tip.height, tip.time))
         })
     }
 
     fn is_pending(&self, nonce: u64) -> bool {
-        self.0.pool.lock().holds_nonce(&self.account(), nonce)
+        self.0.transactions.pool().holds_nonce(&self.account(), nonce)
     }
 
     fn transaction(&self, nonce: u64, op: Operation) -> Transaction {
         let valid_until = TimeMs(clock::wall_ms().saturating_add(VALIDITY_MS));
-        Transaction::new(&self.0.context, self.account(), nonce, valid_until, FEE_LIMIT, op)
+        Transaction::new(&self.0.reader.context(), self.account(), nonce, valid_until, FEE_LIMIT, op)
     }
 
     fn nonces(&self) -> MutexGuard<'_, NonceAllocator> {
-        self.0.wallet.nonces.lock()
-    }
-
-    fn ledger(&self) -> LedgerHandle {
-        LedgerHandle(Arc::clone(&self.0), self.clone())
+        self.0.nonces.lock()
     }
 }

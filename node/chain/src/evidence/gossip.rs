@@ -9,8 +9,8 @@ use mesh30k_ledger::types::Epoch;
 use mesh30k_p2p::{PeerId, ValidationResult};
 use mesh30k_runtime::{access, lanes};
 
+use super::EvidenceStore;
 use crate::evidence::pool::InsertResult;
-use crate::handle::LedgerHandle;
 
 /// The reason gossiped evidence is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,12 +23,12 @@ enum Refusal {
     Unchecked,
 }
 
-impl LedgerHandle {
+impl EvidenceStore {
     /// Publishes evidence if it can be verified from signatures alone.
     pub(super) fn gossip_evidence(&self, evidence: &Evidence) {
         if epoch_of(evidence).is_some() {
             // Publishing fails without subscribed peers. Validators still submit the evidence to the ledger.
-            let _ = self.control().publish(lanes::TOPIC_EVIDENCE, Bytes::from(evidence.encode()));
+            let _ = self.0.control.publish(lanes::TOPIC_EVIDENCE, Bytes::from(evidence.encode()));
         }
     }
 
@@ -37,20 +37,20 @@ impl LedgerHandle {
     /// New, valid evidence is written to disk before this returns, and only then relayed. A peer that relays invalid
     /// evidence is penalised.
     #[must_use]
-    pub fn on_evidence(&self, from: PeerId, data: &[u8]) -> ValidationResult {
+    pub fn on_gossip(&self, from: PeerId, data: &[u8]) -> ValidationResult {
         let decoded = Evidence::decode(data)
             .map_err(|error| if error.is_unknown_variant() { Refusal::Useless } else { Refusal::False });
         let checked = decoded.and_then(|evidence| {
-            let is_wanted = self.evidence_store().entries().wants(&evidence);
+            let is_wanted = self.entries().wants(&evidence);
             if !is_wanted {
                 return Err(Refusal::Unchecked);
             }
             // Gossipsub drops later copies, so evidence is checked even over the rate limit. That takes milliseconds, so
             // the sender is then blamed if the check was in vain.
-            let is_over = self.control().admit(from, &access::TOPIC_EVIDENCE.quota).is_err();
+            let is_over = self.0.control.admit(from, &access::TOPIC_EVIDENCE.quota).is_err();
             let is_new = self.check_evidence(&evidence).map(|()| self.file_evidence(&evidence) == InsertResult::New);
             if is_over && !matches!(is_new, Ok(true) | Err(Refusal::Unchecked)) {
-                self.control().blame(from);
+                self.0.control.blame(from);
             }
             is_new
         });
@@ -58,7 +58,7 @@ impl LedgerHandle {
             Ok(true) => ValidationResult::Accept,
             Ok(false) | Err(Refusal::Useless | Refusal::Unchecked) => ValidationResult::Ignore,
             Err(Refusal::False) => {
-                self.metrics().conduct.false_evidence.inc();
+                self.0.metrics.conduct.false_evidence.inc();
                 tracing::warn!(%from, "rejected invalid evidence");
                 ValidationResult::Reject
             }
@@ -69,7 +69,7 @@ impl LedgerHandle {
     /// has ended. Complaints must also hold under the current set, because false ones cost a former validator nothing.
     fn check_evidence(&self, evidence: &Evidence) -> Result<(), Refusal> {
         let epoch = epoch_of(evidence).ok_or(Refusal::False)?;
-        let found = self.read(|state| {
+        let found = self.0.reader.read(|state| {
             let window_ms = query::parameter(state, Parameter::UnbondingMs)?;
             Ok::<_, StateError>((query::epoch_validators(state, epoch)?, query::tip(state)?.time, window_ms))
         });
@@ -78,10 +78,10 @@ impl LedgerHandle {
         if !record.accepts_evidence(now, window_ms) {
             return Err(Refusal::Unchecked);
         }
-        evidence.verify(&record.validators, &self.context()).map_err(|_| Refusal::False)?;
+        evidence.verify(&record.validators, &self.0.reader.context()).map_err(|_| Refusal::False)?;
         if matches!(evidence, Evidence::Complaints { .. }) {
-            let seated = self.read(query::validator_set).map_err(|_| Refusal::Useless)?;
-            evidence.verify(&seated, &self.context()).map_err(|_| Refusal::Useless)?;
+            let seated = self.0.reader.read(query::validator_set).map_err(|_| Refusal::Useless)?;
+            evidence.verify(&seated, &self.0.reader.context()).map_err(|_| Refusal::Useless)?;
         }
         Ok(())
     }

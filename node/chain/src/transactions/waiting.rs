@@ -6,12 +6,12 @@ use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{Height, TxId};
 
-use super::{LedgerHandle, TxStatus};
+use super::{Transactions, TxStatus};
 
 /// Maximum time to wait for a stored block to be published as the tip.
 const PUBLISHED_MAX: Duration = Duration::from_secs(2);
 
-impl LedgerHandle {
+impl Transactions {
     /// Waits up to `timeout` for a transaction to become final, and returns its status.
     ///
     /// # Errors
@@ -48,7 +48,7 @@ impl LedgerHandle {
     /// Waits up to `timeout` for all these transactions to become final. Returns the results of the final ones, in no
     /// particular order.
     pub async fn wait_all(&self, ids: Vec<TxId>, timeout: Duration) -> Vec<(Height, Outcome)> {
-        let mut finals = self.finals();
+        let mut finals = self.0.reader.finals();
         let mut left = ids;
         let mut done = Vec::new();
         let wait = async {
@@ -71,7 +71,7 @@ impl LedgerHandle {
     ///
     /// Both are updated shortly after the block is stored. Waiting for them gives read-your-writes consistency.
     async fn published(&self, height: Height) {
-        let mut finals = self.finals();
+        let mut finals = self.0.reader.finals();
         // The block is final even if this times out.
         let _ = tokio::time::timeout(PUBLISHED_MAX, finals.wait_for(|tip| tip.height >= height)).await;
     }

@@ -25,7 +25,7 @@ impl NonceReservation {
     /// Signs `op` with this nonce. If there is a `sponsor`, it pays the fee and must add its signature.
     #[must_use]
     pub fn sign(&self, op: Operation, sponsor: Option<AccountId>) -> SignedTransaction {
-        Transaction { sponsor, ..self.wallet.transaction(self.nonce, op) }.sign(&[&self.wallet.0.wallet.key])
+        Transaction { sponsor, ..self.wallet.transaction(self.nonce, op) }.sign(&[&self.wallet.0.key])
     }
 }
 

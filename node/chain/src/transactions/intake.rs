@@ -12,7 +12,7 @@ use mesh30k_ledger::transaction::SignedTransaction;
 use mesh30k_ledger::types::{AccountId, Scope, TimeMs, TxId};
 use mesh30k_runtime::{clock, shared_tick, supervise};
 
-use super::LedgerHandle;
+use super::Transactions;
 
 /// Time between two measurements of a private mesh's state.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
@@ -60,7 +60,7 @@ pub(crate) enum Origin {
     Relayed,
 }
 
-impl LedgerHandle {
+impl Transactions {
     /// Accepts a transaction into the mempool and forwards it to the validators until it is included or expires.
     ///
     /// # Errors
@@ -81,7 +81,7 @@ impl LedgerHandle {
     /// The whole call fails if the ledger has stopped or the node is read-only. A read-only node rejects only client
     /// transactions. It still forwards its own.
     pub async fn admit(&self, batch: Vec<SignedTransaction>) -> Result<Vec<Result<TxId, SubmitError>>, SubmitError> {
-        if let Some(reason) = self.disk().refusal() {
+        if let Some(reason) = self.0.disk.refusal() {
             return Err(SubmitError::ReadOnly(reason));
         }
         self.0.submissions.admit(batch).await.ok_or(SubmitError::Closed)
@@ -97,10 +97,10 @@ impl LedgerHandle {
     /// Accepts or rejects each transaction individually. Cheap checks run first, then the signatures are verified as
     /// one batch.
     pub(crate) fn submit_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
-        if let Some(reason) = self.halted() {
+        if let Some(reason) = self.0.halt_state.reason() {
             return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
         }
-        match self.outdated() {
+        match self.0.reader.outdated() {
             Ok(None) => {}
             Ok(Some(outdated)) => return batch.iter().map(|_| Err(SubmitError::Outdated(outdated))).collect(),
             Err(error) => return batch.iter().map(|_| Err(SubmitError::State(error.clone()))).collect(),
@@ -158,7 +158,7 @@ impl LedgerHandle {
     /// Measures the state periodically, for the limit on what each plain member may add to it.
     pub(crate) async fn watch_state_size(self) {
         loop {
-            let store = self.store().clone();
+            let store = self.0.reader.store().clone();
             let measure = move || StateQuota::measure(&store, STATE_SHARE_BYTES);
             match supervise::spawn_blocking("state-scan", measure).await {
                 Ok(Ok(quota)) => self.0.member_rates.lock().quota = quota,
@@ -173,15 +173,15 @@ impl LedgerHandle {
 
     /// Returns whether an exempt transaction from `origin` replaces a frozen one with the same nonce.
     fn overrides_frozen(&self, origin: Origin) -> Result<bool, StateError> {
-        Ok(origin == Origin::Validator && self.read(|state| query::freeze(state, &Scope::Global))?.is_some())
+        Ok(origin == Origin::Validator && self.0.reader.read(|state| query::freeze(state, &Scope::Global))?.is_some())
     }
 
     /// Returns what a transaction claims of its sender's share, or `None` if no limit applies to it.
     fn claim(&self, signed: &SignedTransaction, origin: Origin) -> Result<Option<Claim>, StateError> {
-        if origin == Origin::Validator || !self.genesis().kind().is_private() {
+        if origin == Origin::Validator || !self.0.reader.genesis().kind().is_private() {
             return Ok(None);
         }
-        self.read(|state| Claim::of(state, &signed.tx))
+        self.0.reader.read(|state| Claim::of(state, &signed.tx))
     }
 
     /// Validates each transaction against the ledger. The result is `None` for those already in the mempool.
@@ -195,7 +195,7 @@ impl LedgerHandle {
             let pool = self.pool();
             batch.iter().map(|signed| pool.contains(&signed.id())).collect()
         };
-        let assessed = self.read(|state| assess(state, now, batch))?;
+        let assessed = self.0.reader.read(|state| assess(state, now, batch))?;
         let fresh_only =
             |(verdict, known): (Result<_, Rejection>, bool)| if known { Ok(None) } else { Ok(Some(verdict?)) };
         let mut verdicts: Vec<Result<_, SubmitError>> = assessed.into_iter().zip(known).map(fresh_only).collect();
@@ -224,7 +224,7 @@ impl LedgerHandle {
                 && Urgency::claimed_by(&signed.tx.op) > Urgency::None
             {
                 // Take the read lock per transaction, so that a block commit does not wait for the whole batch.
-                assessment.urgency = self.read(|state| urgency(state, now, signed))?;
+                assessment.urgency = self.0.reader.read(|state| urgency(state, now, signed))?;
             }
         }
         Ok(verdicts)

@@ -1,15 +1,28 @@
-//! Access control for a validator that was removed from a private mesh.
+//! Access control in a private mesh.
 //!
-//! It stays in the roster until it is replaced, because consensus needs it. The lanes that serve data refuse it at once.
+//! A removed validator stays in the roster until it is replaced, because consensus needs it. The lanes that serve data
+//! refuse it at once.
 
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_p2p::{Inbound, Inbox, PeerId};
 
-use super::LedgerHandle;
+use super::LedgerReader;
 
-impl LedgerHandle {
+impl LedgerReader {
+    /// Returns whether `peer` is an operator of this private mesh.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn is_operator(&self, peer: &PeerId) -> Result<bool, StateError> {
+        let Some(node) = self.roster().node_of(peer) else { return Ok(false) };
+        self.read(|state| {
+            let operators = query::operators(state)?;
+            Ok(query::member(state, node)?.is_some_and(|member| operators.keys.contains(&member.account_key)))
+        })
+    }
+
     /// Returns whether a node was removed from a private mesh, but stays connected until it is replaced as a validator.
     ///
     /// # Errors

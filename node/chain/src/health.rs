@@ -1,0 +1,190 @@
+//! The chain's status, and the diagnostics that `mesh30k status` and `mesh30k doctor` show.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use mesh30k_consensus::finality::Evidence;
+use mesh30k_consensus::raft::Offence;
+use mesh30k_ledger::query;
+use mesh30k_ledger::types::{Height, NodeId, TimeMs};
+use mesh30k_runtime::clock;
+use mesh30k_runtime::disk::DiskHandle;
+use mesh30k_runtime::telemetry::Metrics;
+
+use crate::evidence::EvidenceStore;
+use crate::halt::HaltState;
+use crate::reader::{FinalBlockTip, LedgerReader};
+use crate::role::ConsensusRole;
+use crate::stall_diagnostics::{Blocker, NO_PROGRESS_MS, Progress};
+use crate::transactions::Transactions;
+
+/// The current status of the chain on this node.
+#[derive(Clone, Debug)]
+pub struct ChainStatus {
+    /// The last final block.
+    pub tip: FinalBlockTip,
+    /// The height of the last committed block known to this node.
+    pub ordered_height: Height,
+    /// Whether this node votes on blocks.
+    pub is_validator: bool,
+    /// The leader of the global Raft group, if known.
+    pub leader: Option<NodeId>,
+    /// The reason for the halt, if the chain is halted.
+    pub halted: Option<String>,
+    /// The number of transactions in the mempool.
+    pub pool: usize,
+}
+
+/// Reports whether the chain advances on this node, and why not. Clones share the same state.
+#[derive(Clone)]
+pub struct ChainHealth(Arc<Inner>);
+
+struct Inner {
+    reader: LedgerReader,
+    transactions: Transactions,
+    role: ConsensusRole,
+    halt_state: HaltState,
+    evidence: EvidenceStore,
+    disk: DiskHandle,
+    metrics: Metrics,
+    height_at_start: Height,
+    /// The reason why this validator stopped signing, or `None` if it has not stopped.
+    silent: ArcSwapOption<String>,
+}
+
+impl ChainHealth {
+    pub(crate) fn new(
+        reader: LedgerReader,
+        transactions: Transactions,
+        role: ConsensusRole,
+        halt_state: HaltState,
+        evidence: EvidenceStore,
+        disk: DiskHandle,
+        metrics: Metrics,
+    ) -> Self {
+        Self(Arc::new(Inner {
+            height_at_start: reader.tip().height,
+            silent: ArcSwapOption::empty(),
+            reader,
+            transactions,
+            role,
+            halt_state,
+            evidence,
+            disk,
+            metrics,
+        }))
+    }
+
+    /// Returns the current status of the chain.
+    #[must_use]
+    pub fn chain_status(&self) -> ChainStatus {
+        let tip = self.0.reader.tip();
+        let side = self.0.role.validator();
+        ChainStatus {
+            tip,
+            ordered_height: side.as_ref().map_or(tip.height, |side| side.shared.core().tip_header().0),
+            is_validator: side.is_some(),
+            leader: side.as_ref().and_then(|side| side.group.leader()).map(NodeId),
+            halted: self.0.halt_state.reason(),
+            pool: self.0.transactions.pool().len(),
+        }
+    }
+
+    /// Returns a diagnostic message if this validator has stopped signing. The chain continues without this validator,
+    /// so the problem could otherwise go unnoticed until a quorum needs its vote.
+    #[must_use]
+    pub fn silent(&self) -> Option<String> {
+        let reason = self.0.silent.load_full()?;
+        if matches!(self.0.reader.store().fence(), Ok(Some(_))) {
+            return Some(reason.to_string());
+        }
+        let vote =
+            ". To sign again, it needs a vote that assigns a new key to its seat (`mesh30k gov propose validator`)";
+        let restart = ". To sign again, stop it and run `mesh30k join`";
+        let remedy = if self.0.reader.genesis().kind().is_private() { restart } else { vote };
+        let advice = "If a copy of it is running elsewhere, stop one of the two";
+        Some(format!("this validator signs no blocks: {reason}. {advice}{remedy}"))
+    }
+
+    pub(crate) fn set_silent(&self, reason: Option<&str>) {
+        self.0.metrics.conduct.silent.set(i64::from(reason.is_some()));
+        self.0.silent.store(reason.map(|reason| Arc::new(reason.to_owned())));
+    }
+
+    /// Returns a diagnostic message if the chain has stalled, or appears stalled because of clock skew. The message
+    /// gives the cause and the remedy.
+    #[must_use]
+    pub fn stalled(&self) -> Option<String> {
+        let FinalBlockTip { height, time: block_time, .. } = self.0.reader.tip();
+        let still_ms = self.0.reader.still_ms();
+        let kind = self.0.reader.genesis().kind();
+        let is_waiting = self.0.halt_state.reason().is_some() || self.0.disk.is_read_only();
+        let has_advanced = height > self.0.height_at_start;
+        let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
+        let blocker = (still_ms > NO_PROGRESS_MS).then(|| self.blocker()).flatten();
+        let complaint = progress
+            .complaint(kind, blocker.as_ref())
+            .filter(|_| !is_waiting && !matches!(self.0.reader.outdated(), Ok(Some(_))));
+        let hubs = self.0.reader.shared_roster().hubs();
+        if !hubs.is_ordinary() || still_ms <= NO_PROGRESS_MS {
+            return complaint;
+        }
+        // An ordinary node cannot see the validators.
+        complaint.map(|complaint| match hubs.connected().len() {
+            0 => format!("this node is not connected to any hub, so check its network connection first; {complaint}"),
+            count => format!("none of this node's {count} connected hubs serves a newer block; {complaint}"),
+        })
+    }
+
+    /// Returns the proposer and the height of a split order in the current epoch and round, if the chain has stopped.
+    /// The evidence relies on the voters' word, so it names no offender while the chain advances.
+    #[must_use]
+    pub fn split_order(&self) -> Option<(NodeId, Height)> {
+        if self.0.reader.still_ms() <= NO_PROGRESS_MS {
+            return None;
+        }
+        let current = self.0.reader.read(|state| Some((query::epoch(state).ok()?, query::tip(state).ok()?.round)))?;
+        let entries = self.0.evidence.entries();
+        let headers = entries.iter().filter_map(|(_, kept)| match &kept.evidence {
+            Evidence::SplitOrder { first, .. } => Some(first.header.header),
+            _ => None,
+        });
+        let latest = headers.filter(|header| (header.epoch, header.round) == current).last();
+        latest.map(|header| (header.proposer, header.height))
+    }
+
+    fn blocker(&self) -> Option<Blocker> {
+        if let Some((proposer, height)) = self.split_order() {
+            return Some(Blocker::SplitOrder { proposer, height });
+        }
+        let side = self.0.role.validator()?;
+        let core = side.shared.core();
+        let (header, missing) = core.tracker.awaited_votes()?;
+        // No validator votes before the agreement, so name only those that keep it waiting.
+        let missing = core.absent_validators().map_or(missing, |(_, absent)| absent);
+        Some(Blocker::MissingVotes { proposer: header.proposer, height: header.height, missing })
+    }
+
+    /// Returns one diagnostic message for each validator whose votes are missing.
+    #[must_use]
+    pub fn missing_votes(&self) -> Vec<String> {
+        let missed = self.0.role.validator().map(|side| side.vote_tracker().missed()).unwrap_or_default();
+        let sentence = |(node, blocks)| {
+            format!(
+                "validator {node} has not voted on the last {blocks} blocks; ask its operator to run `mesh30k doctor`"
+            )
+        };
+        missed.into_iter().map(sentence).collect()
+    }
+
+    /// Returns the offences whose suspensions are in force, one per offender. Those that signed complaints prove take
+    /// precedence over those that only this validator has seen.
+    #[must_use]
+    pub fn offences(&self) -> Vec<Offence> {
+        let mut offences = self.0.evidence.proven_offences();
+        let mut seen = self.0.role.validator().map(|side| side.group.offences()).unwrap_or_default();
+        seen.retain(|own| !own.remaining.is_zero() && offences.iter().all(|proven| proven.member != own.member));
+        offences.extend(seen);
+        offences
+    }
+}

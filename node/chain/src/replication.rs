@@ -1,0 +1,139 @@
+//! The write side of the ledger, which only the validator and observer loops use.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mesh30k_chain_core::StoredBlock;
+use mesh30k_consensus::finality::HaltReport;
+use mesh30k_ledger::codec::encode;
+use mesh30k_ledger::features::topology::TopologyChanges;
+use mesh30k_ledger::outcome::DueEvent;
+use mesh30k_ledger::state::ChangeSet;
+use mesh30k_ledger::types::TxId;
+use mesh30k_p2p::Control;
+use mesh30k_runtime::lanes;
+use mesh30k_runtime::roster::Roster;
+use mesh30k_runtime::telemetry::Metrics;
+
+use crate::evidence::EvidenceStore;
+use crate::halt::HaltState;
+use crate::reader::{FinalBlockTip, LedgerReader};
+use crate::role::ConsensusRole;
+use crate::transactions::Transactions;
+use crate::wire::{ANNOUNCED_BLOCK_BYTES_MAX, ANNOUNCED_BLOCK_TRANSACTIONS_MAX, Announcement};
+
+/// Passes final blocks and halts on to the rest of the node and to its peers.
+#[derive(Clone)]
+pub(crate) struct Replication(Arc<Inner>);
+
+struct Inner {
+    reader: LedgerReader,
+    transactions: Transactions,
+    role: ConsensusRole,
+    halt_state: HaltState,
+    evidence: EvidenceStore,
+    control: Control,
+    metrics: Metrics,
+}
+
+impl Replication {
+    pub(crate) fn new(
+        reader: LedgerReader,
+        transactions: Transactions,
+        role: ConsensusRole,
+        halt_state: HaltState,
+        evidence: EvidenceStore,
+        control: Control,
+        metrics: Metrics,
+    ) -> Self {
+        Self(Arc::new(Inner { reader, transactions, role, halt_state, evidence, control, metrics }))
+    }
+
+    /// Publishes a newly final block: updates the mempool, roster and metrics, and notifies waiters. If `announce` is
+    /// set, also gossips the block.
+    pub(crate) fn publish(&self, stored: &StoredBlock, changes: &ChangeSet, transactions: &[TxId], announce: bool) {
+        self.0.transactions.on_final(stored, transactions);
+        self.0.role.set_last_proposer(stored.block.header.proposer);
+        self.follow_topology(changes);
+        let header = stored.block.header;
+        if announce {
+            self.announce(stored);
+        }
+        self.0.metrics.blocks_final.inc();
+        self.0.metrics.transactions_final.inc_by(transactions.len() as u64);
+        self.0.metrics.final_height.set(i64::try_from(header.height.0).unwrap_or(i64::MAX));
+        for failed in stored.due.iter().filter(|event| matches!(event, DueEvent::Failed { .. })) {
+            self.0.metrics.due_failed.inc();
+            tracing::error!(height = %header.height, ?failed, "scheduled ledger action failed and was skipped on all nodes; this is a bug");
+        }
+        self.0.metrics.pool_transactions.set(i64::try_from(self.0.transactions.pool().len()).unwrap_or(i64::MAX));
+        self.0.reader.set_tip(FinalBlockTip { height: header.height, time: header.time, block: header.id() });
+    }
+
+    /// Applies the topology changes of a final block to the roster.
+    fn follow_topology(&self, changes: &ChangeSet) {
+        match TopologyChanges::of(changes) {
+            Ok(changes) if changes.is_empty() => {}
+            Ok(changes) => {
+                self.0.reader.shared_roster().store(self.0.reader.roster().with(&changes));
+                if !changes.nodes.is_empty() || !changes.removed_nodes.is_empty() {
+                    self.set_members();
+                }
+            }
+            Err(error) => tracing::error!(%error, "cannot decode the topology changes of a block"),
+        }
+    }
+
+    /// Rebuilds the roster from the state, at startup or after a snapshot sync.
+    pub(crate) fn refresh_roster(&self) {
+        match self.0.reader.read(Roster::read) {
+            Ok(roster) => {
+                self.0.reader.shared_roster().store(roster);
+                self.set_members();
+            }
+            Err(error) => tracing::error!(%error, "cannot read the topology from the ledger state"),
+        }
+    }
+
+    /// Gives the network all members of a private mesh. The roster must already be stored, because the network then
+    /// classifies its peers again.
+    fn set_members(&self) {
+        let control = &self.0.control;
+        let roster = self.0.reader.roster();
+        if control.is_private() {
+            control.set_members(roster.nodes.values().map(|node| (node.peer, node.addresses().collect())).collect());
+        }
+    }
+
+    fn announce(&self, stored: &StoredBlock) {
+        let is_short = stored.block.transactions.len() <= ANNOUNCED_BLOCK_TRANSACTIONS_MAX;
+        let is_small = is_short && encode(&stored.block).len() <= ANNOUNCED_BLOCK_BYTES_MAX;
+        let announcement = Announcement {
+            header: stored.block.header,
+            certificate: stored.certificate.clone(),
+            block: is_small.then(|| stored.block.clone()),
+        };
+        // Publishing fails without subscribers or when the queue is full. Observers fetch the blocks they miss.
+        let _ = self.0.control.publish(lanes::TOPIC_BLOCK, Bytes::from(encode(&announcement)));
+    }
+
+    /// Persists the halt report and its evidence, and stops accepting transactions.
+    pub(crate) fn halt(&self, report: &HaltReport) {
+        self.0.halt_state.persist(report);
+        for evidence in report.evidence() {
+            self.0.evidence.keep(&evidence);
+        }
+        self.0.halt_state.set(report);
+    }
+
+    /// Applies the stored complaints to the Raft group. They may have arrived by gossip, or date from before a restart
+    /// or from an earlier epoch.
+    pub(crate) fn resume_suspensions(&self) {
+        let Some(side) = self.0.role.validator() else { return };
+        for offence in
+            self.0.evidence.proven_offences().into_iter().filter(|offence| !side.group.is_suspended(offence.member))
+        {
+            side.group.resume_suspension(offence);
+        }
+    }
+}

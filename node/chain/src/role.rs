@@ -1,0 +1,71 @@
+//! This node's role in the current epoch: validator or observer.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwapOption;
+use mesh30k_chain_core::SharedCore;
+use mesh30k_consensus::raft::Group;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::disk::DiskHandle;
+use mesh30k_runtime::raft::RaftRuntime;
+use parking_lot::Mutex;
+
+use crate::missed_votes::MissedVoteTracker;
+
+/// The state that exists only on a validator.
+pub(crate) struct ValidatorSide {
+    pub(crate) shared: Arc<SharedCore>,
+    pub(crate) group: Group<RaftRuntime>,
+    pub(crate) vote_tracker: Mutex<MissedVoteTracker>,
+}
+
+/// Holds the validator's state while this node has a seat. Clones share the same state.
+#[derive(Clone)]
+pub(crate) struct ConsensusRole(Arc<Inner>);
+
+struct Inner {
+    disk: DiskHandle,
+    validator: ArcSwapOption<ValidatorSide>,
+    /// The proposer of the last final block, which is probably the current leader.
+    proposer: AtomicU64,
+}
+
+impl ConsensusRole {
+    pub(crate) fn new(disk: DiskHandle) -> Self {
+        Self(Arc::new(Inner { validator: ArcSwapOption::empty(), proposer: AtomicU64::new(0), disk }))
+    }
+
+    pub(crate) fn validator(&self) -> Option<Arc<ValidatorSide>> {
+        self.0.validator.load_full()
+    }
+
+    /// Sets this node's role for the new epoch. `None` means that it is not a validator.
+    pub(crate) fn set_validator(&self, side: Option<ValidatorSide>) {
+        if let Some(side) = &side {
+            side.shared.core().set_read_only(self.0.disk.is_read_only());
+        }
+        self.0.validator.store(side.map(Arc::new));
+    }
+
+    /// Sets the validator core's read-only mode. Has no effect on an observer, which checks the disk itself.
+    pub(crate) fn set_read_only(&self, read_only: bool) {
+        if let Some(side) = self.validator() {
+            side.shared.core().set_read_only(read_only);
+            side.shared.wake();
+        }
+    }
+
+    /// Returns this node's best guess at the leader of the global Raft group.
+    pub(crate) fn likely_leader(&self) -> Option<NodeId> {
+        let proposer = NodeId(self.0.proposer.load(Ordering::Relaxed));
+        match self.validator() {
+            Some(side) => side.group.leader().map(NodeId),
+            None => (proposer != NodeId(0)).then_some(proposer),
+        }
+    }
+
+    pub(crate) fn set_last_proposer(&self, proposer: NodeId) {
+        self.0.proposer.store(proposer.0, Ordering::Relaxed);
+    }
+}
