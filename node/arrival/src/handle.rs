@@ -18,6 +18,7 @@ use mesh30k_membership_core::freeze::FreezeView;
 use mesh30k_membership_core::heartbeat::AgentReport;
 use mesh30k_p2p::{Inbox, Undecodable};
 use mesh30k_runtime::access;
+use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::wall_us;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_types::time::TimeUs;
@@ -25,7 +26,6 @@ use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::directory::Directory;
-use super::frame_budget::FrameBudget;
 use super::mailbox::Sender;
 use super::orchestrator::{Admission, OrchestratorRequest, PlanParams};
 use super::participation::ParticipationRecord;
@@ -35,9 +35,14 @@ use super::thread::Input;
 use super::view::RulesSource;
 use super::warm_up::WarmUp;
 
+/// Maximum size of one peer's frames that wait for the arrival thread. The mailbox limits only their number.
+const PEER_FRAME_BYTES_MAX: usize = 64 << 20;
+/// The same for all peers together.
+const TOTAL_FRAME_BYTES_MAX: usize = 512 << 20;
+
 struct Inner {
     inputs: Sender<Input>,
-    frames: FrameBudget,
+    frames: KeyedBudget<NodeId>,
     shared: Arc<Shared>,
     rules: RulesSource,
 }
@@ -56,7 +61,8 @@ pub struct ArrivalHandle(Arc<Inner>);
 
 impl ArrivalHandle {
     pub(super) fn new(inputs: Sender<Input>, shared: Arc<Shared>, rules: RulesSource) -> Self {
-        Self(Arc::new(Inner { inputs, frames: FrameBudget::default(), shared, rules }))
+        let frames = KeyedBudget::new(PEER_FRAME_BYTES_MAX, TOTAL_FRAME_BYTES_MAX);
+        Self(Arc::new(Inner { inputs, frames, shared, rules }))
     }
 
     /// Plans an event from an API request. If the requested target time is too soon, the answer has `feasible: false`.
@@ -222,7 +228,7 @@ impl ArrivalHandle {
 
     /// Queues a frame from the "event" lane. `arrived_us` is its receive time on the wall clock. Does not block.
     pub fn deliver(&self, from: NodeId, arrived_us: i64, frame: Bytes) {
-        let permit = self.0.frames.try_acquire(from, frame.len());
+        let permit = self.0.frames.of(from).try_acquire(frame.len()).ok();
         let input = permit.map(|permit| Input::Frame { from, arrived_us, frame, permit });
         if input.is_none_or(|input| self.0.inputs.try_send(input).is_err()) {
             self.0.shared.count("inputs_full");

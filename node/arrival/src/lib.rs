@@ -38,7 +38,6 @@ mod convener;
 mod coordinator;
 mod directory;
 mod fifo_cache;
-mod frame_budget;
 mod handle;
 mod harness;
 mod host;

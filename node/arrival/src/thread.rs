@@ -7,11 +7,11 @@ use bytes::Bytes;
 use mesh30k_arrival_core::council::ParticipantId;
 use mesh30k_arrival_core::event::EventId;
 use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::supervise::Running;
 use tokio::sync::oneshot;
 
 use super::convener::ConvenerRequest;
-use super::frame_budget::FramePermit;
 use super::host::SubscriberInput;
 use super::mailbox::{Receiver, RecvError};
 use super::orchestrator::OrchestratorRequest;
@@ -29,7 +29,7 @@ pub(super) enum Input {
         from: NodeId,
         arrived_us: i64,
         frame: Bytes,
-        permit: FramePermit,
+        permit: BudgetPermit,
     },
     /// A request to plan or start an event.
     OrchestratorRequest(OrchestratorRequest),

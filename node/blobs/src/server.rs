@@ -8,13 +8,12 @@ use hashlink::LruCache;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId};
 use mesh30k_p2p::{Inbound, Inbox};
+use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::inbound::decode;
-use mesh30k_runtime::peer_budget::PeerBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{access, clock, supervise};
 use mesh30k_types::blob::BlobRef;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
 
 use crate::blocking::on_pool;
 use crate::replication::{HostedReplicas, Pins, Providers};
@@ -52,9 +51,8 @@ pub(crate) struct Server {
     roster: SharedRoster,
     delivery_node: DeliveryNode,
     must_refuse: MustRefuse,
-    readers: Semaphore,
-    /// Each peer's places in the queue of `readers`. One request may have to decode a large listing.
-    places: PeerBudget,
+    /// Peers take turns at the threads. One request may have to decode a large listing.
+    readers: KeyedBudget<NodeId>,
     /// The nodes that have fetched each of this node's blobs, in the order in which they started.
     downloaders: Mutex<LruCache<Hash, Vec<NodeId>>>,
     trees: Mutex<TreeCache>,
@@ -74,8 +72,7 @@ impl Server {
         let tickets = Arc::clone(tickets);
         let pins = Arc::clone(pins);
         let hosted = Arc::clone(hosted);
-        let readers = Semaphore::new(READERS_MAX);
-        let places = PeerBudget::new(READERS_MAX as u32);
+        let readers = KeyedBudget::new(READERS_MAX, READERS_MAX);
         let downloaders = Mutex::new(LruCache::new(TRACKED_BLOBS_MAX));
         let trees = Mutex::new(LruCache::new(CACHED_TREES_MAX));
         let providers = Arc::new(Providers::new());
@@ -89,7 +86,6 @@ impl Server {
             delivery_node,
             must_refuse,
             readers,
-            places,
             downloaders,
             trees,
         }
@@ -118,8 +114,7 @@ impl Server {
         };
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
-            let _place = server.places.acquire(sender, 1).await;
-            let _turn = server.readers.acquire().await;
+            let _turn = server.readers.of(sender).acquire(1).await;
             let worker = Arc::clone(&server);
             let response = on_pool(move || Ok(encode(&worker.answer(sender, request)))).await;
             drop(permit);

@@ -3,26 +3,20 @@
 //! In a plain first-in, first-out queue, Sybil nodes can put hundreds of requests ahead of an honest one. Here a request
 //! first waits for those of its own peer and prefix, so the shared queue holds only a small share of each prefix.
 
-use std::sync::Arc;
-
 use mesh30k_p2p::{AddressPrefix, PeerId};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::peer_budget::{BudgetPermit, PeerBudget};
+use crate::budget::{BudgetPermit, KeyedBudget};
 
 /// Shares a resource between peers, each of which has one turn at a time. The caller chooses the unit.
 #[derive(Debug)]
 pub struct FairQueue {
-    peers: PeerBudget<PeerId>,
-    prefixes: PeerBudget<AddressPrefix>,
-    shared: Arc<Semaphore>,
-    total: u32,
+    peers: KeyedBudget<PeerId>,
+    prefixes: KeyedBudget<AddressPrefix>,
 }
 
 /// A part of the resource. Dropping it gives the part back.
 #[derive(Debug)]
 pub struct Turn {
-    _shared: Option<OwnedSemaphorePermit>,
     _of_prefix: BudgetPermit,
     _of_peer: BudgetPermit,
 }
@@ -31,17 +25,14 @@ impl FairQueue {
     /// Creates a queue for `total` units, of which one address prefix may hold or wait for `of_prefix`.
     #[must_use]
     pub fn new(total: u32, of_prefix: u32) -> Self {
-        let shared = Arc::new(Semaphore::new(total as usize));
-        Self { peers: PeerBudget::new(1), prefixes: PeerBudget::new(of_prefix), shared, total }
+        Self { peers: KeyedBudget::without_total(1), prefixes: KeyedBudget::new(of_prefix as usize, total as usize) }
     }
 
     /// Waits until `peer` may hold `amount` units. An amount above a limit takes all that the limit allows.
     pub async fn acquire(&self, peer: PeerId, prefix: AddressPrefix, amount: u32) -> Turn {
-        let of_peer = self.peers.acquire(peer, 1).await;
-        let of_prefix = self.prefixes.acquire(prefix, amount.into()).await;
-        // Only a closed semaphore fails, and this one is never closed.
-        let shared = Arc::clone(&self.shared).acquire_many_owned(amount.min(self.total)).await.ok();
-        Turn { _shared: shared, _of_prefix: of_prefix, _of_peer: of_peer }
+        let of_peer = self.peers.of(peer).acquire(1).await;
+        let of_prefix = self.prefixes.of(prefix).acquire(amount as usize).await;
+        Turn { _of_prefix: of_prefix, _of_peer: of_peer }
     }
 }
 

@@ -11,7 +11,7 @@
 //! | [`hubs`] | node roles, and an ordinary node's connected hubs |
 //! | [`lanes`], [`access`] | lanes and gossip topics, with their access rules and rate limits |
 //! | [`inbound`] | decoding of peers' messages, with tolerance for later versions |
-//! | [`peer_budget`], [`fair_queue`] | backpressure on the work that one peer or address prefix causes |
+//! | [`budget`], [`fair_queue`] | backpressure on the work that one peer or address prefix causes |
 //! | [`raft`] | the process's Raft groups and their network transport |
 //!
 //! The rest of the node follows three rules. It reads the system clocks only through [`clock`], so that its logic can
@@ -20,6 +20,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 pub mod access;
+pub mod budget;
 pub mod clock;
 pub mod disk;
 pub mod fair_queue;
@@ -29,7 +30,6 @@ pub mod lanes;
 pub mod losses;
 pub mod open_files;
 pub mod output;
-pub mod peer_budget;
 pub mod priority;
 pub mod private_file;
 pub mod raft;

@@ -16,6 +16,7 @@ use mesh30k_api::permissions::{Permission, Scope};
 use mesh30k_api::tokens::HOW_TO_GET_ACCESS;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::access::ROUTE_CLASSES;
+use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_tasks::attached::Tokens;
 
 use super::bearer::{AGENT, OWNER, SPENDER, Scheme, scope_of, token};
@@ -191,7 +192,7 @@ pub(super) async fn authorize(
         let bytes_max = mesh30k_mcp::MESSAGE_BYTES_MAX as u64;
         let message_bytes = request.body().size_hint().upper().map_or(bytes_max, |bytes| bytes.min(bytes_max));
         let held_bytes = message_bytes * MCP_COPIES;
-        let reserved = share.reserve(held_bytes).await?;
+        let reserved = share.reserve(held_bytes).await;
         share.keep(reserved, held_bytes as usize);
     }
     request.extensions_mut().insert(Arc::clone(&share));
@@ -228,20 +229,15 @@ pub(super) async fn authorize_tool(
 /// A response body or a chunk of one. The connection drops it once the last byte is written.
 struct GuardedBuffer {
     bytes: Bytes,
-    share: Arc<Share>,
+    _charge: BudgetPermit,
+    _share: Arc<Share>,
 }
 
 impl GuardedBuffer {
     /// Charges `bytes` to `share` until the result is dropped.
     fn charge(bytes: Bytes, share: Arc<Share>) -> Result<Bytes, ApiError> {
-        share.charge(bytes.len())?;
-        Ok(Bytes::from_owner(Self { bytes, share }))
-    }
-}
-
-impl Drop for GuardedBuffer {
-    fn drop(&mut self) {
-        self.share.refund(self.bytes.len());
+        let charge = share.charge_until_dropped(bytes.len())?;
+        Ok(Bytes::from_owner(Self { bytes, _charge: charge, _share: share }))
     }
 }
 

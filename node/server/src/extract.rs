@@ -87,7 +87,7 @@ impl<S: Send + Sync, const BYTES_MAX: usize> FromRequest<S> for RawBody<BYTES_MA
         DefaultBodyLimit::max(bytes_max).apply(&mut request);
         let expected_bytes = request.body().size_hint().upper().unwrap_or(bytes_max as u64);
         let reserved = match &share {
-            Some(share) => Some(share.reserve(expected_bytes).await?),
+            Some(share) => Some(share.reserve(expected_bytes).await),
             None => None,
         };
         let bytes = Bytes::from_request(request, state).await.map_err(|rejection| unreadable(rejection, bytes_max))?;

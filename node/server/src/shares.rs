@@ -11,14 +11,13 @@
 //! Until then, the [`Gate`] bounds that memory by limiting how many requests work at once.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use mesh30k_api::permissions::Scope;
+use mesh30k_runtime::budget::{Allowance, BudgetPermit, Exhausted, KeyedBudget};
 use mesh30k_tasks::attached::TokenId;
 use mesh30k_tasks::gate::Gate;
-use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use parking_lot::Mutex;
 
 use super::problem::ApiError;
 
@@ -58,15 +57,10 @@ type Holder = Option<TokenId>;
 /// What each caller with a request in progress holds. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Shares {
-    holdings: Arc<Mutex<BTreeMap<Holder, Holding>>>,
-    total_bytes: Arc<Semaphore>,
+    places: Arc<Mutex<BTreeMap<(Pool, Holder), usize>>>,
+    body_bytes: Arc<KeyedBudget<Holder>>,
+    charged_bytes: Arc<KeyedBudget<Holder>>,
     pub(super) gate: Gate,
-}
-
-struct Holding {
-    places: BTreeMap<Pool, usize>,
-    bytes: Arc<Semaphore>,
-    charged_bytes: usize,
 }
 
 /// One request's place and bytes. Dropping it returns them.
@@ -74,28 +68,28 @@ pub(super) struct Share {
     shares: Shares,
     holder: Holder,
     pool: Pool,
-    bytes: Arc<Semaphore>,
-    bytes_max: usize,
-    kept: OnceLock<ReservedBytes>,
-    charged_bytes: AtomicUsize,
+    body_bytes: Allowance,
+    body: OnceLock<BudgetPermit>,
+    charges: Mutex<Vec<BudgetPermit>>,
 }
-
-/// Bytes from the caller's budget and from the total. A small body has none.
-pub(super) struct ReservedBytes(Vec<OwnedSemaphorePermit>);
 
 impl Default for Shares {
     fn default() -> Self {
-        Self { holdings: Arc::default(), total_bytes: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)), gate: Gate::default() }
+        Self {
+            places: Arc::default(),
+            body_bytes: Arc::new(KeyedBudget::new(CALLER_BYTES_MAX, TOTAL_BYTES_MAX)),
+            charged_bytes: Arc::new(KeyedBudget::new(CALLER_CHARGED_BYTES_MAX, TOTAL_CHARGED_BYTES_MAX)),
+            gate: Gate::default(),
+        }
     }
 }
 
 impl Shares {
     /// Takes a place in `pool`, unless the caller has used up its share.
     pub(super) fn admit(&self, holder: Holder, scope: Option<Scope>, pool: Pool) -> Result<Arc<Share>, ApiError> {
-        let mut holdings = self.holdings();
-        let places_of = |holding: &Holding| holding.places.get(&pool).copied().unwrap_or(0);
-        let held = holdings.get(&holder).map_or(0, places_of);
-        let used: usize = holdings.values().map(places_of).sum();
+        let mut places = self.places.lock();
+        let held = places.get(&(pool, holder)).copied().unwrap_or(0);
+        let used: usize = places.iter().filter(|((other, _), _)| *other == pool).map(|(_, count)| count).sum();
         let shared = pool.places / 4 * 3;
         if held >= 2 * shared.saturating_sub(used) {
             if holder.is_none() {
@@ -109,25 +103,19 @@ impl Shares {
                  shared slots are in use); retry later"
             )));
         }
-        let bytes_max = if scope == Some(Scope::Jobs) { JOB_CALLER_BYTES_MAX } else { CALLER_BYTES_MAX };
-        let unused =
-            || Holding { places: BTreeMap::new(), bytes: Arc::new(Semaphore::new(bytes_max)), charged_bytes: 0 };
-        let holding = holdings.entry(holder).or_insert_with(unused);
-        holding.places.insert(pool, held + 1);
-        let bytes = Arc::clone(&holding.bytes);
+        places.insert((pool, holder), held + 1);
+        let body_bytes = match scope {
+            Some(Scope::Jobs) => self.body_bytes.with_limit(holder, JOB_CALLER_BYTES_MAX),
+            _ => self.body_bytes.of(holder),
+        };
         Ok(Arc::new(Share {
             shares: self.clone(),
             holder,
             pool,
-            bytes,
-            bytes_max,
-            kept: OnceLock::new(),
-            charged_bytes: AtomicUsize::new(0),
+            body_bytes,
+            body: OnceLock::new(),
+            charges: Mutex::default(),
         }))
-    }
-
-    fn holdings(&self) -> MutexGuard<'_, BTreeMap<Holder, Holding>> {
-        self.holdings.lock()
     }
 }
 
@@ -146,72 +134,55 @@ impl Share {
 
     /// Returns the size of the largest body that fits the caller's budget.
     pub(super) const fn bytes_max(&self) -> usize {
-        self.bytes_max
+        self.body_bytes.limit()
     }
 
     /// Waits until there is room for a body of up to `bytes`.
-    pub(super) async fn reserve(&self, bytes: u64) -> Result<ReservedBytes, ApiError> {
+    pub(super) async fn reserve(&self, bytes: u64) -> BudgetPermit {
         if bytes <= SMALL_BODY_BYTES {
-            return Ok(ReservedBytes(Vec::new()));
+            return BudgetPermit::default();
         }
-        let permits = bytes.min(self.bytes_max as u64) as u32;
-        // The caller's budget comes first, so that one caller cannot fill the queue for the total.
-        let own = Arc::clone(&self.bytes).acquire_many_owned(permits).await.map_err(|_| ApiError::broken())?;
-        let total_bytes = Arc::clone(&self.shares.total_bytes);
-        let total = total_bytes.acquire_many_owned(permits).await.map_err(|_| ApiError::broken())?;
-        Ok(ReservedBytes(vec![own, total]))
+        self.body_bytes.acquire(bytes.min(self.bytes_max() as u64) as usize).await
+    }
+
+    /// Keeps the `bytes` that the body really has, and returns the rest.
+    pub(super) fn keep(&self, mut reserved: BudgetPermit, bytes: usize) {
+        reserved.shrink_to(bytes);
+        self.body.get_or_init(move || reserved);
     }
 
     /// Takes `bytes` from the second budget until the request ends.
     pub(super) fn charge(&self, bytes: usize) -> Result<(), ApiError> {
-        if bytes <= SMALL_CHARGE_BYTES {
-            return Ok(());
-        }
-        let mut holdings = self.shares.holdings();
-        let total_bytes: usize = holdings.values().map(|holding| holding.charged_bytes).sum();
-        let holding = holdings.get_mut(&self.holder).ok_or_else(ApiError::broken)?;
-        let free_bytes = (CALLER_CHARGED_BYTES_MAX - holding.charged_bytes).min(TOTAL_CHARGED_BYTES_MAX - total_bytes);
-        if bytes > free_bytes {
-            let problem = format!("this request needs {bytes} bytes of memory, but its caller has {free_bytes} left");
-            return Err(match self.holder {
-                Some(_) => ApiError::unavailable(format!("{problem}; read the earlier responses, and retry later")),
-                None => ApiError::unauthorized(format!("{problem}; send a token")),
-            });
-        }
-        holding.charged_bytes += bytes;
-        self.charged_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let permit = self.charge_until_dropped(bytes)?;
+        self.charges.lock().push(permit);
         Ok(())
     }
 
-    /// Returns the `bytes` of an earlier [`Self::charge`] before the request ends.
-    pub(super) fn refund(&self, bytes: usize) {
+    /// Takes `bytes` from the second budget until the permit is dropped.
+    pub(super) fn charge_until_dropped(&self, bytes: usize) -> Result<BudgetPermit, ApiError> {
         if bytes <= SMALL_CHARGE_BYTES {
-            return;
+            return Ok(BudgetPermit::default());
         }
-        if let Some(holding) = self.shares.holdings().get_mut(&self.holder) {
-            holding.charged_bytes -= bytes;
-            self.charged_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        }
-    }
-
-    /// Keeps the `bytes` that the body really has, and returns the rest.
-    pub(super) fn keep(&self, mut reserved: ReservedBytes, bytes: usize) {
-        for permit in &mut reserved.0 {
-            let unused_bytes = permit.num_permits().saturating_sub(bytes);
-            drop(permit.split(unused_bytes));
-        }
-        self.kept.get_or_init(move || reserved);
+        let free_bytes = match self.shares.charged_bytes.of(self.holder).try_acquire(bytes) {
+            Ok(permit) => return Ok(permit),
+            Err(Exhausted::Key { available } | Exhausted::Total { available }) => available,
+        };
+        let problem = format!("this request needs {bytes} bytes of memory, but its caller has {free_bytes} left");
+        Err(match self.holder {
+            Some(_) => ApiError::unavailable(format!("{problem}; read the earlier responses, and retry later")),
+            None => ApiError::unauthorized(format!("{problem}; send a token")),
+        })
     }
 }
 
 impl Drop for Share {
     fn drop(&mut self) {
-        let mut holdings = self.shares.holdings();
-        let Some(holding) = holdings.get_mut(&self.holder) else { return };
-        holding.charged_bytes -= self.charged_bytes.load(Ordering::Relaxed);
-        holding.places.entry(self.pool).and_modify(|held| *held = held.saturating_sub(1));
-        if holding.places.values().all(|held| *held == 0) {
-            holdings.remove(&self.holder);
+        let key = (self.pool, self.holder);
+        let mut places = self.shares.places.lock();
+        if let Some(count) = places.remove(&key)
+            && count > 1
+        {
+            places.insert(key, count - 1);
         }
     }
 }
@@ -232,7 +203,7 @@ mod tests {
     /// Returns a request with a body of `bytes`, unless it would have to wait.
     fn send(shares: &Shares, token: u8, bytes: usize) -> Option<Arc<Share>> {
         let share = admit(shares, token)?;
-        let reserved = share.reserve(bytes as u64).now_or_never()?.ok()?;
+        let reserved = share.reserve(bytes as u64).now_or_never()?;
         share.keep(reserved, bytes);
         Some(share)
     }
@@ -248,14 +219,14 @@ mod tests {
         assert!(shares.admit(None, None, Pool { paths: &["/openai"], ..POOL }).is_ok());
         assert_eq!(shares.admit(None, None, POOL).err().unwrap().0.status, 401);
         drop(polls);
-        assert!(shares.holdings().is_empty());
+        assert!(shares.places.lock().is_empty());
     }
 
     #[test]
     fn large_body_delays_only_its_own_token() {
         let shares = Shares::default();
         let large = admit(&shares, 0).unwrap();
-        large.keep(large.reserve(u64::MAX).now_or_never().unwrap().unwrap(), CALLER_BYTES_MAX - (1 << 20));
+        large.keep(large.reserve(u64::MAX).now_or_never().unwrap(), CALLER_BYTES_MAX - (1 << 20));
         assert!(send(&shares, 0, 1 << 20).is_some());
         assert!(send(&shares, 0, 2 << 20).is_none());
         assert!(send(&shares, 1, 2 << 20).is_some());

@@ -21,6 +21,7 @@ use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose};
 use mesh30k_native::Logs;
+use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
 use mesh30k_sandbox::{DiskGuard, FuelMeter, Reserved, Run, SandboxError, StartGate};
@@ -38,7 +39,7 @@ use self::calls::WaitingCalls;
 use self::holds::Holds;
 pub(crate) use self::jobs::{JobTable, ListedJob, NewJob, UnrecordedRun};
 pub(crate) use self::listings::check_task_listings;
-use self::listings::{ListingBudget, ListingPermit, Listings, check_listings};
+use self::listings::{ListingBudget, Listings, check_listings};
 use self::live_logs::LiveLogs;
 use self::loaded_models::LoadedModel;
 pub(crate) use self::native::NativeOffer;
@@ -107,7 +108,7 @@ pub(crate) struct Inputs {
     requester: NodeId,
     leases: BTreeMap<Hash, Lease>,
     /// The budget for the listings that the run will read. Only fetched inputs have it.
-    listings: Option<Arc<ListingPermit>>,
+    listings: Option<Arc<BudgetPermit>>,
 }
 
 /// A finished run.
@@ -159,7 +160,7 @@ impl Inputs {
     }
 
     /// Waits until the listings fit into `budget`, unless the fetch has already counted them.
-    async fn count_listings(&self, budget: &ListingBudget, mounts: &[Mount]) -> Option<ListingPermit> {
+    async fn count_listings(&self, budget: &ListingBudget, mounts: &[Mount]) -> Option<BudgetPermit> {
         if self.listings.is_some() { None } else { budget.acquire(self.requester, mounts).await }
     }
 }

@@ -9,15 +9,13 @@
 //! request it does not wait. Code between two `await`s needs no permit, because the runtime's threads bound it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, Shared, WeakShared};
+use mesh30k_runtime::budget::{Allowance, BudgetPermit, KeyedBudget};
 use mesh30k_runtime::supervise;
-use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinError;
 
 use crate::attached::TokenId;
@@ -32,27 +30,16 @@ tokio::task_local! {
     static CURRENT: Option<RefCell<Request>>;
 }
 
-type Acquisition = BoxFuture<'static, Arc<[Option<OwnedSemaphorePermit>; 2]>>;
+type Acquisition = BoxFuture<'static, Arc<BudgetPermit>>;
 /// A place in the queue that becomes a permit. Dropping the last clone returns it.
 type Ticket = Shared<Acquisition>;
 
 /// The permits of all callers. Clones share the same state.
 #[derive(Clone)]
-pub struct Gate {
-    /// An entry lives as long as its caller has a request or a permit, so a disconnect does not reset it.
-    callers: Arc<Mutex<BTreeMap<Option<TokenId>, Weak<Semaphore>>>>,
-    total: Arc<Semaphore>,
-}
-
-/// The semaphores for which one caller waits.
-#[derive(Clone)]
-struct Queue {
-    own: Arc<Semaphore>,
-    total: Arc<Semaphore>,
-}
+pub struct Gate(Arc<KeyedBudget<Option<TokenId>>>);
 
 struct Request {
-    queue: Queue,
+    allowance: Allowance,
     /// All concurrent work of a request shares one ticket, so the request never waits for itself.
     latest: Option<WeakShared<Acquisition>>,
     /// Holds the permit until the handler next waits.
@@ -61,25 +48,14 @@ struct Request {
 
 impl Default for Gate {
     fn default() -> Self {
-        Self { callers: Arc::default(), total: Arc::new(Semaphore::new(TOTAL_PERMITS)) }
+        Self(Arc::new(KeyedBudget::new(CALLER_PERMITS, TOTAL_PERMITS)))
     }
 }
 
 impl Gate {
     /// Runs `handler` as a request of `caller`. `None` stands for all callers without a token.
     pub fn scope<F: Future>(&self, caller: Option<TokenId>, handler: F) -> impl Future<Output = F::Output> + use<F> {
-        run(Some(Queue { own: self.semaphore_of(caller), total: Arc::clone(&self.total) }), handler)
-    }
-
-    fn semaphore_of(&self, caller: Option<TokenId>) -> Arc<Semaphore> {
-        let mut callers = self.callers.lock();
-        if let Some(semaphore) = callers.get(&caller).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-        let semaphore = Arc::new(Semaphore::new(CALLER_PERMITS));
-        callers.retain(|_, other| other.strong_count() > 0);
-        callers.insert(caller, Arc::downgrade(&semaphore));
-        semaphore
+        run(Some(self.0.of(caller)), handler)
     }
 }
 
@@ -88,13 +64,8 @@ impl Request {
         if let Some(ticket) = self.latest.as_ref().and_then(WeakShared::upgrade) {
             return ticket;
         }
-        let Queue { own, total } = self.queue.clone();
-        let acquisition: Acquisition = Box::pin(async move {
-            // The caller's permit comes first, so that one caller cannot fill the queue for the total. The semaphores
-            // are never closed.
-            let own = own.acquire_owned().await.ok();
-            Arc::new([own, total.acquire_owned().await.ok()])
-        });
+        let allowance = self.allowance.clone();
+        let acquisition: Acquisition = Box::pin(async move { Arc::new(allowance.acquire(1).await) });
         let ticket = acquisition.shared();
         self.latest = ticket.downgrade();
         ticket
@@ -128,7 +99,7 @@ pub async fn enter() {
 
 /// Makes `work` count against the current request's caller, even if it runs in another task.
 pub fn inherit<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    run(with_request(|request| request.queue.clone()), work)
+    run(with_request(|request| request.allowance.clone()), work)
 }
 
 /// Runs `work` without permits, so something else must bound it. There are three reasons to use it:
@@ -140,7 +111,7 @@ pub fn exempt<F: Future>(work: F) -> impl Future<Output = F::Output> {
     run(None, work)
 }
 
-fn run<F: Future>(queue: Option<Queue>, work: F) -> impl Future<Output = F::Output> {
+fn run<F: Future>(allowance: Option<Allowance>, work: F) -> impl Future<Output = F::Output> {
     let mut work = Box::pin(work);
     let polled = poll_fn(move |context| {
         let poll = work.as_mut().poll(context);
@@ -149,7 +120,7 @@ fn run<F: Future>(queue: Option<Queue>, work: F) -> impl Future<Output = F::Outp
         }
         poll
     });
-    CURRENT.scope(queue.map(|queue| RefCell::new(Request { queue, latest: None, kept: None })), polled)
+    CURRENT.scope(allowance.map(|allowance| RefCell::new(Request { allowance, latest: None, kept: None })), polled)
 }
 
 /// Waits for the request's permit. Returns `None` outside a request.
@@ -170,7 +141,7 @@ mod tests {
     use super::*;
 
     fn used(gate: &Gate) -> usize {
-        TOTAL_PERMITS - gate.total.available_permits()
+        gate.0.used()
     }
 
     #[tokio::test]
@@ -202,7 +173,7 @@ mod tests {
     #[tokio::test]
     async fn exempt_work_passes_a_full_gate() {
         let gate = Gate::default();
-        let _permits = gate.total.acquire_many(TOTAL_PERMITS as u32).await.unwrap();
+        let _permits = gate.0.of(Some(TokenId::ZERO)).acquire(TOTAL_PERMITS).await;
         assert!(gate.scope(None, enter()).now_or_never().is_none());
         assert_eq!(gate.scope(None, exempt(spawn_blocking("test", || 7))).await.unwrap(), 7);
     }

@@ -57,6 +57,12 @@ const MECHANISMS: &[Mechanism] = &[
         exemptions: &[],
     },
     Mechanism {
+        name: "mesh30k_runtime::budget::KeyedBudget",
+        home: "node/runtime/src/budget.rs",
+        signs: &[("Map<…Weak<Semaphore>", "callers: BTreeMap<TokenId, Weak<Semaphore>>,")],
+        exemptions: &[],
+    },
+    Mechanism {
         name: "mesh30k_backoff",
         home: "p2p/backoff/",
         signs: &[

@@ -17,7 +17,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_p2p::Control;
-use mesh30k_runtime::peer_budget::PeerBudget;
+use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::roster::SharedRoster;
 use mesh30k_runtime::{clock, lanes};
 use mesh30k_types::blob::BlobRef;
@@ -50,14 +50,14 @@ pub(crate) struct Transfer {
     links: Mutex<BTreeMap<NodeId, Weak<Link>>>,
     memory: Arc<Semaphore>,
     writers: Semaphore,
-    downloads: PeerBudget,
+    downloads: KeyedBudget<NodeId>,
 }
 
 impl Transfer {
     pub(crate) fn new(store: Arc<Store>, control: Control, roster: SharedRoster, stall_timeout: Duration) -> Self {
         let memory = Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX));
         let writers = Semaphore::new(WRITERS_MAX);
-        let downloads = PeerBudget::new(DOWNLOADS_MAX);
+        let downloads = KeyedBudget::without_total(DOWNLOADS_MAX as usize);
         Self { store, control, roster, stall_timeout, links: Mutex::default(), memory, writers, downloads }
     }
 
@@ -92,7 +92,7 @@ impl Transfer {
         if blob.size == 0 || holders.iter().chain([&owner]).all(|node| *node == self.store.me) {
             return Err(BlobError::Missing(blob.hash));
         }
-        let _place = self.downloads.acquire(owner, 1).await;
+        let _place = self.downloads.of(owner).acquire(1).await;
         // The box keeps the callers small while they wait for a place.
         Box::pin(self.download_once(Claim { ticket: ticket.clone(), tree, blob }, holders, wanted_by, called_us)).await
     }

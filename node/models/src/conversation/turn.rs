@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use futures::future::join_all;
 use mesh30k_api::conversations::{Change, MemberFailure, Partner, TurnEvent, TurnRequest};
+use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::supervise;
 use mesh30k_tasks::gate;
 use mesh30k_types::agent_name::AgentName;
@@ -18,7 +19,6 @@ use super::chat::{Chat, check_partners};
 use super::error::ConversationError;
 use super::member::Member;
 use super::message::estimate_json;
-use super::open_answers::AnswerPermit;
 use super::stagger::plan_handovers;
 use super::store::Locked;
 use crate::{OpenAiError, RequestBody};
@@ -49,7 +49,7 @@ pub struct Turn {
     /// The first error, as the gateway reported it.
     pub(super) error: Option<OpenAiError>,
     /// Shared with the task that runs the members, because either can outlive the other.
-    _permit: Option<Arc<AnswerPermit>>,
+    _permit: Option<Arc<BudgetPermit>>,
 }
 
 impl Chat {

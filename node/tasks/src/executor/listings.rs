@@ -3,15 +3,13 @@
 //! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that exceeds a budget waits.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
+use mesh30k_runtime::budget::{BudgetPermit, KeyedBudget};
 use mesh30k_tasks_core::spec::PartSpec;
 use mesh30k_types::blob::TREE_BYTES_MAX;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::services::blocking;
 
@@ -40,27 +38,17 @@ pub(super) struct Listings {
 }
 
 /// Limits the listings in memory, for each requester and in total.
-pub(super) struct ListingBudget {
-    requesters: PeerBudget,
-    total: Arc<Semaphore>,
-}
-
-/// A part of a [`ListingBudget`]. Dropping it gives the part back.
-#[derive(Debug)]
-pub(super) struct ListingPermit {
-    _requester: BudgetPermit,
-    _total: Option<OwnedSemaphorePermit>,
-}
+pub(super) struct ListingBudget(KeyedBudget<NodeId>);
 
 impl Default for ListingBudget {
     fn default() -> Self {
-        Self { requesters: PeerBudget::new(REQUESTER_BYTES_MAX), total: Arc::new(Semaphore::new(TOTAL_BYTES_MAX)) }
+        Self(KeyedBudget::new(REQUESTER_BYTES_MAX as usize, TOTAL_BYTES_MAX))
     }
 }
 
 impl ListingBudget {
     /// Waits until the listings of `mounts` fit. Small ones need no permit.
-    pub(super) async fn acquire(&self, requester: NodeId, mounts: &[Mount]) -> Option<ListingPermit> {
+    pub(super) async fn acquire(&self, requester: NodeId, mounts: &[Mount]) -> Option<BudgetPermit> {
         self.acquire_bytes(requester, listing_bytes(mounts)).await
     }
 
@@ -79,15 +67,12 @@ impl ListingBudget {
         .await
     }
 
-    async fn acquire_bytes(&self, requester: NodeId, bytes: u64) -> Option<ListingPermit> {
+    async fn acquire_bytes(&self, requester: NodeId, bytes: u64) -> Option<BudgetPermit> {
         let bytes = bytes.min(u64::from(REQUESTER_BYTES_MAX));
         if bytes <= SMALL_BYTES {
             return None;
         }
-        let share = self.requesters.acquire(requester, bytes).await;
-        // Only a closed semaphore fails, and this one is never closed.
-        let total = Arc::clone(&self.total).acquire_many_owned(bytes as u32).await.ok();
-        Some(ListingPermit { _requester: share, _total: total })
+        Some(self.0.of(requester).acquire(bytes as usize).await)
     }
 }
 

@@ -28,6 +28,7 @@ use mesh30k_ledger::operation::{EscrowRelease, Operation};
 use mesh30k_ledger::outcome::Outcome as TxOutcome;
 use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, NodeId, TxId, Uftns};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
+use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::attached::{CallChain, INPUT_BYTES_MAX};
@@ -73,7 +74,7 @@ pub(crate) struct Host {
     runs: Mutex<Runs>,
     free_runs: Mutex<FreeRuns<FreeEntry>>,
     long_polls: tokio::sync::Semaphore,
-    offer_turns: offer::OfferTurns,
+    offer_turns: KeyedBudget<NodeId>,
     /// Held while a batch of keys is published.
     reveal_turn: tokio::sync::Mutex<()>,
 }
@@ -87,7 +88,7 @@ impl Host {
             runs: Mutex::default(),
             free_runs: Mutex::default(),
             long_polls: tokio::sync::Semaphore::new(free::LONG_POLLS_MAX),
-            offer_turns: offer::OfferTurns::default(),
+            offer_turns: offer::turns(),
             reveal_turn: tokio::sync::Mutex::default(),
         }
     }

@@ -2,13 +2,12 @@
 
 use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
-use mesh30k_runtime::peer_budget::{BudgetPermit, PeerBudget};
+use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_tasks_core::order::{Quote, Signed, rate_under_load};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::MOUNTS_MAX;
 use mesh30k_types::native::Requirements;
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::Host;
 use crate::executor::NativeOffer;
@@ -31,23 +30,8 @@ struct Availability {
 }
 
 /// Limits how many offers read directory listings at a time. Offers are free, so each requester's offers take turns.
-pub(super) struct OfferTurns {
-    requesters: PeerBudget,
-    readers: Semaphore,
-}
-
-impl Default for OfferTurns {
-    fn default() -> Self {
-        Self { requesters: PeerBudget::new(1), readers: Semaphore::new(LISTING_READERS_MAX) }
-    }
-}
-
-impl OfferTurns {
-    async fn acquire(&self, requester: NodeId) -> (BudgetPermit, Option<SemaphorePermit<'_>>) {
-        let turn = self.requesters.acquire(requester, 1).await;
-        // Only a closed semaphore fails, and this one is never closed.
-        (turn, self.readers.acquire().await.ok())
-    }
+pub(super) fn turns() -> KeyedBudget<NodeId> {
+    KeyedBudget::new(1, LISTING_READERS_MAX)
 }
 
 impl Host {
@@ -89,7 +73,7 @@ impl Host {
             return 0;
         }
         mounts.truncate(MOUNTS_MAX);
-        let _turn = self.offer_turns.acquire(from).await;
+        let _turn = self.offer_turns.of(from).acquire(1).await;
         let blobs = self.services.blobs.clone();
         blocking(move || blobs.missing_bytes(from, &mounts)).await
     }
@@ -141,8 +125,8 @@ mod tests {
 
     #[test]
     fn flood_of_offers_reads_few_listings_at_a_time() {
-        let turns = OfferTurns::default();
-        let start = |requester: u64| turns.acquire(NodeId(requester)).now_or_never();
+        let turns = turns();
+        let start = |requester: u64| turns.of(NodeId(requester)).acquire(1).now_or_never();
         let flood: Vec<_> = (0..256).filter_map(|_| start(0)).collect();
         assert_eq!(flood.len(), 1, "concurrent offers of one requester");
         let others: Vec<_> = (1..256).filter_map(start).collect();
