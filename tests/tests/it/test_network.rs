@@ -204,7 +204,8 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
         ["ana", "ben", "cem", "dan"].map(|name| Person::new(&root.path().join(name), &mut ports));
     let public = format!("127.0.0.1:{}", ports.free().unwrap());
     let quick = format!("{PARAMETERS} --set network.publish={public}");
-    let mut commands = Commands::of(readme::section(readme::TEST_NETWORK));
+    let sections = [readme::TEST_NETWORK, readme::GOVERN].map(readme::section).concat();
+    let mut commands = Commands::of(&sections);
     let launch = commands.take("network launch").replace("testnet.example.org", "127.0.0.1");
     let server = founder.starts(&format!("{launch} {quick}"));
     server.wait_for(READY);

@@ -2,21 +2,20 @@
 
 use mesh30k_tests::guide::{Commands, blocks};
 
-use super::{CONNECT, FIRST_JOB, INSTALL, README, TEST_NETWORK, TUTORIAL, section};
+use super::{CONNECT, FIRST_TASK, GOVERN, INSTALL, README, TEST_NETWORK, TUTORIAL, section};
 
-/// Commands that no test can run, because they run the tests.
-const TEST_RUNNERS: [&str; 2] = ["make test", "make release"];
+/// The command that no test can run, because it runs the tests.
+const TEST_RUNNER: &str = "make test";
 
 /// Returns the commands of a page that are not in one of the `tested` parts, and all code in other than `sh` blocks
-/// that looks like a command. A command within a sentence may be tested by the tutorial.
+/// that looks like a command. The tutorial's commands count as tested.
 fn untested(page: &str, tested: &[&str]) -> Vec<String> {
     let scripts: Vec<String> = tested.iter().map(|part| Commands::of(part).script()).collect();
-    let run: Vec<&str> = scripts.iter().flat_map(|script| script.lines()).collect();
     let tutorial = Commands::of(TUTORIAL).script();
+    let run: Vec<&str> =
+        scripts.iter().chain([&tutorial]).flat_map(|script| script.lines()).chain([TEST_RUNNER]).collect();
     let is_command = |code: &&str| code.contains("mesh30k ") || code.contains("make ");
-    let is_run = |code: &str| {
-        TEST_RUNNERS.contains(&code) || run.iter().copied().chain(tutorial.lines()).any(|line| line.starts_with(code))
-    };
+    let is_run = |code: &str| run.iter().any(|line| line.starts_with(code));
     let prose = || page.split("```").step_by(2).flat_map(str::lines);
 
     let shown = Commands::of(page).script();
@@ -31,7 +30,7 @@ fn untested(page: &str, tested: &[&str]) -> Vec<String> {
 
 #[test]
 fn every_command_is_run_by_a_test() {
-    let mut found = untested(README, &[INSTALL, CONNECT, FIRST_JOB, TEST_NETWORK].map(section));
+    let mut found = untested(README, &[INSTALL, CONNECT, FIRST_TASK, TEST_NETWORK, GOVERN].map(section));
     found.extend(untested(TUTORIAL, &[TUTORIAL]));
     assert!(found.is_empty(), "put these into an `sh` block of a tested section: {found:#?}");
 }

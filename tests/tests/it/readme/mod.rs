@@ -23,10 +23,11 @@ const TUTORIAL: &str = include_str!("../../../../docs/tutorial/first-five-minute
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 const INSTALL: &str = "Install";
-const CONNECT: &str = "Connect your machines";
-const FIRST_JOB: &str = "Run a job";
-/// The section that `test_network` runs.
+const CONNECT: &str = "Run a node";
+const FIRST_TASK: &str = "Run a task";
+/// The sections that `test_network` runs.
 pub(crate) const TEST_NETWORK: &str = "Launch or join a public test network";
+pub(crate) const GOVERN: &str = "Vote or freeze";
 
 #[track_caller]
 pub(crate) fn section(heading: &str) -> &'static str {
@@ -53,8 +54,10 @@ fn install_puts_the_binary_into_cargos_directory() {
     let root = tempfile::tempdir().unwrap();
     let target = root.path().join("target");
     write_script(&target.join("optimised/mesh30k"), &format!("exec '{}' \"$@\"", program().display()));
+    let mut commands = Commands::of(section(INSTALL));
+    let demo = commands.take("testnet up");
     let output = Command::new("sh")
-        .args(["-ec", &Commands::of(section(INSTALL)).script()])
+        .args(["-ec", &commands.script()])
         .current_dir(REPOSITORY)
         .env("MAKEFLAGS", format!("BUILD_BINARY=true TARGET={}", target.display()))
         .env("CARGO_HOME", root.path())
@@ -64,6 +67,10 @@ fn install_puts_the_binary_into_cargos_directory() {
         .unwrap();
     assert!(output.status.success(), "{output:?}");
     assert!(Command::new(root.path().join("bin/mesh30k")).arg("--version").output().unwrap().status.success());
+
+    // The tutorial's test runs the demo through `make up`, which must be the same command.
+    let recipe = Command::new("make").args(["--dry-run", "up", "ARGS="]).current_dir(REPOSITORY).output().unwrap();
+    assert!(String::from_utf8_lossy(&recipe.stdout).lines().any(|line| line.trim_end().ends_with(demo)), "{recipe:?}");
 }
 
 /// Starts `init` or `join`, with the consent that a person gives at the prompt. Jobs prefer the programs in `tools`.
@@ -91,7 +98,7 @@ fn two_machines_connect_and_run_the_first_jobs() {
     let home = ana.shell.home();
     fs::create_dir(home.join("videos")).unwrap();
     fs::write(home.join("videos/first clip.mov"), "frames").unwrap();
-    let said = guide::run_in(&ana.shell, &format!("README.md#{FIRST_JOB}"));
+    let said = guide::run_in(&ana.shell, &format!("README.md#{FIRST_TASK}"));
     for words in ["HELLO", "on ben", "2 machines", "/#token="] {
         assert!(said.contains(words), "`{words}` is not in: {said}");
     }
