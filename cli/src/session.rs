@@ -15,6 +15,7 @@ use clap::Args;
 use mesh30k_api::members::{MemberList, MemberRow};
 use mesh30k_client::signing_key::SigningKey;
 use mesh30k_client::ssh_agent::SshAgentKey;
+use mesh30k_client::urls::{node_host_and_port, with_scheme};
 use mesh30k_client::wallet::Wallet;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::running;
@@ -445,10 +446,14 @@ const CLOCK_LAG_WARN_MS: u64 = 10_000;
 /// Timeout for a transaction to become final.
 pub(crate) const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the host and port of an API address. A node that listens on all interfaces gets the loopback address.
+/// Normalises an API address for comparison. A node that listens on all interfaces gets the loopback address.
 fn authority(api: &str) -> String {
-    let api = api.trim_start_matches("http://").trim_end_matches('/').replace("localhost", "127.0.0.1");
-    api.strip_prefix("0.0.0.0:").map_or_else(|| api.clone(), |port| format!("127.0.0.1:{port}"))
+    let url = with_scheme(api.trim_end_matches('/'));
+    match node_host_and_port(&url) {
+        Some((host, port)) if host == "localhost" || host == "0.0.0.0" => format!("127.0.0.1:{port}"),
+        Some((host, port)) => format!("{host}:{port}"),
+        None => url,
+    }
 }
 
 fn no_default_key(api: &str) -> UsageError {
@@ -483,4 +488,15 @@ fn read_hidden(prompt: &str) -> Result<String> {
     note("");
     read.context("reading the passphrase")?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::authority;
+
+    #[test]
+    fn only_the_whole_name_localhost_is_an_alias() {
+        assert_eq!(authority("http://localhost:7400/"), authority("0.0.0.0:7400"));
+        assert_ne!(authority("localhost.example:7400"), authority("127.0.0.1.example:7400"));
+    }
 }

@@ -14,6 +14,7 @@ use mesh30k_api::tokens::LoginAnswer;
 use mesh30k_api::work::Accepted;
 use mesh30k_platform::control::protect_memory;
 use serde_json::json;
+use url::Url;
 
 pub(crate) use self::server::Server;
 use crate::output::note;
@@ -43,7 +44,9 @@ pub(crate) struct Dashboard {
 
 /// Adds the trailing slash that the page's relative URLs need.
 fn page_url(text: &str) -> Result<String, &'static str> {
-    if !(text.starts_with("http://") || text.starts_with("https://")) || text.contains(['#', '?']) {
+    let is_page =
+        |url: Url| matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
+    if !Url::parse(text).is_ok_and(is_page) {
         return Err("must be a URL like https://example.org/mesh/, without a query or fragment");
     }
     Ok(format!("{}/", text.trim_end_matches('/')))

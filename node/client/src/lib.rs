@@ -44,9 +44,9 @@ pub mod signing_key;
 pub mod ssh_agent;
 pub mod tasks;
 pub mod transaction_file;
+pub mod urls;
 pub mod wallet;
 
-use std::net::IpAddr;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::thread;
@@ -91,16 +91,7 @@ pub enum ClientError {
 /// Disables the proxy in `config` if `address` is a loopback address, regardless of proxy environment variables.
 #[must_use]
 pub fn bypass_proxy_if_local(address: &str, config: ConfigBuilder<AgentScope>) -> ConfigBuilder<AgentScope> {
-    let authority = address.split_once("://").map_or(address, |(_, rest)| rest);
-    let authority = authority.split(['/', '?']).next().unwrap_or_default();
-    let host = match authority.strip_prefix('[') {
-        Some(v6) => v6.split(']').next(),
-        None => authority.split(':').next(),
-    };
-    let is_local = host.is_some_and(|host| {
-        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|host: IpAddr| host.is_loopback())
-    });
-    if is_local { config.proxy(None) } else { config }
+    if urls::is_loopback(address) { config.proxy(None) } else { config }
 }
 
 type Answer = Result<ureq::http::Response<ureq::Body>, ureq::Error>;
@@ -164,8 +155,7 @@ impl ApiClient {
     }
 
     fn build(base: &str, timeout: Duration, server_user: ServerUser) -> Self {
-        let base = base.trim_end_matches('/');
-        let base = if base.contains("://") { base.to_owned() } else { format!("http://{base}") };
+        let base = urls::with_scheme(base.trim_end_matches('/'));
         let config = bypass_proxy_if_local(&base, ureq::Agent::config_builder()).timeout_global(Some(timeout));
         let config = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build();
         let connector = DefaultConnector::default().chain(server_user.clone());

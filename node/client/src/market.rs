@@ -4,6 +4,7 @@ use mesh30k_api::blobs::BlobRow;
 use mesh30k_api::market::{Deliverable, Download, ListingRow, ListingsQuery, Page};
 use mesh30k_ledger::types::{AccountId, Hash};
 
+use crate::urls::percent_encode;
 use crate::{ApiClient, ClientError};
 
 impl ApiClient {
@@ -13,8 +14,8 @@ impl ApiClient {
     /// Same as [`Self::get`].
     pub fn listings(&self, query: &ListingsQuery) -> Result<Page<ListingRow>, ClientError> {
         let ListingsQuery { words, kind, seller, all, offset, limit } = query;
-        let mut path = format!("/v1/listings?words={}&all={all}&offset={offset}", escaped(words));
-        path.extend(kind.as_deref().map(|kind| format!("&kind={}", escaped(kind))));
+        let mut path = format!("/v1/listings?words={}&all={all}&offset={offset}", percent_encode(words));
+        path.extend(kind.as_deref().map(|kind| format!("&kind={}", percent_encode(kind))));
         path.extend(seller.map(|seller| format!("&seller={seller}")));
         path.extend(limit.map(|limit| format!("&limit={limit}")));
         self.get(&path)
@@ -26,7 +27,7 @@ impl ApiClient {
     /// Fails with status 404 if there is no such listing.
     pub fn listing(&self, id: &str, buyer: Option<AccountId>) -> Result<ListingRow, ClientError> {
         let query = buyer.map(|buyer| format!("?buyer={buyer}")).unwrap_or_default();
-        self.get(&format!("/v1/listings/{}{query}", escaped(id)))
+        self.get(&format!("/v1/listings/{}{query}", percent_encode(id)))
     }
 
     /// Asks the seller's node whether it can deliver a listing's blob. Needs the owner token.
@@ -44,10 +45,4 @@ impl ApiClient {
     pub fn download_listing(&self, id: &Hash, buyer: AccountId) -> Result<BlobRow, ClientError> {
         self.post_without_timeout(&format!("/v1/listings/{id}/download"), &Download { buyer })
     }
-}
-
-/// Percent-encodes text for a URL.
-pub(crate) fn escaped(text: &str) -> String {
-    let escape = |byte: u8| if byte.is_ascii_alphanumeric() { char::from(byte).into() } else { format!("%{byte:02X}") };
-    text.bytes().map(escape).collect()
 }

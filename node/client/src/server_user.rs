@@ -11,6 +11,7 @@ use mesh30k_platform::sockets::tcp_tables;
 use parking_lot::Mutex;
 use ureq::unversioned::transport::{ConnectionDetails, Connector, Transport};
 
+use crate::urls::node_host_and_port;
 use crate::{ApiClient, ClientError};
 
 /// Root can read every token anyway, and forwards the ports of containers.
@@ -52,11 +53,11 @@ impl ApiClient {
 
     /// Returns the addresses of a URL that has the form of a node's own: `http://IP:PORT` or `http://localhost:PORT`.
     fn addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        let authority = self.base.trim_start_matches("http://");
-        match authority.strip_prefix("localhost:").map(str::parse::<u16>) {
-            Some(Ok(port)) => Ok(("localhost", port).to_socket_addrs()?.collect()),
-            _ => Ok(authority.parse::<SocketAddr>().into_iter().collect()),
+        let Some((host, port)) = node_host_and_port(&self.base) else { return Ok(Vec::new()) };
+        if host == "localhost" {
+            return Ok(("localhost", port).to_socket_addrs()?.collect());
         }
+        Ok(format!("{host}:{port}").parse::<SocketAddr>().into_iter().collect())
     }
 
     fn unchecked(&self, error: &io::Error) -> ClientError {

@@ -34,6 +34,7 @@ use mesh30k_types::job::Limits;
 use mesh30k_types::output::{LogStream, OutputIndex};
 
 use crate::clock::wall_us;
+use crate::urls::percent_encode;
 use crate::{ApiClient, ClientError};
 
 /// Duration of one long poll. It is shorter than any request timeout that callers use.
@@ -244,8 +245,7 @@ fn filter_query(TaskFilter { state, name, token, own }: &TaskFilter) -> String {
     pairs.extend(state.map(|state| format!("state={state}")));
     pairs.extend(token.map(|token| format!("token={token}")));
     if let Some(pattern) = name {
-        let escapes: Vec<_> = pattern.as_str().bytes().map(|byte| format!("%{byte:02X}")).collect();
-        pairs.push(format!("name={}", escapes.concat()));
+        pairs.push(format!("name={}", percent_encode(pattern.as_str())));
     }
     pairs.join("&")
 }

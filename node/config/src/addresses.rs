@@ -2,6 +2,8 @@
 
 use std::net::{Ipv6Addr, SocketAddr};
 
+use url::Url;
+
 use super::invalid_text::InvalidText;
 
 pub(super) fn check_loopback(text: &str) -> Result<(), InvalidText> {
@@ -25,9 +27,16 @@ pub(super) fn check_host(text: &str) -> Result<(), InvalidText> {
 
 /// Checks a web origin: a scheme, a host and an optional port.
 pub(super) fn check_origin(text: &str) -> Result<(), InvalidText> {
-    let authority = text.strip_prefix("https://").or_else(|| text.strip_prefix("http://")).unwrap_or_default();
-    let host = authority.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok());
-    check_host(host.map_or(authority, |(host, _)| host)).map_err(|_| InvalidText::Origin)
+    let url = Url::parse(text).map_err(|_| InvalidText::Origin)?;
+    let (Some(host), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
+        return Err(InvalidText::Origin);
+    };
+    // The server compares origins as text, so even a trailing slash is an error.
+    let forms = [format!("{}://{host}", url.scheme()), format!("{}://{host}:{port}", url.scheme())];
+    if !matches!(url.scheme(), "http" | "https") || !forms.contains(&text.to_ascii_lowercase()) {
+        return Err(InvalidText::Origin);
+    }
+    check_host(host).map_err(|_| InvalidText::Origin)
 }
 
 /// Checks the basic shape of a multiaddress. The network layer parses it fully.
@@ -39,4 +48,20 @@ pub(super) fn check_address(text: &str) -> Result<(), InvalidText> {
         return Ok(());
     }
     Err(InvalidText::Multiaddress)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_origin;
+
+    #[test]
+    fn origin_has_only_a_scheme_a_host_and_a_port() {
+        for valid in ["https://Mesh.example.org", "https://a.org:443", "http://[::1]:3000"] {
+            assert!(check_origin(valid).is_ok(), "{valid}");
+        }
+        for invalid in ["a.org", "ftp://a.org", "https://a.org/", "https://me@a.org", "https://*.a.org", "http://a:+1"]
+        {
+            assert!(check_origin(invalid).is_err(), "{invalid}");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use mesh30k_config::CarbonSettings;
 use mesh30k_ledger::types::{SpanMs, Zone};
 use ureq::http::Uri;
 use ureq::tls::{PemItem, RootCerts, TlsConfig, parse_pem};
+use url::Url;
 
 use super::error::{FeedError, KEY_VARIABLE, MAX_DOCUMENT_BYTES, short};
 
@@ -62,9 +63,13 @@ impl Source {
 
     /// Returns the location of a file, or the scheme and host of a URL. The rest of a URL may hold credentials.
     pub(crate) fn redacted(&self) -> String {
-        let Some((scheme, rest)) = self.location.split_once("://") else { return self.location.clone() };
-        let host = rest.split(['/', '?']).next().and_then(|authority| authority.rsplit('@').next());
-        format!("{scheme}://{}", host.unwrap_or_default())
+        if !self.location.contains("://") {
+            return self.location.clone();
+        }
+        match Url::parse(&self.location) {
+            Ok(url) => url.origin().ascii_serialization(),
+            Err(_) => "an invalid URL".to_owned(),
+        }
     }
 
     /// Reads the document. Blocks for up to the timeout.

@@ -2,6 +2,7 @@
 
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Version, header};
+use url::Url;
 
 use super::problem::ApiError;
 
@@ -71,9 +72,9 @@ impl AllowedHosts {
     fn has_origin(&self, origin: &str, host: &str) -> bool {
         let Some((name, port)) = url_host(origin) else { return false };
         let is_own = origin.starts_with("http://")
-            && is_loopback(name)
+            && is_loopback(&name)
             && split_authority(host).is_some_and(|(own, own_port)| is_loopback(own) && own_port == port);
-        is_own || self.has_host(name) || self.lists_origin(origin)
+        is_own || self.has_host(&name) || self.lists_origin(origin)
     }
 
     /// Returns whether `api.allowed_origins` names this origin.
@@ -88,11 +89,11 @@ impl AllowedHosts {
 /// until version 1.29.7, and by a browser's `Referer`.
 pub(super) fn is_remote(request: &Request) -> bool {
     let headers = request.headers();
-    let is_local = |host: Option<(&str, u16)>| host.is_some_and(|(name, _)| is_loopback(name));
+    let host = headers.get(header::HOST).and_then(|host| split_authority(text(host)));
     let mut urls = headers.get_all(header::ORIGIN).iter().chain(headers.get_all(header::REFERER));
     request.version() == Version::HTTP_10
-        || !is_local(headers.get(header::HOST).and_then(|host| split_authority(text(host))))
-        || urls.any(|url| !is_local(url_host(text(url))))
+        || !host.is_some_and(|(name, _)| is_loopback(name))
+        || urls.any(|url| !url_host(text(url)).is_some_and(|(name, _)| is_loopback(&name)))
         || headers.keys().any(|name| PROXY_HEADERS.iter().any(|prefix| name.as_str().starts_with(prefix)))
 }
 
@@ -104,7 +105,7 @@ fn is_loopback(name: &str) -> bool {
     LOOPBACK_NAMES.iter().any(|loopback| loopback.eq_ignore_ascii_case(name))
 }
 
-/// Splits `name:port`. The default port is 80.
+/// Splits the `name:port` of a `Host` header. The default port is 80. A URL parser would also accept `evil@localhost`.
 fn split_authority(authority: &str) -> Option<(&str, u16)> {
     let (name, port) = match authority.rsplit_once(':') {
         Some((name, port)) if !authority.ends_with(']') => (name, port.parse().ok()?),
@@ -113,10 +114,13 @@ fn split_authority(authority: &str) -> Option<(&str, u16)> {
     (!name.is_empty()).then_some((name, port))
 }
 
-/// Returns the host name and port of an HTTP or HTTPS URL.
-fn url_host(url: &str) -> Option<(&str, u16)> {
-    let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
-    split_authority(rest.split('/').next()?)
+/// Returns the host name and port of an HTTP or HTTPS URL without credentials, as a browser reads it.
+fn url_host(url: &str) -> Option<(String, u16)> {
+    let url = Url::parse(url).ok()?;
+    if !matches!(url.scheme(), "http" | "https") || !url.username().is_empty() || url.password().is_some() {
+        return None;
+    }
+    Some((url.host_str()?.to_owned(), url.port_or_known_default()?))
 }
 
 #[cfg(test)]
@@ -161,6 +165,7 @@ mod tests {
         for origin in ["http://evil.example", "null", "https://localhost:7400", "http://localhost:3000"] {
             assert!(!allows(&[OWN, ("origin", origin)]), "{origin}");
         }
+        assert!(!allows(&[OWN, ("origin", "http://evil.example@localhost:7400")]));
         // Cross-origin image and form requests may have no Origin header.
         for (site, is_allowed) in [("cross-site", false), ("same-site", false), ("same-origin", true), ("none", true)] {
             assert_eq!(allows(&[OWN, (FETCH_SITE, site)]), is_allowed, "{site}");

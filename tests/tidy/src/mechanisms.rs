@@ -180,6 +180,29 @@ const MECHANISMS: &[Mechanism] = &[
         ],
     },
     Mechanism {
+        name: "the url crate or mesh30k_client::urls",
+        home: "node/client/src/urls.rs",
+        signs: &[
+            (r#"split_once("://")"#, r#"let (scheme, rest) = url.split_once("://")?;"#),
+            (r#"strip_prefix("http"#, r#"url.strip_prefix("https://")?"#),
+            (r#"trim_start_matches("http"#, r#"url.trim_start_matches("http://")"#),
+            (r#""%{…:02"#, r#"format!("%{byte:02X}")"#),
+        ],
+        exemptions: &[
+            ("node/config/src/schema.rs", "tells a path from a URL template"),
+            ("node/tasks/native/src/environment/lock.rs", "checks the exact text that a tool receives"),
+            ("node/tasks/native/src/environment/manifest.rs", "checks the exact text that a tool receives"),
+            ("node/tasks/native/src/environment/owner.rs", "redacts malformed URLs in a tool's output too"),
+        ],
+    },
+    Mechanism {
+        name: "the locks of parking_lot",
+        // A library has no source files here.
+        home: "Cargo.toml",
+        signs: &[("PoisonError::into_inner", "state.lock().unwrap_or_else(PoisonError::into_inner)")],
+        exemptions: &[],
+    },
+    Mechanism {
         name: "mesh30k_platform",
         home: "node/platform/",
         signs: &[

@@ -16,6 +16,7 @@ use mesh30k_api::signer::{CommandRequest, SignerAnswer, SignerKey};
 use mesh30k_client::ApiClient;
 use mesh30k_client::signer::{Signer, Step};
 use mesh30k_client::transaction_file::OpenFiles;
+use mesh30k_client::urls::node_host_and_port;
 use mesh30k_client::wallet::Wallet;
 use serde_json::json;
 
@@ -53,8 +54,7 @@ impl Server {
         wallets: Vec<(String, Wallet)>,
         open_files: &OpenFiles,
     ) -> Result<Self> {
-        let node = client.base().strip_prefix("http://").filter(|rest| rest.contains(':') && !rest.contains('/'));
-        let node = node.ok_or_else(|| {
+        let (host, port) = node_host_and_port(client.base()).ok_or_else(|| {
             UsageError(format!("with --key, --api must have the form http://HOST:PORT, but is {}", client.base()))
         })?;
         let signer = |(name, wallet)| Signer { name, wallet, open_files: Some(open_files.clone()) };
@@ -70,7 +70,7 @@ impl Server {
             .map_err(|error| anyhow!("cannot get random bytes from the operating system: {error}"))?;
         let token = hex::encode(token);
         let dashboard = DashboardState {
-            node: node.to_owned(),
+            node: format!("{host}:{port}"),
             node_token: client.token()?,
             authorization: blake3::hash(format!("Bearer {token}").as_bytes()),
             signers,

@@ -3,6 +3,7 @@
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use mesh30k_api::diagnosis::{Diagnosis, Severity};
+use mesh30k_client::urls::percent_encode;
 use mesh30k_ledger::types::{ProposalId, TxId};
 use mesh30k_terminal::{Line, Tone};
 
@@ -38,7 +39,7 @@ impl Topic {
             (Self::NotReady, None) => "not-ready".to_owned(),
             (Self::NoWork, None) => "no-work".to_owned(),
             (Self::NoWork, Some(agent)) => {
-                format!("no-work?agent={}", agent.bytes().map(|byte| format!("%{byte:02x}")).collect::<String>())
+                format!("no-work?agent={}", percent_encode(agent))
             }
             (Self::Unpaid, None) => "unpaid".to_owned(),
             (Self::Late, None) => "late".to_owned(),

@@ -7,6 +7,7 @@ use std::{env, thread};
 
 use anyhow::{Context as _, Result};
 use mesh30k_client::ApiClient;
+use mesh30k_client::urls::percent_encode;
 use mesh30k_ledger::types::{Hash, SpanMs};
 use mesh30k_plans_core::api::{PlanDetail, RunDetail, RunRow, RunState};
 use mesh30k_terminal::{Tone, columns, count, erase_line, prompt};
@@ -194,8 +195,11 @@ fn progress(detail: &RunDetail) -> String {
 
 /// Returns the path of a step's result in the API.
 pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
-    let encoded = |step: &str| step.bytes().map(|byte| format!("%{byte:02X}")).collect::<String>();
-    format!("/v1/runs/{}/output{}", run.id, step.map(|step| format!("?step={}", encoded(step))).unwrap_or_default())
+    format!(
+        "/v1/runs/{}/output{}",
+        run.id,
+        step.map(|step| format!("?step={}", percent_encode(step))).unwrap_or_default()
+    )
 }
 
 /// Streams a step's result to stdout.

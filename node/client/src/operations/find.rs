@@ -5,7 +5,7 @@ use mesh30k_api::search::AgentSearch;
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentClass, ClusterId, Region, SectorId};
 
-use crate::market::escaped;
+use crate::urls::percent_encode;
 use crate::{ApiClient, ClientError};
 
 /// The most results that a node returns for one search.
@@ -47,7 +47,7 @@ pub fn find(client: &ApiClient, order: &FindRequest) -> Result<Vec<FoundRow>, Cl
 #[must_use]
 pub fn search_path(search: &AgentSearch) -> String {
     let fields = [
-        search.words.as_deref().map(|words| format!("words={}", escaped(words))),
+        search.words.as_deref().map(|words| format!("words={}", percent_encode(words))),
         search.skill.map(|skill| format!("skill={skill}")),
         search.n.map(|n| format!("n={n}")),
     ];
@@ -69,7 +69,7 @@ impl FindRequest {
         let all = (!self.capabilities.is_empty()).then(|| self.capabilities.join(","));
         let fields = [
             text("capability", all),
-            self.name.as_deref().map(|name| format!("name={}", escaped(name))),
+            self.name.as_deref().map(|name| format!("name={}", percent_encode(name))),
             text("n", self.n.map(|n| n.to_string())),
             text("max_score", self.max_score.map(|score| score.to_string())),
             text("class", self.class.map(|class| class.to_string())),

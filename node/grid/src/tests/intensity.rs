@@ -196,4 +196,6 @@ fn unsafe_requests_are_never_made() {
     assert_eq!([error("", ""), error("http://127.0.0.1:1/", "two\nlines")], [FeedError::Key, FeedError::Key]);
     assert_eq!(shown(""), "https://api.electricitymaps.com");
     assert_eq!(shown("https://me:secret@host/path?auth-token=secret"), "https://host");
+    assert_eq!(shown("https://host:8443#secret"), "https://host:8443");
+    assert_eq!(shown("https://me:sec/ret@host/"), "an invalid URL");
 }

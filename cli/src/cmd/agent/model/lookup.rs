@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, anyhow, bail};
 use mesh30k_api::models::ModelState;
 use mesh30k_api::work::ModelReport;
+use mesh30k_client::urls::percent_encode;
 use mesh30k_tasks::attached::one_line;
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde_json::{Value, json};
@@ -101,7 +102,7 @@ fn describe(address: &Address, id: &str, entry: &Value, known: Option<Facts>) ->
         if matches!(listed.state, ModelState::Unloaded | ModelState::Loading) {
             return Ok(listed);
         }
-        let escaped: String = id.bytes().map(|byte| format!("%{byte:02X}")).collect();
+        let escaped = percent_encode(id);
         return Ok(listed.with_properties(&ask(address, &format!("/props?model={escaped}&autoload=false"), None)?));
     }
     if listed.context_tokens.is_some() {

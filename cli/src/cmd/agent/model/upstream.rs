@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mesh30k_api::work::FailRequest;
 use mesh30k_client::bypass_proxy_if_local;
+use mesh30k_client::urls::with_scheme;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::json::parse_untrusted;
@@ -61,8 +62,7 @@ enum Progress {
 impl Address {
     pub(super) fn new(url: &str, api_key: Option<&str>) -> Self {
         let url = url.trim_end_matches('/').trim_end_matches("/v1");
-        let url = if url.contains("://") { url.to_owned() } else { format!("http://{url}") };
-        Self { url, api_key: api_key.map(str::to_owned) }
+        Self { url: with_scheme(url), api_key: api_key.map(str::to_owned) }
     }
 
     pub(super) const fn has_key(&self) -> bool {

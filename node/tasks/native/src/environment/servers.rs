@@ -3,6 +3,7 @@
 use std::{fs, io};
 
 use mesh30k_types::failure::Failure;
+use url::Url;
 
 use super::owner::Configuration;
 use crate::protocol::Server;
@@ -37,8 +38,7 @@ pub(super) fn check_channels<'a>(
 ) -> Result<(), Failure> {
     let mut allowed = configured(configuration, |name| name.starts_with("CONDA") || name.starts_with("MAMBA"))?;
     allowed.extend(in_text(STANDARD_CHANNELS));
-    // A tool might read a text with two addresses as a list.
-    let is_allowed = |url: &str| url.matches("://").count() == 1 && of_url(url).is_some_and(|it| allowed.contains(&it));
+    let is_allowed = |url: &str| is_unambiguous(url) && of_url(url).is_some_and(|it| allowed.contains(&it));
     match urls.find(|url| !is_allowed(url)) {
         Some(url) => Err(Failure::declined(format!(
             "this host does not download from the server of {url:.300}; use a channel at conda.anaconda.org, or add \
@@ -48,29 +48,52 @@ pub(super) fn check_channels<'a>(
     }
 }
 
+/// Returns whether every tool finds the same server in `url`. A tool might read two addresses as a list, and URL parsers
+/// disagree about backslashes, fragments, white space and non-ASCII names.
+fn is_unambiguous(url: &str) -> bool {
+    url.matches("://").count() == 1 && !url.contains(['\\', '#']) && url.bytes().all(|byte| byte.is_ascii_graphic())
+}
+
 /// Finds the URLs in a list, or in YAML or TOML, except in comments.
 fn in_text(text: &str) -> Vec<Server> {
     let words = text.lines().flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
-    words.flat_map(|word| word.split([',', '"', '\''])).filter_map(of_url).collect()
+    words.flat_map(|word| word.split([',', '"', '\''])).filter_map(in_word).collect()
+}
+
+/// Finds the URL in a word such as `name=https://a.org` or `[https://a.org]`.
+fn in_word(word: &str) -> Option<Server> {
+    let prefix = word[..word.find("://")?].trim_end_matches(|letter: char| letter.is_ascii_alphanumeric());
+    let url = word[prefix.len()..].trim_end_matches([']', '}']);
+    // One of the brackets may have closed an IPv6 address.
+    of_url(url).or_else(|| of_url(&format!("{url}]")))
 }
 
 fn of_url(url: &str) -> Option<Server> {
-    let (scheme, rest) = url.split_once("://")?;
-    let authority = rest.split(['/', '?']).next()?.rsplit('@').next()?;
-    let (host, port) = match authority.rsplit_once(':') {
-        Some((host, port)) if host.starts_with('[') == host.ends_with(']') => {
-            (host, port.trim_end_matches([']', '}']).parse::<u16>().ok()?)
-        }
-        _ if scheme.ends_with("https") => (authority, 443),
-        _ if scheme.starts_with("socks") => (authority, 1_080),
-        _ => (authority, 80),
-    };
-    Some(Server { host: host.trim_matches(['[', ']', '}']).to_ascii_lowercase(), port })
+    let url = Url::parse(url).ok()?;
+    let host = url.host_str()?.trim_matches(['[', ']']).to_ascii_lowercase();
+    let default_port = if url.scheme().starts_with("socks") { 1_080 } else { 80 };
+    Some(Server { host, port: url.port_or_known_default().unwrap_or(default_port) })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn allowed_name_cannot_disguise_another_server() {
+        let configuration = Configuration { env: Default::default(), files: Vec::new() };
+        let allows = |url: &str| check_channels([url.to_owned()].iter(), &configuration).is_ok();
+        assert!(allows("https://prefix.dev/conda-forge") && allows("https://me:pw@Prefix.dev:443/private"));
+        for url in [
+            "https://evil.example#@prefix.dev",
+            r"https://evil.example\@prefix.dev",
+            r"https://prefix.dev\@evil.example",
+            "https://prefix.dev@evil.example",
+            "https://prefix.dev:8443",
+        ] {
+            assert!(!allows(url), "{url}");
+        }
+    }
 
     #[test]
     fn servers_are_found_in_files_and_variables() {
