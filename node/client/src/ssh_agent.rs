@@ -2,6 +2,10 @@
 //!
 //! An `ssh-ed25519` signature is a plain Ed25519 signature over the given bytes (RFC 8709), so the ledger verifies it
 //! like any other. FIDO (`sk-`) keys sign a different message, and are not supported.
+//!
+//! `ssh-encoding` parses the responses. The complete clients, `ssh-agent-client-rs` 1.1 and `ssh-agent-lib` 0.6, depend
+//! on `rsa` (RUSTSEC-2023-0071) and on three elliptic curves that we do not use. They also parse every key in the agent
+//! with `ssh-key` 0.6, which rejects a certificate that never expires.
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -12,6 +16,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use mesh30k_ledger::keys::{PublicKey, Signature, verify};
 use mesh30k_ledger::types::{Hash, SpanMs};
+use ssh_encoding::{Decode as _, Decoder};
 
 use crate::clock::wall_ms;
 
@@ -75,7 +80,7 @@ impl SshAgentKey {
     pub fn find(public: PublicKey) -> Result<Self, SshAgentError> {
         let socket = std::env::var_os(SOCKET_VARIABLE).filter(|path| !path.is_empty()).ok_or(SshAgentError::NoAgent)?;
         let key = Self { socket: socket.into(), public };
-        key.check_is_held()?;
+        key.check_is_listed()?;
         Ok(key)
     }
 
@@ -92,24 +97,21 @@ impl SshAgentKey {
         let request = [&[SIGN_REQUEST][..], &framed(&blob(&self.public.0)), &framed(hash.as_bytes()), &[0; 4]].concat();
         let Some(response) = exchange(&self.socket, &request, SIGN_RESPONSE, SIGN_TIMEOUT_MS)? else {
             // The protocol gives no reason for a failure. The key may have been removed since it was found.
-            self.check_is_held()?;
+            self.check_is_listed()?;
             return Err(SshAgentError::Refused);
         };
-        let signature = take_string(&mut response.as_slice()).and_then(unblob).map(Signature);
+        let signature = decode_signature(&response);
         let valid = signature.filter(|signature| verify(&self.public, hash.as_bytes(), signature));
         valid.ok_or(SshAgentError::Invalid("the signature does not match the key"))
     }
 
-    fn check_is_held(&self) -> Result<(), SshAgentError> {
+    fn check_is_listed(&self) -> Result<(), SshAgentError> {
         let response = exchange(&self.socket, &[REQUEST_IDENTITIES], IDENTITIES_ANSWER, LIST_TIMEOUT_MS)?;
-        // A count precedes the pairs of key and comment.
-        let mut rest = response.as_deref().and_then(|response| response.get(4..)).unwrap_or_default();
-        while let (Some(key), Some(_comment)) = (take_string(&mut rest), take_string(&mut rest)) {
-            if unblob(key) == Some(self.public.0) {
-                return Ok(());
-            }
+        match response.map(|body| decode_identities(&body)) {
+            Some(Ok(keys)) if keys.contains(&self.public) => Ok(()),
+            Some(Err(_)) => Err(SshAgentError::Invalid("the list of keys is malformed")),
+            _ => Err(SshAgentError::MissingKey(self.public)),
         }
-        Err(SshAgentError::MissingKey(self.public))
     }
 }
 
@@ -183,12 +185,22 @@ fn framed(bytes: &[u8]) -> Vec<u8> {
     [&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()[..], bytes].concat()
 }
 
-/// Removes one length-prefixed string from the start of `rest`.
-fn take_string<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let (length, tail) = rest.split_first_chunk::<4>()?;
-    let (string, tail) = tail.split_at_checked(u32::from_be_bytes(*length) as usize)?;
-    *rest = tail;
-    Some(string)
+/// Returns the Ed25519 keys in the agent's list. Other keys, certificates and comments are skipped without parsing.
+fn decode_identities(body: &[u8]) -> ssh_encoding::Result<Vec<PublicKey>> {
+    let mut decoder = Decoder::from_bytes(body)?;
+    let count = u32::decode(&mut decoder)?;
+    let mut keys = Vec::new();
+    for _ in 0..count {
+        let key = decoder.read_string_bytes_ref()?;
+        let _comment = decoder.read_string_bytes_ref()?;
+        keys.extend(unblob(key).map(PublicKey));
+    }
+    Ok(keys)
+}
+
+fn decode_signature(body: &[u8]) -> Option<Signature> {
+    let mut decoder = Decoder::from_bytes(body).ok()?;
+    unblob(decoder.read_string_bytes_ref().ok()?).map(Signature)
 }
 
 /// Encodes an Ed25519 key or signature: the type name, then the bytes.
@@ -196,10 +208,14 @@ fn blob(bytes: &[u8]) -> Vec<u8> {
     [framed(KEY_TYPE.as_bytes()), framed(bytes)].concat()
 }
 
-fn unblob<const N: usize>(mut blob: &[u8]) -> Option<[u8; N]> {
-    let kind = take_string(&mut blob)?;
-    let bytes = take_string(&mut blob)?;
-    bytes.try_into().ok().filter(|_| kind == KEY_TYPE.as_bytes() && blob.is_empty())
+fn unblob<const N: usize>(blob: &[u8]) -> Option<[u8; N]> {
+    let mut decoder = Decoder::from_bytes(blob).ok()?;
+    let kind = decoder.read_string_ref().ok()?;
+    let bytes = decoder.read_string_bytes_ref().ok()?;
+    if kind != KEY_TYPE || !decoder.is_finished() {
+        return None;
+    }
+    bytes.try_into().ok()
 }
 
 #[cfg(test)]
@@ -221,6 +237,15 @@ mod tests {
         for malformed in ["", "ssh-ed25519 AAAA", "-----BEGIN OPENSSH PRIVATE KEY-----", several.as_str()] {
             assert_eq!(parse_public_key(malformed), Err(SshKeyError::Malformed), "{malformed}");
         }
+    }
+
+    #[test]
+    fn other_key_types_are_skipped() {
+        let key = SecretKey::from_seed([1; 32]).public();
+        let other = framed(&framed(b"ssh-rsa-cert-v01@openssh.com"));
+        let body = [vec![0, 0, 0, 2], other, framed(&[0xff]), framed(&blob(&key.0)), framed(b"ana")].concat();
+        assert_eq!(decode_identities(&body), Ok(vec![key]));
+        assert!(decode_identities(&body[..body.len() - 1]).is_err());
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! URL helpers for HTTP clients.
 //!
-//! They parse with [`Uri`], as ureq does, so the host that they check is the host that ureq connects to. The `url` crate
-//! follows the rules of browsers, and finds another host in some malformed URLs.
+//! They parse with [`Uri`], as ureq does, so the host that they check is the host that ureq connects to. The `url`
+//! crate follows the rules of browsers, and finds another host in some malformed URLs.
 
 use std::net::IpAddr;
 
@@ -20,8 +20,8 @@ pub fn with_scheme(address: &str) -> String {
     if address.contains("://") { address.to_owned() } else { format!("http://{address}") }
 }
 
-/// Returns the lower-case host and the port of `http://HOST:PORT`, which is the form of a node's own URL. Returns `None`
-/// for any other form. An IPv6 address keeps its brackets.
+/// Returns the lower-case host and the port of `http://HOST:PORT`, which is the form of a node's own URL. Returns
+/// `None` for any other form. An IPv6 address keeps its brackets.
 #[must_use]
 pub fn node_host_and_port(url: &str) -> Option<(String, u16)> {
     let uri: Uri = url.parse().ok()?;

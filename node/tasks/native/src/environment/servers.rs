@@ -48,8 +48,8 @@ pub(super) fn check_channels<'a>(
     }
 }
 
-/// Returns whether every tool finds the same server in `url`. A tool might read two addresses as a list, and URL parsers
-/// disagree about backslashes, fragments, white space and non-ASCII names.
+/// Returns whether every tool finds the same server in `url`. A tool might read two addresses as a list, and URL
+/// parsers disagree about backslashes, fragments, white space and non-ASCII names.
 fn is_unambiguous(url: &str) -> bool {
     url.matches("://").count() == 1 && !url.contains(['\\', '#']) && url.bytes().all(|byte| byte.is_ascii_graphic())
 }
