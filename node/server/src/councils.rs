@@ -60,7 +60,7 @@ fn with_names(state: &ApiState, mut report: CouncilReport) -> Result<CouncilRepo
     let mesh = &state.member()?.mesh;
     let roster = mesh.roster();
     for member in &mut report.members {
-        let view = roster.agents.get(&member.agent).map(|agent| mesh.sectors().view(agent.cluster.sector));
+        let view = roster.agents.get(&member.agent).map(|agent| mesh.sectors().registry().view(agent.cluster.sector));
         if let Some(name) = view.as_ref().and_then(|view| view.get(member.agent)?.name) {
             member.name = name.to_string();
         }

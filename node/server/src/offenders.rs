@@ -29,7 +29,8 @@ pub(super) fn offenders(state: &ApiState) -> Vec<OffenderRow> {
     }));
     if let Ok(member) = state.member() {
         rows.extend(member.mesh.clock().outliers().into_iter().map(|(node, ahead_us)| wrong_clock(node, ahead_us)));
-        let in_sectors = member.mesh.sectors().offences().into_iter().filter(|(_, one)| !one.remaining.is_zero());
+        let in_sectors =
+            member.mesh.sectors().voter_groups().offences().into_iter().filter(|(_, one)| !one.remaining.is_zero());
         rows.extend(in_sectors.map(|(sector, offence)| suspended(Some(sector), offence, now)));
     }
     if let Some(seats) = seats {

@@ -177,7 +177,12 @@ impl ApiState {
         let sectors = mesh.sectors();
         let mut down = mesh.health().view().down.clone();
         down.extend(
-            sectors.own().into_iter().flat_map(|sector| sectors.gone(sector, mesh.now())).map(|gone| gone.host),
+            sectors
+                .registry()
+                .own()
+                .into_iter()
+                .flat_map(|sector| sectors.registry().gone(sector, mesh.now()))
+                .map(|gone| gone.host),
         );
         let is_self_reported_down = down.remove(&mesh.me());
         let agents: usize = down.iter().map(|node| roster.hosted_by(*node).count()).sum();

@@ -66,7 +66,7 @@ struct SlowParams {
 
 async fn report(State(state): State<ApiState>, Params(params): Params<SliParams>) -> Result<Json<SliReport>, ApiError> {
     let mesh = &state.member()?.mesh;
-    Ok(Json(mesh.sectors().report(sectors(mesh, params.sector)?, Window::Each(params.by)).await))
+    Ok(Json(mesh.sectors().slis().report(sectors(mesh, params.sector)?, Window::Each(params.by)).await))
 }
 
 async fn nodes(
@@ -121,7 +121,7 @@ async fn slow(
     let health = mesh.health().view();
     let mut rows = Vec::new();
     for sector in sectors {
-        let view = mesh.sectors().view(sector);
+        let view = mesh.sectors().registry().view(sector);
         let wanted = view.iter().filter(|record| {
             record.class != AgentClass::F
                 && params.cluster.is_none_or(|cluster| cluster == record.cluster)

@@ -83,7 +83,7 @@ struct Totals {
 impl Totals {
     fn read(state: &ApiState) -> Self {
         let (parts, energy_j) = state.metrics().task_totals();
-        let row = state.member().ok().and_then(|member| member.mesh.sectors().sli_store().last_row(Sli::Arrival));
+        let row = state.member().ok().and_then(|member| member.mesh.sectors().slis().store().last_row(Sli::Arrival));
         let arrivals = row.map(|row| (row.value.unwrap_or(0) as f64 / 1e6 * row.samples as f64, row.samples as f64));
         Self {
             time: TimeMs(clock::wall_ms()),

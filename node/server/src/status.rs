@@ -105,7 +105,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         health: super::health::brief(state),
         conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
         background_jobs: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
-        slis: state.member().map(|member| member.mesh.sectors().sli_store().shown()).unwrap_or_default(),
+        slis: state.member().map(|member| member.mesh.sectors().slis().store().shown()).unwrap_or_default(),
         replay: state.replay().to_owned(),
         alerts: Vec::new(),
         not_ready: sentences(&alert_inputs.not_ready),

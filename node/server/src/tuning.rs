@@ -47,7 +47,7 @@ async fn canary(State(state): State<ApiState>, Segment(id): Segment<ProposalId>)
         let metric = row.canary.metric;
         join_all(row.sectors.iter_mut().map(|sector| async move {
             let voters = sector.reports.iter().map(|report| report.voter).collect();
-            let (counts, _) = member.mesh.sectors().canary_counts(id, sector.sector, &voters).await;
+            let (counts, _) = member.mesh.sectors().slis().canary_counts(id, sector.sector, &voters).await;
             sector.so_far = Some(measure(metric, &counts));
         }))
         .await;
@@ -76,7 +76,7 @@ fn canary_row(record: CanaryRecord, status: ProposalStatus) -> CanaryRow {
 
 async fn suggestions(State(state): State<ApiState>) -> Result<Json<Suggestions>, ApiError> {
     let mesh = &state.member()?.mesh;
-    let daily = mesh.sectors().sli_store().daily();
+    let daily = mesh.sectors().slis().store().daily();
     let now = mesh.now();
     let mesh_sectors = mesh.roster().sectors.len();
     let draft = state.ledger().reader().read(|ledger| {

@@ -152,6 +152,11 @@ impl MeshTransport {
         &self.0.roster
     }
 
+    /// Returns whether this node is ordinary: it follows the mesh through hubs instead of by gossip.
+    pub(crate) fn is_ordinary(&self) -> bool {
+        self.0.roster.hubs().is_ordinary()
+    }
+
     /// Returns the network handle.
     #[must_use]
     pub fn control(&self) -> &Control {

@@ -41,7 +41,7 @@ fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<
         *watch = LossWatch::default();
         return Vec::new();
     }
-    let roster = parts.sectors.roster();
+    let roster = parts.sectors.post().roster().load();
     let now = clock::monotonic();
     let voters = roster.sectors.values().flat_map(|sector| &sector.voters).copied();
     watch.observe(now, delay_ms, voters.filter(|voter| !post.reaches(*voter)));

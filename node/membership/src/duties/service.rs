@@ -135,7 +135,7 @@ impl Service {
 
     /// Records which other agentless voters are disconnected. Dials any that have been disconnected for a long time.
     fn check_co_voters(&mut self) {
-        let roster = self.parts.sectors.roster();
+        let roster = self.parts.sectors.post().roster().load();
         let post = self.parts.sectors.post();
         let is_agentless = |node: &NodeId| roster.nodes.get(node).is_some_and(|node| node.record.sector.is_none());
         let fellows = roster.sectors_voted_in_by(self.parts.me).flat_map(|sector| voters(&roster, sector)).copied();
@@ -172,13 +172,13 @@ impl Service {
         let BackgroundJobParts { ledger, sectors, .. } = &*self.parts;
         let Ok(running) = ledger.reader().read(query::running_canaries).inspect_err(unreadable) else { return };
         let due = self.handle.schedulers().canaries.due(
-            sectors.now().to_ms(),
+            sectors.post().now().to_ms(),
             &running,
-            |sector| sectors.coordinator_of(sector).map(|coordinator| coordinator.node),
+            |sector| sectors.coordinators().get(sector).map(|coordinator| coordinator.node),
             |report| ledger.wallet().can_pay(Operation::ReportCanary(report)),
         );
         let submit = |due: DueReport| async move {
-            let (counts, is_complete) = sectors.canary_counts(due.proposal, due.sector, &due.sources).await;
+            let (counts, is_complete) = sectors.slis().canary_counts(due.proposal, due.sector, &due.sources).await;
             if let Some(report) = due.report(&counts, is_complete) {
                 submit_operation(&self.parts, (BackgroundJob::Canary, Operation::ReportCanary(report))).await;
             }
@@ -217,8 +217,8 @@ impl Service {
     /// Returns the last period's digest for each sector in which this node votes.
     fn sealed(&self, now: TimeMs) -> BTreeMap<SectorId, Option<PeriodDigest>> {
         let Some(period) = AttestationScheduler::period(now) else { return BTreeMap::new() };
-        let roster = self.parts.sectors.roster();
-        let voter_states = self.parts.sectors.voter_states().into_iter();
+        let roster = self.parts.sectors.post().roster().load();
+        let voter_states = self.parts.sectors.voter_groups().states().into_iter();
         let voting = voter_states.filter(|(sector, _)| voters(&roster, *sector).contains(&self.parts.me));
         voting.map(|(sector, voter_state)| (sector, voter_state.lock().state.seal(period))).collect()
     }
@@ -288,9 +288,9 @@ impl AttestationView for View<'_> {
     }
 
     fn away(&self, sector: SectorId) -> BTreeSet<NodeId> {
-        let roster = self.sectors.roster();
+        let roster = self.sectors.post().roster().load();
         let now = clock::monotonic();
-        let mut nodes = away(&roster, &self.sectors.view(sector), self.sectors.now());
+        let mut nodes = away(&roster, &self.sectors.registry().view(sector), self.sectors.post().now());
         nodes.extend(voters(&roster, sector).iter().filter(|voter| self.absences.is_away(now, **voter)));
         nodes
     }

@@ -13,7 +13,7 @@ use mesh30k_membership_core::health::HealthBulletin;
 use mesh30k_runtime::shared_tick;
 use tokio::time::{Instant, sleep};
 
-use crate::control::{ControlAnswer, ControlRequest};
+use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
 use crate::health::BULLETIN_HOLD;
 use crate::sectors::SectorHandle;
 
@@ -55,7 +55,7 @@ async fn poll(
     last: &mut BTreeMap<NodeId, HealthBulletin>,
 ) -> bool {
     let health = sectors.health();
-    let Some(first) = fetch(sectors, hub, last.get(&hub).cloned(), true).await else { return false };
+    let Some(first) = fetch(sectors.post(), hub, last.get(&hub).cloned(), true).await else { return false };
     // A node that reaches only one hub has no second opinion.
     let current = health.state().followed.clone();
     let quorum = if others.is_empty() { 1 } else { 2 };
@@ -64,7 +64,7 @@ async fn poll(
     let mut asked = FuturesUnordered::new();
     for other in others.iter().copied().filter(|_| !agreed.restricts_like(&first)) {
         let known = last.get(&other).cloned();
-        asked.push(async move { (other, fetch(sectors, other, known, false).await) });
+        asked.push(async move { (other, fetch(sectors.post(), other, known, false).await) });
     }
     while !agreed.restricts_like(&first)
         && let Some((other, answer)) = asked.next().await
@@ -79,7 +79,7 @@ async fn poll(
     if first.orders != health.orders_digest() {
         exchange_commands(sectors, hub).await;
     }
-    sectors.learn_coordinators(hub, &first.terms).await;
+    sectors.coordinators().learn_from(hub, &first.terms).await;
     // An unconfirmed hub is followed by the next one, which answers as soon as it sees the same change.
     last.extend(seconds);
     last.insert(hub, first);
@@ -88,14 +88,14 @@ async fn poll(
 
 /// Returns a hub's current bulletin. With `waits`, the hub holds the request while its bulletin equals `known`.
 async fn fetch(
-    sectors: &SectorHandle,
+    post: &MeshTransport,
     hub: NodeId,
     known: Option<HealthBulletin>,
     waits: bool,
 ) -> Option<HealthBulletin> {
     let request = ControlRequest::Health { known: known.as_ref().map(HealthBulletin::hash), waits };
     let timeout = if waits && known.is_some() { BULLETIN_HOLD + ASK_TIMEOUT } else { ASK_TIMEOUT };
-    match sectors.post().ask(hub, request, timeout).await {
+    match post.ask(hub, request, timeout).await {
         Ok(ControlAnswer::Health(changed)) => changed.map(|it| *it).or(known).filter(HealthBulletin::is_bounded),
         _ => None,
     }
@@ -103,9 +103,9 @@ async fn fetch(
 
 /// Sends this node's breaker commands to `node`, and merges those in the response.
 pub(super) async fn exchange_commands(sectors: &SectorHandle, node: NodeId) {
-    let request = ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.now()));
+    let request = ControlRequest::BreakerOrders(sectors.health().exchange(Vec::new(), sectors.post().now()));
     // A failed exchange is retried after the next summary or bulletin.
     if let Ok(ControlAnswer::BreakerOrders(theirs)) = sectors.post().ask(node, request, ASK_TIMEOUT).await {
-        sectors.health().exchange(theirs, sectors.now());
+        sectors.health().exchange(theirs, sectors.post().now());
     }
 }

@@ -7,8 +7,9 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_membership_core::health::{Mode, ProbeOutcome, WITNESSES_ASKED};
 use mesh30k_p2p::RequestError;
 
-use crate::control::{ControlAnswer, ControlRequest, ControlRequestError};
-use crate::sectors::{SectorHandle, voters};
+use crate::control::{ControlAnswer, ControlRequest, ControlRequestError, MeshTransport};
+use crate::health::HealthHandle;
+use crate::sectors::voters;
 
 /// Delay before each direct probe, plus up to 100 % jitter. Three consecutive failures rule out a transient fault.
 const PAUSES_MS: [u64; 3] = [0, 100, 200];
@@ -17,15 +18,19 @@ const PING_TIMEOUT: Duration = Duration::from_secs(1);
 const WITNESS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Probes a host. `witnesses` lists the candidates for indirect probes in order of preference.
-pub(super) async fn probe(sectors: &SectorHandle, host: NodeId, witnesses: &[NodeId]) -> ProbeOutcome {
+pub(super) async fn probe(
+    post: &MeshTransport,
+    health: &HealthHandle,
+    host: NodeId,
+    witnesses: &[NodeId],
+) -> ProbeOutcome {
     for pause_ms in PAUSES_MS {
         let jitter_ms = getrandom::u64().unwrap_or(0) % (pause_ms + 1);
         tokio::time::sleep(Duration::from_millis(pause_ms + jitter_ms)).await;
-        if ping(sectors, host).await {
+        if ping(post, health, host).await {
             return ProbeOutcome::Answers;
         }
     }
-    let post = sectors.post();
     let asked: Vec<NodeId> =
         witnesses.iter().copied().filter(|node| post.reaches(*node)).take(WITNESSES_ASKED).collect();
     let ask = |node| post.ask(node, ControlRequest::Probe(host), WITNESS_TIMEOUT);
@@ -37,23 +42,28 @@ pub(super) async fn probe(sectors: &SectorHandle, host: NodeId, witnesses: &[Nod
 }
 
 /// Handles a probe request. Only the voters of a host's sector may ask this node to probe that host.
-pub(crate) async fn witness(sectors: &SectorHandle, asker: Option<NodeId>, host: NodeId) -> ControlAnswer {
-    let roster = sectors.roster();
+pub(crate) async fn witness(
+    post: &MeshTransport,
+    health: &HealthHandle,
+    asker: Option<NodeId>,
+    host: NodeId,
+) -> ControlAnswer {
+    let roster = post.roster().load();
     let sector = roster.nodes.get(&host).and_then(|node| node.record.sector);
     let is_voter = sector.zip(asker).is_some_and(|(sector, asker)| voters(&roster, sector).contains(&asker));
-    if is_voter || host == sectors.me() {
-        ControlAnswer::Reached(ping(sectors, host).await)
+    if is_voter || host == post.me() {
+        ControlAnswer::Reached(ping(post, health, host).await)
     } else {
         ControlAnswer::Refused(format!("only voters in the sector of node {host} may request a probe of it"))
     }
 }
 
-async fn ping(sectors: &SectorHandle, host: NodeId) -> bool {
-    let timeout = if sectors.health().mode() > Some(Mode::Full) { 2 * PING_TIMEOUT } else { PING_TIMEOUT };
-    if host == sectors.me() {
+async fn ping(post: &MeshTransport, health: &HealthHandle, host: NodeId) -> bool {
+    let timeout = if health.mode() > Some(Mode::Full) { 2 * PING_TIMEOUT } else { PING_TIMEOUT };
+    if host == post.me() {
         return true;
     }
-    let answer = sectors.post().ask(host, ControlRequest::Probe(host), timeout).await;
+    let answer = post.ask(host, ControlRequest::Probe(host), timeout).await;
     // A refusal also proves that the host is alive.
     matches!(
         answer,

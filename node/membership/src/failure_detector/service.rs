@@ -28,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::bonds::BondCache;
 use super::follower::{exchange_commands, follow};
 use super::probe::probe;
+use crate::control::MeshTransport;
 use crate::health::commands::BreakerCommandStore;
 use crate::health::report;
 use crate::sectors::{SectorHandle, voters};
@@ -46,8 +47,9 @@ const TERMS_MAX: usize = 16;
 
 /// Starts the health loop. Breaker commands are stored in the data directory `data`.
 pub fn start(sectors: &SectorHandle, ledger: &LedgerHandle, data: &Path, stop: &CancellationToken) {
-    let open =
-        || Arc::new(BreakerCommandStore::open(data.join("breakers.json"), ledger.clone(), sectors.now().to_ms()));
+    let open = || {
+        Arc::new(BreakerCommandStore::open(data.join("breakers.json"), ledger.clone(), sectors.post().now().to_ms()))
+    };
     let orders = Arc::clone(sectors.health().0.orders.get_or_init(open));
     spawn_restarted("health", (sectors.clone(), orders, stop.clone()), |(sectors, orders, stop)| {
         Box::pin(Service::new(sectors, orders).run(stop))
@@ -95,7 +97,7 @@ impl<'a> Service<'a> {
 
     async fn run(mut self, stop: &CancellationToken) {
         loop {
-            if let Err(error) = self.tick(self.sectors.now()) {
+            if let Err(error) = self.tick(self.sectors.post().now()) {
                 tracing::warn!(%error, "skipping health check: cannot read the ledger");
             }
             let mut next_tick = std::pin::pin!(shared_tick::sleep(POLL_INTERVAL));
@@ -112,7 +114,7 @@ impl<'a> Service<'a> {
     }
 
     fn tick(&mut self, now: TimeUs) -> Result<(), StateError> {
-        let is_ordinary = self.sectors.is_ordinary();
+        let is_ordinary = self.sectors.post().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary {
             self.on_role_change();
         }
@@ -120,7 +122,7 @@ impl<'a> Service<'a> {
         let post = self.sectors.post();
         let rules = self.rules(now)?;
         let book = self.orders.book().clone();
-        let coordinated = self.sectors.coordinated();
+        let coordinated = self.sectors.voter_groups().coordinated();
         self.monitors.retain(|sector, _| coordinated.contains(sector));
         health.state().own.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
@@ -160,12 +162,12 @@ impl<'a> Service<'a> {
 
     fn publish_bulletin(&mut self, now: TimeUs, view: &HealthView, book: &BreakerOverrides) {
         let sectors = self.sectors;
-        let roster = self.sectors.roster();
+        let roster = self.sectors.post().roster().load();
         let mut new = HealthBulletin::of(view);
         new.conflicts = sectors.conflict_counts();
         new.orders = book.digest();
         if roster.sectors.len() <= TERMS_MAX {
-            let term_of = |sector: &SectorId| Some((*sector, sectors.coordinator_of(*sector)?.term));
+            let term_of = |sector: &SectorId| Some((*sector, sectors.coordinators().get(*sector)?.term));
             new.terms = roster.sectors.keys().filter_map(term_of).collect();
         }
         let bulletins = &sectors.health().0.bulletins;
@@ -178,7 +180,7 @@ impl<'a> Service<'a> {
     }
 
     fn rules(&mut self, now: TimeUs) -> Result<Arc<HealthRules>, StateError> {
-        let roster = self.sectors.roster();
+        let roster = self.sectors.post().roster().load();
         if let Some((rules, at, of)) = &self.rules {
             let after_change_us = (roster.nodes.len() as u64).saturating_mul(RULES_PER_NODE_US).min(RULES_EVERY_US);
             let valid_us = if Arc::ptr_eq(of, &roster) { RULES_EVERY_US } else { after_change_us };
@@ -204,18 +206,21 @@ impl<'a> Service<'a> {
 
     fn check_sector(&mut self, now: TimeUs, sector: SectorId, rules: &HealthRules, book: &BreakerOverrides) {
         let sectors = self.sectors;
-        let view = self.sectors.view(sector);
+        let view = self.sectors.registry().view(sector);
         let monitor = self.monitors.entry(sector).or_insert_with(|| {
             SectorMonitor::resume(now, &view, &sectors.health().state().mesh.last(sector).cloned().unwrap_or_default())
         });
         let health = monitor.poll(now, &view, rules, book);
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
-            let witnesses = witnesses(&sectors.roster(), &rules.census, sector, [sectors.me(), host]);
-            self.probes.push(Box::pin(async move { (sector, host, probe(sectors, host, &witnesses).await) }));
+            let witnesses =
+                witnesses(&sectors.post().roster().load(), &rules.census, sector, [sectors.post().me(), host]);
+            self.probes.push(Box::pin(async move {
+                (sector, host, probe(sectors.post(), sectors.health(), host, &witnesses).await)
+            }));
         }
         let told = sectors.health().state().own.insert(sector, health.clone());
         if told.is_none_or(|told| health.is_changed(&told))
-            && let Some(voter_state) = sectors.voter_state(sector)
+            && let Some(voter_state) = sectors.voter_groups().state(sector)
         {
             voter_state.lock().coordinator.expedite_summary();
             voter_state.wake();
@@ -224,7 +229,7 @@ impl<'a> Service<'a> {
 
     fn on_probe(&mut self, sector: SectorId, host: NodeId, outcome: ProbeOutcome) {
         let is_changed =
-            self.monitors.get_mut(&sector).is_some_and(|own| own.on_probe(self.sectors.now(), host, outcome));
+            self.monitors.get_mut(&sector).is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
         let reason = match outcome {
             _ if !is_changed => return,
             // Do not log here: every node logs a confirmed failure when it receives the sector summary.
@@ -244,7 +249,7 @@ impl<'a> Service<'a> {
         if self.is_ordinary {
             // An operator has submitted a command here. The hubs spread it.
             if self.exchanges.len() < EXCHANGES_MAX && !std::mem::take(&mut state.to_compare).is_empty() {
-                for node in first_recipients(sectors, book) {
+                for node in first_recipients(sectors.post(), book) {
                     self.exchanges.push(Box::pin(exchange_commands(sectors, node)));
                 }
             }
@@ -257,7 +262,9 @@ impl<'a> Service<'a> {
                 continue;
             }
             self.exchanges.push(Box::pin(async move {
-                let Some(other) = sectors.coordinator_of(sector).filter(|it| it.node != sectors.me()) else { return };
+                let Some(other) = sectors.coordinators().get(sector).filter(|it| it.node != sectors.post().me()) else {
+                    return;
+                };
                 exchange_commands(sectors, other.node).await;
             }));
         }
@@ -276,8 +283,8 @@ fn witnesses(roster: &Roster, census: &HostWeights, sector: SectorId, but: [Node
 }
 
 /// Returns an ordinary node's hubs, and the voters of the sector that the newest command is about.
-fn first_recipients(sectors: &SectorHandle, book: &BreakerOverrides) -> BTreeSet<NodeId> {
-    let mut nodes: BTreeSet<NodeId> = sectors.post().roster().hubs().nodes().into_iter().collect();
+fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<NodeId> {
+    let mut nodes: BTreeSet<NodeId> = post.roster().hubs().nodes().into_iter().collect();
     let sector =
         book.all().into_iter().max_by_key(|signed| signed.issued).and_then(|signed| match signed.order.scope {
             Scope::Sector(sector) => Some(sector),
@@ -285,7 +292,7 @@ fn first_recipients(sectors: &SectorHandle, book: &BreakerOverrides) -> BTreeSet
             Scope::Global | Scope::Agent(_) => None,
         });
     if let Some(sector) = sector {
-        nodes.extend(voters(&sectors.roster(), sector));
+        nodes.extend(voters(&post.roster().load(), sector));
     }
     nodes
 }

@@ -17,11 +17,11 @@ use super::{AgentReports, FreezeSink, MeshHandle};
 
 impl MeshView for MeshHandle {
     fn coordinator(&self, sector: SectorId) -> Option<NodeId> {
-        self.sectors().find_coordinator(sector).map(|coordinator| coordinator.node)
+        self.sectors().coordinators().find(sector).map(|coordinator| coordinator.node)
     }
 
     fn count_event(&self, sector: SectorId, outcome: EventOutcome, now: TimeUs) {
-        self.sectors().sli_store().write(sector, |history| history.on_event(now, outcome));
+        self.sectors().slis().store().write(sector, |history| history.on_event(now, outcome));
     }
 
     fn log_calibration_lock(&self, locked: u32, own: &[AgentId]) {
@@ -35,15 +35,15 @@ impl MeshView for MeshHandle {
     }
 
     fn lead(&self, cluster: ClusterId, now: TimeUs) -> Option<(NodeId, Tenure)> {
-        self.sectors().lead_of(cluster, now)
+        self.sectors().leases().lead_of(cluster, now)
     }
 
     fn led_by(&self, node: NodeId, now: TimeUs) -> BTreeMap<ClusterId, Tenure> {
-        self.sectors().led_by(node, now)
+        self.sectors().leases().led_by(node, now)
     }
 
     fn is_gone(&self, sector: SectorId, host: NodeId, now: TimeUs) -> bool {
-        self.sectors().gone(sector, now).iter().any(|gone| gone.host == host)
+        self.sectors().registry().gone(sector, now).iter().any(|gone| gone.host == host)
     }
 
     fn health(&self) -> Arc<HealthView> {
@@ -51,7 +51,10 @@ impl MeshView for MeshHandle {
     }
 
     fn check_lead(&self, cluster: ClusterId, node: NodeId, tenure: Tenure, now: TimeUs) -> Result<(), LeaseError> {
-        self.sectors().check_tenure(cluster, node, tenure, now).inspect_err(|_| self.sectors().dispute(cluster.sector))
+        self.sectors()
+            .leases()
+            .check_tenure(cluster, node, tenure, now)
+            .inspect_err(|_| self.sectors().feeds().dispute(cluster.sector))
     }
 }
 

@@ -51,7 +51,7 @@ impl MeshHandle {
     /// Returns the coordinator of a sector, or the lead of a cluster.
     pub fn holder_of(&self, role_scope: Scope) -> Option<NodeId> {
         match role_scope {
-            Scope::Sector(sector) => self.sectors().find_coordinator(sector).map(|coordinator| coordinator.node),
+            Scope::Sector(sector) => self.sectors().coordinators().find(sector).map(|coordinator| coordinator.node),
             Scope::Cluster(cluster) => self.lead_of(cluster).map(|(node, _)| node),
             Scope::Global | Scope::Agent(_) => None,
         }
@@ -101,7 +101,7 @@ impl MeshHandle {
     }
 
     async fn vacancies(&self, sector: SectorId, gone: &BTreeSet<NodeId>) -> Vec<Scope> {
-        self.sectors().refresh_soon(sector);
+        self.sectors().fetcher().refresh_soon(sector);
         let clusters: Vec<Scope> = self.roster().clusters_of(sector).map(|it| Scope::Cluster(it.id)).collect();
         let mut by_holder: BTreeMap<Option<NodeId>, Vec<Scope>> = BTreeMap::new();
         for role_scope in clusters.into_iter().chain([Scope::Sector(sector)]) {

@@ -12,7 +12,6 @@ use tokio::sync::watch;
 
 use super::failover::Departures;
 use super::freeze::FreezeHandle;
-use super::search_cache::SearchCache;
 use super::trends::SharedTrends;
 use crate::control::{Coordinator, MeshClock, MeshTransport};
 use crate::event_log::EventLog;
@@ -29,13 +28,12 @@ pub struct MeshHandle {
     sectors: SectorHandle,
     freezes: FreezeHandle,
     trends: SharedTrends,
-    searches: SearchCache,
     pub(super) departures: Departures,
 }
 
 impl MeshHandle {
     pub(super) fn new(post: MeshTransport, sectors: SectorHandle, freezes: FreezeHandle, trends: SharedTrends) -> Self {
-        Self { post, sectors, freezes, trends, searches: SearchCache::default(), departures: Departures::default() }
+        Self { post, sectors, freezes, trends, departures: Departures::default() }
     }
 
     /// Returns an agent's impedance history. Only the voters of the agent's sector record it, so other nodes return
@@ -107,7 +105,7 @@ impl MeshHandle {
     /// Returns a sector's last known coordinator and its term.
     #[must_use]
     pub fn coordinator_of(&self, sector: SectorId) -> Option<Coordinator> {
-        self.sectors.coordinator_of(sector)
+        self.sectors.coordinators().get(sector)
     }
 
     /// Returns the current lead of a cluster.
@@ -115,7 +113,7 @@ impl MeshHandle {
     /// It is known only for this node's own sectors, including those in which it votes.
     #[must_use]
     pub fn lead_of(&self, cluster: ClusterId) -> Option<(NodeId, Tenure)> {
-        self.sectors.lead_of(cluster, self.now())
+        self.sectors.leases().lead_of(cluster, self.now())
     }
 
     /// Checks that `node` currently leads `cluster` under `tenure`.
@@ -123,19 +121,19 @@ impl MeshHandle {
     /// # Errors
     /// Returns [`LeaseError`] if the tenure is stale or not currently held.
     pub fn check_tenure(&self, cluster: ClusterId, node: NodeId, tenure: Tenure) -> Result<(), LeaseError> {
-        self.sectors.check_tenure(cluster, node, tenure, self.now())
+        self.sectors.leases().check_tenure(cluster, node, tenure, self.now())
     }
 
     /// Subscribes to changes of topology, leases and leadership.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.sectors.changes()
+        self.sectors.changes().subscribe()
     }
 
     /// Returns the cached registry of all known sectors. Call [`Self::refresh`] to update it first.
     #[must_use]
     pub fn registry(&self) -> Arc<RegistryView> {
-        self.sectors.registry()
+        self.sectors.registry().snapshot()
     }
 
     /// Refreshes the `wanted` sectors that this node does not replicate, 16 at a time. Sectors whose voters do not respond
@@ -143,7 +141,7 @@ impl MeshHandle {
     ///
     /// This fetches whole sectors. To find agents, use [`Self::search`].
     pub async fn refresh(&self, wanted: impl Fn(SectorId) -> bool) {
-        self.sectors.refresh_where(wanted).await;
+        self.sectors.fetcher().refresh_where(wanted).await;
     }
 
     /// Returns whether the mesh is private, or so small that every query can fetch all sectors.
@@ -171,7 +169,7 @@ impl MeshHandle {
             return self.registry();
         }
         loop {
-            let registry = self.searches.get(&self.sectors, search, *breadth).await;
+            let registry = self.sectors.search().find(search, *breadth).await;
             match breadth.wider() {
                 Some(wider) if !suffices(&registry) => *breadth = wider,
                 _ => return registry,
@@ -190,7 +188,7 @@ impl MeshHandle {
     pub fn not_ready(&self) -> Vec<String> {
         let me = self.me();
         let roster = self.roster();
-        let own = self.sectors.own();
+        let own = self.sectors.registry().own();
         let mut missing = Vec::new();
         if !self.clock().is_synced() {
             missing.push("the clock is not synchronised with mesh time yet".to_owned());
@@ -200,11 +198,12 @@ impl MeshHandle {
         }
         for sector in own {
             let is_hosted = roster.hosted_by(me).any(|agent| agent.cluster.sector == sector);
-            if is_hosted && self.sectors.committed(sector, me) == 0 {
+            if is_hosted && self.sectors.registry().committed(sector, me) == 0 {
                 missing.push(format!("sector {sector} has not recorded this host's agents yet"));
             }
         }
-        if let Some(sector) = roster.sectors_voted_in_by(me).find(|sector| self.sectors.voter_state(*sector).is_none())
+        if let Some(sector) =
+            roster.sectors_voted_in_by(me).find(|sector| self.sectors.voter_groups().state(*sector).is_none())
         {
             missing.push(format!("this node's voter for sector {sector} has not started yet"));
         }
@@ -223,18 +222,19 @@ impl MeshHandle {
                 return Some(format!("sector {sector} has no coordinator yet"));
             }
             let clusters = roster.clusters_of(sector);
-            let leaderless = clusters.filter(|cluster| self.sectors.lead_of(cluster.id, now).is_none()).count();
+            let leaderless =
+                clusters.filter(|cluster| self.sectors.leases().lead_of(cluster.id, now).is_none()).count();
             (leaderless > 0).then(|| format!("sector {sector}: {leaderless} clusters currently have no lead"))
         };
-        self.sectors.own().into_iter().filter_map(lack).collect()
+        self.sectors.registry().own().into_iter().filter_map(lack).collect()
     }
 
     /// Describes the offline hosts in this node's own sectors, one sentence per sector.
     #[must_use]
     pub fn gone(&self) -> Vec<String> {
         let now = self.now();
-        let of = |sector| offline_hosts_message(sector, &self.sectors.gone(sector, now), now);
-        self.sectors.own().into_iter().filter_map(of).collect()
+        let of = |sector| offline_hosts_message(sector, &self.sectors.registry().gone(sector, now), now);
+        self.sectors.registry().own().into_iter().filter_map(of).collect()
     }
 }
 

@@ -22,7 +22,6 @@ mod heartbeats;
 mod layout;
 mod query;
 mod reports;
-mod search_cache;
 mod service;
 mod status;
 #[cfg(test)]

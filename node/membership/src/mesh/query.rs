@@ -49,7 +49,7 @@ impl MeshHandle {
     /// interval. Only sectors without a summary are fetched. Rows by cluster fetch every sector.
     pub async fn statistics(&self, by: StatisticsBy) -> Vec<StatisticsRow> {
         let is_exact = self.is_small() || by == StatisticsBy::Cluster;
-        let mut totals = if is_exact { BTreeMap::new() } else { Box::pin(self.sectors().totals()).await };
+        let mut totals = if is_exact { BTreeMap::new() } else { Box::pin(self.sectors().search().totals()).await };
         self.refresh(|sector| !totals.contains_key(&sector)).await;
         let registry = self.registry();
         let roster = self.roster();

@@ -155,7 +155,7 @@ impl MeshService {
         let Some(node) = self.handle.roster().node_of(peer) else { return };
         tracing::info!(%node, "node disconnected");
         self.handle.departures.note(node);
-        for (_, voter_state) in self.handle.sectors().voter_states() {
+        for (_, voter_state) in self.handle.sectors().voter_groups().states() {
             voter_state.lock().coordinator.on_down(node);
             voter_state.wake();
         }
@@ -170,7 +170,7 @@ impl MeshService {
         {
             tracing::warn!("timed out sending the final heartbeat");
         }
-        self.handle.sectors().save_slis().await;
+        self.handle.sectors().slis().save().await;
     }
 
     /// Stops all loops without a final heartbeat, to simulate a crash.

@@ -96,19 +96,24 @@ impl MeshHandle {
 
     fn is_detached(&self, agent: &AgentRecord) -> bool {
         agent.capabilities.contains(Capabilities::ATTACHED)
-            && self.sectors().view(agent.cluster.sector).get(agent.id).is_some_and(|record| record.is_vacant())
+            && self
+                .sectors()
+                .registry()
+                .view(agent.cluster.sector)
+                .get(agent.id)
+                .is_some_and(|record| record.is_vacant())
     }
 
     fn sector_row(&self, roster: &Roster, record: &SectorRecord, now: TimeUs) -> SectorRow {
         let sector = record.id;
-        let view = self.sectors().view(sector);
+        let view = self.sectors().registry().view(sector);
         let active = view.iter().filter(|agent| view.state(agent, now) == AgentState::Active).count();
-        let coordinator = self.sectors().find_coordinator(sector);
+        let coordinator = self.sectors().coordinators().find(sector);
         let clusters = roster.clusters_of(sector);
         let rows = clusters.map(|cluster| ClusterRow {
             cluster: cluster.id,
-            lead: self.sectors().lead_of(cluster.id, now).map(|(node, _)| node),
-            deputy: self.sectors().lease_of(cluster.id).and_then(|lease| lease.deputy),
+            lead: self.sectors().leases().lead_of(cluster.id, now).map(|(node, _)| node),
+            deputy: self.sectors().leases().lease_of(cluster.id).and_then(|lease| lease.deputy),
             agents: cluster.agents.len(),
         });
         SectorRow {
@@ -123,7 +128,7 @@ impl MeshHandle {
     }
 
     fn agent_row(&self, agent: &AgentRecord, freezes: &FreezeView, now: TimeUs) -> AgentRow {
-        let view = self.sectors().view(agent.cluster.sector);
+        let view = self.sectors().registry().view(agent.cluster.sector);
         let record = view.get(agent.id);
         AgentRow {
             agent: agent.id,

@@ -34,11 +34,11 @@ impl SharedTrends {
     }
 
     fn sample(&self, sectors: &SectorHandle, now: TimeUs) {
-        let voted: Vec<SectorId> = sectors.roster().sectors_voted_in_by(sectors.me()).collect();
+        let voted: Vec<SectorId> = sectors.post().roster().load().sectors_voted_in_by(sectors.post().me()).collect();
         let mut trends = self.lock();
         trends.retain(|sector| voted.contains(&sector));
         for sector in voted {
-            trends.record(now, &sectors.view(sector));
+            trends.record(now, &sectors.registry().view(sector));
         }
     }
 }
@@ -63,13 +63,13 @@ fn answer(history: &History, resolution: Resolution, now: TimeUs) -> HistoryAnsw
 
 /// Samples the registry for history and SLIs until stopped.
 pub(super) async fn run(trends: &SharedTrends, sectors: &SectorHandle, stop: &CancellationToken) {
-    let mut figures = Box::pin(sectors.record_slis());
+    let mut figures = Box::pin(sectors.slis().record());
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             () = &mut figures => return,
             () = shared_tick::sleep(POLL_INTERVAL) => {}
         }
-        trends.sample(sectors, sectors.now());
+        trends.sample(sectors, sectors.post().now());
     }
 }

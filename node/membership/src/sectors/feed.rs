@@ -1,5 +1,7 @@
 //! Long polling of the sector feed: an ordinary node's loop, and the hub's answer.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
@@ -9,10 +11,12 @@ use mesh30k_runtime::clock::monotonic;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::handle::SectorHandle;
+use super::changes::Changes;
+use super::coordinators::Coordinators;
 use super::hedged::first_success;
 use super::members;
-use crate::control::{ControlAnswer, ControlRequest};
+use super::registry::LocalRegistry;
+use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
 
 /// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease renewals.
 const HOLD: Duration = Duration::from_millis(3_500);
@@ -27,13 +31,32 @@ const POLL_GAP: Duration = Duration::from_millis(50);
 /// Interval between polls after repeated failures. It doubles after eight of them, and again after eight more.
 const RETRY_BACKOFF: Backoff = Backoff::from_millis(250, 1_000);
 
-impl SectorHandle {
+/// Follows sector feeds on an ordinary node, and serves them on a hub.
+pub(crate) struct Feeds {
+    post: MeshTransport,
+    changes: Arc<Changes>,
+    registry: Arc<LocalRegistry>,
+    coordinators: Arc<Coordinators>,
+    /// Sectors whose feed is contradicted by a peer's tenure, or by another voter's quarantine.
+    disputed: Mutex<BTreeSet<SectorId>>,
+}
+
+impl Feeds {
+    pub(super) fn new(
+        post: MeshTransport,
+        changes: Arc<Changes>,
+        registry: Arc<LocalRegistry>,
+        coordinators: Arc<Coordinators>,
+    ) -> Self {
+        Self { post, changes, registry, coordinators, disputed: Mutex::default() }
+    }
+
     /// Follows the feed of one of this node's own sectors. Never returns.
-    pub(super) async fn follow_feed(&self, sector: SectorId) {
+    pub(super) async fn follow(&self, sector: SectorId) {
         let mut rotation = HubRotation::default();
         let mut feed = SectorFeed::default();
         let mut failures = 0_u32;
-        let mut confirmed = ConfirmedFeed::new(self.me());
+        let mut confirmed = ConfirmedFeed::new(self.post.me());
         loop {
             let started = Instant::now();
             let is_served = self.poll_feed(sector, &mut rotation, &mut feed, &mut confirmed).await;
@@ -52,11 +75,11 @@ impl SectorHandle {
         feed: &mut SectorFeed,
         confirmed: &mut ConfirmedFeed,
     ) -> bool {
-        let post = self.post();
-        let hubs = self.post().roster().hubs();
+        let post = &self.post;
+        let hubs = self.post.roster().hubs();
         let picked = rotation.pick(monotonic(), &self.hubs_of_sector(sector), |hub| post.reaches(hub));
         let Some((hub, is_first)) = picked else { return false };
-        let term = self.coordinator_of(sector).map_or(0, |known| known.term);
+        let term = self.coordinators.get(sector).map_or(0, |known| known.term);
         let request = ControlRequest::Feed { sector, term, cursor: (!is_first).then(|| feed.cursor()) };
         let asked = Instant::now();
         let timeout = if is_first { FIRST_POLL_TIMEOUT } else { POLL_TIMEOUT };
@@ -72,26 +95,26 @@ impl SectorHandle {
                 return false;
             }
         };
-        let is_verified = claim.is_none_or(|claim| self.on_claim(sector, &claim));
+        let is_verified = claim.is_none_or(|claim| self.coordinators.on_claim(sector, &claim));
         let mut next = if is_first { SectorFeed::new(hub) } else { feed.clone() };
         self.apply_news(sector, &mut next, *news);
-        if is_first && next.is_behind(feed, self.now()) {
+        if is_first && next.is_behind(feed, self.post.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
             tracing::debug!(%sector, %hub, "hub has only expired leases; changing hub");
             rotation.on_failure(monotonic(), false);
             return false;
         }
         *feed = next;
-        let mut is_confirmed = confirmed.accept(self.now(), feed, None);
+        let mut is_confirmed = confirmed.accept(self.post.now(), feed, None);
         if !is_confirmed {
             // Valid renewals must not wait for a witness. There are none before the first confirmed lease.
             let renewed = confirmed.applied_to(feed);
             if renewed.leases.iter().next().is_some() {
-                self.set_feed(sector, renewed);
+                self.registry.set_feed(sector, renewed);
             }
             is_confirmed = self.confirm(sector, feed, confirmed).await;
         }
-        self.set_feed(sector, confirmed.applied_to(feed));
+        self.registry.set_feed(sector, confirmed.applied_to(feed));
         if !is_confirmed {
             // There is no penalty, because the other voters may be the faulty ones.
             tracing::debug!(%sector, %hub, "no second voter confirmed a lease or quarantine; changing hub");
@@ -99,9 +122,10 @@ impl SectorHandle {
             rotation.on_failure(monotonic(), false);
             return false;
         }
-        let is_hosting = self.roster().hosted_by(self.me()).any(|agent| agent.cluster.sector == sector);
+        let is_hosting =
+            self.post.roster().load().hosted_by(self.post.me()).any(|agent| agent.cluster.sector == sector);
         let progress = FeedProgress { lease: feed.newest_lease(), committed: is_hosting.then_some(feed.committed) };
-        if self.copies().disputed.remove(&sector) {
+        if self.disputed.lock().remove(&sector) {
             rotation.on_dispute();
         }
         if let Some(behind) = rotation.on_answer(monotonic(), progress) {
@@ -114,32 +138,31 @@ impl SectorHandle {
     /// Records that a peer has claimed a tenure in `sector` that contradicts the known leases. If they come from a feed,
     /// this node soon asks another hub.
     pub(crate) fn dispute(&self, sector: SectorId) {
-        let mut copies = self.copies();
-        if copies.feeds.contains_key(&sector) {
-            copies.disputed.insert(sector);
+        if self.registry.copies().feeds.contains_key(&sector) {
+            self.disputed.lock().insert(sector);
         }
     }
 
     fn apply_news(&self, sector: SectorId, feed: &mut SectorFeed, news: SectorNews) {
-        let roster = self.roster();
+        let roster = self.post.roster().load();
         let is_in_sector = |cluster: ClusterId| cluster.sector == sector && roster.clusters.contains_key(&cluster);
-        feed.apply(self.now(), news, members::group_of(&roster, sector).generation, is_in_sector);
+        feed.apply(self.post.now(), news, members::group_of(&roster, sector).generation, is_in_sector);
     }
 
     /// Asks the sector's other voters to confirm the changes in `polled`. Returns whether all are confirmed.
     async fn confirm(&self, sector: SectorId, polled: &SectorFeed, confirmed: &mut ConfirmedFeed) -> bool {
-        let mut witnesses = self.voters_to_query(sector);
+        let mut witnesses = self.coordinators.voters_to_query(sector);
         witnesses.retain(|voter| Some(*voter) != polled.hub);
         if witnesses.is_empty() {
             // The only voter of a sector is its quorum.
-            return confirmed.accept(self.now(), polled, Some(polled));
+            return confirmed.accept(self.post.now(), polled, Some(polled));
         }
-        witnesses.retain(|voter| self.post().reaches(*voter));
+        witnesses.retain(|voter| self.post.reaches(*voter));
         let shared = Mutex::new(confirmed.clone());
         let asked = first_success(witnesses, |witness| self.ask_witness(sector, witness, polled, &shared));
         tokio::time::timeout(CONFIRM_TIMEOUT, asked).await.ok();
         *confirmed = shared.into_inner();
-        confirmed.accept(self.now(), polled, None)
+        confirmed.accept(self.post.now(), polled, None)
     }
 
     /// Long-polls `witness` until it has caught up with `polled`, because voters apply an entry at different times.
@@ -155,14 +178,14 @@ impl SectorHandle {
         let mut cursor = FeedCursor::WITNESS;
         loop {
             let request = ControlRequest::Feed { sector, term: u64::MAX, cursor: Some(cursor) };
-            let Ok(ControlAnswer::Feed { news, .. }) = self.post().ask(witness, request, CONFIRM_TIMEOUT).await else {
+            let Ok(ControlAnswer::Feed { news, .. }) = self.post.ask(witness, request, CONFIRM_TIMEOUT).await else {
                 return false;
             };
             self.apply_news(sector, &mut report, *news);
-            let is_confirmed = confirmed.lock().accept(self.now(), polled, Some(&report));
+            let is_confirmed = confirmed.lock().accept(self.post.now(), polled, Some(&report));
             if is_confirmed && report.quarantine.agents != polled.quarantine.agents {
                 // The polled hub may be hiding a new quarantine.
-                self.copies().disputed.insert(sector);
+                self.disputed.lock().insert(sector);
             }
             if is_confirmed || !report.lags(polled) {
                 return is_confirmed;
@@ -175,35 +198,38 @@ impl SectorHandle {
     /// Returns a connected voter that does not supply the sector's feed, preferably the coordinator. Returns `None` if
     /// this node has no feed for the sector.
     pub(crate) fn second_hub(&self, sector: SectorId) -> Option<NodeId> {
-        let polled = self.copies().feeds.get(&sector)?.hub?;
-        self.voters_to_query(sector).into_iter().find(|voter| *voter != polled && self.post().reaches(*voter))
+        let polled = self.registry.copies().feeds.get(&sector)?.hub?;
+        self.coordinators
+            .voters_to_query(sector)
+            .into_iter()
+            .find(|voter| *voter != polled && self.post.reaches(*voter))
     }
 
     /// Returns a sector's voters in this node's order of preference.
     fn hubs_of_sector(&self, sector: SectorId) -> Vec<NodeId> {
-        let connected = self.post().roster().hubs().connected();
-        let mut voters = members::voters(&self.roster(), sector).to_vec();
-        voters.retain(|voter| *voter != self.me());
+        let connected = self.post.roster().hubs().connected();
+        let mut voters = members::voters(&self.post.roster().load(), sector).to_vec();
+        voters.retain(|voter| *voter != self.post.me());
         voters.sort_by_key(|voter| connected.iter().position(|hub| hub.node == *voter).unwrap_or(usize::MAX));
         voters
     }
 
     /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the hold time has passed.
-    pub(crate) async fn answer_feed_request(
+    pub(crate) async fn answer(
         &self,
         host: NodeId,
         sector: SectorId,
         term: u64,
         cursor: Option<FeedCursor>,
     ) -> ControlAnswer {
-        let mut changes = self.feed_changes();
+        let mut changes = self.changes.subscribe_to_feeds();
         let deadline = Instant::now() + HOLD;
         let mut is_due = false;
         loop {
             let Some(news) = self.news(host, sector, cursor) else {
                 return ControlAnswer::Refused(format!("this node does not replicate sector {sector}; ask its voters"));
             };
-            let claim = self.who_leads(sector).filter(|claim| claim.coordinator.term > term);
+            let claim = self.coordinators.who_leads(sector).filter(|claim| claim.coordinator.term > term);
             if is_due || claim.is_some() || news.is_urgent(cursor) {
                 return ControlAnswer::Feed { news: Box::new(news), claim };
             }
@@ -212,29 +238,8 @@ impl SectorHandle {
     }
 
     fn news(&self, host: NodeId, sector: SectorId, cursor: Option<FeedCursor>) -> Option<SectorNews> {
-        let now = self.now();
-        let mut copies = self.copies();
+        let now = self.post.now();
+        let mut copies = self.registry.copies();
         copies.news(now, host, sector, cursor)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use mesh30k_membership_core::conflict::Quarantine;
-    use mesh30k_membership_core::lead::{Lease, SectorDelta};
-
-    use super::SectorHandle;
-    use crate::sectors::Trust;
-
-    impl SectorHandle {
-        /// Makes this hub report a lease and a quarantine that its sector did not commit.
-        pub(crate) fn forge(&self, lease: Lease, quarantine: Quarantine) {
-            let sector = lease.cluster.sector;
-            let at = self.version(sector);
-            let leases = vec![lease];
-            let quarantine = Some(quarantine);
-            let delta = SectorDelta { sector, from: at, to: at, batches: vec![], leases, quarantine };
-            self.follow(delta, Trust::OwnVoter, self.now()).unwrap();
-        }
     }
 }

@@ -5,7 +5,6 @@ use mesh30k_membership_core::health::SectorHealth;
 use mesh30k_membership_core::registry::RegistryError;
 use mesh30k_p2p::ValidationResult;
 use mesh30k_runtime::inbound::gossip_verdict;
-use mesh30k_runtime::supervise;
 use mesh30k_types::wire::WireError;
 
 use super::handle::SectorHandle;
@@ -31,35 +30,35 @@ impl SectorHandle {
         };
         let sector = word.sector();
         let coordinator = word.claim().coordinator;
-        if !members::voters(&self.roster(), sector).contains(&coordinator.node) {
+        if !members::voters(&self.post().roster().load(), sector).contains(&coordinator.node) {
             // Ignore instead of rejecting, because the local ledger may be behind.
             return ValidationResult::Ignore;
         }
         if self.post().host_key(coordinator.node) != Some(signer) {
             return ValidationResult::Reject;
         }
-        if !self.on_claim(sector, word.claim()) {
+        if !self.coordinators().on_claim(sector, word.claim()) {
             return ValidationResult::Ignore;
         }
         match word {
             SectorGossip::Leads { .. } => {
-                self.health().state().mesh.on_announcement(self.now(), sector);
+                self.health().state().mesh.on_announcement(self.post().now(), sector);
                 ValidationResult::Accept
             }
             SectorGossip::Summary { summary, health, .. } => {
-                let is_ahead = summary.version > self.version(sector);
-                let accepted = self.on_summary(coordinator, summary);
+                let is_ahead = summary.version > self.registry().version(sector);
+                let accepted = self.coordinators().on_summary(coordinator, summary);
                 if accepted {
                     self.on_health(sector, health);
                 }
-                if accepted && is_ahead && self.kept().contains(&sector) {
-                    self.refresh_soon(sector);
+                if accepted && is_ahead && self.registry().kept().contains(&sector) {
+                    self.fetcher().refresh_soon(sector);
                 }
                 relay_if(accepted)
             }
             SectorGossip::Delta { delta, .. } => {
                 // A healthy voter already gets this update directly from its Raft group.
-                if !self.follows_own_voter(sector) {
+                if !self.fetcher().follows_own_voter(sector) {
                     self.on_delta(delta);
                 }
                 ValidationResult::Accept
@@ -70,7 +69,7 @@ impl SectorHandle {
     /// Records the health report from an accepted summary.
     pub(super) fn on_health(&self, sector: SectorId, health: Option<Box<SectorHealth>>) {
         let Some(mut health) = health else { return };
-        let roster = self.roster();
+        let roster = self.post().roster().load();
         let is_in_sector = |scope| match scope {
             Scope::Global => false,
             Scope::Sector(id) => id == sector,
@@ -82,27 +81,21 @@ impl SectorHandle {
         });
         // Avoid a thundering herd when a coordinator has a new breaker command. Coordinators fetch commands from each
         // other. Other nodes fetch only from their own coordinator, unless it is silent.
-        let kept = self.kept();
+        let kept = self.registry().kept();
         let is_orphan = kept.is_subset(&self.health().view().silent);
-        let compares_orders = kept.contains(&sector) || is_orphan || !self.coordinated().is_empty();
-        self.health().on_sector_health(self.now(), sector, *health, compares_orders);
+        let compares_orders = kept.contains(&sector) || is_orphan || !self.voter_groups().coordinated().is_empty();
+        self.health().on_sector_health(self.post().now(), sector, *health, compares_orders);
     }
 
     fn on_delta(&self, delta: mesh30k_membership_core::lead::SectorDelta) {
         let sector = delta.sector;
         let host_key = |host| self.post().host_key(host);
         let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
-        match self.follow(delta, trust, self.now()) {
+        match self.registry().follow(delta, trust, self.post().now()) {
             Ok(_) => {}
-            Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => self.refresh_soon(sector),
+            Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => self.fetcher().refresh_soon(sector),
             Err(error) => tracing::debug!(%error, %sector, "failed to apply gossiped sector update"),
         }
-    }
-
-    /// Refreshes a sector's replica in the background.
-    pub fn refresh_soon(&self, sector: SectorId) {
-        let handle = self.clone();
-        supervise::spawn("sector-news", async move { handle.try_refresh(sector).await });
     }
 }
 

@@ -19,15 +19,15 @@ const SUMMARY_PERIODS_MAX: i64 = 3;
 
 /// The known leadership state of one sector.
 #[derive(Clone, Debug)]
-pub struct SectorLeadership {
+pub(super) struct SectorLeadership {
     /// The coordinator with the highest known term.
-    pub coordinator: Coordinator,
+    pub(super) coordinator: Coordinator,
     /// The signed votes that elected the coordinator.
-    pub votes: Vec<(NodeId, Signature)>,
+    pub(super) votes: Vec<(NodeId, Signature)>,
     /// The time at which the coordinator was last confirmed.
-    pub heard: TimeUs,
+    pub(super) heard: TimeUs,
     /// The latest summary, if one has arrived.
-    pub summary: Option<Arc<SectorSummary>>,
+    pub(super) summary: Option<Arc<SectorSummary>>,
 }
 
 impl SectorLeadership {

@@ -7,7 +7,18 @@
 //!
 //! - [`SectorService`] joins and leaves groups and gossip topics as the ledger's topology changes.
 //! - [`Replica`] holds one sector's registry and leases.
-//! - [`SectorHandle`] gives other services non-blocking access to that state.
+//! - [`SectorHandle`] gives other services the parts below. Each part depends only on parts above it.
+//!
+//! | Part | What it does |
+//! |---|---|
+//! | [`Leases`] | Tells which node leads a cluster |
+//! | [`LocalRegistry`] | Applies updates to the replicas, and publishes their views |
+//! | [`VoterGroups`] | Keeps this node's state in the groups in which it votes |
+//! | [`Coordinators`] | Verifies, caches and looks up each sector's coordinator |
+//! | [`Fetcher`] | Fetches and serves missing updates |
+//! | `Feeds` | Follows and serves sector feeds |
+//! | `HostSearch` | Searches a large mesh for hosts |
+//! | [`SliCollector`] | Records and collects SLIs |
 //!
 //! A node follows its own sectors by gossip, detects gaps, and fetches missing updates from the voters. For other
 //! sectors it tracks only the coordinator and summary, and fetches details on demand. In a large mesh, an agent
@@ -28,29 +39,41 @@
 //! A voter restarts its Raft member if the member stops with an error, or still leads after a later election.
 
 mod app;
+mod changes;
+mod coordinators;
 mod feed;
 mod fetch;
 mod gossip;
 mod handle;
 mod hedged;
 mod leaders;
+mod leases;
 mod members;
 mod paging;
 mod published;
+mod registry;
 mod replica;
 mod replicas;
 mod search;
+mod search_cache;
 mod service;
+mod single_flight;
 mod slis;
 mod stall;
 mod store;
 mod voter;
+mod voter_groups;
 
 pub use app::SharedVoterState;
-pub use handle::{SectorHandle, SectorLeases};
-pub use leaders::SectorLeadership;
+pub use coordinators::Coordinators;
+pub use fetch::Fetcher;
+pub use handle::SectorHandle;
+pub use leases::Leases;
 pub use members::{ClusterHosts, assigned_cluster, assigned_hosts, away, group_of, registrations, voters};
 pub use published::PublishedRegistry;
+pub use registry::LocalRegistry;
 pub use replica::{AppliedDelta, ApplyDeltaError, Replica, Trust};
 pub use service::{LeftBehind, SectorParts, SectorService};
+pub use slis::SliCollector;
 pub use store::SliStore;
+pub use voter_groups::VoterGroups;

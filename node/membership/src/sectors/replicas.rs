@@ -13,27 +13,17 @@ use super::replica::Replica;
 /// A cached copy is dropped if it has not been refreshed for this long (ten minutes).
 const UNUSED_US: i64 = 600_000_000;
 
-/// A kind of background request to voters. At most one of each kind runs per sector.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FetchKind {
-    Delta,
-    Leader,
-}
-
 /// All sector state of this node. Where a sector has both a feed and a replica, the feed is the current one.
 #[derive(Default)]
 pub(super) struct Replicas {
     pub(super) replicas: BTreeMap<SectorId, Replica>,
     pub(super) feeds: BTreeMap<SectorId, SectorFeed>,
-    /// Sectors whose feed is contradicted by a peer's tenure, or by another voter's quarantine.
-    pub(super) disputed: BTreeSet<SectorId>,
     /// Sectors in which this node is placed, hosts agents or votes.
     pub(super) own: BTreeSet<SectorId>,
     /// Own sectors that are continuously replicated. The other own sectors have a feed.
     pub(super) kept: BTreeSet<SectorId>,
     /// The offline hosts of the sectors whose feed this node serves.
     pub(super) offline: BTreeMap<SectorId, OfflineLog>,
-    pub(super) fetches_running: BTreeSet<(SectorId, FetchKind)>,
 }
 
 impl Replicas {

@@ -18,11 +18,14 @@ use mesh30k_membership_core::registry::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::handle::SectorHandle;
+use super::coordinators::Coordinators;
 use super::hedged::first_success;
 use super::members;
+use super::registry::LocalRegistry;
 use super::replica::{Replica, Trust};
-use crate::control::{ControlAnswer, ControlRequest, SearchAnswer, SearchRequest};
+use super::search_cache::SearchCache;
+use super::voter_groups::VoterGroups;
+use crate::control::{ControlAnswer, ControlRequest, MeshTransport, SearchAnswer, SearchRequest};
 
 /// Timeout of one request to a hub.
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,9 +36,33 @@ const SECTORS_AT_ONCE: usize = 16;
 /// Maximum number of hosts listed in a request. The requester applies a longer list itself.
 const LISTED_HOSTS_MAX: usize = 1_024;
 
-impl SectorHandle {
+/// Searches the mesh for hosts, and answers the searches of peers.
+pub(crate) struct HostSearch {
+    post: MeshTransport,
+    registry: Arc<LocalRegistry>,
+    coordinators: Arc<Coordinators>,
+    voter_groups: Arc<VoterGroups>,
+    cache: SearchCache,
+}
+
+impl HostSearch {
+    pub(super) fn new(
+        post: MeshTransport,
+        registry: Arc<LocalRegistry>,
+        coordinators: Arc<Coordinators>,
+        voter_groups: Arc<VoterGroups>,
+    ) -> Self {
+        Self { post, registry, coordinators, voter_groups, cache: SearchCache::default() }
+    }
+
     /// Returns a partial registry with the matching hosts of the sectors that `breadth` covers.
-    pub(crate) async fn search(&self, search: &Search, breadth: Breadth) -> RegistryView {
+    ///
+    /// The result is cached for a few seconds.
+    pub(crate) async fn find(&self, search: &Search, breadth: Breadth) -> Arc<RegistryView> {
+        self.cache.get(self.post.clock(), search, breadth, Box::pin(self.ask_sectors(search, breadth))).await
+    }
+
+    async fn ask_sectors(&self, search: &Search, breadth: Breadth) -> RegistryView {
         let sectors = self.sectors_to_ask(search, breadth).await;
         let hosts = search.hosts.as_ref().filter(|hosts| hosts.len() <= LISTED_HOSTS_MAX).cloned();
         let search = &Search { query: search.query.clone(), name: search.name, hosts };
@@ -70,12 +97,12 @@ impl SectorHandle {
                 !answer.is_empty() && totals.set(answer).is_ok()
             }
         };
-        first_success(self.post().roster().hubs().nodes(), ask).await;
+        first_success(self.post.roster().hubs().nodes(), ask).await;
         totals.into_inner().unwrap_or_else(|| self.own_totals()).into_iter().collect()
     }
 
     /// Answers a peer's search request.
-    pub(crate) fn answer_search(&self, request: SearchRequest) -> ControlAnswer {
+    pub(crate) fn answer(&self, request: SearchRequest) -> ControlAnswer {
         let answer = match request {
             SearchRequest::Sectors { search, requester, limit } => {
                 SearchAnswer::Sectors(self.choose_sectors(&search, requester, limit))
@@ -92,8 +119,8 @@ impl SectorHandle {
     }
 
     async fn sectors_to_ask(&self, search: &Search, breadth: Breadth) -> Vec<SectorId> {
-        let roster = self.roster();
-        let requester = self.me();
+        let roster = self.post.roster().load();
+        let requester = self.post.me();
         let limit = breadth.sectors_max();
         let only = search.query.cluster.map(|cluster| cluster.sector).or(search.query.sector);
         let named: Option<BTreeSet<SectorId>> = match (only, &search.hosts) {
@@ -107,7 +134,7 @@ impl SectorHandle {
             let limit = (limit as usize).max(FEW_SECTORS);
             return search.choose_sectors(named.into_iter().map(|sector| (sector, None)), (requester, None), limit);
         }
-        let hubs = self.post().roster().hubs().nodes();
+        let hubs = self.post.roster().hubs().nodes();
         let chosen = parking_lot::Mutex::new(Vec::new());
         let has_answer = OnceLock::new();
         let ask = |hub| {
@@ -135,12 +162,12 @@ impl SectorHandle {
 
     /// Returns a view with the matching hosts of one sector, or `None` if no voter returns any.
     async fn hosts_of(&self, sector: SectorId, search: &Search, breadth: Breadth) -> Option<Arc<SectorView>> {
-        let requester = self.me();
+        let requester = self.post.me();
         let limit = breadth.hosts_max();
-        let own = self.voter_state(sector).and_then(|_| self.matching_hosts(sector, search, requester, limit));
+        let own = self.voter_groups.state(sector).and_then(|_| self.matching_hosts(sector, search, requester, limit));
         let own = own.and_then(|delta| self.view_of(delta, Trust::OwnVoter));
         let suffices = |view: &Arc<SectorView>| {
-            breadth != Breadth::Exhaustive && !search.confirmed_hosts(view, self.now()).is_empty()
+            breadth != Breadth::Exhaustive && !search.confirmed_hosts(view, self.post.now()).is_empty()
         };
         if own.as_ref().is_some_and(suffices) {
             return own;
@@ -158,28 +185,29 @@ impl SectorHandle {
                 let mut found = found.lock();
                 delta.batches.truncate((limit as usize).saturating_mul(MAX_LIVE_BATCHES));
                 // Voters mostly return the same hosts, whose signatures need not be verified again.
-                let known = found.as_ref().map(|view| search.confirmed_hosts(view, self.now())).unwrap_or_default();
+                let known =
+                    found.as_ref().map(|view| search.confirmed_hosts(view, self.post.now())).unwrap_or_default();
                 delta.batches.retain(|committed| !known.contains(&committed.signed.batch.host));
-                let host_key = |host| self.post().host_key(host);
-                let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
+                let host_key = |host| self.post.host_key(host);
+                let trust = Trust::Checked { context: self.post.context(), host_key: &host_key };
                 let Some(view) = self.view_of(*delta, trust) else { return false };
                 let union = found.as_ref().map(|earlier| Arc::new(earlier.union(&view)));
                 suffices(found.insert(union.unwrap_or(view)))
             }
         };
-        first_success(self.voters_to_query(sector), ask).await;
+        first_success(self.coordinators.voters_to_query(sector), ask).await;
         found.into_inner()
     }
 
     /// Builds a view of only the hosts in `delta`. Returns `None` if it has no valid report.
     fn view_of(&self, mut delta: SectorDelta, trust: Trust<'_>) -> Option<Arc<SectorView>> {
-        let roster = self.roster();
+        let roster = self.post.roster().load();
         let mut replica = Replica::new(delta.sector);
         delta.batches.retain(|committed| roster.peer_of(committed.signed.batch.host).is_some());
         let hosts: BTreeSet<NodeId> = delta.batches.iter().map(|committed| committed.signed.batch.host).collect();
         let agents = hosts.into_iter().flat_map(|host| roster.hosted_by(host));
         replica.set_registrations(agents.filter_map(|agent| members::registration(&roster, agent)).collect());
-        replica.follow(delta, trust, self.now()).ok()?;
+        replica.follow(delta, trust, self.post.now()).ok()?;
         let view = replica.registry().view();
         view.iter().next().is_some().then(|| Arc::clone(view))
     }
@@ -189,13 +217,13 @@ impl SectorHandle {
         let from = FencingToken::NONE;
         // Only pointers are copied under the lock, which the heartbeat path needs too.
         let (view, batches, quarantine) = {
-            let copies = self.copies();
+            let copies = self.registry.copies();
             let registry = copies.replicas.get(&sector).filter(|replica| replica.refreshed().is_some())?.registry();
             (Arc::clone(registry.view()), registry.since(from), registry.quarantine().after(from))
         };
         let to = view.version();
         let registry = RegistryView::new().with_sector(view);
-        let chosen = search.choose_hosts(&registry, requester, limit as usize, self.now());
+        let chosen = search.choose_hosts(&registry, requester, limit as usize, self.post.now());
         let mut sizes: BTreeMap<NodeId, usize> = chosen.iter().map(|host| (*host, 0)).collect();
         for committed in &batches {
             if let Some(size) = sizes.get_mut(&committed.signed.batch.host) {
@@ -217,7 +245,7 @@ impl SectorHandle {
     }
 
     fn choose_sectors(&self, search: &Search, requester: NodeId, limit: u32) -> Vec<SectorId> {
-        let own = self.roster().nodes.get(&requester).and_then(|node| node.record.sector);
+        let own = self.post.roster().load().nodes.get(&requester).and_then(|node| node.record.sector);
         let summaries = self.recent_summaries();
         let sectors = summaries.iter().map(|(sector, summary)| (*sector, summary.as_deref()));
         search.choose_sectors(sectors, (requester, own), limit as usize)
@@ -229,18 +257,17 @@ impl SectorHandle {
 
     /// Returns every sector, with its summary if that is recent.
     fn recent_summaries(&self) -> Vec<(SectorId, Option<Arc<SectorSummary>>)> {
-        self.roster().sectors.keys().map(|sector| (*sector, self.recent_summary(*sector))).collect()
-    }
-
-    /// Returns a sector's summary if it is recent. An ordinary node does not follow summaries.
-    #[must_use]
-    pub fn recent_summary(&self, sector: SectorId) -> Option<Arc<SectorSummary>> {
-        let leading = self.leading(sector).filter(|_| !self.is_ordinary())?;
-        leading.recent_summary(self.now(), self.roster().sectors.len())
+        self.post
+            .roster()
+            .load()
+            .sectors
+            .keys()
+            .map(|sector| (*sector, self.coordinators.recent_summary(*sector)))
+            .collect()
     }
 
     async fn ask_hub(&self, hub: NodeId, request: SearchRequest) -> Option<SearchAnswer> {
-        let answer = self.post().ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT).await;
+        let answer = self.post.ask(hub, ControlRequest::Search(Box::new(request)), ASK_TIMEOUT).await;
         match answer.inspect_err(|error| tracing::debug!(%error, "search request failed")).ok()? {
             ControlAnswer::Search(answer) => Some(answer),
             _ => None,

@@ -108,7 +108,7 @@ impl SectorService {
             self.follow_topics(&control).await;
             self.follow_feeds();
             if !control.is_private() {
-                self.handle.evict();
+                self.handle.registry().evict();
             }
             self.dial_leads(&control);
             if !self.handle.is_retired() && (self.is_left_behind)() {
@@ -128,13 +128,15 @@ impl SectorService {
     }
 
     async fn follow_topology(&mut self) {
-        let roster = self.handle.roster();
+        let roster = self.handle.post().roster().load();
         let before = self.seen.replace(Arc::clone(&roster));
         let is_same = before.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &roster));
-        let me = self.handle.me();
-        let is_ordinary = self.handle.is_ordinary();
+        let me = self.handle.post().me();
+        let is_ordinary = self.handle.post().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary || !is_same {
-            self.handle.on_topology(&roster, is_ordinary);
+            self.handle.registry().on_topology(&roster, is_ordinary);
+            self.handle.voter_groups().on_topology(&roster);
+            self.handle.changes().notify();
         }
         self.leave_groups(&roster).await;
         // Retry groups that failed to start, even if the topology has not changed.
@@ -144,8 +146,8 @@ impl SectorService {
             match voter::start(sector, &roster, &self.handle, &self.groups, self.stop.clone()).await {
                 Ok(voter_state) => {
                     let (clusters, others) = members::candidates(&roster, sector);
-                    voter_state.lock().coordinator.set_members(clusters, others, self.handle.now());
-                    self.handle.add_voter_state(sector, voter_state);
+                    voter_state.lock().coordinator.set_members(clusters, others, self.handle.post().now());
+                    self.handle.voter_groups().insert(sector, voter_state);
                     self.voting.insert(sector, members::group_of(&roster, sector));
                 }
                 Err(error) => tracing::error!(%error, %sector, "cannot start the sector's Raft group"),
@@ -158,7 +160,7 @@ impl SectorService {
 
     /// Subscribes to the topics of the replicated sectors and, unless this node is ordinary, to the summaries.
     async fn follow_topics(&mut self, control: &Control) {
-        let mut wanted: BTreeSet<String> = self.handle.kept().into_iter().map(lanes::topic_sector).collect();
+        let mut wanted: BTreeSet<String> = self.handle.registry().kept().into_iter().map(lanes::topic_sector).collect();
         wanted.extend((!self.is_ordinary).then(|| lanes::TOPIC_SUMMARY.to_owned()));
         // If the command queue is full, the next iteration retries.
         self.subscribed.retain(|topic| wanted.contains(topic) || control.unsubscribe(topic).is_err());
@@ -171,17 +173,17 @@ impl SectorService {
 
     /// Runs one feed for each own sector that this node does not replicate.
     fn follow_feeds(&mut self) {
-        let wanted = &self.handle.own() - &self.handle.kept();
+        let wanted = &self.handle.registry().own() - &self.handle.registry().kept();
         self.feeds.retain(|sector, _| wanted.contains(sector));
         for sector in wanted {
             self.feeds.entry(sector).or_insert_with(|| {
-                let handle = self.handle.clone();
+                let feeds = Arc::clone(self.handle.feeds());
                 let stop = self.stop.child_token();
                 let guard = stop.clone().drop_guard();
                 supervise::spawn_critical("sector-feed", async move {
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        () = handle.follow_feed(sector) => {}
+                        () = feeds.follow(sector) => {}
                     }
                 });
                 guard
@@ -192,9 +194,9 @@ impl SectorService {
     /// Keeps this node connected to its cluster leads, their deputies and its sectors' voters. Each call keeps those
     /// connections from being closed as idle. In a private mesh, all members stay connected anyway.
     fn dial_leads(&self, control: &Control) {
-        let me = self.handle.me();
-        let roster = self.handle.roster();
-        let is_ordinary = self.handle.post().roster().hubs().is_ordinary();
+        let me = self.handle.post().me();
+        let roster = self.handle.post().roster().load();
+        let is_ordinary = self.handle.post().is_ordinary();
         if control.is_private() {
             return;
         }
@@ -205,7 +207,7 @@ impl SectorService {
             if served != Some(cluster.sector) {
                 wanted.extend(members::voters(&roster, cluster.sector));
             }
-            let lease = self.handle.lease_of(cluster);
+            let lease = self.handle.leases().lease_of(cluster);
             wanted.extend(lease.into_iter().flat_map(|lease| lease.deputy.into_iter().chain([lease.lead])));
         }
         for peer in wanted.into_iter().filter(|node| *node != me).filter_map(|node| roster.peer_of(node)) {
@@ -217,7 +219,7 @@ impl SectorService {
     /// Leaves the Raft groups in which the ledger no longer lists this node as a voter, or that a later
     /// generation has replaced. Also forgets groups that their voter loop has stopped, so that they start again.
     async fn leave_groups(&mut self, roster: &Roster) {
-        let me = self.handle.me();
+        let me = self.handle.post().me();
         let is_over = |(sector, group): &(SectorId, GroupId)| {
             !members::voters(roster, *sector).contains(&me)
                 || members::group_of(roster, *sector) != *group
@@ -227,7 +229,7 @@ impl SectorService {
         for (sector, group) in left {
             // The only error is that the group has already stopped.
             self.groups.stop(group).await.ok();
-            self.handle.remove_voter_state(sector);
+            self.handle.voter_groups().remove(sector);
             self.voting.remove(&sector);
             tracing::info!(%sector, %group, "left the sector's Raft group");
         }
@@ -243,7 +245,7 @@ impl SectorService {
                 continue;
             }
             let sector = record.id;
-            let is_replaced = record.replaced > 0 && !record.voters.contains(&self.handle.me());
+            let is_replaced = record.replaced > 0 && !record.voters.contains(&self.handle.post().me());
             let first_kept = GroupId::sector(sector.0, 0, record.generation.saturating_add(is_replaced.into()));
             if let Err(error) = self.groups.delete_before(first_kept).await {
                 tracing::warn!(%error, %sector, "cannot delete the sector's old Raft logs");
@@ -253,40 +255,39 @@ impl SectorService {
 
     /// Fetches anything that gossip did not deliver. Returns `true` while essential state is still missing.
     fn refresh_replicas(&self) -> bool {
-        let now = self.handle.now();
+        let now = self.handle.post().now();
         let mut is_hurried = false;
-        let roster = self.handle.roster();
-        for sector in self.handle.kept().into_iter().filter(|sector| !self.voting.contains_key(sector)) {
-            let refreshed = self.handle.refreshed(sector);
+        let roster = self.handle.post().roster().load();
+        for sector in self.handle.registry().kept().into_iter().filter(|sector| !self.voting.contains_key(sector)) {
+            let refreshed = self.handle.registry().refreshed(sector);
             let generation = members::group_of(&roster, sector).generation;
-            let is_leaderless = self.handle.version(sector).generation() < generation
-                || self.handle.coordinator_of(sector).is_none_or(|known| generation_of(known.term) < generation);
+            let is_leaderless = self.handle.registry().version(sector).generation() < generation
+                || self.handle.coordinators().get(sector).is_none_or(|known| generation_of(known.term) < generation);
             is_hurried |= refreshed.is_none() || is_leaderless;
-            let is_stuck = self.handle.is_public_replica(sector, Replica::is_stuck);
+            let is_stuck = self.handle.registry().is_public_replica(sector, Replica::is_stuck);
             if is_leaderless || is_stuck || refreshed.is_none_or(|at| now.since_us(at) > SILENT_AFTER_US) {
-                self.handle.refresh_soon(sector);
+                self.handle.fetcher().refresh_soon(sector);
             }
         }
         // For other sectors, wait for summaries unless a caller needs the coordinator now. Querying every sector would
         // connect every node to every other.
-        let mut wanted = self.handle.take_wanted();
+        let mut wanted = self.handle.coordinators().take_wanted();
         wanted.retain(|sector| !self.feeds.contains_key(sector));
         is_hurried |= !wanted.is_empty();
-        let sectors: BTreeSet<SectorId> = self.handle.kept().into_iter().chain(wanted).collect();
+        let sectors: BTreeSet<SectorId> = self.handle.registry().kept().into_iter().chain(wanted).collect();
         let halves_us = (summary_period_us(roster.sectors.len()) / 2).saturating_mul(LEADER_SILENT_HALVES);
         let (silent_us, lookups) = if self.is_ordinary {
             (ORDINARY_SILENT_US, ORDINARY_REQUESTS_MAX)
         } else {
             (halves_us.min(LEADER_SILENT_MAX_US), concurrent_lookups(roster.nodes.len()))
         };
-        let unheard = sectors
-            .iter()
-            .filter(|sector| roster.sectors.contains_key(*sector))
-            .filter(|sector| self.handle.leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us));
+        let unheard = sectors.iter().filter(|sector| roster.sectors.contains_key(*sector)).filter(|sector| {
+            self.handle.coordinators().leader_heard(**sector).is_none_or(|heard| now.since_us(heard) > silent_us)
+        });
         for sector in unheard.filter(|sector| !self.voting.contains_key(sector)).take(lookups) {
-            let handle = self.handle.clone();
+            let coordinators = Arc::clone(self.handle.coordinators());
             let sector = *sector;
-            supervise::spawn("sector-leader", async move { handle.ask_who_leads(sector).await });
+            supervise::spawn("sector-leader", async move { coordinators.ask_who_leads(sector).await });
         }
         is_hurried
     }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
@@ -16,9 +17,12 @@ use mesh30k_membership_core::sli::{
 use mesh30k_membership_core::tuning::DailyCounts;
 use mesh30k_runtime::{shared_tick, supervise};
 
-use super::handle::SectorHandle;
 use super::members;
-use crate::control::{ControlAnswer, ControlRequest};
+use super::registry::LocalRegistry;
+use super::store::SliStore;
+use super::voter_groups::VoterGroups;
+use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
+use crate::health::HealthHandle;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of samples between saves, which bounds the data lost in a crash.
@@ -34,17 +38,43 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const GATHER_TIMEOUT: Duration = Duration::from_secs(20);
 
-impl SectorHandle {
+/// Samples the SLIs of the sectors that this node coordinates, and collects those that other voters recorded.
+pub struct SliCollector {
+    post: MeshTransport,
+    health: HealthHandle,
+    registry: Arc<LocalRegistry>,
+    voter_groups: Arc<VoterGroups>,
+    store: Arc<SliStore>,
+}
+
+impl SliCollector {
+    pub(super) fn new(
+        post: MeshTransport,
+        health: HealthHandle,
+        registry: Arc<LocalRegistry>,
+        voter_groups: Arc<VoterGroups>,
+        store: Arc<SliStore>,
+    ) -> Self {
+        Self { post, health, registry, voter_groups, store }
+    }
+
+    /// Returns the SLIs that this node has recorded or collected.
+    #[must_use]
+    pub fn store(&self) -> &SliStore {
+        &self.store
+    }
+
     /// Samples, saves and collects SLIs. Never returns.
-    pub(crate) async fn record_slis(&self) {
+    pub(crate) async fn record(&self) {
         let count = async {
             let mut meters = BTreeMap::new();
             for turn in (0..SAMPLES_PER_SAVE).cycle() {
                 self.sample_availability(&mut meters);
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0 {
-                    self.sli_store().retain(|sector| members::voters(&self.roster(), sector).contains(&self.me()));
-                    self.save_slis().await;
+                    self.store
+                        .retain(|sector| members::voters(&self.post.roster().load(), sector).contains(&self.post.me()));
+                    self.save().await;
                 }
             }
         };
@@ -53,14 +83,14 @@ impl SectorHandle {
             for turn in (0..SAMPLES_PER_SAVE * ORDINARY_SLOWDOWN).cycle() {
                 shared_tick::sleep(SAMPLE_INTERVAL).await;
                 if turn == 0
-                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.is_ordinary()
-                    || self.sli_store().is_watched()
+                    || turn.is_multiple_of(SAMPLES_PER_SAVE) && !self.post.is_ordinary()
+                    || self.store.is_watched()
                 {
-                    let report = self.report(self.own().into_iter().collect(), Window::Total).await;
-                    for row in report.total.rows.iter() {
-                        self.post().metrics().set_target_met(&row.label, row.met);
+                    let report = self.report(self.registry.own().into_iter().collect(), Window::Total).await;
+                    for row in &report.total.rows {
+                        self.post.metrics().set_target_met(&row.label, row.met);
                     }
-                    self.sli_store().show(report.total);
+                    self.store.show(report.total);
                 }
             }
         };
@@ -74,34 +104,36 @@ impl SectorHandle {
         let mut pause = backoff.delay(retries);
         loop {
             shared_tick::sleep(pause).await;
-            let sectors = self.own();
+            let sectors = self.registry.own();
             let (sum, unresponsive) = self.gather(self.voters_of(&sectors), Window::Each(Granularity::Day)).await;
             // Just after a start, the node may not know its sectors or reach their voters yet.
             let is_complete = !sectors.is_empty() && unresponsive.is_empty();
-            let interval = DAILY_INTERVAL.saturating_mul(if self.is_ordinary() { ORDINARY_SLOWDOWN.into() } else { 1 });
+            let interval =
+                DAILY_INTERVAL.saturating_mul(if self.post.is_ordinary() { ORDINARY_SLOWDOWN.into() } else { 1 });
             // Only the first collection is retried sooner than the regular interval.
             retries = if is_complete { u32::MAX } else { retries.saturating_add(1) };
             pause = if is_complete { interval } else { backoff.delay(retries) };
-            self.sli_store().set_daily(DailyCounts { sectors, days: sum.periods });
+            self.store.set_daily(DailyCounts { sectors, days: sum.periods });
         }
     }
 
-    pub(crate) async fn save_slis(&self) {
-        if self.sli_store().is_changed() {
-            let sectors = self.clone();
+    pub(crate) async fn save(&self) {
+        if self.store.is_changed() {
+            let store = Arc::clone(&self.store);
             // The supervisor has already logged any panic.
-            let _ = supervise::spawn_blocking("figures", move || sectors.sli_store().save()).await;
+            let _ = supervise::spawn_blocking("figures", move || store.save()).await;
         }
     }
 
     fn sample_availability(&self, meters: &mut BTreeMap<SectorId, UptimeMeter>) {
-        let now = self.now();
-        let coordinated = self.coordinated();
+        let now = self.post.now();
+        let coordinated = self.voter_groups.coordinated();
         meters.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
             let meter = meters.entry(sector).or_insert_with(|| UptimeMeter::new(now));
-            let counts = meter.count(now, &AvailabilitySample::of(&self.view(sector), &self.health().view().down, now));
-            self.sli_store().write(sector, |history| history.add(now, &counts));
+            let counts =
+                meter.count(now, &AvailabilitySample::of(&self.registry.view(sector), &self.health.view().down, now));
+            self.store.write(sector, |history| history.add(now, &counts));
         }
     }
 
@@ -134,7 +166,7 @@ impl SectorHandle {
     }
 
     fn voters_of<'a>(&self, sectors: impl IntoIterator<Item = &'a SectorId>) -> BTreeSet<(SectorId, NodeId)> {
-        let roster = self.roster();
+        let roster = self.post.roster().load();
         let mut voters = BTreeSet::new();
         for sector in sectors {
             voters.extend(members::voters(&roster, *sector).iter().map(|voter| (*sector, *voter)));
@@ -155,18 +187,18 @@ impl SectorHandle {
         while let Some((question, answer)) = answers.next().await {
             if let Some(excerpt) = answer {
                 unanswered.remove(&question);
-                sum.merge(self.now(), window, excerpt);
+                sum.merge(self.post.now(), window, excerpt);
             }
         }
         (sum, unanswered.into_iter().map(|(_, voter)| voter).collect())
     }
 
     async fn excerpt_of(&self, voter: NodeId, sector: SectorId, window: Window) -> Option<SliExcerpt> {
-        if voter == self.me() {
-            return Some(self.sli_store().excerpt(sector, self.now(), window));
+        if voter == self.post.me() {
+            return Some(self.store.excerpt(sector, self.post.now(), window));
         }
         let question = ControlRequest::Slis { sector, window };
-        match self.post().ask(voter, question, ASK_TIMEOUT).await.ok()? {
+        match self.post.ask(voter, question, ASK_TIMEOUT).await.ok()? {
             ControlAnswer::Slis(excerpt) => Some(*excerpt),
             _ => None,
         }

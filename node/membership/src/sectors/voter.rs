@@ -25,7 +25,7 @@ use super::handle::SectorHandle;
 use super::members;
 use super::replica::{Replica, Trust};
 use super::stall::{STALL_US, StallWatch};
-use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, SectorGossip};
+use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, MeshTransport, SectorGossip};
 
 /// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because hosts resend
 /// uncommitted heartbeats and the coordinator proposes missing leases again.
@@ -52,7 +52,7 @@ const STEP_DOWN_GRACE_US: i64 = 2_000_000;
 /// A running voter.
 pub(super) struct Voter {
     sector: SectorId,
-    hub: SectorHandle,
+    sectors: SectorHandle,
     voter_state: SharedVoterState,
     group: Group<RaftRuntime>,
     proposals: Arc<Semaphore>,
@@ -81,20 +81,20 @@ struct Announce {
 pub(super) async fn start(
     sector: SectorId,
     roster: &Roster,
-    hub: &SectorHandle,
+    sectors: &SectorHandle,
     groups: &GroupSet<RaftRuntime>,
     stop: CancellationToken,
 ) -> Result<SharedVoterState, GroupError> {
     let voter_state = SharedVoterState::new(sector);
     let mut config = groups.preset(members::group_of(roster, sector));
     let generation = config.id.generation;
-    if hub.post().control().is_private() {
+    if sectors.post().control().is_private() {
         config.timing = Timing::PRIVATE_SECTOR;
     }
     // Only a generation's original voters bootstrap its group. Later voters are added by its existing members.
     let founds = roster.sectors.get(&sector).is_some_and(|record| record.replaced == 0);
     let app = SectorApp::new(sector, generation, voter_state.clone());
-    let group = groups.start(config, electorate(hub, sector), Box::new(app)).await?;
+    let group = groups.start(config, electorate(sectors.post(), sector), Box::new(app)).await?;
     let members = members::voters(roster, sector).iter().map(|voter| voter.0).collect();
     let initializer = group.clone();
     let cancelled = stop.clone();
@@ -112,7 +112,7 @@ pub(super) async fn start(
     });
     let voter = Voter {
         sector,
-        hub: hub.clone(),
+        sectors: sectors.clone(),
         voter_state: voter_state.clone(),
         group,
         proposals: Arc::new(Semaphore::new(PROPOSALS_MAX)),
@@ -129,11 +129,11 @@ pub(super) async fn start(
 }
 
 /// Returns the sector's current voters on the ledger. They sign their votes with their host keys.
-fn electorate(hub: &SectorHandle, sector: SectorId) -> Electorate {
-    let context = *hub.post().context();
-    let signer = hub.clone();
-    let hub = hub.clone();
-    Electorate::changing(context, move || signer.post().key(), move || members::voter_keys(&hub.roster(), sector))
+fn electorate(post: &MeshTransport, sector: SectorId) -> Electorate {
+    let context = *post.context();
+    let signer = post.clone();
+    let roster = post.roster().clone();
+    Electorate::changing(context, move || signer.key(), move || members::voter_keys(&roster.load(), sector))
 }
 
 impl Voter {
@@ -141,7 +141,7 @@ impl Voter {
         let mut leadership = self.group.watch();
         loop {
             self.watch_leader().await;
-            if !self.is_current(&self.hub.roster()) {
+            if !self.is_current(&self.sectors.post().roster().load()) {
                 return;
             }
             self.tick();
@@ -160,8 +160,8 @@ impl Voter {
                 () = stop.cancelled() => return,
                 alive = changed(&mut leadership) => if !alive {
                     // Stopping is expected if this node has been replaced as a voter.
-                    let roster = self.hub.roster();
-                    if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.hub.me()) {
+                    let roster = self.sectors.post().roster().load();
+                    if self.is_current(&roster) && members::voters(&roster, self.sector).contains(&self.sectors.post().me()) {
                         tracing::error!(sector = %self.sector, "sector's Raft group stopped unexpectedly; restarting it");
                         groups.stop(self.group.id()).await.ok();
                     }
@@ -187,7 +187,7 @@ impl Voter {
     /// Revokes the Raft leader's lease when the connection to the leader breaks. This detects a crash two seconds
     /// before the lease would expire.
     async fn watch_leader(&mut self) {
-        let connected = self.group.leadership().leader.filter(|leader| self.hub.post().reaches(NodeId(*leader)));
+        let connected = self.group.leadership().leader.filter(|leader| self.sectors.post().reaches(NodeId(*leader)));
         if let (Some(gone), None) = (std::mem::replace(&mut self.connected_leader, connected), connected) {
             self.group.revoke_lease(gone).await;
         }
@@ -195,7 +195,7 @@ impl Voter {
 
     /// Sleeps until the next deadline, or until the next shared tick if no deadline is near.
     fn until_due(&self) -> Sleep {
-        let now = self.hub.now();
+        let now = self.sectors.post().now();
         let voter_state = self.voter_state.lock();
         let due = voter_state.coordinator.next_wakeup(&voter_state.state, now);
         // Without a claim nothing is announced, so a past deadline must not keep this loop busy.
@@ -208,25 +208,27 @@ impl Voter {
     }
 
     fn tick(&mut self) {
-        let now = self.hub.now();
+        let now = self.sectors.post().now();
         self.follow_leadership(now);
         self.follow_claim();
         self.follow_members();
         self.refresh_replica(now);
         self.watch_progress(now);
-        let stamp = self.hub.post().stamp();
-        let view = self.hub.view(self.sector);
+        let stamp = self.sectors.post().stamp();
+        let view = self.sectors.registry().view(self.sector);
         let actions = {
             let mut voter_state = self.voter_state.lock();
             let voter_state = &mut *voter_state;
             // Mark this node as alive, so that it stays a candidate for cluster lead. A voter without agents sends no
             // heartbeats, but it may have to lead a cluster whose hosts are all behind NAT.
-            if !self.hub.is_retired() {
-                voter_state.coordinator.on_seen(self.hub.me(), now);
+            if !self.sectors.is_retired() {
+                voter_state.coordinator.on_seen(self.sectors.post().me(), now);
             }
             voter_state.coordinator.poll(now, stamp, &voter_state.state, &view)
         };
-        let Some(claim) = self.claim.clone().filter(|claim| claim.coordinator.node == self.hub.me()) else { return };
+        let Some(claim) = self.claim.clone().filter(|claim| claim.coordinator.node == self.sectors.post().me()) else {
+            return;
+        };
         for action in actions {
             self.act(action, &claim);
         }
@@ -236,7 +238,7 @@ impl Voter {
     /// Publishes the Raft leader as the coordinator. Its votes are read again if the leader or the ledger has changed.
     fn follow_claim(&mut self) {
         let leadership = self.group.leadership();
-        let roster = self.hub.roster();
+        let roster = self.sectors.post().roster().load();
         if !self.claim_for.as_ref().is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster)) {
             self.claim_for = Some((leadership, roster));
             self.claim = self.group.election_proof().map(|proof| {
@@ -246,7 +248,7 @@ impl Voter {
             });
         }
         if let Some(claim) = &self.claim {
-            self.hub.on_leader(self.sector, claim);
+            self.sectors.coordinators().on_leader(self.sector, claim);
         }
     }
 
@@ -254,7 +256,10 @@ impl Voter {
     fn leads_without_proof(&self) -> bool {
         let leadership = self.group.leadership();
         let is_checked = self.claim_for.as_ref().is_some_and(|(then, _)| *then == leadership);
-        leadership.is_leader && is_checked && self.claim.is_none() && self.is_current(&self.hub.roster())
+        leadership.is_leader
+            && is_checked
+            && self.claim.is_none()
+            && self.is_current(&self.sectors.post().roster().load())
     }
 
     /// Returns whether this node is still the Raft leader although a majority has elected a later coordinator.
@@ -262,24 +267,24 @@ impl Voter {
     /// openraft never aborts a leadership transfer, and sends no heartbeats during one. No response then tells the old
     /// leader of the new term, so it keeps its role for as long as it does not hear or accept the new leader.
     fn is_stale_leader(&mut self) -> bool {
-        let now = self.hub.now();
+        let now = self.sectors.post().now();
         let own = self.leadership();
         let is_later =
             |known: Coordinator| known.term > own.term && generation_of(known.term) == self.group.id().generation;
-        let is_superseded = own.is_leader && self.hub.coordinator_of(self.sector).is_some_and(is_later);
+        let is_superseded = own.is_leader && self.sectors.coordinators().get(self.sector).is_some_and(is_later);
         self.superseded_since = is_superseded.then_some(self.superseded_since.unwrap_or(now));
         self.superseded_since.is_some_and(|since| now.since_us(since) >= STEP_DOWN_GRACE_US)
     }
 
     /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.
     fn watch_progress(&mut self, now: TimeUs) {
-        let roster = self.hub.roster();
+        let roster = self.sectors.post().roster().load();
         let Leadership { term, leader, is_leader } = self.group.leadership();
         let voters = members::voters(&roster, self.sector);
-        let is_up = |voter: &&NodeId| **voter == self.hub.me() || self.hub.post().reaches(**voter);
+        let is_up = |voter: &&NodeId| **voter == self.sectors.post().me() || self.sectors.post().reaches(**voter);
         // An honest leader commits no lease without a quorum, a cluster or a candidate, which may be the leader itself.
         let expects_leases = |leader: &u64| {
-            !(is_leader || self.group.is_read_only() || self.hub.is_retired())
+            !(is_leader || self.group.is_read_only() || self.sectors.is_retired())
                 && voters.iter().filter(is_up).count() > voters.len() / 2
                 && roster.clusters_of(self.sector).any(|cluster| !cluster.agents.is_empty())
                 && roster.is_connectable(NodeId(*leader))
@@ -296,7 +301,7 @@ impl Voter {
     /// On the leader, reconciles the group's membership with the ledger. New voters catch up as learners, and replaced
     /// voters are removed.
     fn follow_members(&self) {
-        let roster = self.hub.roster();
+        let roster = self.sectors.post().roster().load();
         if !self.group.is_leader() || !self.is_current(&roster) {
             return;
         }
@@ -341,7 +346,7 @@ impl Voter {
         let has_applied_all = voter_state.state.applied().term == leadership.term;
         if leadership.is_leader && has_applied_all {
             if term != Some(leadership.term) {
-                let roster = self.hub.roster();
+                let roster = self.sectors.post().roster().load();
                 let (clusters, others) = members::candidates(&roster, self.sector);
                 voter_state.coordinator.set_members(clusters, others, now);
                 voter_state.coordinator.set_sectors(roster.sectors.len());
@@ -350,33 +355,36 @@ impl Voter {
                 // crashed coordinator's cluster leases would be renewed once more. In a private mesh, the same holds for
                 // every member.
                 let voters = members::voters(&roster, self.sector);
-                let is_private = self.hub.post().control().is_private();
+                let is_private = self.sectors.post().control().is_private();
                 let dialled = roster.nodes.keys().filter(|node| is_private || voters.contains(node));
                 dialled
                     .copied()
-                    .filter(|node| !self.hub.post().reaches(*node))
+                    .filter(|node| !self.sectors.post().reaches(*node))
                     .for_each(|gone| voter_state.coordinator.on_down(gone));
                 if let Some(leased_until) = voter_state.state.leases().iter().map(|lease| lease.until).max() {
                     let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
-                    self.hub.sli_store().write(self.sector, |history| history.on_takeover(now, leased_until, agents));
+                    self.sectors
+                        .slis()
+                        .store()
+                        .write(self.sector, |history| history.on_takeover(now, leased_until, agents));
                 }
                 let until = now.plus_us(ANNOUNCE_FOR_US);
                 self.announce = Some(Announce { next: now, sent: 0, until });
                 tracing::info!(sector = %self.sector, term = self.group.term(), "became coordinator of the sector");
-                self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, true));
+                self.sectors.voter_groups().set_coordinated(self.sector, true);
             }
         } else if term.is_some() && !leadership.is_leader {
             voter_state.coordinator.on_deposed();
             self.announce = None;
             tracing::info!(sector = %self.sector, "stepped down as coordinator of the sector");
-            self.hub.post().metrics().set_leads("coordinator", self.hub.count_coordinated(self.sector, false));
+            self.sectors.voter_groups().set_coordinated(self.sector, false);
         }
     }
 
     /// Updates the local replica from the voter's state.
     fn refresh_replica(&self, now: TimeUs) {
-        let have = self.hub.version(self.sector);
-        let has_peer_updates = self.hub.is_public_replica(self.sector, Replica::has_peer_updates);
+        let have = self.sectors.registry().version(self.sector);
+        let has_peer_updates = self.sectors.registry().is_public_replica(self.sector, Replica::has_peer_updates);
         let delta = {
             let voter_state = self.voter_state.lock();
             // A peer may have forged the replica's position, so replace the replica once this voter has caught up.
@@ -385,7 +393,7 @@ impl Voter {
             (voter_state.state.applied() > have).then(|| SectorDelta::of(&voter_state.state, have))
         };
         if let Some(delta) = delta
-            && let Err(error) = self.hub.follow(delta, Trust::OwnVoter, now)
+            && let Err(error) = self.sectors.registry().follow(delta, Trust::OwnVoter, now)
         {
             tracing::warn!(%error, sector = %self.sector, "failed to update the sector replica from the local voter");
         }
@@ -395,29 +403,30 @@ impl Voter {
         match action {
             CoordinatorAction::Propose(entry) => self.propose(&entry),
             // Skip gossip if all nodes are voters, because they get updates from the Raft group.
-            CoordinatorAction::GossipDelta(_) if !members::has_followers(&self.hub.roster(), self.sector) => {}
+            CoordinatorAction::GossipDelta(_)
+                if !members::has_followers(&self.sectors.post().roster().load(), self.sector) => {}
             CoordinatorAction::GossipDelta(delta) => {
                 let topic = lanes::topic_sector(self.sector);
-                self.hub.post().publish(&topic, &SectorGossip::Delta { claim: claim.clone(), delta });
+                self.sectors.post().publish(&topic, &SectorGossip::Delta { claim: claim.clone(), delta });
             }
             CoordinatorAction::GossipSummary(summary) => {
-                let health = self.hub.health().own(self.sector).map(Box::new);
-                if self.hub.on_summary(claim.coordinator, summary.clone()) {
-                    self.hub.on_health(self.sector, health.clone());
+                let health = self.sectors.health().own(self.sector).map(Box::new);
+                if self.sectors.coordinators().on_summary(claim.coordinator, summary.clone()) {
+                    self.sectors.on_health(self.sector, health.clone());
                 }
                 let word = SectorGossip::Summary { claim: claim.clone(), summary, health };
-                self.hub.post().publish(lanes::TOPIC_SUMMARY, &word);
+                self.sectors.post().publish(lanes::TOPIC_SUMMARY, &word);
             }
             CoordinatorAction::AskFull { host, newest } => {
                 let notice = ControlNotice::AskFull { sector: self.sector, newest };
-                self.hub.post().notify(host, notice);
+                self.sectors.post().notify(host, notice);
             }
         }
     }
 
     fn propose(&self, entry: &SectorEntry) {
         let Ok(place) = Arc::clone(&self.proposals).try_acquire_owned() else {
-            self.hub.post().metrics().count_drops("sector-proposals", 1);
+            self.sectors.post().metrics().count_drops("sector-proposals", 1);
             return;
         };
         let group = self.group.clone();
@@ -438,9 +447,9 @@ impl Voter {
         let Some(announce) = self.announce.filter(|announce| announce.next <= now) else { return };
         let is_new = now <= announce.until;
         // In a large mesh summaries are rare, so announcements continue as keepalives.
-        if is_new || summary_period_us(self.hub.roster().sectors.len()) > ALIVE_EVERY_US {
-            self.hub.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Leads { sector: self.sector, claim });
-            self.hub.health().state().mesh.on_announcement(now, self.sector);
+        if is_new || summary_period_us(self.sectors.post().roster().load().sectors.len()) > ALIVE_EVERY_US {
+            self.sectors.post().publish(lanes::TOPIC_SUMMARY, &SectorGossip::Leads { sector: self.sector, claim });
+            self.sectors.health().state().mesh.on_announcement(now, self.sector);
         }
         let gap_us = if is_new { ANNOUNCE_BACKOFF.delay_us(announce.sent).cast_signed() } else { ALIVE_EVERY_US };
         self.announce = Some(Announce { next: now.plus_us(gap_us), sent: announce.sent.saturating_add(1), ..announce });

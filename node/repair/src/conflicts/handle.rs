@@ -130,7 +130,7 @@ impl ConflictHandle {
 
     /// Sends a request to the sector's coordinator. If the coordinator is unknown, tries each voter in turn.
     pub(super) async fn ask_sector(&self, sector: SectorId, request: SectorRequest) -> Result<Answer, ConflictError> {
-        let known = self.mesh.sectors().look_up_coordinator(sector).await.map(|coordinator| vec![coordinator.node]);
+        let known = self.mesh.sectors().coordinators().look_up(sector).await.map(|coordinator| vec![coordinator.node]);
         let mut answer = Err(ConflictError::NoSector(sector));
         for node in known.unwrap_or_else(|| voters(&self.mesh.roster(), sector).to_vec()) {
             answer = self.ask(node, Request::Sector(sector, request.clone())).await;

@@ -50,7 +50,7 @@ pub(super) async fn run(hub: &ConflictHandle, dir: &Path) {
             }
         }
         for (&sector, handover) in &mut handovers {
-            handover.follow(hub.mesh.sectors().voter_state(sector));
+            handover.follow(hub.mesh.sectors().voter_groups().state(sector));
             if let Err(error) = handover.save().await {
                 tracing::warn!(rate_limited = true, %error, %sector, "cannot save the conflict log's copy");
             }

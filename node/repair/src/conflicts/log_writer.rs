@@ -33,7 +33,8 @@ impl ConflictHandle {
         let voter_state = self
             .mesh
             .sectors()
-            .voter_state(sector)
+            .voter_groups()
+            .state(sector)
             .filter(|voter_state| voter_state.lock().coordinator.term().is_some());
         Ok(LogWriter { hub: self, sector, voter_state: voter_state.ok_or(ConflictError::NoCoordinator(sector))? })
     }

@@ -109,10 +109,10 @@ async fn review(hub: &ConflictHandle) {
     loop {
         shared_tick::sleep(REVIEW_EVERY).await;
         let mesh = &hub.mesh;
-        let coordinated = hub.mesh.sectors().coordinated();
+        let coordinated = hub.mesh.sectors().voter_groups().coordinated();
         watches.retain(|sector, _| coordinated.contains(sector));
         for sector in coordinated {
-            let view = mesh.sectors().view(sector);
+            let view = mesh.sectors().registry().view(sector);
             let expected = hub.arrival.context_hash(mesh.post().context());
             for suspicion in watches.entry(sector).or_default().look(&view, mesh.me(), expected, mesh.now()) {
                 hub.arrival.suspect(suspicion);
@@ -131,7 +131,7 @@ async fn follow(hub: &ConflictHandle) {
     let journal = hub.mesh.journal();
     let mut urgent = 0;
     loop {
-        let held = hub.mesh.sectors().quarantined();
+        let held = hub.mesh.sectors().registry().quarantined();
         let counts = hub.counts();
         let before = hub.arrival.set_quarantined(&held);
         if let Some((subject, reason)) = change(&held, &before, "a conflict was upheld") {

@@ -44,7 +44,12 @@ impl ConflictHandle {
                 }
                 (Observation::Repeat { .. } | Observation::Output { .. }, ..) | (_, None, _) => Finding::Nothing,
                 (Observation::Context { expected, .. }, Some(answer), _) => {
-                    let poll = ContextPoll::of(&self.mesh.sectors().view(sector), reporter, *expected, self.mesh.now());
+                    let poll = ContextPoll::of(
+                        &self.mesh.sectors().registry().view(sector),
+                        reporter,
+                        *expected,
+                        self.mesh.now(),
+                    );
                     Finding::Polled { answer, poll }
                 }
                 (_, Some(answer), _) => Finding::Asked(answer),

@@ -125,7 +125,7 @@ impl Composer {
         }
         let numbers: Vec<SectorId> = self.layout.sectors.iter().map(|sector| sector.sector).collect();
         ask_for_one(sectors, &numbers);
-        let kept = sectors.kept();
+        let kept = sectors.registry().kept();
         let known: Vec<Known> =
             numbers.iter().map(|sector| known(sectors, *sector, kept.contains(sector), now)).collect();
         let cells = cells::cells(&self.layout, &known, &member.mesh.freezes().view(), now);
@@ -135,8 +135,13 @@ impl Composer {
             layout: self.layout.version.clone(),
             cells,
             sources: known.iter().map(Known::source).collect(),
-            coordinators: numbers.iter().map(|sector| sectors.coordinator_of(*sector).map(|one| one.node)).collect(),
-            leads: clusters.map(|cluster| sectors.lead_of(cluster.cluster, now).map(|(node, _)| node)).collect(),
+            coordinators: numbers
+                .iter()
+                .map(|sector| sectors.coordinators().get(*sector).map(|one| one.node))
+                .collect(),
+            leads: clusters
+                .map(|cluster| sectors.leases().lead_of(cluster.cluster, now).map(|(node, _)| node))
+                .collect(),
             classes: cells::class_delays(&known),
         })
     }
@@ -162,21 +167,21 @@ fn own_account(state: &ApiState) -> Result<Option<AccountRow>, ApiError> {
 fn known(sectors: &SectorHandle, sector: SectorId, is_kept: bool, now: TimeUs) -> Known {
     // A fetched copy is not updated with new heartbeats. Evaluate it as of its fetch time. Otherwise its agents would
     // appear to go offline.
-    let at = if is_kept { Some(now) } else { sectors.refreshed(sector) };
+    let at = if is_kept { Some(now) } else { sectors.registry().refreshed(sector) };
     match at.filter(|at| now.since_us(*at) < COPY_MAX_AGE_US) {
-        Some(at) => Known::Copy { view: sectors.view(sector), at },
-        None => sectors.recent_summary(sector).map_or(Known::Nothing, Known::Summary),
+        Some(at) => Known::Copy { view: sectors.registry().view(sector), at },
+        None => sectors.coordinators().recent_summary(sector).map_or(Known::Nothing, Known::Summary),
     }
 }
 
 /// Requests a refresh of the least recently refreshed sector. In a large mesh, only this node's own are refreshed.
 fn ask_for_one(sectors: &SectorHandle, numbers: &[SectorId]) {
     // An ordinary node does not replicate even its own sector.
-    let kept = sectors.kept();
-    let own = sectors.own();
+    let kept = sectors.registry().kept();
+    let own = sectors.registry().own();
     let is_large = numbers.len() > ASKED_SECTORS_MAX;
     let others = numbers.iter().filter(|sector| !kept.contains(*sector) && (!is_large || own.contains(*sector)));
-    if let Some(oldest) = others.min_by_key(|sector| sectors.refreshed(**sector)) {
-        sectors.refresh_soon(*oldest);
+    if let Some(oldest) = others.min_by_key(|sector| sectors.registry().refreshed(**sector)) {
+        sectors.fetcher().refresh_soon(*oldest);
     }
 }

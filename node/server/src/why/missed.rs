@@ -41,7 +41,7 @@ pub(super) async fn gather(member: &Member, named: Option<EventId>) -> Option<Pa
     let mut sectors: Vec<_> = roster.hosted_by(member.mesh.me()).map(|agent| agent.cluster.sector).collect();
     sectors.sort_unstable();
     sectors.dedup();
-    let last = member.mesh.sectors().report(sectors, Window::Each(Granularity::Hour)).await.last_event;
+    let last = member.mesh.sectors().slis().report(sectors, Window::Each(Granularity::Hour)).await.last_event;
     let unheard = last.filter(|row| heard.iter().all(|own| own.event != row.event)).map(Participation::Unheard);
     let known = heard.into_iter().map(Participation::Heard).chain(unheard);
     known

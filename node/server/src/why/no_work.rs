@@ -72,7 +72,7 @@ pub(super) async fn answer(
     let Ok(member) = state.member() else {
         return Ok(Json(DiagnosisBuilder::from_alerts(FindingKind::Work, &status, blocks_readiness).build()));
     };
-    let sectors = member.mesh.sectors().own();
+    let sectors = member.mesh.sectors().registry().own();
     member.mesh.refresh(|sector| sectors.contains(&sector)).await;
     let own = own_agents(member, which.agent.as_deref())?;
     let covers =

@@ -184,7 +184,7 @@ impl Host {
         if !is_own || !is_consistent {
             return Err(Failure::declined(format!("agent {} on this host cannot do this work", order.agent)));
         }
-        if services.mesh.sectors().quarantined().contains(&order.agent) {
+        if services.mesh.sectors().registry().quarantined().contains(&order.agent) {
             return Err(Failure::unavailable(format!("agent {} is quarantined", order.agent)));
         }
         // A run that exists already has its own kill switch, and a frozen one still answers polls.

@@ -51,7 +51,7 @@ impl Proof<'_> {
         let sector =
             services.ledger.reader().roster().agents.get(&receipt.report.agent).map(|agent| agent.cluster.sector);
         let Some(sector) = sector else { return };
-        let coordinator = services.mesh.sectors().look_up_coordinator(sector).await;
+        let coordinator = services.mesh.sectors().coordinators().look_up(sector).await;
         if let (Some(coordinator), Some(expected)) = (coordinator, self.lie.output) {
             let work = Some(Work { job: self.job.clone(), ticket: encode(&self.ticket(coordinator.node)) });
             let observation = Observation::Repeat { receipt: Box::new(receipt), expected };

@@ -132,32 +132,32 @@ impl Dispatcher {
         let received = self.post.clock().reading().mesh_time(received_us);
         let sectors = self.sectors.clone();
         let asker = self.post.roster().load().node_of(peer);
-        let is_ordinary = self.post.roster().hubs().is_ordinary();
+        let is_ordinary = self.post.is_ordinary();
         let answer = match question {
             ControlRequest::MeshClock | ControlRequest::Health { .. } if is_ordinary => {
                 ControlAnswer::Refused("this node is not a hub or a validator".to_owned())
             }
             ControlRequest::MeshClock => self.post.clock().answer(received_us),
             ControlRequest::Clock => self.clock(TimeUs(received_us)),
-            ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.who_leads(sector)),
+            ControlRequest::WhoLeads(sector) => ControlAnswer::Leads(self.sectors.coordinators().who_leads(sector)),
             ControlRequest::Delta { sector, after } => {
-                return self.read_later(*peer, pending, move || sectors.answer_delta_request(sector, after));
+                return self.read_later(*peer, pending, move || sectors.fetcher().answer(sector, after));
             }
             ControlRequest::Search(request) => {
-                return self.read_later(*peer, pending, move || sectors.answer_search(*request));
+                return self.read_later(*peer, pending, move || sectors.search().answer(*request));
             }
             ControlRequest::BreakerOrders(theirs) => {
                 ControlAnswer::BreakerOrders(self.sectors.health().exchange(theirs, received))
             }
             ControlRequest::Probe(host) => {
-                return self
-                    .reply_later(pending, async move { failure_detector::witness(&sectors, asker, host).await });
+                return self.reply_later(pending, async move {
+                    failure_detector::witness(sectors.post(), sectors.health(), asker, host).await
+                });
             }
             ControlRequest::Feed { sector, term, cursor } => {
                 let host = asker.unwrap_or(NodeId(0));
-                return self.reply_later(pending, async move {
-                    sectors.answer_feed_request(host, sector, term, cursor).await
-                });
+                return self
+                    .reply_later(pending, async move { sectors.feeds().answer(host, sector, term, cursor).await });
             }
             ControlRequest::Health { known, waits } => {
                 return self.reply_later(pending, async move {
@@ -165,7 +165,7 @@ impl Dispatcher {
                 });
             }
             ControlRequest::Slis { sector, window } => {
-                ControlAnswer::Slis(Box::new(self.sectors.sli_store().excerpt(sector, received, window)))
+                ControlAnswer::Slis(Box::new(self.sectors.slis().store().excerpt(sector, received, window)))
             }
         };
         self.reply(pending.0, answer);
@@ -224,13 +224,13 @@ impl Dispatcher {
         match notice {
             ControlNotice::Batch { sector, batch } => self.on_batch(from, sector, batch),
             ControlNotice::Forward { cluster, tenure, batches } => {
-                let Some(voter_state) = self.sectors.voter_state(cluster.sector) else { return };
+                let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
                 if !is_plausible_forward(&batches) {
                     self.post.metrics().count_drops("control-oversized", 1);
                     return;
                 }
                 let now = self.post.now();
-                let holds = self.sectors.check_tenure(cluster, from, tenure, now);
+                let holds = self.sectors.leases().check_tenure(cluster, from, tenure, now);
                 let verified: Vec<VerifiedBatch> =
                     batches.into_iter().filter_map(|batch| self.verified(batch)).collect();
                 {
@@ -251,9 +251,9 @@ impl Dispatcher {
             ControlNotice::Suspect { cluster, host } => self.on_suspicion(from, cluster, host, false),
             ControlNotice::Cleared { cluster, host } => self.on_suspicion(from, cluster, host, true),
             ControlNotice::AskFull { sector, newest } => {
-                let leads = self.sectors.coordinator_of(sector).is_some_and(|coordinator| coordinator.node == from);
+                let leads = self.sectors.coordinators().get(sector).is_some_and(|coordinator| coordinator.node == from);
                 // The hub that an ordinary node polls can withhold a new coordinator.
-                let may_lead = self.sectors.is_ordinary() && voters(&self.sectors.roster(), sector).contains(&from);
+                let may_lead = self.post.is_ordinary() && voters(&self.post.roster().load(), sector).contains(&from);
                 if (leads || may_lead) && self.host.try_send(HostSignal::AskFull { sector, newest }).is_err() {
                     self.post.metrics().count_drops("control-signals", 1);
                 }
@@ -277,15 +277,15 @@ impl Dispatcher {
             },
             None => batch,
         };
-        if let Some(voter_state) = self.sectors.voter_state(sector)
-            && self.sectors.coordinated().contains(&sector)
+        if let Some(voter_state) = self.sectors.voter_groups().state(sector)
+            && self.sectors.voter_groups().coordinated().contains(&sector)
         {
             voter_state.lock().coordinator.on_batch(batch, now);
             voter_state.wake();
             return;
         }
         // Forward only batches received directly from the host, to prevent loops.
-        let coordinator = self.sectors.coordinator_of(sector).map(|coordinator| coordinator.node);
+        let coordinator = self.sectors.coordinators().get(sector).map(|coordinator| coordinator.node);
         if from == host
             && let Some(target) = coordinator.filter(|target| *target != self.post.me())
         {
@@ -298,8 +298,8 @@ impl Dispatcher {
     /// node has no connection to it either.
     fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
         let now = self.post.now();
-        let leads = self.sectors.lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
-        let Some(voter_state) = self.sectors.voter_state(cluster.sector).filter(|_| leads) else { return };
+        let leads = self.sectors.leases().lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
+        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector).filter(|_| leads) else { return };
         if is_cleared {
             voter_state.lock().coordinator.on_seen(host, now);
         } else if !self.post.reaches(host) {

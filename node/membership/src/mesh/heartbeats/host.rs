@@ -64,7 +64,7 @@ pub(in crate::mesh) async fn run(
     let reports = Arc::clone(reports);
     let signed_by = post.key().public();
     let mut host = Host { me: post.me(), post, sectors, reports, heartbeats: BTreeMap::new(), signed_by };
-    let mut changes = host.sectors.changes();
+    let mut changes = host.sectors.changes().subscribe();
     while !host.sectors.is_retired() {
         host.tick();
         let every = if host.is_uncommitted() { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
@@ -105,12 +105,12 @@ impl Host {
         let now = self.post.now();
         let mut due = Vec::new();
         for (sector, heartbeat) in &mut self.heartbeats {
-            let committed = self.sectors.committed(*sector, self.me);
+            let committed = self.sectors.registry().committed(*sector, self.me);
             if committed > heartbeat.committed && is_plausible_sequence(committed, now) {
                 heartbeat.committed = committed;
                 heartbeat.sender.on_committed(committed);
             }
-            let generation = self.sectors.generation(*sector);
+            let generation = self.sectors.registry().generation(*sector);
             if std::mem::replace(&mut heartbeat.generation, generation) != generation {
                 // A new group starts without heartbeats, so it would reject a delta.
                 heartbeat.sender.on_full_requested();
@@ -154,7 +154,7 @@ impl Host {
                 agents: BTreeSet::new(),
                 committed: 0,
                 polls_uncommitted: 0,
-                generation: self.sectors.generation(sector),
+                generation: self.sectors.registry().generation(sector),
             });
             match heartbeat.sender.observe(report) {
                 Ok(()) => {
@@ -177,16 +177,17 @@ impl Host {
     fn send(&mut self, sector: SectorId, batch: HostBatch) {
         let now = self.post.now();
         let roster = self.post.roster().load();
-        let lead = assigned_cluster(&roster, self.me, sector).and_then(|cluster| self.sectors.lead_of(cluster, now));
+        let lead =
+            assigned_cluster(&roster, self.me, sector).and_then(|cluster| self.sectors.leases().lead_of(cluster, now));
         let lead = lead.map(|(node, _)| node).filter(|node| self.post.reaches(*node));
-        let target = lead.or_else(|| self.sectors.coordinator_of(sector).map(|coordinator| coordinator.node));
-        let Some(target) = target.or_else(|| self.sectors.second_hub(sector)) else {
+        let target = lead.or_else(|| self.sectors.coordinators().get(sector).map(|coordinator| coordinator.node));
+        let Some(target) = target.or_else(|| self.sectors.feeds().second_hub(sector)) else {
             tracing::debug!(%sector, "dropping heartbeat batch: no cluster lead or coordinator is known yet");
             return;
         };
         let batch = batch.sign(self.post.context(), &self.post.key());
         if self.heartbeats.get_mut(&sector).is_some_and(|heartbeat| heartbeat.copy_timer.should_copy(now))
-            && let Some(hub) = self.sectors.second_hub(sector).filter(|hub| *hub != target)
+            && let Some(hub) = self.sectors.feeds().second_hub(sector).filter(|hub| *hub != target)
         {
             self.post.notify(hub, ControlNotice::Batch { sector, batch: batch.clone() });
         }

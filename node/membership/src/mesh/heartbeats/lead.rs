@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::{ControlNotice, MeshTransport};
-use crate::sectors::{SectorHandle, assigned_hosts};
+use crate::sectors::{Coordinators, SectorHandle, assigned_hosts};
 
 /// Interval for checking leases. After losing a lease, this node keeps relaying for at most this long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -135,13 +135,13 @@ pub(in crate::mesh) async fn run(
     loop {
         let now = post.now();
         // A node with outdated software stops sending keepalives, so that its leases move to other nodes.
-        let led = if sectors.is_retired() { BTreeMap::new() } else { sectors.led_by(me, now) };
+        let led = if sectors.is_retired() { BTreeMap::new() } else { sectors.leases().led_by(me, now) };
         post.metrics().set_leads("lead", i64::try_from(led.len()).unwrap_or(i64::MAX));
         lead_relays.set_led(&led, post, now);
         keepalives.retain(&led);
         for (cluster, tenure, action) in lead_relays.poll(now) {
             if keepalives.should_send(cluster.sector, &action, now) {
-                act(post, sectors, cluster, tenure, action);
+                act(post, sectors.coordinators(), cluster, tenure, action);
             }
         }
         let until_due = lead_relays.until_due(post.now());
@@ -154,9 +154,15 @@ pub(in crate::mesh) async fn run(
     }
 }
 
-fn act(post: &MeshTransport, sectors: &SectorHandle, cluster: ClusterId, tenure: Tenure, action: AggregatorAction) {
+fn act(
+    post: &MeshTransport,
+    coordinators: &Coordinators,
+    cluster: ClusterId,
+    tenure: Tenure,
+    action: AggregatorAction,
+) {
     // Without a coordinator the batches are dropped. Hosts resend anything that was not committed.
-    let Some(coordinator) = sectors.coordinator_of(cluster.sector) else { return };
+    let Some(coordinator) = coordinators.get(cluster.sector) else { return };
     let notice = match action {
         AggregatorAction::Forward(batches) => ControlNotice::Forward { cluster, tenure, batches },
         AggregatorAction::Suspect { host, silent_us } => {

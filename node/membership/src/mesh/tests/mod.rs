@@ -67,7 +67,7 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
     let (term, dead) = agreed_coordinator(&nodes).unwrap();
     let position = nodes.iter().position(|node| node.handle().me() == dead).unwrap();
     let witness = nodes.iter().position(|node| node.handle().me() == NodeId(4)).unwrap();
-    let heard = nodes[witness].handle().sectors().committed(SECTOR, NodeId(4));
+    let heard = nodes[witness].handle().sectors().registry().committed(SECTOR, NodeId(4));
     nodes.remove(position).crash().await;
     until("a new coordinator is elected in a later term", Duration::from_secs(15), || {
         agreed_coordinator(&nodes).is_some_and(|(later, node)| later > term && node != dead)
@@ -77,7 +77,7 @@ async fn sector_forms_and_fails_over_to_new_coordinator() {
         nodes.iter().filter(|node| node.handle().me() != NodeId(5)).all(|node| {
             let mesh = node.handle();
             mesh.lead_of(CLUSTER).is_some_and(|(lead, _)| lead != dead)
-                && mesh.sectors().committed(SECTOR, NodeId(4)) > heard
+                && mesh.sectors().registry().committed(SECTOR, NodeId(4)) > heard
         })
     })
     .await;
@@ -94,7 +94,7 @@ async fn formed(nodes: &[TestNode]) -> (&TestNode, &TestNode) {
 }
 
 fn is_coordinator(node: &TestNode) -> bool {
-    node.handle().sectors().coordinated().contains(&SECTOR)
+    node.handle().sectors().voter_groups().coordinated().contains(&SECTOR)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,7 +119,7 @@ async fn voter_restarts_after_a_storage_error() {
     until("the coordinator steps down", patience, || !is_coordinator(full)).await;
     full.fill_disk(false);
     until("its voter applies entries of a later term", patience, || {
-        let voter_state = full.handle().sectors().voter_state(SECTOR);
+        let voter_state = full.handle().sectors().voter_groups().state(SECTOR);
         voter_state.is_some_and(|voter_state| voter_state.lock().state.applied().term > term)
     })
     .await;
@@ -133,9 +133,9 @@ async fn read_only_voter_of_private_mesh_keeps_its_registry_current() {
     let (_, voter) = formed(&nodes).await;
     voter.group().set_read_only(true);
     let sectors = voter.handle().sectors();
-    let voter_state = sectors.voter_state(SECTOR).unwrap();
+    let voter_state = sectors.voter_groups().state(SECTOR).unwrap();
     until("the replica is ahead of the voter", Duration::from_secs(30), || {
-        let version = sectors.version(SECTOR);
+        let version = sectors.registry().version(SECTOR);
         version > voter_state.lock().state.applied()
     })
     .await;
@@ -150,7 +150,7 @@ async fn ordinary_node_follows_failover_without_a_replica() {
     let mesh = ordinary.handle();
     let all = usize::try_from(HOSTS).unwrap() * AGENTS_EACH;
     until("the ordinary node is ready", patience, || {
-        mesh.sectors().kept().is_empty() && mesh.not_ready().is_empty() && mesh.unformed().is_empty()
+        mesh.sectors().registry().kept().is_empty() && mesh.not_ready().is_empty() && mesh.unformed().is_empty()
     })
     .await;
     until("a voter shows every agent active", patience, || active_in(nodes[0].handle()) == all).await;
@@ -162,17 +162,18 @@ async fn ordinary_node_follows_failover_without_a_replica() {
         mesh.coordinator_of(SECTOR).is_some_and(|new| new.term > term && new.node != dead)
     })
     .await;
-    let committed = mesh.sectors().committed(SECTOR, mesh.me());
+    let committed = mesh.sectors().registry().committed(SECTOR, mesh.me());
     let later = mesh.coordinator_of(SECTOR).unwrap().term;
     until("the feed has a new lease and a new heartbeat", patience, || {
         mesh.lead_of(CLUSTER).is_some_and(|(lead, tenure)| lead != dead && tenure.fencing.term >= later)
-            && mesh.sectors().committed(SECTOR, mesh.me()) > committed
+            && mesh.sectors().registry().committed(SECTOR, mesh.me()) > committed
     })
     .await;
-    assert!(mesh.sectors().version(SECTOR).term < later, "an ordinary node must not follow the registry");
+    assert!(mesh.sectors().registry().version(SECTOR).term < later, "an ordinary node must not follow the registry");
 
     ordinary.set_hubs(&[]);
-    until("the node replicates its sector again", patience, || mesh.sectors().version(SECTOR).term >= later).await;
+    until("the node replicates its sector again", patience, || mesh.sectors().registry().version(SECTOR).term >= later)
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -184,28 +185,30 @@ async fn ordinary_node_rejects_forged_lease_and_quarantine() {
         agreed_coordinator(&nodes).is_some() && nodes.iter().all(|node| node.handle().lead_of(CLUSTER).is_some())
     })
     .await;
-    let liar = nodes.iter().map(|node| node.handle().sectors()).find(|it| it.coordinated().is_empty()).unwrap();
-    let real = liar.lease_of(CLUSTER).unwrap();
+    let liar =
+        nodes.iter().map(|node| node.handle().sectors()).find(|it| it.voter_groups().coordinated().is_empty()).unwrap();
+    let real = liar.leases().lease_of(CLUSTER).unwrap();
     let false_lead = NodeId(99);
     let fencing = FencingToken::new(real.fencing.term, u64::MAX);
-    let until_then = liar.now().plus_us(50_000_000);
-    let quarantine = Quarantine { since: fencing, agents: liar.roster().agents.keys().copied().collect() };
-    liar.forge(Lease { lead: false_lead, until: until_then, fencing, ..real }, quarantine);
+    let until_then = liar.post().now().plus_us(50_000_000);
+    let quarantine =
+        Quarantine { since: fencing, agents: liar.post().roster().load().agents.keys().copied().collect() };
+    liar.registry().forge(Lease { lead: false_lead, until: until_then, fencing, ..real }, quarantine);
 
     // The node polls its first hub first.
     let mut hubs = [1, 2, 3];
-    hubs.sort_by_key(|hub| NodeId(*hub) != liar.me());
+    hubs.sort_by_key(|hub| NodeId(*hub) != liar.post().me());
     ordinary.set_hubs(&hubs);
     let sectors = ordinary.handle().sectors();
     until("the feed names the real lead", patience, || {
-        let has_feed = sectors.second_hub(SECTOR).is_some();
-        let lead = sectors.lease_of(CLUSTER).map(|it| it.lead);
+        let has_feed = sectors.feeds().second_hub(SECTOR).is_some();
+        let lead = sectors.leases().lease_of(CLUSTER).map(|it| it.lead);
         assert_ne!(lead, Some(false_lead));
-        assert_eq!(sectors.quarantined(), BTreeSet::new());
+        assert_eq!(sectors.registry().quarantined(), BTreeSet::new());
         has_feed && lead.is_some()
     })
     .await;
-    assert!(!liar.quarantined().is_empty(), "the hub must have lied throughout");
+    assert!(!liar.registry().quarantined().is_empty(), "the hub must have lied throughout");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -217,10 +220,12 @@ async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
     })
     .await;
     let (_, hider) = agreed_coordinator(&nodes).unwrap();
-    for voter in nodes.iter().map(|node| node.handle().sectors()).filter(|voter| voter.me() != hider) {
-        let lease = voter.lease_of(CLUSTER).unwrap();
+    for voter in nodes.iter().map(|node| node.handle().sectors()).filter(|voter| voter.post().me() != hider) {
+        let lease = voter.leases().lease_of(CLUSTER).unwrap();
         let since = FencingToken::new(lease.fencing.term, u64::MAX);
-        voter.forge(lease, Quarantine { since, agents: voter.roster().agents.keys().copied().collect() });
+        voter
+            .registry()
+            .forge(lease, Quarantine { since, agents: voter.post().roster().load().agents.keys().copied().collect() });
     }
 
     let mut hubs = [1, 2, 3];
@@ -228,7 +233,8 @@ async fn ordinary_node_leaves_a_hub_that_hides_a_quarantine() {
     ordinary.set_hubs(&hubs);
     let sectors = ordinary.handle().sectors();
     // A regular turn takes 60 s.
-    until("the feed has the quarantine", Duration::from_secs(40), || !sectors.quarantined().is_empty()).await;
+    until("the feed has the quarantine", Duration::from_secs(40), || !sectors.registry().quarantined().is_empty())
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -263,9 +269,9 @@ async fn replacing_absent_voter_restores_fault_tolerance() {
     })
     .await;
     nodes.remove(1).crash().await;
-    let heard = nodes[0].handle().sectors().committed(SECTOR, NodeId(4));
+    let heard = nodes[0].handle().sectors().registry().committed(SECTOR, NodeId(4));
     until("two of three voters commit heartbeats without nodes 2 and 3", Duration::from_secs(30), || {
-        nodes[0].handle().sectors().committed(SECTOR, NodeId(4)) > heard
+        nodes[0].handle().sectors().registry().committed(SECTOR, NodeId(4)) > heard
     })
     .await;
 }
@@ -343,10 +349,10 @@ async fn cancelled_fetch_does_not_block_later_ones() {
     until("a voter shows every agent active", Duration::from_secs(30), || active_in(nodes[0].handle()) == all).await;
     let outsider = nodes[4].handle();
     // Start a fetch and drop it, as the server does when an API client disconnects.
-    let _ = futures::FutureExt::now_or_never(outsider.sectors().refresh(SECTOR));
+    let _ = futures::FutureExt::now_or_never(outsider.sectors().fetcher().refresh(SECTOR));
     let fetched = async {
         while active_in(outsider) < all {
-            outsider.sectors().refresh(SECTOR).await;
+            outsider.sectors().fetcher().refresh(SECTOR).await;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };

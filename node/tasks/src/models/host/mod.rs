@@ -243,7 +243,7 @@ impl ModelHost {
         if open.is_delegated {
             check_delegate(&row, &from.account)?;
         }
-        if services.mesh.sectors().quarantined().contains(&agent) {
+        if services.mesh.sectors().registry().quarantined().contains(&agent) {
             return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
         }
         self.executor.kill_switch.check_agent(agent)?;

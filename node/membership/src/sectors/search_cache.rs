@@ -8,7 +8,7 @@ use mesh30k_types::time::TimeUs;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 
-use crate::sectors::SectorHandle;
+use crate::control::clock::MeshClock;
 
 /// A result is kept for 5 ms per host in it, so repeating a search verifies the heartbeats of about 200 hosts a second.
 const FRESH_PER_HOST_US: i64 = 5_000;
@@ -25,18 +25,24 @@ struct Entry {
     result: OnceCell<(TimeUs, i64, Arc<RegistryView>)>,
 }
 
-/// The latest searches. Clones share the same state.
-#[derive(Clone, Default)]
-pub(super) struct SearchCache(Arc<Mutex<VecDeque<Arc<Entry>>>>);
+/// The latest searches.
+#[derive(Default)]
+pub(super) struct SearchCache(Mutex<VecDeque<Arc<Entry>>>);
 
 impl SearchCache {
-    /// Returns the cached result, or runs the search.
-    pub(super) async fn get(&self, sectors: &SectorHandle, search: &Search, breadth: Breadth) -> Arc<RegistryView> {
-        let entry = self.entry(search, breadth, sectors.now());
-        let run = || async {
-            let registry = Box::pin(sectors.search(search, breadth)).await;
+    /// Returns the cached result, or awaits `ask`.
+    pub(super) async fn get(
+        &self,
+        clock: &MeshClock,
+        search: &Search,
+        breadth: Breadth,
+        ask: impl Future<Output = RegistryView>,
+    ) -> Arc<RegistryView> {
+        let entry = self.entry(search, breadth, clock.now());
+        let run = move || async move {
+            let registry = ask.await;
             let hosts = registry.sectors().map(|view| view.hosts().count()).sum();
-            (sectors.now(), lifetime_us(hosts), Arc::new(registry))
+            (clock.now(), lifetime_us(hosts), Arc::new(registry))
         };
         let (.., registry) = entry.result.get_or_init(run).await;
         Arc::clone(registry)
