@@ -75,7 +75,7 @@ impl Authority {
     #[must_use]
     pub fn resume(genesis: &Genesis, last: &[ValidatorSetChange]) -> Self {
         let mut authority = Self::of(genesis);
-        for handover in last.iter() {
+        for handover in last {
             authority.enter(handover, handover.leads_to());
         }
         authority

@@ -209,7 +209,9 @@ impl Genesis {
             put(index::node_of_transport(&record.transport_key), encode(&record.id));
             put(NodeRecord::key(record.id), encode(&record));
             let volunteer = record.volunteer_key(attested.contains(&node.account), false);
-            if let Some(key) = volunteer.filter(|_| !self.kind().is_private()) {
+            if !self.kind().is_private()
+                && let Some(key) = volunteer
+            {
                 put(key, encode(&record.id));
             }
             next_node = next_node.next();

@@ -141,8 +141,14 @@ fn moved(before: &dyn StateRead, changes: &ChangeSet) -> Result<[i128; 5], State
         if !HOLDERS.iter().any(|prefix| key.starts_with(prefix)) {
             continue;
         }
-        let was = before.get(key)?.map_or(Ok(Amounts::default()), |bytes| held(key, &bytes))?;
-        let is = value.as_deref().map_or(Ok(Amounts::default()), |bytes| held(key, bytes))?;
+        let was = match before.get(key)? {
+            Some(bytes) => held(key, &bytes)?,
+            None => Amounts::default(),
+        };
+        let is = match value.as_deref() {
+            Some(bytes) => held(key, bytes)?,
+            None => Amounts::default(),
+        };
         for (sum, (was, is)) in moved.iter_mut().zip(was.into_iter().zip(is)) {
             *sum = sum.saturating_add(difference(was, is));
         }

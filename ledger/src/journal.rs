@@ -46,8 +46,14 @@ pub fn opening(state: &dyn StateRead) -> Result<String, StateError> {
 pub fn block(before: &dyn StateRead, changes: &ChangeSet) -> Result<Option<String>, StateError> {
     let mut postings = Vec::new();
     for (key, value) in changes.iter().filter(|(key, _)| key.starts_with(&[keyspace::ACCOUNTS])) {
-        let old = before.get(key)?.map_or(Ok(Account::default()), |bytes| decode_record(key, &bytes))?;
-        let new = value.as_deref().map_or(Ok(Account::default()), |bytes| decode_record(key, bytes))?;
+        let old: Account = match before.get(key)? {
+            Some(bytes) => decode_record(key, &bytes)?,
+            None => Account::default(),
+        };
+        let new: Account = match value.as_deref() {
+            Some(bytes) => decode_record(key, bytes)?,
+            None => Account::default(),
+        };
         post_account(&mut postings, key, &old, &new)?;
     }
     if let Some(Some(bytes)) = changes.get(keyspace::GLOBALS) {

@@ -105,7 +105,11 @@ pub fn prove(blocks: &[BlockId], height: Height) -> Option<BlockProof> {
     let mut siblings = Vec::new();
     while !level.is_empty() {
         // Above the peak of the block's mountain, the index is out of range.
-        siblings.extend(level.get(index ^ 1).filter(|_| index < level.len()).copied());
+        if index < level.len()
+            && let Some(sibling) = level.get(index ^ 1)
+        {
+            siblings.push(*sibling);
+        }
         index >>= 1;
         let (pairs, peak) = level.as_chunks::<2>();
         hashes.extend_from_slice(peak);

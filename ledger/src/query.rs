@@ -160,7 +160,10 @@ singles! {
 /// # Errors
 /// Fails if the state cannot be read.
 pub fn next_validator_set(state: State<'_>) -> Answer<ValidatorSet> {
-    read(state, keyspace::NEXT_VALIDATORS)?.map_or_else(|| validator_set(state), Ok)
+    match read(state, keyspace::NEXT_VALIDATORS)? {
+        Some(next) => Ok(next),
+        None => validator_set(state),
+    }
 }
 
 /// Returns an epoch's validator set, or `None` if the epoch is in the future or has been pruned.

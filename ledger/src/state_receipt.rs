@@ -109,7 +109,9 @@ impl StateReceipt {
     #[must_use]
     pub fn account_id(&self) -> Option<AccountId> {
         let (domain, id) = self.key.split_first()?;
-        (*domain == keyspace::ACCOUNTS).then_some(())?;
+        if *domain != keyspace::ACCOUNTS {
+            return None;
+        }
         id.try_into().ok().map(AccountId)
     }
 
@@ -128,7 +130,10 @@ impl StateReceipt {
     /// # Errors
     /// Returns the first check that fails.
     pub fn verify_operators(&self, genesis: &Genesis) -> Result<Operators, StateReceiptError> {
-        let value = self.verify(genesis)?.filter(|_| self.key == OPERATORS_KEY);
+        let value = self.verify(genesis)?;
+        if self.key != OPERATORS_KEY {
+            return Err(StateReceiptError::NoOperators);
+        }
         value.and_then(|bytes| decode_record(&self.key, bytes).ok()).ok_or(StateReceiptError::NoOperators)
     }
 }

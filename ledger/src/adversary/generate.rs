@@ -142,8 +142,13 @@ impl<'a> Generator<'a> {
 
     /// Returns a value for a field, sometimes from a field of the same name that the coalition has seen.
     fn field(&mut self, name: &str, schema: &Value) -> Value {
-        let borrowed = self.rng.random::<bool>().then(|| find(self.source().op.as_object()?.values().next()?, name));
-        borrowed.flatten().cloned().unwrap_or_else(|| self.value(schema))
+        let borrow = |op: &Value| find(op.as_object()?.values().next()?, name).cloned();
+        if self.rng.random::<bool>()
+            && let Some(borrowed) = borrow(&self.source().op)
+        {
+            return borrowed;
+        }
+        self.value(schema)
     }
 
     /// Returns a value of a type whose schema says too little, or `None` for any other type.

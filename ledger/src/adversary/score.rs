@@ -122,7 +122,9 @@ impl Books {
             let escrow: Escrow = decode_record(&key, &bytes)?;
             locked.push((Some(escrow.opener), escrow.locked));
             let is_special = escrow.purpose != Purpose::default() && is_member(&escrow.opener);
-            tasks.extend(is_special.then_some((escrow.opener, escrow.purpose)));
+            if is_special {
+                tasks.insert((escrow.opener, escrow.purpose));
+            }
         }
         let first = &Hash::ZERO;
         let all = usize::MAX;

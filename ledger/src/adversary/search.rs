@@ -279,7 +279,10 @@ impl Search {
             rest.try_fold(self.empty.clone(), |sequence, (_, action)| self.extend(&sequence, (*action).clone()))
         };
         let shorter = (0..actions.len()).filter_map(without).find(|shorter| works(shorter));
-        shorter.map_or_else(|| attack.clone(), |shorter| self.shrink(shorter, works))
+        match shorter {
+            Some(shorter) => self.shrink(shorter, works),
+            None => attack.clone(),
+        }
     }
 }
 

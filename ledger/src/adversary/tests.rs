@@ -67,7 +67,7 @@ fn find_nothing(seed: u64, sequences: u64) {
         let (executed, rejected) = counts.values().fold((0, 0), |sum, it| (sum.0 + it.executed, sum.1 + it.rejected));
         println!("no attack in {sequences} sequences of {actions} actions; {executed} executed, {rejected} rejected");
     }
-    for (kind, count) in search.counts.iter() {
+    for (kind, count) in &search.counts {
         println!("{kind:24}{count:?}");
     }
     assert_eq!(surprises(&search), [""; 0], "teach `of_type` to generate these operations, or correct `FORBIDDEN`");
@@ -196,7 +196,9 @@ fn finds_no_attack_with_all_defences() {
 #[test]
 #[ignore = "takes minutes"]
 fn soak_rediscovers_with_ten_seeds() {
-    (1..=10).for_each(rediscover);
+    for seed in 1..=10 {
+        rediscover(seed);
+    }
 }
 
 /// `ADVERSARY_SEQUENCES` and `ADVERSARY_SEED` change the run.

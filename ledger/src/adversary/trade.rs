@@ -50,7 +50,7 @@ impl World {
         let escrow = query::escrow(state, &release.escrow).unwrap()?;
         let mut report = release.receipt.report;
         let is_wanted = escrow.opener == party(CUSTOMER).account && !query::is_jailed(state, &sender.account).unwrap();
-        let own_node = query::node_of_account(state, &sender.account).unwrap().filter(|_| is_wanted);
+        let own_node = if is_wanted { query::node_of_account(state, &sender.account).unwrap() } else { None };
         let offered = own_node.and_then(|node| query::agents_of_node(state, node).unwrap().pop());
         let is_offer = offered.is_some();
         let agent = offered.or_else(|| query::agent(state, report.agent).unwrap())?;
@@ -141,7 +141,11 @@ impl World {
     /// Lets almost an hour pass. Returns `None` if no payment is held, or if it is too late for a pause.
     pub(super) fn pause(&mut self) -> Option<()> {
         let is_early = self.tip.time.since_ms(SCRIPT[self.scenes - 1].at) < PAUSES_END_MS;
-        (is_early && !self.trades.is_empty()).then(|| self.pass(PAUSE_MS))
+        if !is_early || self.trades.is_empty() {
+            return None;
+        }
+        self.pass(PAUSE_MS);
+        Some(())
     }
 
     /// Lets time pass until the ledger has paid or refunded every held payment.

@@ -138,7 +138,10 @@ impl World {
     /// Executes a block with copies of one transaction, without storing the result.
     pub(super) fn submit(&self, sender: &Party, op: &Operation, copies: u64) -> Result<Applied, Rejection> {
         match self.execute(self.transactions(sender, op, copies)) {
-            Ok(applied) => applied.outcomes[0].rejection().copied().map_or(Ok(applied), Err),
+            Ok(applied) => match applied.outcomes[0].rejection().copied() {
+                Some(rejection) => Err(rejection),
+                None => Ok(applied),
+            },
             Err(BlockError::VoidTransaction { rejection, .. }) => Err(rejection),
             Err(error) => panic!("{op:?} fails the block: {error:?}"),
         }
@@ -149,7 +152,7 @@ impl World {
         let Outcome::Executed { effect, .. } = &applied.outcomes[0] else { unreachable!() };
         let created = effect.created().first().and_then(|id| id.parse().ok());
         self.history.push((step.clone(), created.unwrap_or(applied.transactions[0])));
-        for outcome in applied.outcomes.iter() {
+        for outcome in &applied.outcomes {
             self.count_gift(step.sender, outcome);
         }
         self.commit(applied.changes);
@@ -169,7 +172,11 @@ impl World {
             Value::String(name) if name.starts_with('@') => party(name).account.to_string().into(),
             Value::String(name) if name.starts_with('$') => {
                 let created = self.history.iter().rev().find(|(step, _)| step.name == *name);
-                created.map_or_else(|| Hash::of(name.as_bytes()), |(_, id)| *id).to_string().into()
+                let id = match created {
+                    Some((_, id)) => *id,
+                    None => Hash::of(name.as_bytes()),
+                };
+                id.to_string().into()
             }
             Value::String(name) if name == "unsigned" => "0".repeat(128).into(),
             Value::Array(items) => items.iter().map(|item| self.resolve(item)).collect(),
@@ -206,7 +213,10 @@ impl World {
     /// Returns the current keys of `account` that the side of `sender` holds.
     fn keys(&self, sender: &Party, account: &AccountId) -> Vec<&'static SecretKey> {
         let policy = query::account(&self.state, account).unwrap().and_then(|account| account.policy);
-        let keys = policy.map_or_else(|| vec![sender.key.public()], |policy| policy.keys.to_vec());
+        let keys = match policy {
+            Some(policy) => policy.keys.to_vec(),
+            None => vec![sender.key.public()],
+        };
         keys.iter().filter_map(|key| secret(sender, key)).collect()
     }
 

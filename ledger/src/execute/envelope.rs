@@ -111,7 +111,11 @@ pub(crate) fn authorize(working: &WorkingState<'_>, signed: &SignedTransaction) 
         return Err(Rejection::Expired { valid_until: tx.valid_until, time: working.now }.into());
     }
     if !payer_exists {
-        return Err(tx.sponsor.map_or(Rejection::UnknownAccount(tx.account), Rejection::UnknownSponsor).into());
+        let rejection = match tx.sponsor {
+            Some(sponsor) => Rejection::UnknownSponsor(sponsor),
+            None => Rejection::UnknownAccount(tx.account),
+        };
+        return Err(rejection.into());
     }
     let found = tx.nonce;
     let expected = account.map_or(0, |account| account.nonce);

@@ -341,6 +341,10 @@ fn admit(
 }
 
 fn check_signatures(signed: &SignedTransaction, message: &Hash, oracle: &dyn SignatureOracle) -> Result<(), Rejection> {
-    let bad = keyed(signed, *message).find(|(key, message, signature)| !oracle.verify(key, message, signature));
-    bad.map_or(Ok(()), |(key, ..)| Err(Rejection::BadSignature(key)))
+    for (key, message, signature) in keyed(signed, *message) {
+        if !oracle.verify(&key, &message, &signature) {
+            return Err(Rejection::BadSignature(key));
+        }
+    }
+    Ok(())
 }

@@ -26,7 +26,11 @@ impl<V> Run<V> {
 
     fn put(&mut self, number: u128, value: V) {
         match self.numbers.binary_search(&number) {
-            Ok(place) => self.values.splice(place..=place, [value]).for_each(drop),
+            Ok(place) => {
+                if let Some(held) = self.values.get_mut(place) {
+                    *held = value;
+                }
+            }
             Err(place) => {
                 self.numbers.insert(place, number);
                 self.values.insert(place, value);

@@ -28,7 +28,7 @@ pub(crate) const TREE: u8 = b'S';
 pub(crate) fn key(prefix: &[u8], parts: &[&[u8]]) -> Vec<u8> {
     let mut key = Vec::with_capacity(parts.iter().fold(prefix.len(), |sum, part| sum.saturating_add(part.len())));
     key.extend_from_slice(prefix);
-    for part in parts.iter() {
+    for part in parts {
         key.extend_from_slice(part);
     }
     key

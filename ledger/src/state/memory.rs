@@ -60,7 +60,11 @@ impl Place {
                 *self = Self::Many(records);
             }
             Self::Many(records) => match records.binary_search_by(|held| held.key().cmp(record.key())) {
-                Ok(at) => records.splice(at..=at, [record]).for_each(drop),
+                Ok(at) => {
+                    if let Some(held) = records.get_mut(at) {
+                        *held = record;
+                    }
+                }
                 Err(at) => records.insert(at, record),
             },
         }

@@ -73,7 +73,10 @@ pub trait StateRead {
     /// # Errors
     /// Fails if the storage fails.
     fn view_many(&self, keys: &[&[u8]], see: &mut dyn FnMut(usize, &[u8])) -> Result<(), StateError> {
-        keys.iter().enumerate().try_for_each(|(place, key)| self.view(key, &mut |value| see(place, value)))
+        for (place, key) in keys.iter().enumerate() {
+            self.view(key, &mut |value| see(place, value))?;
+        }
+        Ok(())
     }
 
     /// Returns up to `limit` entries in key order whose keys start with `prefix` and are not less than `from`. `from`

@@ -112,12 +112,12 @@ pub(crate) fn merged_scan(
     while entries.len() < limit {
         let below = base.scan(prefix, &start, page)?;
         // The last key up to which every source has been read. `None` if all are exhausted.
-        let mut horizon = below.last().filter(|_| below.len() == page).map(|(key, _)| key.clone());
+        let mut horizon = if below.len() == page { below.last().map(|(key, _)| key.clone()) } else { None };
         let mut merged: ChangeSet = below.into_iter().map(|(key, value)| (key, Some(value))).collect();
         for layer in layers {
             let range = layer.range::<[u8], _>((Bound::Included(start.as_slice()), Bound::Unbounded));
             let changes: Vec<_> = range.take_while(|(key, _)| key.starts_with(prefix)).take(page).collect();
-            let last = changes.last().filter(|_| changes.len() == page).map(|(key, _)| (*key).clone());
+            let last = if changes.len() == page { changes.last().map(|(key, _)| (*key).clone()) } else { None };
             horizon = horizon.into_iter().chain(last).min();
             merged.extend(changes.into_iter().map(|(key, value)| (key.clone(), value.clone())));
         }
@@ -152,7 +152,9 @@ mod tests {
             let mut base = MemoryState::new();
             base.apply(first.clone());
             let mut applied = base.clone();
-            rest.iter().for_each(|layer| applied.apply(layer.clone()));
+            for layer in rest {
+                applied.apply(layer.clone());
+            }
             let merged = merged_scan(&base, &rest.iter().collect::<Vec<_>>(), &prefix, &from, limit);
             prop_assert_eq!(merged, applied.scan(&prefix, &from, limit));
         }

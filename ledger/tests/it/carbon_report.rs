@@ -102,7 +102,7 @@ fn merged_pages_equal_full_report() {
     // If a row is missing, the report's sums no longer match the balances of the funds.
     let rows: Vec<_> = whole.rows().skip(1).collect();
     let mut short = CarbonReport::default();
-    for row in rows.iter() {
+    for row in &rows {
         short.add_row(row);
     }
     let pool = short.carbon_pool(&world.genesis.pools, &query::totals(&world.state).unwrap());

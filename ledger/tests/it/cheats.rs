@@ -51,7 +51,11 @@ fn h1_paying_own_account_earns_nothing() {
 fn validator_that_does_nothing_earns_nothing() {
     let mut world = World::new();
     let minted = totals(&world).minted;
-    let net = gains(&mut world, [key(4)], |world| (0..72).for_each(|_| _ = world.run(HOUR_MS, vec![])));
+    let net = gains(&mut world, [key(4)], |world| {
+        for _ in 0..72 {
+            world.run(HOUR_MS, vec![]);
+        }
+    });
     assert_eq!((net, totals(&world).minted), ([0], minted));
 }
 

@@ -132,7 +132,9 @@ fn withdrawn_hubs_are_replaced_one_at_a_time() {
 #[test]
 fn attesting_a_sector_earns_nothing() {
     let mut world = world(&[5, 6, 7], &[12]);
-    (0..3).for_each(|_| _ = day(&mut world, &[]));
+    for _ in 0..3 {
+        day(&mut world, &[]);
+    }
     assert_eq!(voters(&world, 0), [5, 6, 7]);
     assert!(world.balance(&id_of(&key(5))) < Uftns::ftns(10).0, "the hub has only paid fees");
 }

@@ -90,7 +90,7 @@ pub(crate) fn earned_ug(footprint: &Footprint, deficit_ug: u64, unrecoverable: U
     let saved_ug =
         footprint.baseline_ug.saturating_sub(footprint.carbon_ug).saturating_sub(deficit_ug).min(MAX_ISSUE_UG);
     let cap_ug = u128::from(unrecoverable.0).saturating_mul(500_000).checked_div(uftns_per_g.into()).unwrap_or(0);
-    let cap_ug = u64::try_from(cap_ug).ok().filter(|_| Defence::CreditCap.is_on()).unwrap_or(u64::MAX);
+    let cap_ug = if Defence::CreditCap.is_on() { u64::try_from(cap_ug).unwrap_or(u64::MAX) } else { u64::MAX };
     if footprint.location.is_attested { saved_ug.min(cap_ug) } else { 0 }
 }
 

@@ -113,9 +113,9 @@ impl WorkingState<'_> {
         regions: &Regions,
     ) -> Result<Footprint, StateError> {
         let location = Location::of(host, self.read(&index::zone(host.id))?, self.attested_region(&host.account)?);
-        let intensity = match reading.filter(|_| self.kind().is_private()) {
-            Some(mg_per_kwh) => Intensity { mg_per_kwh, source: IntensitySource::Host },
-            None => Intensity::select(location.zone, regions, self.now, |key| self.read(key))?,
+        let intensity = match reading {
+            Some(mg_per_kwh) if self.kind().is_private() => Intensity { mg_per_kwh, source: IntensitySource::Host },
+            _ => Intensity::select(location.zone, regions, self.now, |key| self.read(key))?,
         };
         let grid = (location, intensity, host.renewable_ppm);
         Ok(Footprint::new(energy_mj, grid, self.baseline_region(requester)?, regions))

@@ -63,7 +63,8 @@ impl ReportIntensity {
         let needs_majority = Defence::IntensityMajority.is_on();
         let majority = if needs_majority { majority_of(oracles.len()) } else { 1 };
         let is_enough = !needs_majority || record.reports.len() >= majority.max(MIN_REPORTS);
-        let median_mg_per_kwh = is_enough.then(|| update(&mut record, now, table_mg_per_kwh, majority));
+        let median_mg_per_kwh =
+            if is_enough { Some(update(&mut record, now, table_mg_per_kwh, majority)) } else { None };
         working.write(key, &record);
         Ok(IntensityReported { zone: self.zone, reports, median_mg_per_kwh })
     }

@@ -51,7 +51,9 @@ impl SignalEmergency {
     ) -> Result<EmergencySignalled, ExecError> {
         let key = EmergencyRecord::key(self.region);
         let now = working.now;
-        self.until.map_or(Ok(()), |until| working.must_be_ahead(until, now.plus_ms(MAX_EMERGENCY_MS)))?;
+        if let Some(until) = self.until {
+            working.must_be_ahead(until, now.plus_ms(MAX_EMERGENCY_MS))?;
+        }
         working.must_hold(ElectedRole::Oracle, &call.account)?;
         let oracles = working.holders(ElectedRole::Oracle)?;
         let mut record: EmergencyRecord = working.read(&key)?.unwrap_or_default();

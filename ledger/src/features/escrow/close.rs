@@ -25,9 +25,10 @@ pub(crate) fn expire(
 /// Returns unspent funds to the opener's balance, and to the mandate's limit.
 pub(super) fn refund(working: &mut WorkingState<'_>, escrow: &Escrow, amount: Uftns) -> Result<(), ExecError> {
     working.unlock(&escrow.opener, amount)?;
-    escrow
-        .mandate
-        .map_or(Ok(()), |mandate| mandate_record::adjust(working, &mandate, |used| used.saturating_sub(amount)))
+    if let Some(mandate) = escrow.mandate {
+        mandate_record::adjust(working, &mandate, |used| used.saturating_sub(amount))?;
+    }
+    Ok(())
 }
 
 /// Refunds an open escrow's remaining funds and stores its final status. Returns the amount.

@@ -95,7 +95,10 @@ impl EscrowOpen {
 
     /// Returns the rates of the charges, and rejects a reserve that cannot cover them.
     fn terms(&self, working: &WorkingState<'_>, opener: &AccountId) -> Result<ChargeTerms, ExecError> {
-        let royalty_ppm = self.listing.map_or(Ok(0), |listing| royalty_ppm(working, &listing, &self.module))?;
+        let royalty_ppm = match self.listing {
+            Some(listing) => royalty_ppm(working, &listing, &self.module)?,
+            None => 0,
+        };
         let access = working.regions()?.has_access(working.attested_region(opener)?);
         let terms = ChargeTerms::now(&working.chain.parameters, access, royalty_ppm);
         let needed = terms.reserve(self.amount_per_part).total();

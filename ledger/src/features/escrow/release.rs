@@ -134,21 +134,22 @@ fn pay(
     if let Some(listing) = &escrow.listing {
         count_run(working, listing, (&escrow.opener, &worker))?;
     }
-    match report.seal.filter(|_| Defence::KeyBeforePayment.is_on()) {
-        Some(seal) => {
+    match report.seal {
+        Some(seal) if Defence::KeyBeforePayment.is_on() => {
             // A host could otherwise use up the only proof before it is paid.
             must_be_unpunished(working, report)?;
             let id = report.payment_id(&working.chain.context);
             hold::begin(working, &id, seal, released)?;
             escrow.held_parts = escrow.held_parts.saturating_add(1);
         }
-        None => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
+        _ => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
     }
     refund(working, escrow, returned)?;
     let offset = escrow.terms.carbon(released.offset_ug);
-    escrow
-        .mandate
-        .map_or(Ok(()), |mandate| mandate_record::adjust(working, &mandate, |used| used.saturating_add(offset)))
+    if let Some(mandate) = escrow.mandate {
+        mandate_record::adjust(working, &mandate, |used| used.saturating_add(offset))?;
+    }
+    Ok(())
 }
 
 /// Validates a receipt against the registered agent and its host. Returns the host.

@@ -81,8 +81,11 @@ impl Thaw {
         let scope = self.scope;
         if working.lift_freezes(&scope, |freeze| freeze.by == Freezer::Operators)?.is_empty() {
             let proposal = working.freezes(&scope)?.iter().find_map(|freeze| freeze.by.proposal());
-            let by_proposal = |proposal| Rejection::FrozenByProposal { scope, proposal };
-            return Err(proposal.map_or(Rejection::NotFrozen(scope), by_proposal).into());
+            let rejection = match proposal {
+                Some(proposal) => Rejection::FrozenByProposal { scope, proposal },
+                None => Rejection::NotFrozen(scope),
+            };
+            return Err(rejection.into());
         }
         Ok(Thawed { scope })
     }

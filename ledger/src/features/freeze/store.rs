@@ -19,8 +19,10 @@ impl WorkingState<'_> {
 
     /// Rejects if exactly this scope is frozen.
     pub(crate) fn must_not_be_frozen(&self, scope: Scope) -> Result<(), ExecError> {
-        let until = self.freezes(&scope)?.iter().map(|freeze| freeze.until).max();
-        until.map_or(Ok(()), |until| Err(Rejection::Frozen { scope, until }.into()))
+        if let Some(until) = self.freezes(&scope)?.iter().map(|freeze| freeze.until).max() {
+            return Err(Rejection::Frozen { scope, until }.into());
+        }
+        Ok(())
     }
 
     /// Rejects if a voted thaw bars operators and guardians from freezing this scope.

@@ -59,10 +59,11 @@ impl Count {
         working.count_steps = working.count_steps.saturating_add(allowed.saturating_sub(steps));
         if is_complete {
             working.remove(key);
+            Ok(Some(count.tally))
         } else {
             working.write(key, &count);
+            Ok(None)
         }
-        Ok(is_complete.then_some(count.tally))
     }
 
     /// Takes up to `steps` steps, and leaves the unused number there. Returns whether the count is complete.

@@ -105,10 +105,10 @@ pub(crate) fn on_rewind(working: &mut WorkingState<'_>) -> Result<(), StateError
             *stamp = moved;
         }
     }
-    for member in members.iter() {
+    for member in &members {
         working.write(MemberRecord::key(member.node), member);
     }
-    for proposal in proposals.iter() {
+    for proposal in &proposals {
         working.store_proposal(proposal);
     }
     Ok(())

@@ -157,8 +157,10 @@ impl WithdrawProposal {
     ) -> Result<ProposalWithdrawn, ExecError> {
         let mut proposal = working.proposal(self.proposal)?;
         // An election has no author, and an emergency act belongs to the guardians and the voters.
-        let author = proposal.proposer.filter(|_| proposal.track != Track::Emergency);
-        let owner = author.ok_or(Rejection::NotWithdrawable(proposal.id))?;
+        let owner = match proposal.proposer {
+            Some(author) if proposal.track != Track::Emergency => author,
+            _ => return Err(Rejection::NotWithdrawable(proposal.id).into()),
+        };
         if owner != call.account {
             return Err(Rejection::NotOwner { what: Owned::Proposal, owner }.into());
         }

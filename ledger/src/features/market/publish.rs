@@ -148,7 +148,8 @@ impl Publish {
         let mut total_ppm = 0_u64;
         let mut add = |payee: Payee| match payees.iter_mut().find(|other| other.listing == payee.listing) {
             Some(other) => other.ppm = other.ppm.saturating_add(payee.ppm),
-            None => payees.extend((payee.ppm > 0).then_some(payee)),
+            None if payee.ppm > 0 => payees.push(payee),
+            None => {}
         };
         for parent in &self.parents {
             within(Field::ParentShare, parent.ppm.into(), 1, MAX_PARENTS_PPM)?;

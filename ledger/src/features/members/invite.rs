@@ -125,7 +125,7 @@ pub(crate) fn on_recovery(working: &mut WorkingState<'_>) -> Result<(), StateErr
 fn make_room(working: &mut WorkingState<'_>) -> Result<(), ExecError> {
     let latest = latest_plausible_expiry(working.now);
     let (postdated, all): (Vec<_>, Vec<_>) = working.invitations()?.into_iter().partition(|old| old.expires > latest);
-    for old in postdated.iter() {
+    for old in &postdated {
         working.remove(InvitationRecord::key(&old.key));
     }
     if all.len() < MAX_INVITATIONS {

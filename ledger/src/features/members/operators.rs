@@ -41,8 +41,10 @@ pub(crate) fn check_operator_keys(working: &WorkingState<'_>, keys: &[PublicKey]
         return Err(Rejection::TemporaryMember(member.node).into());
     }
     let is_member = |key: &PublicKey| members.iter().any(|member| member.account_key == *key && !member.is_leaving);
-    let unknown = keys.iter().find(|key| !is_member(key));
-    unknown.map_or(Ok(()), |key| Err(Rejection::Unknown(Missing::MemberKey(*key)).into()))
+    if let Some(unknown) = keys.iter().find(|key| !is_member(key)) {
+        return Err(Rejection::Unknown(Missing::MemberKey(*unknown)).into());
+    }
+    Ok(())
 }
 
 /// Revokes the invitations that a member without one of these keys has created, and the open admin invitation with

@@ -63,8 +63,10 @@ impl PolicyChange {
     /// Checks that the guardians may put the denial in force before the vote ends.
     pub(crate) fn check_enact(&self, working: &WorkingState<'_>) -> Result<(), ExecError> {
         self.check(working)?;
-        let enacted = working.denial(&self.target)?;
-        enacted.map_or(Ok(()), |denial| Err(Rejection::AlreadyDone(Done::Enacted(denial.proposal)).into()))
+        if let Some(enacted) = working.denial(&self.target)? {
+            return Err(Rejection::AlreadyDone(Done::Enacted(enacted.proposal)).into());
+        }
+        Ok(())
     }
 
     /// Puts the denial in force for the guardians.

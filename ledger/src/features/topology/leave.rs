@@ -24,7 +24,9 @@ pub(crate) fn remove(working: &mut WorkingState<'_>, id: NodeId) -> Result<(), E
         record.agents = record.agents.saturating_sub(count);
         record.away = record.away.saturating_sub(away(count));
         // An offline node released its cluster capacity when it went offline.
-        if let Some(first) = clusters.keys().next().filter(|_| !node.service.is_away()) {
+        if !node.service.is_away()
+            && let Some(first) = clusters.keys().next()
+        {
             record.first_open = record.first_open.min(first.index);
         }
         working.write(SectorRecord::key(sector), &record);

@@ -68,10 +68,12 @@ impl NodeRecord {
 
     /// Returns the node's key in the index of volunteers, if it belongs there.
     pub(crate) fn volunteer_key(&self, is_attested: bool, is_demoted: bool) -> Option<Vec<u8>> {
+        if !self.can_take_seat() {
+            return None;
+        }
         let seats = self.voter_seats.to_be_bytes();
         let id = self.id.0.to_be_bytes();
-        self.can_take_seat()
-            .then(|| key(&index::volunteers(self.is_proven_hub(is_attested), is_demoted), &[&seats, &id]))
+        Some(key(&index::volunteers(self.is_proven_hub(is_attested), is_demoted), &[&seats, &id]))
     }
 
     /// Key prefix of these records.

@@ -67,14 +67,16 @@ impl WorkingState<'_> {
         let before: Option<NodeRecord> = self.read(&NodeRecord::key(node.id))?;
         let mut old = None;
         for key in before.iter().flat_map(NodeRecord::possible_volunteer_keys) {
-            old = self.get(&key)?.map(|_| key).or(old);
+            if self.get(&key)?.is_some() {
+                old = Some(key);
+            }
         }
         let new = node.volunteer_key(self.attested_region(&node.account)?.is_some(), self.is_demoted(node.id)?);
         if old != new {
-            for key in old {
+            if let Some(key) = old {
                 self.remove(key);
             }
-            for key in new {
+            if let Some(key) = new {
                 self.write(key, &node.id);
             }
         }

@@ -96,7 +96,7 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>, validators: &Val
     }
     for (key, value) in working.scan(NodeRecord::PREFIX, MAX_NODES)? {
         let node: NodeRecord = decode_record(&key, &value)?;
-        let voter_seats = validators.get(node.id).map_or(0, |_| sectors);
+        let voter_seats = if validators.get(node.id).is_some() { sectors } else { 0 };
         if node.voter_seats != voter_seats {
             working.write(key, &NodeRecord { voter_seats, ..node });
         }
@@ -108,7 +108,10 @@ pub(crate) fn follow_validators(working: &mut WorkingState<'_>, validators: &Val
 /// available.
 pub(super) fn replace(working: &mut WorkingState<'_>, gone: NodeId) -> Result<(), ExecError> {
     let sectors = working.globals().counters.next_sector;
-    (0..sectors.0).try_for_each(|id| replace_in(working, SectorId(id), gone))
+    for id in 0..sectors.0 {
+        replace_in(working, SectorId(id), gone)?;
+    }
+    Ok(())
 }
 
 /// Replaces an offline or demoted voter in one sector, if a candidate is available.

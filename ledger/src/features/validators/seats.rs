@@ -31,8 +31,10 @@ pub fn ends_epoch(changes: &ChangeSet) -> bool {
 /// # Errors
 /// Fails if the set cannot be decoded, which never happens for an executed block.
 pub fn next_validators(changes: &ChangeSet) -> Result<Option<ValidatorSet>, CodecError> {
-    let written = changes.get(keyspace::VALIDATORS).and_then(Option::as_ref).filter(|_| ends_epoch(changes));
-    written.map(|bytes| decode(bytes, VALIDATORS_BYTES_MAX)).transpose()
+    match changes.get(keyspace::VALIDATORS) {
+        Some(Some(bytes)) if ends_epoch(changes) => decode(bytes, VALIDATORS_BYTES_MAX).map(Some),
+        _ => Ok(None),
+    }
 }
 
 /// Returns whether a validator-set change is pending.

@@ -20,7 +20,7 @@ pub(super) fn run(h: &mut History) {
     genesis.constitution.treasury_limit = Uftns::ftns(10);
     genesis.parameters.set(Parameter::MaxConsecutiveTerms, 2);
     h.scene.world = two_sectors(genesis);
-    for chapter in [treasury, delegations, offices, canaries, emergencies].iter() {
+    for chapter in [treasury, delegations, offices, canaries, emergencies] {
         chapter(h);
     }
 }

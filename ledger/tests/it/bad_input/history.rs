@@ -33,7 +33,7 @@ static HISTORY: LazyLock<History> = LazyLock::new(history);
 pub(super) fn history() -> History {
     let mut history = History { scene: scene(), rejections: Vec::new(), commitments: Vec::new() };
     let chapters = [invalid_blocks, envelopes, escrows, receipts, market, accounts, hosts, proposals, after_the_vote];
-    for chapter in chapters.iter() {
+    for chapter in chapters {
         chapter(&mut history);
     }
     let public =

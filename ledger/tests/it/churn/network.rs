@@ -81,7 +81,7 @@ impl Network {
         genesis.pools.treasury = Uftns::ftns(10_000);
         genesis.parameters.set(Parameter::SectorCapacity, sector_capacity);
         genesis.parameters.set(Parameter::DeregisterAfterMs, DEREGISTER_AFTER_DAYS * PERIOD_MS);
-        for validator in genesis.nodes.iter_mut() {
+        for validator in &mut genesis.nodes {
             validator.registration.is_volunteer = false;
         }
         genesis.accounts.extend(hosts.iter().map(|host| GenesisAccount {

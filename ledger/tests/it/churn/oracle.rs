@@ -60,7 +60,7 @@ impl Oracle {
         for sector in &sectors {
             assert_eq!(sector.voters.iter().collect::<BTreeSet<_>>().len(), SECTOR_VOTERS, "hour {hour}: {sector:?}");
             assert!(has_quorum(network, sector), "hour {hour}: no quorum in {sector:?}");
-            for voter in sector.voters.iter() {
+            for voter in &sector.voters {
                 *seats.entry(*voter).or_default() += 1;
             }
         }

@@ -180,7 +180,9 @@ proptest! {
         model.step(Step::Vote(0, 0, Choice::No));
         for (n, (delegate, choice)) in (1..).zip(plans) {
             model.step(Step::Delegate(n, Some(delegate.index(n)), None));
-            choice.into_iter().for_each(|choice| model.step(Step::Vote(n, 0, choice)));
+            if let Some(choice) = choice {
+                model.step(Step::Vote(n, 0, choice));
+            }
         }
         model.finish();
         prop_assert_eq!(model.crowd.world.proposal(ProposalId(1)).tally.turnout(), balances.iter().sum::<u64>());

@@ -215,15 +215,21 @@ fn members_operators_and_invitations_are_bounded() {
     let limit = |rejection| if let Rejection::TooMany { what, .. } = rejection { what } else { panic!("{rejection}") };
     world.must(&key(1), invite(&world, 0, 64, true));
     world.must(&key(1), invite(&world, 1, 48, false));
-    (2..=16).for_each(|n| _ = world.must(&key(1), admit(&world, n, 0)));
+    for n in 2..=16 {
+        world.must(&key(1), admit(&world, n, 0));
+    }
     let op = admit(&world, 17, 0);
     assert_eq!(limit(rejection(&mut world, &key(1), op)), Limit::Operators);
-    (17..=64).for_each(|n| _ = world.must(&key(1), admit(&world, n, 1)));
+    for n in 17..=64 {
+        world.must(&key(1), admit(&world, n, 1));
+    }
     assert_eq!(members(&world).len(), MAX_MEMBERS);
     let op = admit(&world, 65, 0);
     assert_eq!(limit(rejection(&mut world, &key(1), op)), Limit::Members);
     // The last of these takes the place of the invitation that is used up.
-    (2..=256).for_each(|number| _ = world.must(&key(1), invite(&world, number, 1, false)));
+    for number in 2..=256 {
+        world.must(&key(1), invite(&world, number, 1, false));
+    }
     assert_eq!(query::invitations(&world.state).unwrap().len(), MAX_INVITATIONS);
     let op = invite(&world, 257, 1, false);
     assert_eq!(limit(rejection(&mut world, &key(1), op)), Limit::Invitations);

@@ -60,8 +60,10 @@ impl CarbonTableChange {
         within(Field::Source, self.source.len() as u64, 1, MAX_TITLE_BYTES as u64)?;
         let entries = self.intensities.len().saturating_add(self.access.len()).saturating_add(self.vulnerable.len());
         within(Field::TableEntries, entries as u64, 1, MAX_ENTRIES)?;
-        let mut values = self.intensities.values().flatten();
-        values.try_for_each(|value| within(Field::Intensity, (*value).into(), 0, MAX_INTENSITY_MG_PER_KWH))
+        for value in self.intensities.values().flatten() {
+            within(Field::Intensity, (*value).into(), 0, MAX_INTENSITY_MG_PER_KWH)?;
+        }
+        Ok(())
     }
 
     pub(super) fn apply(&self, working: &mut WorkingState<'_>, proposal: ProposalId) -> Result<Self, ExecError> {

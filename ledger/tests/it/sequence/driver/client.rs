@@ -155,7 +155,7 @@ impl Client {
                     host,
                 };
                 remember(&mut self.tasks, task);
-                for listing in op.listing {
+                if let Some(listing) = op.listing {
                     remember(&mut self.bought, (listing, opener));
                 }
             }

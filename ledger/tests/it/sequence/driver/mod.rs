@@ -177,7 +177,7 @@ impl Driver {
         invariants::check_step(&self.state, &execution.changes)
             .unwrap_or_else(|breach| panic!("block {}: {breach}", block.header.height));
         self.auditor.begin(now);
-        for event in execution.due.iter() {
+        for event in &execution.due {
             self.coverage.fell_due(event);
         }
         let is_dividend = |event: &&DueEvent| matches!(event, DueEvent::DividendPaid { .. });
