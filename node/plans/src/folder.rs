@@ -64,7 +64,9 @@ impl Folder {
     /// Fails if the node may not create files in the directory that `path` would be written to.
     pub(crate) fn check_writable(&self, path: &str) -> Result<(), Failure> {
         let directory = path.rsplit_once('/').map(|(directory, _)| directory);
-        directory.map_or(Ok(()), check)?;
+        if let Some(directory) = directory {
+            check(directory)?;
+        }
         self.root.check_writable(directory.unwrap_or("").as_ref()).map_err(|error| match error {
             ConfinedError::Io(error) => inaccessible("write to", &self.path, &error),
             refusal => failure("write", path, refusal),

@@ -34,8 +34,10 @@ impl Catalog {
     /// Returns the entry of [`Self::denied`] that forbids an action.
     #[must_use]
     pub fn denial(&self, action: &Action) -> Option<&str> {
-        let matches =
-            |entry: &str, name: &str| entry.strip_suffix('*').map_or(name == entry, |it| name.starts_with(it));
+        let matches = |entry: &str, name: &str| match entry.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix),
+            None => name == entry,
+        };
         let mut entries = self.denied.iter().map(String::as_str);
         entries.find(|entry| action.capabilities.iter().chain([&action.name]).any(|name| matches(entry, name)))
     }

@@ -144,7 +144,10 @@ fn items(list: &Json) -> &[Json] {
 /// Returns the only element that is not null. Every type of a plan includes null.
 fn only(list: &Json, is_null: impl Fn(&Json) -> bool) -> Option<&Json> {
     let mut others = items(list).iter().take(3).filter(|it| !is_null(it));
-    others.next().filter(|_| others.next().is_none() && items(list).len() <= 2)
+    match (others.next(), others.next()) {
+        (Some(only), None) if items(list).len() <= 2 => Some(only),
+        _ => None,
+    }
 }
 
 /// Returns a type that accepts at least what `schema` accepts. `root` resolves `$ref`.

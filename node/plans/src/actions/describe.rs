@@ -75,15 +75,17 @@ fn without_keys(text: &str) -> String {
 
 /// Hides the password in the text after a `://`, up to the first character that can start a shell command.
 fn without_password((position, text): (usize, &str)) -> String {
-    let hidden = || {
-        let (credentials, host) = text.split_once('@').filter(|_| position > 0)?;
-        let (user, password) = credentials.split_once(':')?;
+    if position > 0
+        && let Some((credentials, host)) = text.split_once('@')
+        && let Some((user, password)) = credentials.split_once(':')
+    {
         let is_url = !credentials.contains(|letter: char| letter.is_whitespace() || "/\"".contains(letter));
-        let rest = password.trim_start_matches(|letter| !";|&`(<>".contains(letter));
-        (is_url && has_secret(&format!("://{credentials}@{host:.1}")))
-            .then(|| format!("{user}:{REDACTED}{rest}@{host}"))
-    };
-    hidden().unwrap_or_else(|| text.to_owned())
+        if is_url && has_secret(&format!("://{credentials}@{host:.1}")) {
+            let rest = password.trim_start_matches(|letter| !";|&`(<>".contains(letter));
+            return format!("{user}:{REDACTED}{rest}@{host}");
+        }
+    }
+    text.to_owned()
 }
 
 /// Hides each token that completes a secret, such as a key or the signature of a JSON Web Token. The tokens of `word`

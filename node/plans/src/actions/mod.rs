@@ -98,7 +98,10 @@ fn digest<'a>(context: &Json, arguments: impl IntoIterator<Item = (&'a String, &
         match value {
             Value::List(items) => items.iter().map(form).collect(),
             Value::Record(record) => json!({ "record": fields(record.iter()) }),
-            leaf => json!(leaf.content().map_or_else(|| leaf.clone(), Value::File)),
+            leaf => match leaf.content() {
+                Some(blob) => json!(Value::File(blob)),
+                None => json!(leaf),
+            },
         }
     }
     Hash::derive("mesh30k plan call v1", &[json!([context, fields(arguments)]).to_string().as_bytes()])

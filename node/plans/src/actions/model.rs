@@ -143,9 +143,10 @@ fn parse(services: &Services, text: &str, schema: &Value) -> Result<Value, Failu
     let checks = Checks::try_from(vec![Check::Block(Rule::Schema(schema.to_json(services)?))]);
     let checks = checks.map_err(|error| Failure::invalid(error.to_string()))?;
     let (verdict, _) = checks.evaluate(checks::Output::of_text(text.into()));
-    verdict
-        .blocked
-        .map_or(Ok(value), |reason| Err(Failure::blocked(format!("the answer does not match `schema`: {reason}"))))
+    match verdict.blocked {
+        Some(reason) => Err(Failure::blocked(format!("the answer does not match `schema`: {reason}"))),
+        None => Ok(value),
+    }
 }
 
 fn max_tokens(arguments: &Fields) -> u64 {

@@ -37,7 +37,10 @@ pub(crate) fn batch_key(call: &Call) -> Hash {
 
 /// Returns the timeout of an `agent.ask`, in milliseconds.
 pub(crate) fn agent_timeout_ms(call: &Call) -> Option<u64> {
-    let timeout_ms = call.arguments.number("timeout").filter(|_| Kind::of(&call.action) == Some(Kind::Agent))?;
+    if Kind::of(&call.action) != Some(Kind::Agent) {
+        return None;
+    }
+    let timeout_ms = call.arguments.number("timeout")?;
     Some(timeout_ms as u64)
 }
 

@@ -58,14 +58,15 @@ impl Context {
     /// Makes blobs durable. `Blobs::sync` also syncs a blob's directories, which is needed only once for each.
     pub(super) fn sync(&self, leases: &[Lease]) -> Result<(), Failure> {
         let mut directories = BTreeSet::new();
-        let files = leases.iter().map(|lease| (lease.path(), lease));
-        files.collect::<BTreeMap<_, _>>().into_iter().try_for_each(|(path, lease)| {
+        let files: BTreeMap<_, _> = leases.iter().map(|lease| (lease.path(), lease)).collect();
+        for (path, lease) in files {
             if directories.insert(path.parent()) {
-                Ok(self.services.blobs.sync(lease)?)
+                self.services.blobs.sync(lease)?;
             } else {
-                Ok(File::open(path)?.sync_all()?)
+                File::open(path)?.sync_all()?;
             }
-        })
+        }
+        Ok(())
     }
 
     /// Makes a call's result durable, and offers it to later runs.
@@ -82,7 +83,10 @@ impl Context {
         let key = reuse_key(call)?;
         let mut leases = Vec::new();
         let value = self.cache.lock().get(key)?;
-        self.lease(&value, &mut leases).then(|| Output { value, leases, ..Output::default() })
+        if !self.lease(&value, &mut leases) {
+            return None;
+        }
+        Some(Output { value, leases, ..Output::default() })
     }
 
     /// Returns a blob with a text as it is, or with any other value as JSON.

@@ -29,7 +29,9 @@ const SHOW_BYTES_MAX: usize = 16 << 10;
 impl Driver {
     /// Replays the journal.
     pub(super) fn restore(&mut self) {
-        self.record.results().for_each(|result| _ = self.worker.context.lease(result, &mut self.leases));
+        for result in self.record.results() {
+            self.worker.context.lease(result, &mut self.leases);
+        }
         self.log("the node has restarted", Event::Restored);
         self.open.is_replaying = true;
         self.replay();
@@ -190,7 +192,9 @@ impl Driver {
                 match key.and_then(|key| groups.get_mut(*last_group_of.get(&key)?)) {
                     Some((_, calls)) if calls.len() < parts_max => calls.push(call),
                     _ => {
-                        last_group_of.extend(key.map(|key| (key, groups.len())));
+                        if let Some(key) = key {
+                            last_group_of.insert(key, groups.len());
+                        }
                         groups.push((lane, vec![call]));
                     }
                 }

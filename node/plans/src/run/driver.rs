@@ -186,7 +186,10 @@ impl Driver {
     }
 
     pub(super) fn disk_problem(&self) -> Result<(), PlanError> {
-        self.disk_problem.clone().map_or(Ok(()), |problem| Err(PlanError::Unavailable(problem)))
+        match &self.disk_problem {
+            Some(problem) => Err(PlanError::Unavailable(problem.clone())),
+            None => Ok(()),
+        }
     }
 
     async fn off_thread(mut self, work: impl FnOnce(&mut Self) + Send + 'static) -> Self {
@@ -254,7 +257,7 @@ impl Driver {
                 let request = self.open.asked.remove(&inquiry.subject);
                 let text = format!("answer {question}: {shown}");
                 self.log(&text, Event::Answered { question, answer });
-                for request in request {
+                if let Some(request) = request {
                     self.on_request(request);
                 }
             }
@@ -271,14 +274,14 @@ impl Driver {
         }
         let is_stopped = self.record.is_paused || !open.failures.is_empty() || self.interpreter.unreadable().is_some();
         let changes_nothing = budget == old.total && !is_stopped;
-        if let Some(reason) = self.record.status.reason.as_ref().filter(|_| changes_nothing) {
+        if changes_nothing && let Some(reason) = &self.record.status.reason {
             return Err(PlanError::Conflict(format!("the run cannot continue yet: {reason}")));
         }
         // Prices may have changed during the wait, so the workers start again.
         open.admissions.clear();
         self.interpreter.read_again();
         let retried: Vec<_> = std::mem::take(&mut open.failures).into_keys().collect();
-        for failure in retried.iter() {
+        for failure in &retried {
             self.interpreter.decide(failure, Decision::Retry);
         }
         let text = format!("the owner resumed the run with a budget of {budget}; retried steps: {}", retried.len());
@@ -330,7 +333,10 @@ impl Driver {
         }
         if !self.record.is_final() && status != self.record.status {
             let Status { state, reason, .. } = &status;
-            let text = reason.as_ref().map_or_else(|| state.to_string(), |reason| format!("{state}: {reason}"));
+            let text = match reason {
+                Some(reason) => format!("{state}: {reason}"),
+                None => state.to_string(),
+            };
             self.log(&text, Event::Changed(status));
         }
     }

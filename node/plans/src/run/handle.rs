@@ -181,7 +181,8 @@ impl Run {
         let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES_MAX {
             match reader.next() {
-                Ok(Some(record)) => entries.extend((record.entry.number > after).then_some(record.entry)),
+                Ok(Some(record)) if record.entry.number > after => entries.push(record.entry),
+                Ok(Some(_)) => {}
                 Err(error) if entries.is_empty() => return Err(error),
                 Ok(None) | Err(_) => break,
             }

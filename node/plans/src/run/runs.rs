@@ -244,7 +244,9 @@ impl Runs {
         for RunRow { id, state, .. } in rows.into_iter().rev() {
             let Some(run) = self.lock().get(&id).cloned() else { continue };
             if run.has_driver() {
-                active.extend((state != RunState::Done && !run.cancel.is_cancelled()).then_some((state, run)));
+                if state != RunState::Done && !run.cancel.is_cancelled() {
+                    active.push((state, run));
+                }
             } else if surplus > 0 && state != RunState::Failed {
                 // A failed run without a driver could not be restored. Its files stay until a person cancels it.
                 self.forget(id);

@@ -137,8 +137,11 @@ impl Place<'_> {
             }),
             Self::Files(files) => {
                 let is_below = |name: &String| name.strip_prefix(path).is_some_and(|rest| rest.starts_with('/'));
-                let file = files.get(path).map(|text| text.as_bytes().starts_with(&WASM_MAGIC));
-                file.or_else(|| files.keys().any(is_below).then_some(false))
+                match files.get(path) {
+                    Some(text) => Some(text.as_bytes().starts_with(&WASM_MAGIC)),
+                    None if files.keys().any(is_below) => Some(false),
+                    None => None,
+                }
             }
         })
     }

@@ -127,7 +127,8 @@ impl Shared {
         let Snapshot { inputs, leases, .. } = Snapshot::take(&self.services, &folder, &program)?;
         let mut bound = inputs.iter().filter(|(path, _)| !record.by_path.contains(*path));
         if let Some((path, _)) = bound.find(|(path, value)| stored.inputs.get(*path) != Some(value)) {
-            let hint = stored.schedule.as_ref().map_or("", |_| ". To let data change, list it in `plan(inputs=[...])`");
+            let hint =
+                if stored.schedule.is_some() { ". To let data change, list it in `plan(inputs=[...])`" } else { "" };
             return Err(Failure::forbidden(format!(
                 "the input {path:?} has changed since the plan was checked; {again}{hint}"
             )));

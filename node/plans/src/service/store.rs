@@ -155,8 +155,10 @@ impl Store {
 
     /// Returns the form in which a [`Definition`] stores the folder at the absolute `path`.
     pub(super) fn portable_folder(&self, path: &Path) -> PathBuf {
-        let name = path.file_name().filter(|_| path.parent() == Some(self.folders.as_path()));
-        name.map_or_else(|| path.to_owned(), PathBuf::from)
+        match path.file_name() {
+            Some(name) if path.parent() == Some(self.folders.as_path()) => PathBuf::from(name),
+            _ => path.to_owned(),
+        }
     }
 
     /// Returns the absolute path of a plan's folder.
@@ -218,7 +220,9 @@ impl Store {
         if let Some(evicted) = evicted {
             self.remove(&mut records, evicted)?;
         }
-        simulation.map_or(Ok(()), |simulation| write(&self.path(hash, SIMULATION), simulation))?;
+        if let Some(simulation) = simulation {
+            write(&self.path(hash, SIMULATION), simulation)?;
+        }
         Ok(record)
     }
 

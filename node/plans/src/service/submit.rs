@@ -124,7 +124,7 @@ impl Plans {
                 return shared.detail(&record, simulation);
             }
             let mut runs = BTreeMap::new();
-            for run in shared.runs.list().iter() {
+            for run in &shared.runs.list() {
                 *runs.entry(run.plan).or_default() |= is_active(run);
             }
             let record = match shared.store.get(record.definition.hash) {

@@ -33,7 +33,7 @@ pub(super) fn effects(report: &Report<'_>) -> Vec<Effect> {
         }
         let given = action.parameters.iter().filter_map(|it| arguments.get_key_value(&it.name));
         let shown = given.map(|(name, expression)| {
-            let shown = seen(report, index, name).filter(|_| !matches!(expression, Expression::Constant(_)));
+            let shown = if matches!(expression, Expression::Constant(_)) { None } else { seen(report, index, name) };
             let shown = shown.unwrap_or_else(|| outline(expression, bytes_left.max(COMPUTED_CHARS_MAX)));
             bytes_left = bytes_left.saturating_sub(shown.len());
             format!("{name}={shown}")
@@ -60,9 +60,13 @@ pub(super) fn disclosures(report: &Report<'_>) -> Vec<Disclosure> {
         let found: BTreeSet<_> = nodes.flat_map(|node| &reached[*node]).collect();
         let mut names = Vec::new();
         for name in found.iter().take(SOURCES_MAX).map(|position| shortened(&sources[**position].1, SOURCE_CHARS_MAX)) {
-            names.extend((!names.contains(&name)).then_some(name));
+            if !names.contains(&name) {
+                names.push(name);
+            }
         }
-        names.extend((found.len() > SOURCES_MAX).then(|| "and more".to_owned()));
+        if found.len() > SOURCES_MAX {
+            names.push("and more".to_owned());
+        }
         // A directory's size is only that of its listing.
         let mut has_directory = false;
         let mut look = |leaf: &Value| has_directory |= matches!(leaf, Value::Directory(_));
@@ -87,12 +91,18 @@ pub(super) fn pattern(expression: &Expression) -> String {
 
 /// Shows the values that an argument had in the simulation, if the run will have them too.
 fn seen(report: &Report<'_>, index: usize, name: &str) -> Option<String> {
-    let is_exact = report.flow.is_exact(*report.flow.steps[index].arguments.get(name)?);
-    let (values, omitted) = report.tallies[index].values.get(name).filter(|_| is_exact)?;
-    let shown = values.iter().map(|value| excerpt(value, COMPUTED_CHARS_MAX));
-    let omitted = (*omitted > 0).then(|| format!("[{omitted} more not shown]"));
-    let unknown = (!report.has_seen_all_calls(index)).then(|| "?".to_owned());
-    Some(shown.chain(omitted).chain(unknown).collect::<Vec<_>>().join(" | "))
+    if !report.flow.is_exact(*report.flow.steps[index].arguments.get(name)?) {
+        return None;
+    }
+    let (values, omitted) = report.tallies[index].values.get(name)?;
+    let mut shown: Vec<_> = values.iter().map(|value| excerpt(value, COMPUTED_CHARS_MAX)).collect();
+    if *omitted > 0 {
+        shown.push(format!("[{omitted} more not shown]"));
+    }
+    if !report.has_seen_all_calls(index) {
+        shown.push("?".to_owned());
+    }
+    Some(shown.join(" | "))
 }
 
 /// Shows the constant parts of an expression, with `?` for the others.

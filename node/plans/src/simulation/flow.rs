@@ -99,7 +99,9 @@ impl<'a> Flow<'a> {
             // Everything after a full node is full too, so each edge is followed at most `count_max` times.
             spread(&self.edges, self.steps[source].result, |node| {
                 let is_new = found[node].len() < count_max && found[node].last() != Some(&position);
-                found[node].extend(is_new.then_some(position));
+                if is_new {
+                    found[node].push(position);
+                }
                 is_new
             });
         }
@@ -117,7 +119,7 @@ impl<'a> Flow<'a> {
         for step in steps {
             let index = self.steps.len();
             let result = self.add_step(step, parent, names);
-            for need in step.needs.iter() {
+            for need in &step.needs {
                 self.edges[ends[*need]].push(self.steps[index].start);
             }
             ends.push(self.add_outcome(index, parent));
@@ -126,7 +128,11 @@ impl<'a> Flow<'a> {
                 self.edges[result].push(self.steps[parent].result);
             }
         }
-        steps.iter().for_each(|step| _ = names.get_mut(step.name.as_str()).map(Vec::pop));
+        for step in steps {
+            if let Some(bindings) = names.get_mut(step.name.as_str()) {
+                bindings.pop();
+            }
+        }
     }
 
     /// Connects what can make a step fail, and returns the node of its end. A failure keeps later steps from starting,
@@ -134,11 +140,15 @@ impl<'a> Flow<'a> {
     fn add_outcome(&mut self, index: usize, parent: Option<usize>) -> Node {
         let Place { step, control, start, end, result, ref arguments, .. } = self.steps[index];
         let can_fail_on_result = step.check.is_some() || matches!(step.body, Body::Value(_));
-        let causes = arguments.values().copied().chain([control, start]).chain(can_fail_on_result.then_some(result));
-        for cause in causes {
+        for cause in arguments.values().copied().chain([control, start]) {
             self.edges[cause].push(end);
         }
-        self.edges[end].extend((step.repeat.is_some() || step.retries > 0).then_some(start));
+        if can_fail_on_result {
+            self.edges[result].push(end);
+        }
+        if step.repeat.is_some() || step.retries > 0 {
+            self.edges[end].push(start);
+        }
         if let Some(parent) = parent {
             self.edges[self.steps[parent].start].push(start);
             self.edges[end].push(self.steps[parent].end);
@@ -178,7 +188,7 @@ impl<'a> Flow<'a> {
             bind(names, "item", items);
             bind(names, "index", items);
         }
-        for when in step.when.iter() {
+        if let Some(when) = &step.when {
             self.connect(when, control, names);
         }
         if step.repeat.is_some() {
@@ -197,13 +207,17 @@ impl<'a> Flow<'a> {
             }
         }
         bind(names, "result", result);
-        for until in step.until.iter() {
+        if let Some(until) = &step.until {
             self.connect(until, control, names);
         }
-        for check in step.check.iter() {
+        if let Some(check) = &step.check {
             self.connect(check, result, names);
         }
-        bound.into_iter().for_each(|name| _ = names.get_mut(name).map(Vec::pop));
+        for name in bound {
+            if let Some(bindings) = names.get_mut(name) {
+                bindings.pop();
+            }
+        }
         result
     }
 

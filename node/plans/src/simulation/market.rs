@@ -83,8 +83,14 @@ impl Market {
 
     /// Returns the hosts that the argument `on` allows.
     pub(super) fn hosts(&self, on: &str) -> Vec<Candidate> {
-        let own = (on == "local" || on != "remote" && self.outlook.is_own_offered).then_some(self.outlook.own);
-        own.into_iter().chain(self.outlook.others.iter().copied().filter(|_| on != "local")).collect()
+        let mut hosts = Vec::new();
+        if on == "local" || on != "remote" && self.outlook.is_own_offered {
+            hosts.push(self.outlook.own);
+        }
+        if on != "local" {
+            hosts.extend(self.outlook.others.iter().copied());
+        }
+        hosts
     }
 
     /// Estimates a task. Parts that no host takes count as nothing.
@@ -130,10 +136,9 @@ impl Market {
 impl Host {
     /// Runs a job in the first free slot, and returns when it ends.
     fn occupy(&mut self, ready_ms: u64, run_ms: u64) -> u64 {
-        self.free_at_ms.iter_mut().min().map_or(ready_ms, |free_at_ms| {
-            *free_at_ms = ready_ms.max(*free_at_ms).saturating_add(run_ms);
-            *free_at_ms
-        })
+        let Some(free_at_ms) = self.free_at_ms.iter_mut().min() else { return ready_ms };
+        *free_at_ms = ready_ms.max(*free_at_ms).saturating_add(run_ms);
+        *free_at_ms
     }
 }
 

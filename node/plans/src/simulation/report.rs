@@ -180,8 +180,14 @@ impl<'a> Report<'a> {
     fn names(&self, matches: impl Fn(usize) -> bool) -> Option<String> {
         let mut found = (0..self.tallies.len()).filter(|index| matches(*index));
         let first: Vec<_> = found.by_ref().take(5).map(|index| self.flow.steps[index].step.path.as_str()).collect();
-        let more = Some(found.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more steps"));
-        (!first.is_empty()).then(|| first.join(", ") + &more.unwrap_or_default())
+        if first.is_empty() {
+            return None;
+        }
+        let names = first.join(", ");
+        match found.count() {
+            0 => Some(names),
+            more => Some(format!("{names} and {more} more steps")),
+        }
     }
 
     /// Returns the time of the longest chain of steps in a block. A step's time is the sum of all its rounds.
@@ -208,6 +214,8 @@ fn sentence(Step { path, line, .. }: &Step, text: &str) -> String {
 fn first(what: &str, mut texts: impl Iterator<Item = String>) -> Vec<String> {
     let mut shown: Vec<_> = texts.by_ref().take(WARNINGS_MAX).collect();
     let more = texts.count();
-    shown.extend((more > 0).then(|| format!("the {what} of {more} more steps are not shown")));
+    if more > 0 {
+        shown.push(format!("the {what} of {more} more steps are not shown"));
+    }
     shown
 }

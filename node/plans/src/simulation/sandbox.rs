@@ -106,8 +106,11 @@ impl Simulator<'_> {
     /// Fills in the results that the task cache has.
     fn recall(&mut self, index: usize, calls: &[Call], entries: &mut [Entry]) {
         for (call, entry) in calls.iter().zip(entries).filter(|(_, entry)| entry.result.is_none()) {
-            let cached = entry.job.as_ref().filter(|_| !self.is_over());
-            let cached = cached.and_then(|job| self.services.tasks.cached(job));
+            let Some(job) = &entry.job else { continue };
+            if self.is_over() {
+                continue;
+            }
+            let cached = self.services.tasks.cached(job);
             let Some(PartResult { output, run: Some(run), .. }) = cached else { continue };
             let Ok(archive) = self.services.lease(output) else { continue };
             self.market.measure(run.fuel, run.wall_us);
@@ -223,7 +226,9 @@ impl Simulator<'_> {
             let is_free = is_real && result.is_some() && step.constant("cache") != Some(&Value::Bool(false));
             let (value, fuel) = match result {
                 Some((output, fuel)) => {
-                    real_outputs.extend(output.content().filter(|_| is_real).map(|content| content.hash));
+                    if is_real && let Some(content) = output.content() {
+                        real_outputs.insert(content.hash);
+                    }
                     (output, Some(fuel))
                 }
                 None => {
@@ -236,7 +241,9 @@ impl Simulator<'_> {
             is_guess |= fuel.is_none();
             let latest = fuel_by_program.entry(hash_of("program")).or_default();
             *latest = fuel.unwrap_or(*latest);
-            parts.extend((!is_free).then_some(Part { input_bytes, fuel: fuel.or(fuel_min).unwrap_or(*latest) }));
+            if !is_free {
+                parts.push(Part { input_bytes, fuel: fuel.or(fuel_min).unwrap_or(*latest) });
+            }
             values.push(value);
         }
         self.report.tallies[index].is_guess |= is_guess;

@@ -57,7 +57,7 @@ impl Writes {
         }
         let argument = |name| {
             let node = report.flow.steps[index].arguments.get(name);
-            call.arguments.get(name).filter(|_| node.is_some_and(|node| report.flow.is_exact(*node)))
+            if node.is_some_and(|node| report.flow.is_exact(*node)) { call.arguments.get(name) } else { None }
         };
         let Some(path) = argument("path").and_then(|path| path.to_text(services).ok()) else {
             self.incomplete.insert(index);
@@ -89,7 +89,10 @@ impl Writes {
         for index in 0..report.flow.steps.len() {
             let Body::Call { action, arguments } = &report.flow.steps[index].step.body else { continue };
             let is_open = self.incomplete.contains(&index) || !report.has_seen_all_calls(index);
-            if let Some(path) = arguments.get("path").filter(|_| is_open && Kind::of(action) == Some(Kind::Write)) {
+            if is_open
+                && Kind::of(action) == Some(Kind::Write)
+                && let Some(path) = arguments.get("path")
+            {
                 let row = self.row(services, plan, report, index, (&pattern(path), None));
                 if !self
                     .listed
@@ -142,11 +145,17 @@ impl Writes {
             (content.is_none() && self.folder.as_ref().is_ok_and(is_directory)).then(|| format!("{directory}/*"));
         let path = inside.as_deref().unwrap_or(path);
         let opened = self.folder.as_ref().map_err(Failure::clone).and_then(|folder| folder.read(path));
-        if let Some(reason) = opened.as_ref().err().filter(|_| content.is_some()) {
+        if content.is_some()
+            && let Err(reason) = &opened
+        {
             report.warn(index, &format!("cannot write {path:.200}: {reason}"));
         }
         let exists = matches!(opened, Ok(Some(_)));
-        let old = opened.ok().and_then(|file| file.map_or(Some(String::new()), text_of));
+        let old = match opened {
+            Ok(Some(file)) => text_of(file),
+            Ok(None) => Some(String::new()),
+            Err(_) => None,
+        };
         if let Some(input) = plan.inputs.keys().find(|input| overlaps(path, input)) {
             let what = if input.ends_with(".wasm") { "program" } else { "input" };
             report.warn(index, &format!("can change the plan's own {what} {input}, and so what the next run does"));

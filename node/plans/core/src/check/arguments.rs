@@ -50,7 +50,7 @@ impl Checker<'_> {
     /// and with the values of the constants that choose what is called.
     pub(super) fn arguments(&mut self, action: &Action, span: Span, fields: &mut Vec<Field>) -> Arguments {
         let each = Field::find(fields, "each").map(|each| each.value.span);
-        let item = self.locals.iter().rposition(|local| local.name == "item").filter(|_| each.is_some());
+        let item = if each.is_some() { self.locals.iter().rposition(|local| local.name == "item") } else { None };
         if let Some(item) = item {
             self.locals[item].is_used = false;
         }
@@ -81,7 +81,7 @@ impl Checker<'_> {
                 && item.is_some_and(|item| parameter.is_required || !self.locals[item].is_used);
             if arguments.contains_key(name) || has_unknown {
                 continue;
-            } else if let Some(span) = each.filter(|_| is_implied) {
+            } else if is_implied && let Some(span) = each {
                 let value = Node::new(Form::Name("item".to_owned()), span);
                 arguments.insert(name.to_owned(), self.argument(parameter, &value));
                 let position = fields.iter().rposition(|field| !field.is_modifier()).map_or(0, |last| last + 1);
@@ -183,7 +183,7 @@ impl Checker<'_> {
     fn show_constants(&mut self, typed: &Typed, node: &mut Node) {
         let is_literal = !node.descendants().any(|node| matches!(node.form, Form::Name(_)));
         let value = typed.file.clone().map(Value::Text).or_else(|| typed.constant().cloned());
-        if let Some(value) = value.filter(|_| !is_literal) {
+        if !is_literal && let Some(value) = value {
             // Each step's text is stored and sent, so it counts for more than a shared constant.
             for _ in 0..4 {
                 self.charge_value(&value, 0, node.span);

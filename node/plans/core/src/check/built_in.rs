@@ -52,14 +52,20 @@ impl Checker<'_> {
             ("model.ask", "model", _) if !typed.text().is_some_and(is_auto) => {
                 check_listed(typed.text().unwrap_or_default(), "model", self.catalog.models.as_deref(), span)
             }
-            ("model.ask", "schema", _) => typed.constant().map_or(Ok(()), |schema| self.check_schema(schema, span)),
+            ("model.ask", "schema", _) => match typed.constant() {
+                Some(schema) => self.check_schema(schema, span),
+                None => Ok(()),
+            },
             ("event.start", "timeout", _) => check_range(field, &typed, 1_000.0..=1_200_000.0, "1s to 20m"),
             ("event.start" | "council.ask", "to", _) if is_empty_list(&typed) => {
                 Err(span.error("`to` names no agent").help("leave it out to select all agents"))
             }
             _ => Ok(()),
         };
-        checked.map_or_else(|diagnostic| self.report(diagnostic), |()| typed)
+        match checked {
+            Ok(()) => typed,
+            Err(diagnostic) => self.report(diagnostic),
+        }
     }
 
     fn program(&mut self, typed: Typed, span: Span) -> Typed {
@@ -167,5 +173,8 @@ fn check_mounts(node: &Node, kind: &Kind) -> Result<(), Diagnostic> {
             return Err(span.error(JobError::MountPath(clip(path)).to_string()));
         }
     }
-    fields.iter().try_for_each(|field| refuse_file_name(&field.value))
+    for field in fields {
+        refuse_file_name(&field.value)?;
+    }
+    Ok(())
 }

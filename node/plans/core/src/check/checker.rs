@@ -207,10 +207,12 @@ impl<'a> Checker<'a> {
         if self.has_stopped() {
             return Typed::invalid();
         }
-        match can_fold.then(|| evaluate_constant(&expression, &Type::Any)) {
-            None => Typed::new(expression, kind),
-            Some(Err(error)) => self.report(span.error(error.to_string())),
-            Some(Ok(value)) => {
+        if !can_fold {
+            return Typed::new(expression, kind);
+        }
+        match evaluate_constant(&expression, &Type::Any) {
+            Err(error) => self.report(span.error(error.to_string())),
+            Ok(value) => {
                 self.charge_value(&value, 0, span);
                 Typed::new(Expression::Constant(value), kind)
             }

@@ -51,8 +51,12 @@ impl Checker<'_> {
     fn template(&mut self, parts: &[Part]) -> Vec<Expression> {
         let mut checked = Vec::new();
         let mut pending = String::new();
-        let flush =
-            |text: &mut String| (!text.is_empty()).then(|| Expression::Constant(Value::text(&std::mem::take(text))));
+        let flush = |text: &mut String| {
+            if text.is_empty() {
+                return None;
+            }
+            Some(Expression::Constant(Value::text(&std::mem::take(text))))
+        };
         for part in parts {
             match part {
                 Part::Text(text) => pending.push_str(text),
@@ -131,10 +135,13 @@ impl Checker<'_> {
             return self.report(name.span.error(format!("unknown function `{}`", clip(&name.text))).help(help));
         }
         let count = known.map_or(1, |entry| entry.2);
-        let Some(node) = nodes.first().filter(|_| nodes.len() == count) else {
-            let plural = if count == 1 { "" } else { "s" };
-            let message = format!("{}() takes {count} argument{plural}, but got {}", name.text, nodes.len());
-            return self.report(name.span.error(message));
+        let node = match nodes.first() {
+            Some(node) if nodes.len() == count => node,
+            _ => {
+                let plural = if count == 1 { "" } else { "s" };
+                let message = format!("{}() takes {count} argument{plural}, but got {}", name.text, nodes.len());
+                return self.report(name.span.error(message));
+            }
         };
         let Some(&(function, ..)) = known else { return self.file(node) };
         let arguments: Vec<_> = nodes.iter().map(|node| self.expression(node)).collect();
@@ -220,7 +227,8 @@ fn applied(function: Function, first: &Kind) -> Result<Kind, &'static str> {
     let is_text = matches!(first, Kind::Any | Kind::Text | Kind::Content);
     let item = match first {
         Kind::List(item) => Some(&**item),
-        other => (*other == Kind::Any).then_some(other),
+        Kind::Any => Some(first),
+        _ => None,
     };
     match (function, item) {
         (Function::Contains, _) if is_text || item.is_some() => Ok(Kind::Bool),

@@ -59,7 +59,10 @@ impl Kind {
             ("boolean", _) => Self::Bool,
             ("number" | "integer", _) => Self::Number,
             ("string", _) => Self::Text,
-            ("array", _) => schema.get("items").filter(|_| is_simple).map_or(Self::Any, Self::of_schema).list(),
+            ("array", _) => match schema.get("items") {
+                Some(items) if is_simple => Self::of_schema(items).list(),
+                _ => Self::Any.list(),
+            },
             ("object", Some(Value::Record(fields))) if is_simple => {
                 Self::record(fields.iter().map(|(name, field)| (name.clone(), Self::of_schema(field))))
             }

@@ -50,7 +50,10 @@ impl Checker<'_> {
             self.define("previous", Kind::Any);
             self.nesting.effect_refusal = Some(RUNS_ONCE);
         }
-        step.retries = find("retries").map_or(0, |retries| self.count(retries, 0, RETRIES_MAX));
+        step.retries = match find("retries") {
+            Some(retries) => self.count(retries, 0, RETRIES_MAX),
+            None => 0,
+        };
         if let Some(on_failure) = find("on_failure") {
             let choices = Type::Choice(["stop", "skip", "ask"].map(str::to_owned).into());
             step.on_failure = match self.constant(&on_failure.value, &choices, "`on_failure`").text() {

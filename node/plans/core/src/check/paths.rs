@@ -68,7 +68,10 @@ impl Checker<'_> {
             *start = start.trim_start_matches("./").into();
             let sample =
                 parts.iter().map(|part| if let Expression::Constant(Value::Text(it)) = part { &**it } else { "*" });
-            return normalize(&sample.collect::<String>(), span).map_or_else(|error| self.report(error), |_| typed);
+            return match normalize(&sample.collect::<String>(), span) {
+                Ok(_) => typed,
+                Err(error) => self.report(error),
+            };
         }
         let help = "write it like \"out/${name}.txt\", so that an approver can see where the plan writes";
         self.report(span.error("a computed path must start with a constant directory").help(help))

@@ -46,7 +46,8 @@ impl<'a> Checker<'a> {
         let has_conflict = inherited.iter().any(|it| has(&it.name.text) || (it.name.text == "when" && has("each")));
         let conflict =
             has_conflict.then_some("its modifiers conflict with the `when` or `after` of the step around it");
-        if let Some(reason) = self.nesting.refusal.or(self.nesting.effect_refusal.filter(|_| !is_pure)).or(conflict) {
+        let effect_refusal = if is_pure { None } else { self.nesting.effect_refusal };
+        if let Some(reason) = self.nesting.refusal.or(effect_refusal).or(conflict) {
             let message = format!("{} cannot be nested here, because {reason}", action.text);
             let help = "give the call a name in a step of its own, or put both steps in a block `do(..) { .. }`";
             return self.report(action.span.error(message).help(help));
@@ -98,7 +99,7 @@ impl<'a> Checker<'a> {
     }
 
     fn statement(&mut self, statement: &'a Statement) {
-        for name in statement.name.iter() {
+        if let Some(name) = &statement.name {
             self.check_new_name(name);
         }
         let name = match (&statement.name, &statement.body) {
@@ -138,7 +139,9 @@ impl<'a> Checker<'a> {
             let arguments = self.arguments(&action, name.span, &mut fields);
             kind = result_kind(&action, &arguments);
             resources.extend(action.tool.as_ref().map(|tool| Resource::Agent(tool.agent.clone())));
-            if let Some(path) = arguments.get("path").and_then(Typed::text).filter(|_| action.name == "file.write") {
+            if action.name == "file.write"
+                && let Some(path) = arguments.get("path").and_then(Typed::text)
+            {
                 resources.insert(Resource::File(path.to_owned()));
                 if step.each.is_some() && step.when.is_none() && !arguments.contains_key("append") {
                     let help =
@@ -197,7 +200,7 @@ impl<'a> Checker<'a> {
 fn visits(step: &Step) -> u64 {
     let inner =
         if let Body::Block(steps) = &step.body { steps.iter().map(visits).fold(1, u64::saturating_add) } else { 1 };
-    let rounds = step.repeat.filter(|_| step.until.is_none()).unwrap_or(1);
+    let rounds = if step.until.is_some() { 1 } else { step.repeat.unwrap_or(1) };
     let is_certain = step.when.as_ref().is_none_or(|when| *when == Expression::Constant(Value::Bool(true)));
     let per_item = if is_certain { inner.saturating_mul(rounds.into()) } else { 1 };
     match &step.each {

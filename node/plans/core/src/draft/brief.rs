@@ -118,7 +118,9 @@ impl GivenFile {
         let head: Vec<_> = text.trim_start_matches('\u{feff}').lines().take(HEAD_LINES_MAX).collect();
         if !file.is_program() && !start.contains(&0) && find_secret(head.join("\n").as_bytes()).is_none() {
             file.head = head.iter().map(|line| line.chars().take(HEAD_LINE_CHARS_MAX).collect()).collect();
-            file.columns = path.to_lowercase().ends_with(".csv").then(|| columns(start)).flatten().unwrap_or_default();
+            if path.to_lowercase().ends_with(".csv") {
+                file.columns = columns(start).unwrap_or_default();
+            }
         }
         file
     }
@@ -148,6 +150,8 @@ fn columns(start: &[u8]) -> Option<Vec<Column>> {
         name: name.to_owned(),
         is_numeric: rows.iter().filter_map(|row| row.get(index)).all(is_number),
     };
-    (distinct.len() == names.len() && names.len() <= COLUMNS_MAX)
-        .then(|| names.iter().enumerate().map(column).collect())
+    if distinct.len() != names.len() || names.len() > COLUMNS_MAX {
+        return None;
+    }
+    Some(names.iter().enumerate().map(column).collect())
 }

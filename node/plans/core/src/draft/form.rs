@@ -57,7 +57,7 @@ impl Form {
         let actions = Self::actions(brief).into_iter().filter(|action| is_allowed(&action.name.as_str()));
         let mut forms: Vec<_> = own.chain(actions.map(Self::of_action)).collect();
         forms.retain(|form| form.fields.iter().all(|field| !field.is_required || is_possible(&field.kind)));
-        for form in forms.iter_mut() {
+        for form in &mut forms {
             form.fields.retain(|field| is_possible(&field.kind));
         }
         forms
@@ -73,7 +73,9 @@ impl Form {
             let define = |form: &Self| {
                 let schema = object([(form.name.clone(), form.schema())].into_iter().collect(), vec![&form.name]);
                 let index = definitions.iter().position(|known| *known == schema).unwrap_or(definitions.len());
-                definitions.extend((index == definitions.len()).then_some(schema));
+                if index == definitions.len() {
+                    definitions.push(schema);
+                }
                 json!({ "$ref": format!("#/$defs/f{index}") })
             };
             let choices: Vec<_> = Self::all(brief, &earlier).iter().map(define).collect();
@@ -96,13 +98,22 @@ impl Form {
         if let Some(name) = given.keys().find(|name| self.fields.iter().all(|field| field.name != **name)) {
             return Err(StepError::UnknownField { form: self.name.clone(), field: name.clone() });
         }
-        self.fields.iter().try_for_each(|Field { name, kind, is_required }| match given.get(name) {
-            None if *is_required => Err(StepError::MissingField { form: self.name.clone(), field: name.clone() }),
-            Some(value) if !fits(value, kind) => {
-                Err(StepError::WrongType { field: name.clone(), found: value.to_string(), expected: kind.clone() })
+        for Field { name, kind, is_required } in &self.fields {
+            match given.get(name) {
+                None if *is_required => {
+                    return Err(StepError::MissingField { form: self.name.clone(), field: name.clone() });
+                }
+                Some(value) if !fits(value, kind) => {
+                    return Err(StepError::WrongType {
+                        field: name.clone(),
+                        found: value.to_string(),
+                        expected: kind.clone(),
+                    });
+                }
+                _ => {}
             }
-            _ => Ok(()),
-        })
+        }
+        Ok(())
     }
 
     /// A field whose name ends with `?` is optional.
@@ -128,8 +139,14 @@ impl Form {
         let script = Self::new("python", summary, [stdin, ("script", Type::Text)]);
         let upper = Self::new("upper", "converts a text to upper case, with builtin:toolbox", [("from", from.clone())]);
         let has_tables = brief.data().any(|file| !file.columns.is_empty());
-        let forms = [upper, Self::new("run", "runs a .wasm program", run)].into_iter();
-        forms.chain(sqlite.filter(|_| has_tables).map(|_| sql)).chain(python.map(|_| script)).collect()
+        let mut forms = vec![upper, Self::new("run", "runs a .wasm program", run)];
+        if sqlite.is_some() && has_tables {
+            forms.push(sql);
+        }
+        if python.is_some() {
+            forms.push(script);
+        }
+        forms
     }
 
     /// Returns one form for each CSV file, so that the columns belong to the file.

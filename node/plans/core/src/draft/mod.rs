@@ -144,7 +144,10 @@ impl Drafter {
         let reply = serde_json::Deserializer::from_str(start).into_iter::<Map<String, Json>>().next();
         let reply = reply.ok_or(ReplyError::NoObject)?;
         let reply = reply.map_err(ReplyError::Json)?;
-        let only = |key: &str| reply.get(key)?.as_str().filter(|_| reply.len() == 1).map(|text| format!("{text:.500}"));
+        let only = |key: &str| match reply.get(key) {
+            Some(Json::String(text)) if reply.len() == 1 => Some(format!("{text:.500}")),
+            _ => None,
+        };
         if let Some(question) = only("question") {
             self.questions = self.questions.saturating_add(1);
             return Ok(if self.questions > QUESTIONS_MAX { Next::GiveUp(question) } else { Next::Ask(question) });

@@ -125,7 +125,9 @@ impl<'a> Writer<'a> {
             args.push(format!(".import --csv --skip 1 /data/{table}.csv {table}"));
             let numeric = file.columns.iter().filter(|it| it.is_numeric).map(|it| quoted(&it.name));
             let blanks = numeric.map(|name| format!("{name} = nullif({name}, '')")).collect::<Vec<_>>().join(", ");
-            args.extend((!blanks.is_empty()).then(|| format!("update `{table}` set {blanks}")));
+            if !blanks.is_empty() {
+                args.push(format!("update `{table}` set {blanks}"));
+            }
             mounts.insert(format!("/data/{table}.csv"), file.path.as_str().into());
         }
         args.push(query.to_owned());

@@ -112,7 +112,10 @@ impl Evaluator {
 
     /// Returns the start of a value, for an error message.
     pub(super) fn excerpt(&self, value: &Value) -> String {
-        self.text(value).map_or_else(|_| value.kind().to_owned(), |text| format!("{:?}", format!("{text:.200}")))
+        match self.text(value) {
+            Ok(text) => format!("{:?}", format!("{text:.200}")),
+            Err(_) => value.kind().to_owned(),
+        }
     }
 
     fn walk(&self, value: &Value, depth_left: usize) -> Result<(), ValueError> {
@@ -120,13 +123,20 @@ impl Evaluator {
         let inner = |value| self.walk(value, depth_left.checked_sub(1).ok_or_else(too_deep)?);
         self.charge(VALUE_BYTES)?;
         match value {
-            Value::Text(text) => self.charge(text.len()),
-            Value::List(items) => items.iter().try_for_each(inner),
-            Value::Record(fields) => {
-                fields.iter().try_for_each(|(name, field)| self.charge(name.len()).and(inner(field)))
+            Value::Text(text) => self.charge(text.len())?,
+            Value::List(items) => {
+                for item in items.iter() {
+                    inner(item)?;
+                }
             }
-            _ => Ok(()),
+            Value::Record(fields) => {
+                for (name, field) in fields.iter() {
+                    self.charge(name.len()).and(inner(field))?;
+                }
+            }
+            _ => {}
         }
+        Ok(())
     }
 
     fn charge(&self, bytes: usize) -> Result<(), ValueError> {
@@ -177,8 +187,10 @@ impl Evaluator {
             (Value::Unknown, _) | (_, Value::Unknown) => Ok(Value::Unknown),
             (Value::List(items), Value::Number(index)) => {
                 let position = if *index < 0.0 { index + items.len() as f64 } else { *index };
-                let item = items.get(position as usize).filter(|_| position >= 0.0 && position.fract() == 0.0);
-                item.cloned().ok_or_else(|| ValueError::NoIndex { items: items.len(), index: *index })
+                match items.get(position as usize) {
+                    Some(item) if position >= 0.0 && position.fract() == 0.0 => Ok(item.clone()),
+                    _ => Err(ValueError::NoIndex { items: items.len(), index: *index }),
+                }
             }
             (Value::List(items), Value::Text(_)) => {
                 items.iter().map(|item| self.index(item, key)).collect::<Result<_, _>>().map(Value::List)
@@ -196,7 +208,8 @@ impl Evaluator {
             let deciding = Some(operator == Operator::Or);
             let first = self.condition(left, scope)?;
             let second = if first == deciding { first } else { self.condition(right, scope)? };
-            return Ok(if second == deciding { second } else { first.and(second) }.map_or(Value::Unknown, Value::Bool));
+            let result = if second == deciding { second } else { first.and(second) };
+            return Ok(result.map_or(Value::Unknown, Value::Bool));
         }
         let left = self.evaluate(left, scope)?;
         if operator == Operator::Default {

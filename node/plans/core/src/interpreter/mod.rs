@@ -138,7 +138,9 @@ impl Interpreter {
     pub fn advance(&mut self) -> Vec<Request> {
         let flag = Arc::new(WakeFlag(AtomicBool::new(true)));
         let waker = Waker::from(Arc::clone(&flag));
-        while let Some(root) = self.root.as_mut().filter(|_| flag.0.swap(false, Ordering::Relaxed)) {
+        while let Some(root) = self.root.as_mut()
+            && flag.0.swap(false, Ordering::Relaxed)
+        {
             if root.poll_unpin(&mut Context::from_waker(&waker)) == Poll::Ready(()) || self.end().is_some() {
                 self.root = None;
                 self.shared.state().requests.clear();
@@ -173,7 +175,7 @@ impl Interpreter {
     pub fn read_again(&mut self) {
         let waiting = std::mem::take(&mut self.shared.state().unreadable);
         for (_, waiting) in waiting {
-            waiting.send(()).unwrap_or_default();
+            let _ = waiting.send(());
         }
     }
 

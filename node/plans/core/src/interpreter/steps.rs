@@ -30,7 +30,7 @@ impl Shared {
             let mut missing: Vec<usize> = steps.iter().map(|step| step.needs.len()).collect();
             let mut dependents = vec![Vec::new(); steps.len()];
             for (index, step) in steps.iter().enumerate() {
-                for need in step.needs.iter() {
+                for need in &step.needs {
                     dependents[*need].push(index);
                 }
             }
@@ -57,14 +57,19 @@ impl Shared {
                         results[index] = result;
                         for &dependent in &dependents[index] {
                             missing[dependent] -= 1;
-                            ready.extend((missing[dependent] == 0).then_some(dependent));
+                            if missing[dependent] == 0 {
+                                ready.push_back(dependent);
+                            }
                         }
                     }
                 }
             }
             let named = steps.iter().zip(results).filter(|(step, _)| step.is_named());
             let result = Value::record(named.map(|(step, result)| (step.name.as_str(), result)));
-            errors.into_values().next().map_or(Ok(result), Err)
+            match errors.into_values().next() {
+                Some(error) => Err(error),
+                None => Ok(result),
+            }
         })
     }
 
@@ -192,7 +197,10 @@ impl Shared {
                 self.read(|| self.evaluator.bounded(self.evaluator.evaluate(expression, &scope)?)).await?
             }
         };
-        let Some(check) = step.check.as_ref().filter(|_| result != Value::Null) else { return Ok(result) };
+        let check = match &step.check {
+            Some(check) if result != Value::Null => check,
+            _ => return Ok(result),
+        };
         self.read(|| match self.evaluator.condition(check, &scope.enter("", [("result", result.clone())]))? {
             Some(false) => Err(ValueError::CheckFailed { excerpt: self.evaluator.excerpt(&result) }),
             _ => Ok(result.clone()),

@@ -61,7 +61,10 @@ impl PastEffects {
 fn describe(step: &Step, action: &Action, calls: &BTreeMap<String, bool>) -> String {
     let succeeded = calls.values().filter(|has_succeeded| **has_succeeded).count();
     let verb = if succeeded > 0 { "already performed" } else { "may have performed" };
-    let what = target(step).map_or_else(|| action.name.clone(), |target| format!("{} {target}", action.name));
+    let what = match target(step) {
+        Some(target) => format!("{} {target}", action.name),
+        None => action.name.clone(),
+    };
     format!("the replaced run {verb} its step {} ({what}; {succeeded} of {} calls succeeded)", step.path, calls.len())
 }
 

@@ -243,10 +243,14 @@ impl RunRecord {
     #[must_use]
     pub fn delivered_outcome(&self, call: &str, arguments: Hash) -> Option<Result<Value, Failure>> {
         let delivery = self.deliveries.get(&without_retries(call))?;
-        let outcome = delivery.outcome.clone().filter(|_| delivery.arguments == arguments);
+        if delivery.arguments == arguments
+            && let Some(outcome) = &delivery.outcome
+        {
+            return Some(outcome.clone());
+        }
         let refusal = "agents may have acted on an earlier attempt with other arguments, so `retries` does not repeat \
                        this step; `mesh30k plan resume` does";
-        Some(outcome.unwrap_or_else(|| Err(Failure::incomplete(refusal))))
+        Some(Err(Failure::incomplete(refusal)))
     }
 
     /// Returns when a call was first made, if a restart has interrupted it. Its timeout counts from then.

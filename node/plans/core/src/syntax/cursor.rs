@@ -45,7 +45,10 @@ impl<'a> Cursor<'a> {
         self.token_end = self.at;
         loop {
             self.at = self.source.len() - self.rest().trim_start().len();
-            let comment = self.rest().strip_prefix('#').filter(|_| !self.is_json && self.origins.is_none());
+            if self.is_json || self.origins.is_some() {
+                return span;
+            }
+            let comment = self.rest().strip_prefix('#');
             let Some(line) = comment.and_then(|comment| comment.split('\n').next()) else { return span };
             self.comments.push((self.at, comment_line(line.strip_prefix(' ').unwrap_or(line))));
             self.at += 1 + line.len();

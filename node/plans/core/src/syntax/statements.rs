@@ -9,7 +9,7 @@ impl Cursor<'_> {
         if !self.is_at_assignment() && self.eat("plan") {
             self.expect("(")?;
             plan.settings = self.arguments()?;
-            for field in plan.settings.iter() {
+            for field in &plan.settings {
                 known_name(&field.name, "setting", &SETTINGS)?;
             }
             plan.comments = self.end_of_statement()?;
@@ -42,7 +42,7 @@ impl Cursor<'_> {
         }
         if self.eat("do") {
             let modifiers = if self.eat("(") { self.arguments()? } else { Vec::new() };
-            for field in modifiers.iter() {
+            for field in &modifiers {
                 known_name(&field.name, "modifier", &MODIFIERS)?;
             }
             let open = self.ahead(1);
@@ -82,7 +82,8 @@ impl Cursor<'_> {
         let count = self.comments.partition_point(|(at, _)| *at < self.token_end);
         let above = self.comments.drain(..count).map(|(_, line)| line).collect();
         let between = self.comments.first().and_then(|(at, _)| self.source.get(self.token_end..*at));
-        let trailing = between.is_some_and(|between| !between.contains('\n')).then(|| self.comments.remove(0).1);
+        let is_on_same_line = between.is_some_and(|between| !between.contains('\n'));
+        let trailing = if is_on_same_line { Some(self.comments.remove(0).1) } else { None };
         Comments { above, trailing }
     }
 }
