@@ -55,7 +55,10 @@ impl From<io::Error> for BlobError {
 
 impl From<FileError> for BlobError {
     fn from(error: FileError) -> Self {
-        Self::Io(error.source().map_or_else(|| error.to_string(), |source| format!("{error}: {source}")))
+        match error.source() {
+            Some(source) => Self::Io(format!("{error}: {source}")),
+            None => Self::Io(error.to_string()),
+        }
     }
 }
 

@@ -140,7 +140,7 @@ impl Blobs {
             let store = &blobs.store;
             let adopt = |lease: Lease| if lease.owner() == store.me { Ok(lease) } else { store.adopt(lease) };
             let own = leases.into_iter().map(adopt).collect::<Result<Vec<_>, _>>()?;
-            for lease in own.iter() {
+            for lease in &own {
                 store.hold_upload(lease);
             }
             let root = own.first().ok_or(BlobError::Missing(hash))?;
@@ -214,10 +214,13 @@ impl Blobs {
     /// Returns the owner and the blob for a hash. Prefers this node's own copy to a hosted replica.
     fn resolve(&self, prefix: &str) -> Result<(NodeId, BlobRef), BlobError> {
         let shown: String = prefix.chars().take(80).collect();
-        let first = format!("{prefix:0<64}").parse::<Hash>().ok().filter(|_| prefix.len() >= PREFIX_DIGITS_MIN);
-        let first = first.ok_or_else(|| {
-            BlobError::Invalid(format!("`{shown}` is not a hash: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits"))
-        })?;
+        let first = match format!("{prefix:0<64}").parse::<Hash>() {
+            Ok(first) if prefix.len() >= PREFIX_DIGITS_MIN => first,
+            _ => {
+                let message = format!("`{shown}` is not a hash: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits");
+                return Err(BlobError::Invalid(message));
+            }
+        };
         let hosted = self.repair.hosted.all().into_iter().map(|replica| (replica.owner, replica.blob));
         let own = self.repair.pins.all().into_iter().map(|pin| pin.blob).chain(self.store.own_from(first, 2));
         let known = hosted.chain(own.map(|blob| (self.store.me, blob)));
@@ -235,7 +238,7 @@ impl Blobs {
     }
 
     fn describe(&self, owner: NodeId, blob: BlobRef) -> BlobInfo {
-        let pin = self.repair.pins.get(&blob.hash).filter(|_| owner == self.store.me);
+        let pin = if owner == self.store.me { self.repair.pins.get(&blob.hash) } else { None };
         let (is_directory, total_bytes) =
             pin.as_ref().map(|pin| (pin.settings.is_directory, pin.total_bytes)).unwrap_or_else(|| {
                 let files =
@@ -310,9 +313,9 @@ impl Blobs {
         let me = self.store.me;
         let is_large = roster.nodes.len() > ASKED_MAX && self.transfer.roster.role_of(me).is_some();
         let own = roster.nodes.get(&me).and_then(|node| roster.sectors.get(&node.record.sector?));
-        let mut nodes: Vec<_> = match own.filter(|_| is_large) {
-            Some(sector) => sector.nodes.iter().filter_map(|node| roster.nodes.get(node)).collect(),
-            None => roster.nodes.values().collect(),
+        let mut nodes: Vec<_> = match own {
+            Some(sector) if is_large => sector.nodes.iter().filter_map(|node| roster.nodes.get(node)).collect(),
+            _ => roster.nodes.values().collect(),
         };
         nodes.retain(|node| node.record.id != me);
         nodes.sort_by_cached_key(|node| {

@@ -256,7 +256,12 @@ impl Blobs {
 
     /// Adds the hosts of the replicas, if the blob is one of this node's own.
     fn with_replicas(&self, ticket: &Ticket, blob: &BlobRef, holders: &[NodeId]) -> Vec<NodeId> {
-        let pin = self.repair.pins.get(&blob.hash).filter(|_| ticket.owner == self.store.me);
-        [holders, &pin.map(|pin| pin.replicas.hosts()).unwrap_or_default()].concat()
+        let mut holders = holders.to_vec();
+        if ticket.owner == self.store.me
+            && let Some(pin) = self.repair.pins.get(&blob.hash)
+        {
+            holders.extend(pin.replicas.hosts());
+        }
+        holders
     }
 }

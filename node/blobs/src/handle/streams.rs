@@ -94,7 +94,10 @@ impl Blobs {
         stream::try_unfold(start, |state| {
             on_pool(move || {
                 let Some((store, lease, file, mut hasher)) = state else { return Ok(None) };
-                let file: File = file.map_or_else(|| File::open(lease.path()), Ok)?;
+                let file: File = match file {
+                    Some(file) => file,
+                    None => File::open(lease.path())?,
+                };
                 let mut chunk = Vec::with_capacity(lease.blob().size.min(CHUNK_BYTES as u64) as usize);
                 (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk)?;
                 if hasher.update(&chunk).count() < lease.blob().size && !chunk.is_empty() {

@@ -83,7 +83,9 @@ impl Providers {
 
 /// Returns the nodes that keep the records of `hash`. A small mesh has none.
 fn keepers(roster: &Roster, hash: &Hash) -> Vec<NodeId> {
-    let sectors = roster.sectors.values().filter(|_| roster.nodes.len() > ASKED_MAX);
-    let sector = sectors.min_by_key(|sector| Hash::of(&encode(&(hash, sector.id))));
+    if roster.nodes.len() <= ASKED_MAX {
+        return Vec::new();
+    }
+    let sector = roster.sectors.values().min_by_key(|sector| Hash::of(&encode(&(hash, sector.id))));
     sector.map(|sector| sector.voters.clone()).unwrap_or_default()
 }

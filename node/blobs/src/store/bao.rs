@@ -59,11 +59,10 @@ impl Verified {
                 }
             }
         }
-        (encoded.is_empty() && content.len() as u64 == range.end - range.start).then_some(Self {
-            range,
-            content,
-            nodes,
-        })
+        if !encoded.is_empty() || content.len() as u64 != range.end - range.start {
+            return None;
+        }
+        Some(Self { range, content, nodes })
     }
 }
 
@@ -124,7 +123,10 @@ struct Span {
 
 impl ReadAt for Span {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        position.checked_sub(self.start).map_or(Ok(0), |offset| self.bytes.read_at(offset, buffer))
+        match position.checked_sub(self.start) {
+            Some(offset) => self.bytes.read_at(offset, buffer),
+            None => Ok(0),
+        }
     }
 }
 

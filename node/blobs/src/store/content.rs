@@ -75,7 +75,9 @@ impl Store {
     fn install(&self, lease: &Lease, content: &Path, outboard: Option<&Path>) -> Result<Lease, BlobError> {
         let mut verified = lease.stored.verified.lock();
         if !self.check_locked(lease, &mut verified) {
-            if let Some(outboard) = outboard.filter(|_| lease.blob().size > BLOCK_BYTES) {
+            if lease.blob().size > BLOCK_BYTES
+                && let Some(outboard) = outboard
+            {
                 fs::rename(outboard, lease.path().with_extension(OUTBOARD))?;
             }
             fs::rename(content, lease.path())?;
@@ -152,7 +154,7 @@ impl Store {
         let blob = lease.blob();
         let outboard = lease.path().with_extension(OUTBOARD);
         let encode = || {
-            let outboard = (blob.size > BLOCK_BYTES).then(|| File::open(&outboard)).transpose()?;
+            let outboard = if blob.size > BLOCK_BYTES { Some(File::open(&outboard)?) } else { None };
             BaoFile { blob, content: File::open(lease.path())?, outboard }.encode(range)
         };
         encode().or_else(|_| {

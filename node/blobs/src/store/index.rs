@@ -236,7 +236,7 @@ impl<T> Index<T> {
             }
         }
         // These entries are in use. Moving them to the end also saves the next search from visiting them.
-        for key in skipped.iter() {
+        for key in &skipped {
             self.touch(key);
         }
         (victims, result)
@@ -261,7 +261,7 @@ mod tests {
         let demand = Demand { owner: key.0, bytes: quota_bytes(key.1.size), quota_bytes: QUOTA, disk_deficit_bytes: 0 };
         let (victims, result) = index.victims(now_ms, demand);
         result?;
-        for victim in victims.iter() {
+        for victim in &victims {
             index.remove(victim);
         }
         let lease = index.insert(key, key);
@@ -273,7 +273,7 @@ mod tests {
     fn evicts_the_least_recently_used_entry_that_is_not_held() {
         let mut index = Index::new(ME);
         for name in 0..8 {
-            add(&mut index, 0, key(1, name, 1));
+            let _ = add(&mut index, 0, key(1, name, 1));
         }
         index.touch(&key(1, 0, 1));
         index.hold(&key(1, 1, 1), 10);

@@ -28,7 +28,7 @@ impl Partial {
     /// Creates the files, or opens and verifies those of an earlier attempt.
     pub(super) fn open(blob: BlobRef, content: &Path, outboard: &Path) -> io::Result<Self> {
         let open = |path| File::options().read(true).write(true).create(true).truncate(false).open(path);
-        let outboard = (blob.size > BLOCK_BYTES).then(|| open(outboard)).transpose()?;
+        let outboard = if blob.size > BLOCK_BYTES { Some(open(outboard)?) } else { None };
         let file = BaoFile { blob, content: open(content)?, outboard };
         let written = file.content.metadata()?.len();
         let mut present = ByteRanges::empty();
@@ -68,6 +68,6 @@ impl Partial {
     /// Returns a range with its proof, if it has been downloaded.
     pub(crate) fn encode(&self, range: &Range<u64>) -> Option<Vec<u8>> {
         let is_present = self.present.lock().is_superset(&ByteRanges::from(range.clone()));
-        is_present.then(|| self.file.encode(range).ok()).flatten()
+        if is_present { self.file.encode(range).ok() } else { None }
     }
 }

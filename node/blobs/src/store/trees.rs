@@ -103,7 +103,10 @@ impl Store {
     /// Leases a blob and, if it is a directory, those of its files that exist. Does not verify them.
     pub(crate) fn peek_all(&self, owner: NodeId, root: &BlobRef) -> Vec<Lease> {
         let Some(root) = self.peek(owner, root) else { return Vec::new() };
-        let files = root.is_complete().then(|| self.reported(self.files(&root))?).flatten().unwrap_or_default();
+        if !root.is_complete() {
+            return vec![root];
+        }
+        let files = self.reported(self.files(&root)).flatten().unwrap_or_default();
         std::iter::once(root).chain(files.iter().filter_map(|file| self.peek(owner, file))).collect()
     }
 
@@ -129,8 +132,8 @@ impl Store {
     pub(crate) fn remove_all(&self, owner: NodeId, root: &BlobRef) -> Result<(), BlobError> {
         let files: Vec<BlobRef> = self.peek_all(owner, root).iter().skip(1).map(Lease::blob).collect();
         self.remove(owner, root)?;
-        for file in files.iter() {
-            self.remove(owner, file);
+        for file in &files {
+            let _ = self.remove(owner, file);
         }
         Ok(())
     }

@@ -221,8 +221,11 @@ impl Plan {
         if may_fill {
             return Some(needed.start..needed.end.min(holder.available));
         }
+        if !holder.requests.is_empty() {
+            return None;
+        }
         // A single block measures the origin's speed, or finds out how far another holder has come.
-        holder.requests.is_empty().then(|| needed.start..needed.end.min(needed.start + BLOCK_BYTES))
+        Some(needed.start..needed.end.min(needed.start + BLOCK_BYTES))
     }
 
     /// The origin is spared while another holder responds and the download keeps up with half the origin's speed.

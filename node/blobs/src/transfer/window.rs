@@ -60,7 +60,10 @@ impl Window {
         let rtt_us = rtt_us.max(1);
         // The smallest window causes no queue, so a longer RTT means that the path has changed.
         let is_alone = self.bytes == WINDOW_BYTES_MIN && self.requests == 1;
-        let base_us = self.base_rtt_us.filter(|_| !is_alone).map_or(rtt_us, |base_us| base_us.min(rtt_us));
+        let base_us = match self.base_rtt_us {
+            Some(base_us) if !is_alone => base_us.min(rtt_us),
+            _ => rtt_us,
+        };
         self.base_rtt_us = Some(base_us);
         self.is_slow_start &= rtt_us - base_us < TARGET_US / 2;
         let scaled =
