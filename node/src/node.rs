@@ -214,7 +214,8 @@ impl Node {
         let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
         let (service, started) = start_member(&base, &groups, &data, profile, parts).await?;
         // This is the only place that sets either cell.
-        let _ = (mesh.set(service), member.set(started.clone()));
+        let _ = mesh.set(service);
+        let _ = member.set(started.clone());
         Ok(Self { base, groups, mesh, member: started, stop, removed, data })
     }
 

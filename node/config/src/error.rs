@@ -74,10 +74,10 @@ pub enum ConfigError {
 }
 
 fn hint(nearest: Option<&str>) -> String {
-    nearest.map_or_else(
-        || "; `mesh30k node config --explain` lists all keys".to_owned(),
-        |nearest| format!("; did you mean {nearest}?"),
-    )
+    match nearest {
+        Some(nearest) => format!("; did you mean {nearest}?"),
+        None => "; `mesh30k node config --explain` lists all keys".to_owned(),
+    }
 }
 
 fn unit_suffix(unit: &str) -> String {

@@ -58,8 +58,9 @@ impl Layers {
             message: error.to_string().trim_end().to_owned(),
         })?;
         for (section, content) in &table {
-            let Some(keys) = content.as_table().filter(|_| is_section(section)) else {
-                return Err(unknown_section(&origin, section));
+            let keys = match content.as_table() {
+                Some(keys) if is_section(section) => keys,
+                _ => return Err(unknown_section(&origin, section)),
             };
             for (name, value) in keys {
                 let name = format!("{section}.{name}");

@@ -89,8 +89,10 @@ impl RunningTestnet {
             Err(_) if !self.is_alive() => return Ok(()),
             Err(source) => return Err(RunningError::Unverified { pid: self.pid, source }),
         };
-        let pid = i32::try_from(self.pid).ok().and_then(Pid::from_raw).filter(|_| is_driver);
-        let ended = pid.is_some_and(|pid| kill_process(pid, Signal::TERM).is_ok());
+        let ended = match i32::try_from(self.pid).ok().and_then(Pid::from_raw) {
+            Some(pid) if is_driver => kill_process(pid, Signal::TERM).is_ok(),
+            _ => false,
+        };
         if ended || !self.is_alive() { Ok(()) } else { Err(RunningError::Elsewhere { dir: self.dir.clone() }) }
     }
 

@@ -51,8 +51,11 @@ impl<T> Feed<T> {
 
     /// Returns why the last poll failed, or else why there is no fresh document.
     pub(crate) fn error(&self, now: TimeMs) -> Option<FeedError> {
-        let age = || self.last.as_ref().map_or(Some(FeedError::NotYet), |(at, _)| self.check_age(*at, now).err());
-        self.error.clone().or_else(age)
+        match (&self.error, &self.last) {
+            (Some(error), _) => Some(error.clone()),
+            (None, Some((at, _))) => self.check_age(*at, now).err(),
+            (None, None) => Some(FeedError::NotYet),
+        }
     }
 
     /// Returns the delay before the next poll. It doubles with each consecutive failure after the first.

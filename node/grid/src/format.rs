@@ -75,7 +75,7 @@ type Value = (f64, bool);
 fn values(entries: Vec<Entry>, zone: Zone) -> Result<BTreeMap<TimeMs, Value>, FeedError> {
     let mut values = BTreeMap::new();
     for entry in entries {
-        for found in entry.zone.iter() {
+        if let Some(found) = &entry.zone {
             check_zone(found, zone)?;
         }
         let at = entry.datetime.as_deref().and_then(parse_instant).ok_or_else(|| missing("datetime"))?;
@@ -109,5 +109,5 @@ fn milligrams(grams: f64) -> Result<u64, FeedError> {
     // The cast saturates.
     let mg_per_kwh = (grams * 1_000.0).round() as u64;
     let is_plausible = MIN_INTENSITY_MG_PER_KWH < mg_per_kwh && mg_per_kwh <= MAX_INTENSITY_MG_PER_KWH;
-    is_plausible.then_some(mg_per_kwh).ok_or_else(|| FeedError::Implausible(format!("{grams:?}")))
+    if is_plausible { Ok(mg_per_kwh) } else { Err(FeedError::Implausible(format!("{grams:?}"))) }
 }

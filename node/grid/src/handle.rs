@@ -106,7 +106,11 @@ pub fn start(
     stop: &CancellationToken,
 ) -> Option<GridHandle> {
     let has_source = !settings.source.is_empty() || !settings.key_file.is_empty();
-    let own_zone = settings.zone.parse().ok().or_else(|| has_source.then(|| region.into()));
+    let own_zone: Option<Zone> = match settings.zone.parse() {
+        Ok(zone) => Some(zone),
+        Err(_) if has_source => Some(region.into()),
+        Err(_) => None,
+    };
     let shared =
         Shared { settings: settings.clone(), metrics: metrics.clone(), polled: Arc::default(), stop: stop.clone() };
     let follow = |zone: Zone| {
@@ -119,29 +123,39 @@ pub fn start(
         let source = Source::intensity(settings, zone);
         (zone, shared.spawn(zone.as_str(), "falling back to the ledger's value", source, parse))
     };
-    let forecast = own_zone.filter(|_| !settings.forecast_source.is_empty()).map(|zone: Zone| {
+    let forecast = if !settings.forecast_source.is_empty()
+        && let Some(zone) = own_zone
+    {
         let parse = move |bytes: &[u8], now| read_forecast(bytes, zone, now).map(|hours| (now, hours));
-        shared.spawn("forecasts", "using this node's own forecast", Source::forecast(settings, zone), parse)
-    });
+        Some(shared.spawn("forecasts", "using this node's own forecast", Source::forecast(settings, zone), parse))
+    } else {
+        None
+    };
     let zones: BTreeSet<Zone> = own_zone.iter().chain(&settings.report_zones).copied().collect();
     let zones: BTreeMap<_, _> = zones.into_iter().map(follow).collect();
-    let disasters = settings.watch_disasters.then(|| {
+    let disasters = if settings.watch_disasters {
         let gauge = metrics.unknown_places.clone();
         let parse = move |bytes: &[u8], now| {
             let alerts = read_alerts(bytes, now)?;
             let unknown = unknown_places(&alerts, now);
             let count = i64::try_from(unknown.len()).unwrap_or(i64::MAX);
-            if let Some(warning) = unknown.last().filter(|_| count != gauge.get()) {
+            if count != gauge.get()
+                && let Some(warning) = unknown.last()
+            {
                 tracing::warn!(count, "{warning}");
             }
             gauge.set(count);
             // The list has no time of its own. An outdated copy does no harm, because each alert has its own end.
             Ok((now, alerts))
         };
-        shared.spawn("disasters", "no emergencies are signalled", Source::disasters(settings), parse)
-    });
-    let is_used = !zones.is_empty() || disasters.is_some();
-    is_used.then_some(GridHandle { own_zone, forecast, zones, disasters, polled: shared.polled })
+        Some(shared.spawn("disasters", "no emergencies are signalled", Source::disasters(settings), parse))
+    } else {
+        None
+    };
+    if zones.is_empty() && disasters.is_none() {
+        return None;
+    }
+    Some(GridHandle { own_zone, forecast, zones, disasters, polled: shared.polled })
 }
 
 fn unknown_places(alerts: &[DisasterAlert], now: TimeMs) -> Vec<String> {

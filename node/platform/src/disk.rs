@@ -25,7 +25,10 @@ pub fn sync_files(root: &Path, files: &[impl AsRef<Path>]) -> io::Result<()> {
     }
     let with_parents = files.iter().flat_map(|file| file.as_ref().ancestors());
     let paths: BTreeSet<&Path> = with_parents.filter(|path| path.starts_with(root)).collect();
-    paths.into_iter().rev().try_for_each(sync_path)
+    for path in paths.into_iter().rev() {
+        sync_path(path)?;
+    }
+    Ok(())
 }
 
 fn sync_path(path: &Path) -> io::Result<()> {

@@ -75,7 +75,9 @@ impl Sensors {
         // The data directory may not exist yet.
         let disk = self.data_dir.ancestors().chain([Path::new(".")]).find_map(|dir| rustix::fs::statvfs(dir).ok());
         readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);
-        self.thermometers.iter_mut().for_each(Component::refresh);
+        for thermometer in &mut self.thermometers {
+            thermometer.refresh();
+        }
         let degrees = self.thermometers.iter().filter_map(Component::temperature);
         readings.temperature_c = degrees.filter(|it| (1.0..125.0).contains(it)).map(|it| it as u32).max();
         let battery = self.files.as_ref().and_then(SystemFiles::battery);

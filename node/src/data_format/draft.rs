@@ -189,7 +189,7 @@ fn require_relative(name: &Path) -> io::Result<()> {
 
 fn sync_tree(path: &Path) -> io::Result<()> {
     if path.is_dir() {
-        for child in children(path)?.iter() {
+        for child in &children(path)? {
             sync_tree(child)?;
         }
     }

@@ -87,7 +87,8 @@ pub(super) async fn start_member(
     attached.join_events(&arrival);
     mesh.freezes().set_sink(Arc::new(arrival.clone()));
     serve_events(base, &arrival, stop)?;
-    let duties = start_duties(ledger, &mesh, &identity, grid.clone().filter(|_| config.carbon.report), &metrics, stop);
+    let reported_grid = if config.carbon.report { grid.clone() } else { None };
+    let duties = start_duties(ledger, &mesh, &identity, reported_grid, &metrics, stop);
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
     let resources = Monitor::new(config, monotonic());
     let (native, environments) = open_native(config, data, api.address.port()).map_err(NodeError::Native)?;

@@ -74,7 +74,7 @@ impl<T: OperatorCommand> SignedCommand<T> {
             return Err(OperatorCommandError::NoOperator(self.operator));
         }
         let holds = verify(&self.operator, self.id(chain).as_bytes(), &self.signature);
-        holds.then_some(()).ok_or(OperatorCommandError::BadSignature)
+        if holds { Ok(()) } else { Err(OperatorCommandError::BadSignature) }
     }
 
     /// Verifies the signer, the signature and the issue time. This is sufficient for idempotent commands.
@@ -126,7 +126,7 @@ impl ReplayGuard {
             return Err(OperatorCommandError::TooMany);
         }
         let is_new = signed.issued >= self.started && self.executed.insert(signed.id(chain), signed.issued).is_none();
-        is_new.then_some(()).ok_or(OperatorCommandError::Replayed)
+        if is_new { Ok(()) } else { Err(OperatorCommandError::Replayed) }
     }
 }
 

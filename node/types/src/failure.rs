@@ -157,7 +157,8 @@ impl Failure {
         };
         let printable = self.detail.chars().filter(|letter| !is_unprintable(*letter) || *letter == '\n');
         let detail = printable.take(PEER_DETAIL_CHARS_MAX).collect();
-        Self { code, detail, exit_code: self.exit_code.filter(|_| code == Exited) }
+        let exit_code = if code == Exited { self.exit_code } else { None };
+        Self { code, detail, exit_code }
     }
 }
 

@@ -157,7 +157,10 @@ pub(crate) fn check_invocation(
     if has_nul || env.keys().any(|name| name.is_empty() || name.contains(['=', '\0'])) {
         return Err(JobError::Text);
     }
-    mounts.iter().try_for_each(Mount::check)
+    for mount in mounts {
+        mount.check()?;
+    }
+    Ok(())
 }
 
 impl Mount {

@@ -65,7 +65,10 @@ fn signal_name(signal: u8) -> String {
         "TERM",
     ];
     let name = usize::from(signal).checked_sub(1).and_then(|index| NAMES.get(index));
-    name.map_or_else(|| format!("signal {signal}"), |name| format!("SIG{name}"))
+    match name {
+        Some(name) => format!("SIG{name}"),
+        None => format!("signal {signal}"),
+    }
 }
 
 impl Exit {
@@ -117,7 +120,9 @@ impl OutputIndex {
         let mut bytes = Vec::new();
         reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
-        index.files.keys().try_for_each(|path| check_path(path)).map_err(|error| invalid(&error))?;
+        for path in index.files.keys() {
+            check_path(path).map_err(|error| invalid(&error))?;
+        }
         let path_bytes = index.path_bytes();
         if path_bytes > INDEX_BYTES_MAX {
             return Err(invalid(&format!(

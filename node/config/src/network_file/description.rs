@@ -83,8 +83,11 @@ impl NetworkDescription {
     /// after the genesis. `None` for a private mesh, whose file has no signers.
     #[must_use]
     pub fn latest_expiry(&self) -> Option<TimeMs> {
+        if self.genesis.kind().is_private() {
+            return None;
+        }
         let proven_at = self.operators_proof.as_ref().map_or(self.genesis.time, |proof| proof.finality.header.time);
-        (!self.genesis.kind().is_private()).then(|| proven_at.plus_ms(OPERATORS_TRUSTED_MS))
+        Some(proven_at.plus_ms(OPERATORS_TRUSTED_MS))
     }
 
     /// Returns the time from which nodes cannot join with this edition.

@@ -72,8 +72,8 @@ pub enum NetworkFileError {
 }
 
 fn what_next(successor: Option<&str>) -> String {
-    successor.map_or_else(
-        || "ask its operators whether there is a successor".to_owned(),
-        |successor| format!("its successor is at {successor}"),
-    )
+    match successor {
+        Some(successor) => format!("its successor is at {successor}"),
+        None => "ask its operators whether there is a successor".to_owned(),
+    }
 }

@@ -69,8 +69,10 @@ fn kind_of(name: &str) -> Option<Kind> {
             stem.is_some_and(|stem| !stem.starts_with('.') && !stem.contains('/') && !stem.ends_with(".damaged"))
         }
     };
-    let found = PROTECTED.iter().find(|(pattern, _)| is_match(pattern));
-    found.filter(|_| !name.contains(SEPARATOR)).map(|(_, kind)| *kind)
+    if name.contains(SEPARATOR) {
+        return None;
+    }
+    PROTECTED.iter().find(|(pattern, _)| is_match(pattern)).map(|(_, kind)| *kind)
 }
 
 fn copy_path(dir: &Path, name: &str) -> PathBuf {

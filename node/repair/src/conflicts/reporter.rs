@@ -30,7 +30,7 @@ impl ConflictHandle {
         for batch in suspicions.chunks(kind.max_suspicions()) {
             is_heard = is_heard && self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await.is_ok();
             if !is_heard {
-                for suspicion in batch.iter() {
+                for suspicion in batch {
                     self.arrival.suspect(suspicion.clone());
                 }
             }

@@ -56,8 +56,11 @@ impl<'a> HealRun<'a> {
         let roster = mesh.roster();
         let scope = request.scope();
         let agents: Vec<_> = roster.agents.values().filter(|it| scope.covers(it.id, it.cluster)).copied().collect();
+        if agents.is_empty() {
+            return None;
+        }
         let (answered, report) = Default::default();
-        (!agents.is_empty()).then_some(Self { mesh, healer, conflicts, request, agents, answered, report })
+        Some(Self { mesh, healer, conflicts, request, agents, answered, report })
     }
 
     /// Heals hosts, leadership, contexts and circuit breakers, in that order. Each step needs the ones before it.
@@ -231,7 +234,9 @@ impl<'a> HealRun<'a> {
                 self.agents.iter().filter(|it| scope.covers(it.id, it.cluster)).map(|it| it.node).collect();
             let probes: Vec<bool> = hosts.iter().filter_map(|host| self.answered.get(host).copied()).collect();
             let step = reset(scope, breaker.is_manual, &probes);
-            self.report.closable.extend((step.outcome == HealOutcome::Planned).then_some(scope));
+            if step.outcome == HealOutcome::Planned {
+                self.report.closable.push(scope);
+            }
             self.report.steps.push(step);
         }
     }

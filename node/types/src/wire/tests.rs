@@ -81,7 +81,9 @@ proptest! {
     ) {
         let mut sent = envelope();
         sent.body = body;
-        tags.into_iter().for_each(|tag| sent.extensions.set(tag, vec![7]).unwrap());
+        for tag in tags {
+            sent.extensions.set(tag, vec![7]).unwrap();
+        }
         let bytes = sent.encode().unwrap();
         prop_assert_eq!(Envelope::decode(&bytes).unwrap(), sent);
         prop_assert!(Envelope::decode(&bytes[..cut.index(bytes.len())]).is_err());
@@ -140,7 +142,9 @@ proptest! {
     #[test]
     fn duplicate_cache_is_bounded(count in 1..100_u128) {
         let mut seen = SeenIds::new(10);
-        (0..count).for_each(|id| { seen.insert(MessageId(id), MeshTimeUs(id as i64 + 1), MeshTimeUs(0)); });
+        for id in 0..count {
+            seen.insert(MessageId(id), MeshTimeUs(id as i64 + 1), MeshTimeUs(0));
+        }
         prop_assert_eq!(seen.len() as u128, count.min(10));
         prop_assert_eq!(u128::from(seen.evicted()), count.saturating_sub(10));
     }
