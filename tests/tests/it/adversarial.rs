@@ -215,7 +215,7 @@ fn mesh_meets_slos_under_combined_attack() {
     let allowance = CpuQuota::new("strangers", 300);
     let everything = ["usurp", "register", "fill-pool", "ask-without-reading", "dial", "gossip"];
     let strangers = [1, 2, 3, 5].map(|number| Attacker::start(&mesh, number, LASTS.as_secs(), &everything));
-    for stranger in strangers.iter() {
+    for stranger in &strangers {
         allowance.hold(&stranger.0);
     }
     let hurt = observe(&mut mesh, LASTS);

@@ -104,7 +104,7 @@ fn found(operators @ [ana, ben, cem]: &[Person; 3], validators: &[Person]) {
         assert!(unwrapped(&shown).contains(setting), "{setting}: {shown}");
     }
     assert!(ben.run_ok("network sign network.json").contains("ready to be published"));
-    for validator in validators.iter() {
+    for validator in validators {
         ben.hands("network.json", validator);
     }
 }
@@ -118,7 +118,7 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
     ana.hands("freeze.json", ben);
     ben.run_ok(&format!("wallet tx sign freeze.json --yes {api}"));
     assert!(ben.run_ok(&format!("wallet tx submit freeze.json {api}")).contains("global frozen"));
-    for validator in validators.iter() {
+    for validator in validators {
         validator.sees_freezes(1);
     }
     cem.run_ok(&format!("thaw --reason over --offline thaw.json {api}"));
@@ -127,7 +127,7 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
     ana.run_ok("wallet tx sign thaw.json --yes");
     assert!(ana.run_ok(&format!("wallet tx submit thaw.json {api}")).contains("global thawed"));
     ben.fails(&format!("wallet tx sign freeze.json --yes {api}"), "was already executed");
-    for validator in validators.iter() {
+    for validator in validators {
         validator.sees_freezes(0);
     }
 }
@@ -169,7 +169,9 @@ fn seven_founders_sign_a_file_that_each_validator_accepts() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
     let (_, validators) = founders(root.path(), &mut ports);
-    validators.iter().for_each(Person::creates_node);
+    for validator in &validators {
+        validator.creates_node();
+    }
 }
 
 #[test]
@@ -179,7 +181,7 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let mut ports = Ports::default();
     let (operators, validators) = founders(root.path(), &mut ports);
     let _nodes = validators.each_ref().map(Person::starts_node);
-    for validator in validators.iter() {
+    for validator in &validators {
         validator.sees_freezes(0);
     }
     let api = format!("--api http://{}", validators[0].api);
@@ -202,7 +204,7 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     let newcomers = ["ida", "jon"].map(&mut person);
     let joins = newcomers.each_ref().map(|newcomer| newcomer.joins(cem));
     hal.sees_freezes(0);
-    for join in joins.iter() {
+    for join in &joins {
         join.wait_for("mesh30k wallet faucet");
     }
     trade(&newcomers[0], &newcomers[1]);

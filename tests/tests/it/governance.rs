@@ -14,7 +14,7 @@ fn paste(shell: &Shell, words: &str, expected: &[&str]) -> CommandOutput {
     let answer = shell.paste("pasted", &block.replace("wallet tx sign", "wallet tx sign --yes")).ended();
     println!("{block}\n{}{}", answer.stdout, answer.stderr);
     assert_eq!(answer.code, Some(0), "{words}");
-    for phrase in expected.iter() {
+    for phrase in expected {
         assert!(unwrapped(&answer.stdout).contains(phrase), "`{phrase}` is missing");
     }
     answer

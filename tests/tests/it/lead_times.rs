@@ -75,7 +75,7 @@ fn default_lead_time_is_short_and_predictions_hold() {
             pooled.add(&operator, &nodes, When::In { us: ms * 1_000, if_near: IfTooSoon::Go });
         }
     }
-    for pooled in ladder.iter() {
+    for pooled in &ladder {
         eprintln!("asked for  {pooled:.2?}");
     }
     eprintln!("by default {default:.2?}");

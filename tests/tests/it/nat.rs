@@ -104,13 +104,13 @@ impl Network {
                 site.run_ok(&format!("network add ../network.json operator-{n}.json"));
             }
         }
-        for site in servers[..2].iter() {
+        for site in &servers[..2] {
             site.run_ok("network sign ../network.json");
         }
         for (n, site) in servers.iter_mut().enumerate() {
             site.join(if n < 4 { "--dir node --agents 0" } else { "--dir node --bootstrap-node" });
         }
-        for site in servers.iter() {
+        for site in &servers {
             site.node().wait_for("Joined in");
         }
         Some(Self { servers, ..network })

@@ -47,7 +47,7 @@ fn reviewers(shell: &Shell) -> (usize, bool) {
 }
 
 pub(crate) fn wait_executed(shell: &Shell, numbers: &[String]) {
-    for number in numbers.iter() {
+    for number in numbers {
         executed(shell, number);
     }
     assert_eq!(reviewers(shell), (4, true), "the three founders and bob");

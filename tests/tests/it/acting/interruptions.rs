@@ -29,7 +29,9 @@ fn interrupted_action_has_a_true_report() {
 
     cancellation_stops_everyone(ana, &mut witness);
     freeze_stops_everyone(ana, &mut witness);
-    [&*ana, &*ben, &*cleo].into_iter().for_each(wait_thawed);
+    for member in [&*ana, &*ben, &*cleo] {
+        wait_thawed(member);
+    }
     missed_minimum_stops_everyone(ana, &mut witness);
     late_context_is_not_switched(ana, &mut witness);
     suspended_member_does_not_act_late(ana, cleo, &mut witness);

@@ -113,7 +113,7 @@ impl Witness {
         let rows = serde_json::from_value(json["agents"].clone()).unwrap();
         let report = Report { code: output.code, counts: serde_json::from_value(json).unwrap(), rows };
         self.reports.push(report.clone());
-        for report in self.reports.iter() {
+        for report in &self.reports {
             self.compare(report);
         }
         report
@@ -158,7 +158,7 @@ fn is_named(row: &EventAgentRow, name: &str) -> bool {
 /// Waits until the programs have attached, and an event from `sender` would select `subscribers` of them.
 #[track_caller]
 pub(super) fn wait_attached(sender: &Shell, programs: &[Background], subscribers: u64) {
-    for program in programs.iter() {
+    for program in programs {
         program.wait_for("ready until Ctrl-C");
     }
     wait_until(&format!("{subscribers} subscribers"), OUTCOME_TIMEOUT, || {

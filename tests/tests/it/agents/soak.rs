@@ -108,7 +108,7 @@ fn request(wallet: &Wallet, queue: &Mutex<Range<u32>>) {
 fn hurt(home: &Path, mesh: &mut TestMesh, programs: &mut BTreeMap<u32, Background>, round: u32) {
     let mut journal = File::options().append(true).create(true).open(home.join("journal")).unwrap();
     let mut note = |word: &str, programs: &[u32]| {
-        for program in programs.iter() {
+        for program in programs {
             journal.write_all(format!("{word} {program}\n").as_bytes()).unwrap();
         }
     };

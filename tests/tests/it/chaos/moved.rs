@@ -19,7 +19,7 @@ fn moved_validators_reconnect_without_bootstrap_node() {
     // Pick the new ports while the nodes still hold the old ones, so that they differ.
     let mut free = Ports::default();
     let ports: Vec<u16> = numbers.iter().map(|_| free.free().unwrap()).collect();
-    for number in numbers.iter() {
+    for number in &numbers {
         mesh.kill(*number);
     }
 
@@ -35,7 +35,7 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         let config = fs::read_to_string(&node.config).unwrap();
         fs::write(&node.config, config.lines().map(moved).collect::<Vec<_>>().join("\n")).unwrap();
     }
-    for number in numbers.iter() {
+    for number in &numbers {
         mesh.restart(*number);
     }
     wait_until("each node has published its new address on the ledger", RETURN_MAX, || {
@@ -45,7 +45,7 @@ fn moved_validators_reconnect_without_bootstrap_node() {
         if have_told { Ok(()) } else { Err(format!("{before:?}, now {now:?}")) }
     });
 
-    for number in numbers.iter() {
+    for number in &numbers {
         mesh.kill(*number);
     }
     for number in [2, 3, 4] {

@@ -57,11 +57,11 @@ fn documented_procedures_work() {
     });
     assert_ne!(mesh.tree(query_node).unwrap().sectors[0].coordinator, before.coordinator);
 
-    for voter in voters.iter() {
+    for voter in &voters {
         mesh.kill(*voter);
     }
     let printed = follow(&shell, SILENT_SECTOR, |_| {
-        for voter in voters.iter() {
+        for voter in &voters {
             mesh.restart(*voter);
         }
     });

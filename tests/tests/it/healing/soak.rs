@@ -133,7 +133,7 @@ impl Soak {
         let numbers: Vec<u32> = nodes.iter().map(|node| self.mesh.number_of(*node)).collect();
         let killed = Stopwatch::start();
         let killed_us = wall_us();
-        for number in numbers.iter() {
+        for number in &numbers {
             self.mesh.kill(*number);
         }
         thread::sleep(NOTICED_AFTER);
@@ -167,7 +167,7 @@ impl Soak {
         eprintln!("{said}, office filled after {elected:.1?}");
         self.events += lost.len();
         self.violations.extend(lost.iter().filter(|lost| **lost > gone).map(|_| said.clone()));
-        for number in numbers.iter() {
+        for number in &numbers {
             self.mesh.wait_caught_up(*number, self.query_node);
         }
         whole

@@ -33,14 +33,14 @@ impl fmt::Display for Violation {
 
 pub(super) fn check(history: &History, observed: &Observations) -> Vec<Violation> {
     let mut checker = Checker { history, observed, violations: Vec::new() };
-    for incident in observed.incidents.iter() {
+    for incident in &observed.incidents {
         checker.report(Anomaly::Incident, incident.clone());
     }
     checker.chain();
-    for request in history.requests.iter() {
+    for request in &history.requests {
         checker.request(request);
     }
-    for account in observed.tasks.iter() {
+    for account in &observed.tasks {
         checker.task(account);
     }
     checker.money();

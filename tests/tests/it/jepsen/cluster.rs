@@ -143,7 +143,7 @@ impl Cluster {
         let founder = layout.genesis.accounts.iter_mut().find(|entry| entry.policy.account() == accounts[0]);
         founder.unwrap().balance = FOUNDER_BALANCE;
         // The nodes must discover each other from one address.
-        for node in layout.genesis.nodes.iter_mut() {
+        for node in &mut layout.genesis.nodes {
             node.registration.addresses.clear();
         }
         layout.nodes.truncate(1);
@@ -154,10 +154,10 @@ impl Cluster {
 
         let trusted = Vec::from_iter(accounts.iter().map(ToString::to_string)).join(",");
         let join = format!("join '{}' {NODE_FLAGS} --hub --native-jobs {trusted}", self.network_file().display());
-        for site in self.sites.iter() {
+        for site in &self.sites {
             site.start(&join);
         }
-        for site in self.sites.iter() {
+        for site in &self.sites {
             site.wait_ready(Deadline::after(OUTCOME_TIMEOUT)).unwrap();
         }
         self.site(CANDIDATE).run_ok("wallet stake add 100 --role validator");

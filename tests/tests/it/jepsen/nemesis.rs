@@ -43,9 +43,13 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
     let mut dice = Dice::new(fault.seed, "details");
     let victims: Vec<&Site> = fault.victims.iter().map(|number| cluster.site(*number)).collect();
     let hold = |begin: fn(&Site), end: fn(&Site)| {
-        victims.iter().copied().for_each(begin);
+        for site in &victims {
+            begin(site);
+        }
         pause(fault.length);
-        victims.iter().copied().for_each(end);
+        for site in &victims {
+            end(site);
+        }
     };
     match fault.kind {
         FaultKind::Kill | FaultKind::KillAll => hold(Site::kill, Site::restart),
@@ -53,7 +57,9 @@ fn inject(cluster: &Cluster, fault: &Fault) -> (String, Option<PathBuf>) {
         FaultKind::Suspend => hold(|site| site.signal(Signal::STOP), |site| site.signal(Signal::CONT)),
         FaultKind::FullDisk => {
             // `join` rightly refuses to start on a full disk.
-            victims.iter().copied().for_each(Site::wait_started);
+            for site in &victims {
+                site.wait_started();
+            }
             hold(|site| site.disk.fill(), |site| site.disk.make_room());
         }
         FaultKind::Partition => {
@@ -100,19 +106,23 @@ fn step_clocks(sites: &[&Site], dice: &mut Dice, length: Duration) -> String {
     let offset_s = CLOCK_STEPS_S[dice.below(CLOCK_STEPS_S.len())] * [1, -1][dice.below(2)];
     // A running node ignores a short step, but a starting node cannot.
     let rebooted = if dice.below(2) == 0 { sites } else { &[] };
-    sites.iter().copied().for_each(Site::wait_started);
-    for site in rebooted.iter() {
+    for site in sites {
+        site.wait_started();
+    }
+    for site in rebooted {
         site.kill();
     }
-    for site in sites.iter() {
+    for site in sites {
         site.set_clock(offset_s);
     }
-    for site in rebooted.iter() {
+    for site in rebooted {
         site.restart();
     }
     pause(length);
-    rebooted.iter().copied().for_each(Site::wait_started);
-    for site in sites.iter() {
+    for site in rebooted {
+        site.wait_started();
+    }
+    for site in sites {
         site.set_clock(0);
     }
     format!("{offset_s:+} s on the first {}, of which {} restarted", sites.len(), rebooted.len())
@@ -131,7 +141,7 @@ fn wait_for_true_time(cluster: &Cluster) {
 
 fn separate(cluster: &Cluster, left: &[&Site], right: &[&Site], length: Duration) {
     for one in left {
-        for other in right.iter() {
+        for other in right {
             cluster.internet.cut_link(&one.machine, &other.machine);
         }
     }

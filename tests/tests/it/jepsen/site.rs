@@ -179,7 +179,7 @@ impl Site {
 
     pub(super) fn signal(&self, signal: Signal) {
         if self.pid().is_some() {
-            for node in self.node.lock().iter() {
+            if let Some(node) = self.node.lock().as_ref() {
                 node.signal(signal);
             }
         }

@@ -65,7 +65,7 @@ fn join_and_doctor_diagnose_each_bootstrap_node() {
     let bootstrap = format!("--set=network.bootstrap={}", ways.map(|(address, _)| address).join(","));
     let stuck = shell.start(&["join", "other/network.json", &bootstrap, &listen, &api]);
     let wanted = [&ways.map(|(_, words)| words)[..], &["ALL_PROXY is set", "wait peers"]].concat();
-    for words in wanted.iter() {
+    for words in &wanted {
         stuck.wait_for(words);
     }
     says(&shell.run(&["doctor"]), 1, &wanted);

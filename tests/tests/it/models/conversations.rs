@@ -84,7 +84,7 @@ fn conversations_outlive_contexts_servers_and_restarts() {
     wait_for_servers(&setup.node(), "qwen3", 2);
     let shell = setup.shell(REQUESTER);
     shell.run_ok("chat move long --model qwen3@*");
-    for fact in FACTS.iter() {
+    for fact in FACTS {
         assert_eq!(shell.run(&["chat", "pin", "long", fact]).code, Some(0));
     }
 

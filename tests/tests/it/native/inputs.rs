@@ -15,7 +15,7 @@ pub(super) fn check(user: &Member) {
 
 fn awkward_names_come_back(user: &Member) {
     let names = ["with space", "new\nline", "-n", "$(exit 3)", "mon/log", "tue/log"];
-    for name in names.iter() {
+    for name in &names {
         write(user, &format!("names/{name}.txt"), name);
     }
     let each = "mesh30k run --remote --each names/ --out copies/";

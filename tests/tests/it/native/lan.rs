@@ -24,7 +24,9 @@ impl Lan {
     pub(crate) fn start(founder: Member) -> Self {
         let mut internet = Internet::new().expect("root, iproute2 and nftables");
         let sites: [Machine; 3] = internet.lan();
-        sites.iter().for_each(start_proxy);
+        for site in &sites {
+            start_proxy(site);
+        }
         let founder = start_node(&sites[0], founder, ["init", "lab"]);
         let token = founder.invite("--uses 2");
         let ben = start_node(&sites[1], machine("ben"), ["join", &token]);

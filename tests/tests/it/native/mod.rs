@@ -51,7 +51,7 @@ impl Lab {
         let ana = started("ana", "init", &format!("lab {}", flags("ana", "none")));
         let [ben, cleo] = ["ben", "cleo"].map(|name| joined(&ana, name, &flags(name, "all")));
         let lab = Self { members: [ana, ben, cleo], tools };
-        for member in lab.members.iter() {
+        for member in &lab.members {
             member.wait_validators(3);
         }
         lab

@@ -31,7 +31,7 @@ fn impossible_requests_fail_at_once(lab: &Lab) {
 
 fn all_members_share_the_work(lab: &Lab) {
     let names = ["ana", "ben", "cleo"];
-    for name in names.iter() {
+    for name in &names {
         lab.install(name, "locate-me", &format!("sleep 0.5; echo {name}"));
     }
     let output = exits(lab.ana(), 0, "mesh30k run --array 1-18 -- locate-me", &["different versions"]);

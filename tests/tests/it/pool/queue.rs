@@ -74,7 +74,7 @@ fn keeps_order(count: u32) {
     wait_for_count(ana, "running", 3);
     fs::write(dir.path().join("open"), "").unwrap();
     wait_for_count(ana, "done", count + 3);
-    for host in lab.members[..2].iter() {
+    for host in &lab.members[..2] {
         draining_host_gets_no_orders(lab.ana(), host);
     }
 }

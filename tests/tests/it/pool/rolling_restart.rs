@@ -21,7 +21,7 @@ fn drains_restarts_and_a_freeze_repeat_no_job() {
     let ana = started("ana", "init", &format!("lab {HOST_FLAGS}"));
     let [ben, cleo] = ["ben", "cleo"].map(|name| joined(&ana, name, HOST_FLAGS));
     let mut members = [ana, ben, cleo];
-    for member in members.iter() {
+    for member in &members {
         member.wait_validators(3);
     }
     let mut load = Load::new();

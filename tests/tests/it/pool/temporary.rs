@@ -27,7 +27,7 @@ impl Cluster {
     fn lend<const N: usize>(&self, names: [&str; N]) -> [Background; N] {
         let script = "export TMPDIR=$HOME/scratch SLURM_CPUS_ON_NODE=1\nexec mesh30k join --native-jobs all";
         let nodes = names.map(|name| self.0.shell.paste(name, &format!("{script} --name {name}")));
-        for node in nodes.iter() {
+        for node in &nodes {
             node.wait_for("Ctrl-C stops the node");
         }
         nodes
@@ -97,7 +97,9 @@ fn fifty_temporary_members_come_and_go() {
         assert_permanent_members_are_the_validators(&ana.wait_members("the list", |_| true));
         // The last round kills none, because only a later member deletes the files of a killed one.
         let killed = [2, 5, 0][(round + 2) % 3];
-        nodes.into_iter().skip(killed).for_each(terminate);
+        for node in nodes.into_iter().skip(killed) {
+            terminate(node);
+        }
     }
     let members = wait_until("only the permanent members remain", EVICTION_TIMEOUT, || {
         let members = ana.api().get::<MemberList>("/v1/members").unwrap().members;

@@ -95,7 +95,7 @@ fn command_agent_returns_both_streams(lab: &Lab) {
 
 /// Two of the three validators sleep, so there is no quorum either.
 fn sleeping_members_are_not_free(lab: &Lab) {
-    for member in lab.members[1..].iter() {
+    for member in &lab.members[1..] {
         member.node.as_ref().unwrap().signal(Signal::STOP);
     }
     let pool = wait_pool(lab.ana(), "two are silent", |pool| pool.machines[1..].iter().all(|row| row.error.is_some()));

@@ -64,10 +64,10 @@ fn mesh_survives_steps_of_one_and_of_all_clocks() {
     }
     for wrong_s in [YEAR_S, -YEAR_S] {
         for error_s in [wrong_s, 0] {
-            for clock in clocks.iter() {
+            for clock in &clocks {
                 clock.set(error_s);
             }
-            for member in lab.members.iter() {
+            for member in &lab.members {
                 wait_ready_at(member, error_s);
             }
         }

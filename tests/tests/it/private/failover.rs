@@ -37,12 +37,12 @@ fn kill_each(members: &mut [Member; 3]) -> [Duration; 3] {
 fn two_of_three_can_restart_without_the_founder() {
     let mut members = three_members();
     members[0].wait_members("nobody must stay", |members| members.iter().all(|member| !member.must_stay));
-    members[..2]
-        .iter()
-        .for_each(|member| drop(member.shell.run_ok("agent attach shout --save --no-trial -- tr a-z A-Z")));
+    for member in &members[..2] {
+        member.shell.run_ok("agent attach shout --save --no-trial -- tr a-z A-Z");
+    }
 
     let height = members[0].api().status().unwrap().final_height;
-    for member in members.iter_mut() {
+    for member in &mut members {
         member.node = None;
     }
     let [ana, ben, cleo] = &mut members;
@@ -50,7 +50,7 @@ fn two_of_three_can_restart_without_the_founder() {
     cleo.wait_members("it is alone", |members| members.iter().filter(|member| member.is_online).count() == 1);
     cleo.prints("status", "ana or ben");
     ben.resume();
-    for member in [&*ben, &*cleo].iter() {
+    for member in [&*ben, &*cleo] {
         member.wait_ready();
     }
     cleo.run_remote_task("morning");
@@ -97,7 +97,7 @@ fn work_without_a_quorum_is_counted_once_after_a_kill() {
     ben.node = None;
     ana.resume();
     ben.resume();
-    for member in [&ana, &ben].iter() {
+    for member in [&ana, &ben] {
         member.wait_ready();
     }
     ben.run_remote_task("three");

@@ -10,7 +10,7 @@ fn thaw_does_not_wait_for_the_operators_frozen_payments() {
     operator.run_ok("wallet faucet");
     let pay = "while :; do mesh30k wallet send 0.001 ben || :; done";
     let payers = ["first", "second", "third"].map(|name| operator.paste(name, pay));
-    for payer in payers.iter() {
+    for payer in &payers {
         payer.wait_for("final");
     }
     for _ in 0..10 {

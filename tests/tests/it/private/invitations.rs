@@ -73,10 +73,10 @@ fn bad_tokens_are_refused_and_a_race_has_one_winner() {
     // Both applicants wait for the sleeping founder, so their applications arrive together.
     ana.node.as_ref().unwrap().signal(Signal::STOP);
     let mut racers = ["ben", "cleo"].map(Member::new);
-    for racer in racers.iter_mut() {
+    for racer in &mut racers {
         racer.start("join", &token);
     }
-    for racer in racers.iter() {
+    for racer in &racers {
         racer.node.as_ref().unwrap().wait_for("no member of this mesh answers");
     }
     ana.node.as_ref().unwrap().signal(Signal::CONT);

@@ -153,7 +153,7 @@ fn three_members() -> [Member; 3] {
     let ben = ana.add("ben");
     let cleo = ana.add("cleo");
     let members = [ana, ben, cleo];
-    for member in members.iter() {
+    for member in &members {
         member.wait_validators(3);
     }
     members

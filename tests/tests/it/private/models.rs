@@ -58,13 +58,13 @@ fn auto_falls_back(ana: &Member) {
             StandIn::start(&ana.shell, &format!("--model {name} --parameters {size}00000000 --always '{always}'"));
         (server.attach(&ana.shell, &format!("--model {name} --no-trial")), server)
     });
-    for (name, ..) in models.iter() {
+    for (name, ..) in &models {
         wait_for_servers(&ana.api(), name, 1);
     }
     let says = |model: &str, stream: bool, wanted: &[&str]| {
         let body = json!({ "model": model, "messages": [{ "role": "user", "content": "Hello" }], "stream": stream });
         let said = chat(&ana.shell, ana.api().base(), &body);
-        for words in wanted.iter() {
+        for words in wanted {
             assert!(said.contains(words), "`{words}` is not in: {said}");
         }
     };

@@ -141,16 +141,16 @@ fn file_between_symmetric_nats_falls_back_to_the_relay() {
 fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
     let mut internet = Internet::new().expect("root, iproute2 and nftables");
     let machines: [Machine; 3] = internet.lan();
-    for machine in machines.iter() {
+    for machine in &machines {
         machine.use_only_ipv6(1);
     }
     let (sites, _) = set_up(machines);
-    for site in sites.iter() {
+    for site in &sites {
         site.enter().wait_validators(3);
     }
 
     // Only multicast DNS can tell the members the new addresses.
-    for site in sites.iter() {
+    for site in &sites {
         site.machine.use_only_ipv6(2);
     }
     sites[0].works_again("all addresses changed");
@@ -160,7 +160,7 @@ fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
 fn lan_survives_a_partition_and_new_addresses() {
     let Some(mut internet) = Internet::new() else { return };
     let (mut sites, _) = set_up(internet.lan());
-    for site in sites.iter() {
+    for site in &sites {
         site.enter().wait_validators(3);
     }
     let [ana, ben, _] = &sites;
@@ -170,11 +170,11 @@ fn lan_survives_a_partition_and_new_addresses() {
     let refused = ana.enter().shell.run(&["invite"]);
     assert!(refused.code == Some(4) && refused.stderr.contains("ben or cleo"), "{refused:?}");
 
-    for site in sites.iter_mut() {
+    for site in &mut sites {
         site.machine.reconnect();
     }
     sites[0].works_again("all addresses changed");
-    for site in sites.iter() {
+    for site in &sites {
         site.enter().wait_validators(3);
     }
 }

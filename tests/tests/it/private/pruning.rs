@@ -28,7 +28,7 @@ fn absent_validator_returns_to_a_pruned_mesh_and_recovers_it() {
     let mut ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    for member in [&ana, &ben, &cleo].iter() {
+    for member in [&ana, &ben, &cleo] {
         member.wait_validators(3);
     }
     ana.node = None;
@@ -53,7 +53,7 @@ fn snapshot_with_new_members_needs_an_operator_or_consent() {
     let mut ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    for member in [&ana, &ben, &cleo].iter() {
+    for member in [&ana, &ben, &cleo] {
         member.wait_validators(3);
     }
     let token = ana.invite("");
@@ -82,7 +82,7 @@ fn joining_without_the_inviter_needs_consent_only_if_the_membership_differs() {
     let ana = started("ana", "init", MESH);
     let ben = started("ben", "join", &ana.invite(""));
     let cleo = started("cleo", "join", &ana.invite(""));
-    for member in [&ana, &ben, &cleo].iter() {
+    for member in [&ana, &ben, &cleo] {
         member.wait_validators(3);
     }
     let outdated = ana.invite("");

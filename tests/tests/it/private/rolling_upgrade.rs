@@ -257,13 +257,13 @@ fn mesh_under_load_is_upgraded_one_member_at_a_time() {
         member.wait_ready();
         clients.insert(index, Client::start(member, &next, "new"));
         fs::write(&gate, "").unwrap();
-        for task in long_tasks.iter() {
+        for task in &long_tasks {
             task.wait(&member.shell);
         }
         tasks.extend(long_tasks);
         check_data(member, token, &tasks);
 
-        for member in members.iter() {
+        for member in &members {
             member.wait_validators(3);
         }
         check_status(&members, index + 1);

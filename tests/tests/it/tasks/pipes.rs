@@ -121,7 +121,7 @@ fn flights(rows: u32) -> (String, String) {
 
 fn files_go_in_and_out(user: &Requester) {
     let photos = [("a", &b"\x89first"[..]), ("b", b""), ("with space", b"third")];
-    for (name, content) in photos.iter() {
+    for (name, content) in &photos {
         user.write(&format!("photos/{name}.raw"), content);
     }
     user.ok(&format!("{TOOLBOX} --each photos --out small -- cp '{{}}' '/out/{{name}}.png'"));

@@ -162,7 +162,7 @@ fn damage_excuses_only_the_loss_of_what_the_file_held() {
 fn crash_or_missing_load_fails_the_run() {
     finds(&[Anomaly::Incident], |run| run.observed.incidents.push("node 1 exited".to_owned()));
     finds(&[Anomaly::NoLoad], |run| {
-        for request in run.history.requests[..4].iter_mut() {
+        for request in &mut run.history.requests[..4] {
             request.answer = Err("refused".to_owned());
         }
     });
