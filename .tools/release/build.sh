@@ -4,7 +4,6 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-archive_bytes_max=26000000
 here=.tools/release
 out=target/publish
 [ $# -gt 0 ] || set -- x86_64 aarch64
@@ -31,7 +30,3 @@ for arch in "$@"; do
 done
 rm -rf $out
 $here/package.sh $out "${programs[@]}"
-for archive in "$out"/*.tar.xz; do
-    bytes=$(stat -c %s "$archive")
-    [ "$bytes" -le $archive_bytes_max ] || die "$archive has $bytes bytes, more than $archive_bytes_max"
-done

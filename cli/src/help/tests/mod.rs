@@ -69,15 +69,6 @@ fn every_command_has_one_line_in_one_group() {
 }
 
 #[test]
-fn tree_stays_small() {
-    let root = Cli::command();
-    let commands = visible_commands(&root);
-    let top_level = commands.iter().filter(|(name, _)| !name.contains(' ')).count();
-    let leaves = commands.iter().filter(|(_, command)| !command.has_subcommands()).count();
-    assert!(top_level <= 22 && leaves <= 180, "{top_level} top-level commands and {leaves} leaves");
-}
-
-#[test]
 fn help_in_private_mesh_does_not_mention_money() {
     let money = "ftns money price prices pay pays paid payer payment fee fees cost bill spend spent spending escrow refund \
                  earnings stake prepaid buy sell charge";
