@@ -1,7 +1,7 @@
 //! Parses the command line, and helps the user to find the right command.
 //!
 //! - This module groups the commands in `mesh30k --help` by topic.
-//! - `hint` suggests a replacement for an old, misplaced or mistyped name, using the tables in `names`.
+//! - `hint` suggests a replacement for a misplaced or mistyped name, using the tables in `names`.
 //! - `private` removes money from the help in a private mesh.
 
 mod hint;

@@ -1,9 +1,9 @@
-//! Hints for old, misplaced and mistyped names. Clap compares a word only with its siblings; this searches the tree.
+//! Hints for misplaced and mistyped names. Clap compares a word only with its siblings; this searches the tree.
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, Error, ErrorKind};
 
-use super::names::{ADVICE, MOVED, OPTIONS, SYNONYMS};
+use super::names::{ADVICE, OPTIONS, SYNONYMS};
 use super::{find_option, visible_commands};
 
 /// Maximum number of commands in one hint.
@@ -24,17 +24,18 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
     {
         return None;
     }
-    if let Some((advice, _)) = look_up(ADVICE, words) {
+    if let Some(&(_, advice)) = ADVICE.iter().find(|(name, _)| words.starts_with(&Vec::from_iter(name.split(' ')))) {
         return Some(advice.to_owned());
     }
     let (command, depth) = descend(root, words);
     if !command.has_subcommands() || depth == words.len() {
         let given =
             error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?.to_string();
-        let (_, option) = OPTIONS.iter().find(|(old, new)| *old == given && find_option(command, new).is_some())?;
+        let (_, option) = OPTIONS.iter().find(|(other, own)| *other == given && find_option(command, own).is_some())?;
         return Some(format!("did you mean `{option}`?"));
     }
-    let mut found = suggestions(root, words);
+    let (group, unknown) = words.split_at(depth);
+    let mut found = suggestions(root, group, unknown);
     if error.kind() != ErrorKind::InvalidSubcommand {
         // The command also takes an argument, so the word may be a name that the user chose.
         found.retain(|name| name.starts_with(command.get_name()));
@@ -73,32 +74,10 @@ fn descend<'a>(root: &'a Command, words: &[&str]) -> (&'a Command, usize) {
     (command, depth)
 }
 
-/// Finds the longest key that `words` start with. Returns its value and the remaining words.
-fn look_up<'a>(table: &[(&str, &'static str)], words: &'a [&'a str]) -> Option<(&'static str, &'a [&'a str])> {
-    let entries = table.iter().filter_map(|(key, value)| {
-        let key: Vec<_> = key.split(' ').collect();
-        words.starts_with(&key).then(|| (*value, &words[key.len()..]))
-    });
-    entries.min_by_key(|(_, rest)| rest.len())
-}
-
-/// Returns the full names of the commands that `words` most likely mean.
-fn suggestions(root: &Command, words: &[&str]) -> Vec<String> {
-    if let Some((new, rest)) = look_up(MOVED, words) {
-        let moved: Vec<_> = new.split(' ').chain(rest.iter().copied()).collect();
-        let longer = if new.contains("--") { Vec::new() } else { suggestions(root, &moved) };
-        return if longer.is_empty() { vec![new.to_owned()] } else { longer };
-    }
-    let (command, depth) = descend(root, words);
-    let (known, rest) = words.split_at(depth);
-    let group = known.join(" ");
-    let Some(word) = rest.first() else { return vec![group] };
-    if !command.has_subcommands() {
-        let is_choice = choices(command).iter().any(|choice| choice == word);
-        return vec![if is_choice { format!("{group} {word}") } else { group }];
-    }
+/// Returns the full names of the commands that the `unknown` words after the command `group` most likely mean.
+fn suggestions(root: &Command, group: &[&str], unknown: &[&str]) -> Vec<String> {
     let ranked: Vec<_> =
-        all_names(root).into_iter().filter_map(|name| Some((rank(&name, known, rest)?, name))).collect();
+        all_names(root).into_iter().filter_map(|name| Some((rank(&name, group, unknown)?, name))).collect();
     let best = ranked.iter().map(|(rank, _)| *rank).min();
     ranked.into_iter().filter(|(rank, _)| Some(*rank) == best).map(|(_, name)| name).collect()
 }

@@ -1,78 +1,7 @@
 //! Names that are not in the command tree, but that users type. They produce hints, and are never accepted.
 
-/// Former commands and their replacements. A replacement is looked up again with the words that follow it. A command
-/// that only moved deeper into its group needs no entry, because the search finds it.
-pub(super) const MOVED: &[(&str, &str)] = &[
-    ("top", "status --watch"),
-    ("why", "doctor"),
-    ("heal", "doctor --fix"),
-    ("log", "node logs"),
-    ("task run", "run"),
-    ("escrow", "task escrow"),
-    ("escrow cancel", "task escrow --cancel"),
-    ("plan watch", "plan wait"),
-    ("agent checkpoints", "agent list --checkpoints"),
-    ("agent forget", "agent detach --delete-state"),
-    ("chat transcript", "chat show --transcript"),
-    ("chat unpin", "chat pin --remove"),
-    ("event dispatch", "run --best"),
-    ("event gather", "run --all"),
-    ("event pipeline", "plan run"),
-    ("event plan", "event cascade --dry-run"),
-    ("service", "node service"),
-    ("update", "node update"),
-    ("blob", "node blob"),
-    ("token", "node token"),
-    ("mcp", "node mcp"),
-    ("recover", "node recover"),
-    ("member", "mesh member"),
-    ("breaker", "mesh breaker"),
-    ("conflict", "mesh conflict"),
-    ("report", "mesh report"),
-    ("say", "mesh say"),
-    ("key", "wallet key"),
-    ("tx", "wallet tx"),
-    ("faucet", "wallet faucet"),
-    ("stake", "wallet stake"),
-    ("mesh slow", "mesh agents --slow"),
-    ("mesh find", "mesh agents --best"),
-    ("mesh statistics", "mesh agents --statistics"),
-    ("mesh history", "mesh agents --history"),
-    ("mesh conflict verify", "mesh conflict list --verify"),
-    ("network check", "network show --check"),
-    ("network new", "network init"),
-    ("ledger", "wallet"),
-    ("wallet rewards", "wallet balance --rewards"),
-    ("ledger pay", "wallet send --batch"),
-    ("wallet receipt", "wallet show --receipt"),
-    ("wallet prove", "wallet balance --proof"),
-    ("wallet evidence", "wallet stake show --offences"),
-    ("wallet export", "node export"),
-    ("wallet import", "node import"),
-    ("wallet journal", "node export --journal"),
-    ("wallet stake evidence", "wallet stake show --offences"),
-    ("wallet stake list", "wallet stake show --all"),
-    ("carbon", "market carbon"),
-    ("market carbon credits", "market carbon show --all"),
-    ("market carbon attest", "gov carbon attest"),
-    ("market carbon signal", "gov carbon signal"),
-    ("market carbon report-intensity", "gov carbon report-intensity"),
-    ("market carbon emergency", "gov info emergencies"),
-    ("award", "gov award"),
-    ("gov cancel", "gov signal cancel"),
-    ("gov votes", "gov show --votes"),
-    ("gov undelegate", "gov delegate --revoke"),
-    ("gov appoint", "gov propose role"),
-    ("gov dismiss", "gov propose role --remove"),
-    ("gov seat", "gov propose validator"),
-    ("gov unseat", "gov propose validator --remove"),
-    ("gov allow", "gov propose deny --remove"),
-];
-
 /// Commands that this program does not have, and what to do instead.
 pub(super) const ADVICE: &[(&str, &str)] = &[
-    ("testnet sim", "run `make bench ARGS=sim` in the source tree"),
-    ("testnet replay", "run `make bench ARGS=replay` in the source tree"),
     ("node stop", "press Ctrl-C where the node runs, or use `mesh30k node service uninstall`"),
     ("node restart", "use `mesh30k node service restart`, or press Ctrl-C where the node runs and start it again"),
 ];
@@ -110,21 +39,6 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("machines", "nodes"),
 ];
 
-/// Former or customary options and their replacements. An entry applies to the commands that have the replacement.
-pub(super) const OPTIONS: &[(&str, &str)] = &[
-    ("--budget", "--max-cost"),
-    ("--about", "--description"),
-    ("--lift", "--remove"),
-    ("--drop", "--remove"),
-    ("--classes", "--class"),
-    ("--payments", "--times"),
-    ("--every", "--cron"),
-    ("--over", "--last"),
-    ("--offline", "--no-node"),
-    ("--input", "--text"),
-    ("--output", "--out"),
-    ("--data-dir", "--dir"),
-    ("--force", "--yes"),
-    ("--from", "--key"),
-    ("--node", "--host"),
-];
+/// Options that other tools use, and their equivalents. An entry applies to the commands that have the equivalent.
+pub(super) const OPTIONS: &[(&str, &str)] =
+    &[("--output", "--out"), ("--data-dir", "--dir"), ("--force", "--yes"), ("--from", "--key"), ("--node", "--host")];

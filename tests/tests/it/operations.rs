@@ -205,7 +205,6 @@ fn mistakes(setup: &Setup) {
     refused(&run(&["event", "cascade", "--capability", "fly"]), 4, &["capability", "fly", "sense, actuate"]);
     refused(&run(&["event", "cascade", "--in", "5ms"]), 4, &["insufficient lead time: needs", "has", "earliest"]);
     refused(&run(&["event", "cascade", "--min", "150%"]), 2, &["--min", "1% to 100%"]);
-    refused(&run(&["event", "gather"]), 2, &["run --all"]);
     let long = "x".repeat(64 * 1_024 + 1);
     refused(&run(&["event", "broadcast", &long]), 2, &["65536 bytes", "--file"]);
     refused(&run(&["event", "broadcast", "hi", "--key", "alice"]), 4, &["not an operator"]);

@@ -9,9 +9,8 @@ use std::path::Path;
 use clap::{Arg, Command, CommandFactory as _};
 
 use crate::help::find_option;
-use crate::help::names::MOVED;
 
-/// Paths that cite former names on purpose, are generated from checked sources, or are not text.
+/// Paths that cite wrong or former names on purpose, are generated from checked sources, or are not text.
 const SKIPPED: [&str; 8] = [
     "CHANGELOG.md",
     "cli/src/help",
@@ -31,7 +30,7 @@ const FOREIGN_OPTIONS: &str = "--batch-jobs --cap-add --cores --cpu-shares --ctx
     --user-unit";
 
 /// Returns the parser, with the global options copied to every command.
-pub(super) fn built_parser() -> Command {
+fn built_parser() -> Command {
     let mut root = crate::Cli::command();
     root.build();
     root
@@ -57,7 +56,7 @@ fn accepts(arg: &Arg, word: &str) -> bool {
 }
 
 /// Returns the first of `words` that the parser does not know in its place.
-pub(super) fn rejected_word<'a>(root: &Command, words: &[&'a str]) -> Option<&'a str> {
+fn rejected_word<'a>(root: &Command, words: &[&'a str]) -> Option<&'a str> {
     let mut command = root;
     let mut position = 0;
     let mut words = words.iter().copied().take_while(|word| leading_name(word) != "--").peekable();
@@ -123,11 +122,7 @@ fn call_words(text: &str) -> Vec<&str> {
 
 /// Returns the command lines that a file cites, without the name of the program.
 fn cited_commands<'a>(root: &Command, path: &str, text: &'a str) -> Vec<Vec<&'a str>> {
-    let is_command = |words: &Vec<&str>| {
-        words
-            .first()
-            .is_some_and(|word| root.find_subcommand(word).is_some() || MOVED.iter().any(|(old, _)| old == word))
-    };
+    let is_command = |words: &Vec<&str>| words.first().is_some_and(|word| root.find_subcommand(word).is_some());
     let mut cited = Vec::new();
     for (start, program) in text.match_indices("mesh30k ") {
         let before = &text[..start];
@@ -221,15 +216,15 @@ fn stale_citation_is_found_in_every_form() {
     let root = built_parser();
     for (path, template, right, wrong) in [
         ("a.md", "```sh\nmesh30k @ | less\n```", "status", "state"),
-        ("a.md", "A mesh30k node has `@ balance alice`.", "wallet", "ledger"),
+        ("a.md", "A mesh30k node has `wallet @ alice`.", "balance", "funds"),
         ("a.md", "Add `@ 5`.", "--max-cost", "--budget"),
         ("a.sh", "mesh30k freeze --reason \"a drill\" \\\n  @ 1h", "--duration", "--timeout"),
         ("a.yml", "description: Run `mesh30k doctor @`.", "late", "early"),
         ("a.html", "<pre>mesh30k run a.wasm --prefer @ -- --own-flag</pre>", "green", "clean"),
-        ("a.js", "words: ({ to }) => ['gov', '@', to],", "delegate", "undelegate"),
+        ("a.js", "words: ({ to }) => ['gov', '@', to],", "delegate", "entrust"),
         ("a.py", "node.run(\"node\", \"token\", \"@\", name)", "add", "new"),
         ("a/src/a.rs", "\"see `mesh30k task \\\n     @ {id}`\"", "show", "view"),
-        ("soak.rs", "shell.run_ok(&format!(\"@ --api {api}\"))", "doctor --fix", "heal"),
+        ("soak.rs", "shell.run_ok(&format!(\"@ --api {api}\"))", "doctor --fix", "doctor --heal"),
     ] {
         let count = |word| stale_citations(&root, path, &template.replace('@', word)).len();
         assert_eq!([count(right), count(wrong)], [0, 1], "{template}");

@@ -2,7 +2,6 @@
 
 use clap::CommandFactory as _;
 
-use super::citations::{built_parser, rejected_word};
 use crate::Cli;
 use crate::help::{hint, visible_commands};
 
@@ -19,46 +18,15 @@ fn hinter() -> impl FnMut(&str) -> String {
 }
 
 #[test]
-fn every_former_command_exists_or_has_a_hint_that_parses() {
-    let root = built_parser();
-    let mut hint_for = hinter();
-    let former: Vec<_> = include_str!("former-commands.txt").trim().split_terminator(',').map(str::trim).collect();
-    assert_eq!(former.len(), 229);
-    let mut unhelpful = Vec::new();
-    for old in former {
-        let mut words: Vec<_> = old.split(' ').collect();
-        // Alone, a former subcommand of `chat` is the name of a conversation.
-        if words[0] == "chat" && old != "chat list" {
-            words.push("trip");
-        }
-        if rejected_word(&root, &words).is_none() {
-            continue;
-        }
-        let hint = hint_for(&words.join(" "));
-        let is_complete_command = |new: &str| {
-            let words: Vec<_> = new.split(' ').collect();
-            let named = words.iter().try_fold(&root, |command, word| command.find_subcommand(word));
-            rejected_word(&root, &words).is_none() && !named.is_some_and(clap::Command::is_subcommand_required_set)
-        };
-        let suggested = hint.split('`').find_map(|part| part.strip_prefix("mesh30k "));
-        if !suggested.is_some_and(is_complete_command) && !hint.contains("make bench") {
-            unhelpful.push(format!("{old}: {hint}"));
-        }
-    }
-    assert!(unhelpful.is_empty(), "{unhelpful:#?}");
-}
-
-#[test]
 fn hint_names_the_intended_command() {
     let mut hint_for = hinter();
     for (typed, meant) in [
-        ("ledger balance alice", "wallet balance"),
-        ("--api localhost --json ledger receipt 5f0c", "wallet show --receipt"),
-        ("help ledger", "wallet"),
-        ("heal --help", "doctor --fix"),
-        ("why late", "doctor late"),
-        ("key new bob", "wallet key add"),
-        ("network new", "network init"),
+        ("balance alice", "wallet balance"),
+        ("--api localhost --json balance alice", "wallet balance"),
+        ("help balance", "wallet balance"),
+        ("backup --help", "node backup"),
+        ("late", "doctor late"),
+        ("wallet key new bob", "wallet key add"),
         ("chat delete trip", "chat remove"),
         ("gov freeze", "gov propose freeze"),
         ("gov validators", "gov info validators"),
@@ -72,7 +40,7 @@ fn hint_names_the_intended_command() {
     ] {
         assert_eq!(hint_for(typed), format!("did you mean `mesh30k {meant}`?"), "{typed}");
     }
-    assert_eq!(hint_for("plan run a.plan --budget=2"), "did you mean `--max-cost`?");
+    assert_eq!(hint_for("node backup --output=a"), "did you mean `--out`?");
     assert!(hint_for("gov propose Faster voting_ms=1").starts_with("choose one of parameters, text"));
     assert_eq!(hint_for("xyzzy"), "");
 }
