@@ -67,21 +67,23 @@ pub(crate) enum Network {
         #[arg(long)]
         no_node: bool,
     },
-    /// Show a network file's contents and signers, or check the file.
-    #[command(after_help = "Examples:\n  mesh30k network show network.json\n  \
-                            mesh30k network show network.json --check --has dan.json")]
+    /// Check that a network file is valid and signed, and that no single founder controls the network.
+    #[command(after_help = "Example: mesh30k network check network.json --has dan.json")]
+    Check {
+        /// The network file.
+        file: PathBuf,
+        /// Check that the network file includes this introduction file unchanged; can be repeated.
+        #[arg(long, value_name = "FILE")]
+        has: Vec<PathBuf>,
+        /// Check that the network file is a valid successor of this earlier version.
+        #[arg(long, value_name = "FILE")]
+        after: Option<PathBuf>,
+    },
+    /// Show a network file's contents and signers.
+    #[command(after_help = "Example: mesh30k network show network.json")]
     Show {
         /// The network file.
         file: PathBuf,
-        /// Check that the file is valid and signed, and that no single founder controls the network.
-        #[arg(long)]
-        check: bool,
-        /// Check that the network file includes this introduction file unchanged; can be repeated.
-        #[arg(long, value_name = "FILE", requires = "check")]
-        has: Vec<PathBuf>,
-        /// Check that the network file is a valid successor of this earlier version.
-        #[arg(long, value_name = "FILE", requires = "check")]
-        after: Option<PathBuf>,
     },
     /// Create the next edition (version) of a network file, with a new trusted checkpoint; the current operators
     /// must sign it.
@@ -164,8 +166,8 @@ impl Network {
                 })
             }),
             Self::Sign { file, key, no_node } => sign(session, &file, &key, no_node),
-            Self::Show { file, check: true, has, after } => check(&file, &has, after.as_deref(), now),
-            Self::Show { file, check: false, .. } => Ok(show::whole(&NetworkFile::read(&file)?)),
+            Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
+            Self::Show { file } => Ok(show::whole(&NetworkFile::read(&file)?)),
             Self::Renew(renew) => edit(&renew.file, |network| renew.apply(session, network, now)),
         }
     }

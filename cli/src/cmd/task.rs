@@ -106,8 +106,7 @@ pub(crate) enum Task {
     #[command(after_help = "Example: mesh30k task quote")]
     Quote,
     /// Show or cancel a task's escrow.
-    #[command(after_help = "Example: mesh30k task escrow \
-                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --cancel --key bob")]
+    #[command(subcommand)]
     Escrow(escrow::Escrow),
     /// Prove that hosts returned false results, so that the ledger slashes and jails them.
     ///

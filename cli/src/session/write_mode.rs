@@ -13,7 +13,7 @@ use crate::when::{MINUTE_MS, Span};
 /// The commands that have both options, as subcommand names under a common parent.
 const WRITES: [(&str, &str); 12] = [
     ("", "freeze thaw"),
-    ("task", "escrow"),
+    ("task escrow", "cancel"),
     ("mesh member", "remove"),
     ("wallet", "send faucet timestamp"),
     ("wallet schedule", "cancel"),

@@ -47,7 +47,7 @@ impl Person {
 
     fn creates_node(&self) {
         let Self { name, address, api, .. } = self;
-        self.run_ok(&format!("network show network.json --check --has {name}.json"));
+        self.run_ok(&format!("network check network.json --has {name}.json"));
         self.run_ok(&format!(
             "node init --network network.json --dir node --agents 1 --listen {address} --api-listen {api}"
         ));
@@ -197,7 +197,7 @@ fn founded_network_can_freeze_thaw_renew_and_trade() {
     ben.run_ok(&format!("network sign network.json {api}"));
     ben.hands("network.json", cem);
     cem.run_ok(&format!("network sign network.json {api}"));
-    let checked = cem.run_ok("network show network.json --check --after ../dan/network.json");
+    let checked = cem.run_ok("network check network.json --after ../dan/network.json");
     assert!(checked.contains("edition 2") && checked.contains("block "), "{checked}");
     cem.hands("network.json", &hal);
     let _node = hal.starts_node();

@@ -47,7 +47,7 @@ fn work_and_pay(shell: &Shell, customer: &str) {
     says(shell, "doctor unpaid", "Requesters have paid for 1 of");
     says(shell, "status", "FTNS for 1 task");
     let (_, escrow) = task.split_once(" in escrow ").unwrap();
-    let shown = shell.run_ok(&format!("task escrow {}", &escrow[..64]));
+    let shown = shell.run_ok(&format!("task escrow show {}", &escrow[..64]));
     assert!(shown.contains(" 1 of ") && shown.contains("opened by alice"), "{shown}");
     says(shell, &format!("doctor transaction {}", "5f".repeat(32)), "is not in this node's mempool or stored blocks");
 }

@@ -158,7 +158,7 @@ fn renew(founder: &Person, [first, second]: [&Person; 2]) {
     first.shell.run_ok(&format!("network sign network.json {api}"));
     fs::copy(file(first), file(second)).unwrap();
     second.shell.run_ok(&format!("network sign network.json {api}"));
-    let checked = second.shell.run_ok(&format!("network show network.json --check --after {}", published.display()));
+    let checked = second.shell.run_ok(&format!("network check network.json --after {}", published.display()));
     assert!(checked.contains("edition 3") && !unwrapped(&checked).contains(LABEL), "{checked}");
 }
 

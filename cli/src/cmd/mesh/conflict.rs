@@ -17,11 +17,8 @@ use crate::units::utc;
 /// Review and resolve conflicts (wrong answers) and quarantines.
 #[derive(Subcommand)]
 pub(crate) enum Conflict {
-    /// List open conflicts by priority, followed by quarantines, or verify a conflict log.
-    #[command(
-        after_help = "Examples:\n  mesh30k mesh conflict list\n  mesh30k mesh conflict list --all --agent 17\n  \
-                            mesh30k mesh conflict list --verify 0"
-    )]
+    /// List open conflicts by priority, followed by quarantines.
+    #[command(after_help = "Examples:\n  mesh30k mesh conflict list\n  mesh30k mesh conflict list --all --agent 17")]
     List {
         /// Include closed conflicts.
         #[arg(long)]
@@ -35,9 +32,6 @@ pub(crate) enum Conflict {
         /// Maximum number of conflicts to list (1 to 1000).
         #[arg(long, short = 'n', value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=1_000))]
         limit: u16,
-        /// Verify this sector's conflict log against the ledger instead; add --json to export the log.
-        #[arg(long, value_name = "SECTOR", conflicts_with_all = ["all", "sector", "agent", "limit"])]
-        verify: Option<u32>,
     },
     /// Show a conflict with its evidence and verification result.
     #[command(after_help = "Example: mesh30k mesh conflict show 0:17")]
@@ -59,6 +53,12 @@ pub(crate) enum Conflict {
         #[arg(long, default_value = OPERATOR_KEY, hide_default_value = true)]
         key: String,
     },
+    /// Verify a sector's conflict log against the ledger; add --json to export the log.
+    #[command(after_help = "Example: mesh30k mesh conflict verify 0")]
+    Verify {
+        /// Sector ID.
+        sector: u32,
+    },
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -74,8 +74,7 @@ pub(crate) enum Decision {
 impl Conflict {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::List { verify: Some(sector), .. } => verify(session, sector),
-            Self::List { all, sector, agent, limit, verify: None } => {
+            Self::List { all, sector, agent, limit } => {
                 let if_none = match (sector.is_some() || agent.is_some(), all) {
                     (true, _) => "no conflict matches",
                     (false, true) => "no conflict is logged",
@@ -97,6 +96,7 @@ impl Conflict {
                 let order = wallet.order(ResolveCommand { conflict: id, verdict, reason })?;
                 Ok(show(&wallet.client().post("/v1/conflicts/resolutions", &order)?))
             }
+            Self::Verify { sector } => verify(session, sector),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! `mesh30k task escrow`: the escrows that a node opens for tasks. The node closes them itself, unless it has gone offline.
 
 use anyhow::Result;
-use clap::Args;
+use clap::Subcommand;
 use mesh30k_ledger::operation::{EscrowCancel, Operation};
 use mesh30k_ledger::types::EscrowId;
 
@@ -9,26 +9,33 @@ use crate::render::Output;
 use crate::session::{NODE_KEY, Session};
 use crate::units::utc;
 
-/// Arguments of `task escrow`.
-#[derive(Args)]
-pub(crate) struct Escrow {
-    /// Escrow id.
-    escrow: EscrowId,
-    /// Cancel the escrow, and refund the unpaid parts.
-    #[arg(long)]
-    cancel: bool,
-    /// Key that opened or manages the escrow.
-    #[arg(long, default_value = NODE_KEY)]
-    key: String,
+/// Show or cancel a task's escrow.
+#[derive(Subcommand)]
+pub(crate) enum Escrow {
+    /// Show an escrow's balance and paid parts.
+    #[command(after_help = "Example: mesh30k task escrow show \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
+    Show {
+        /// Escrow id.
+        escrow: EscrowId,
+    },
+    /// Cancel an escrow and refund the unpaid parts.
+    #[command(after_help = "Example: mesh30k task escrow cancel \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --key bob")]
+    Cancel {
+        /// Escrow id.
+        escrow: EscrowId,
+        /// Key that opened or manages the escrow.
+        #[arg(long, default_value = NODE_KEY)]
+        key: String,
+    },
 }
 
 impl Escrow {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
-        let Self { escrow, cancel, key } = self;
-        if cancel {
-            session.execute(&key, Operation::EscrowCancel(EscrowCancel { escrow }))
-        } else {
-            show(session, &escrow)
+        match self {
+            Self::Show { escrow } => show(session, &escrow),
+            Self::Cancel { escrow, key } => session.execute(&key, Operation::EscrowCancel(EscrowCancel { escrow })),
         }
     }
 }

@@ -22,9 +22,8 @@ const PAGES_MAX: usize = 20;
 /// Manage stake and slashing.
 #[derive(Subcommand)]
 pub(crate) enum Stake {
-    /// Show the bonded and unbonding stake of an account, a node or all accounts, or evidence for slashing.
-    #[command(after_help = "Examples:\n  mesh30k wallet stake show node:2\n  mesh30k wallet stake show --all\n  \
-                            mesh30k wallet stake show --offences --hex")]
+    /// Show the bonded and unbonding stake of an account, a node or all accounts.
+    #[command(after_help = "Examples:\n  mesh30k wallet stake show node:2\n  mesh30k wallet stake show --all")]
     Show {
         /// An address (ftns1...), node:N, a key name or a member name.
         #[arg(value_name = "ACCOUNT", default_value = NODE_KEY)]
@@ -32,12 +31,6 @@ pub(crate) enum Stake {
         /// List all accounts that have stake.
         #[arg(long, conflicts_with = "owner")]
         all: bool,
-        /// List this node's evidence of validator misbehaviour and its status on the ledger.
-        #[arg(long, conflicts_with_all = ["owner", "all"])]
-        offences: bool,
-        /// Also print the evidence in hexadecimal, so that others can verify it.
-        #[arg(long, requires = "offences", conflicts_with_all = ["owner", "all"])]
-        hex: bool,
     },
     /// Bond stake for a role.
     #[command(
@@ -48,6 +41,13 @@ pub(crate) enum Stake {
     /// Unbond stake; it can still be slashed until the unbonding period ends.
     #[command(after_help = "Example: mesh30k wallet stake withdraw 5 --role host --key alice")]
     Withdraw(StakeArgs),
+    /// List this node's evidence of validator misbehaviour and its status on the ledger.
+    #[command(after_help = "Examples:\n  mesh30k wallet stake evidence\n  mesh30k wallet stake evidence --hex")]
+    Evidence {
+        /// Also print the evidence in hexadecimal, so that others can verify it.
+        #[arg(long)]
+        hex: bool,
+    },
     /// Submit proof that a validator double-signed; the validator is slashed and you get part of the penalty.
     #[command(
         after_help = "Examples:\n  mesh30k wallet stake prove halted.json --key alice\n  mesh30k wallet stake prove votes.json --key alice"
@@ -72,9 +72,9 @@ pub(crate) struct StakeArgs {
 impl Stake {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::Show { offences: true, hex, .. } => evidence::show(session, hex),
+            Self::Show { owner, all: false } => show(session, &owner),
             Self::Show { all: true, .. } => list(session),
-            Self::Show { owner, .. } => show(session, &owner),
+            Self::Evidence { hex } => evidence::show(session, hex),
             Self::Add(args) => add(session, &args),
             Self::Withdraw(args) => withdraw(session, &args),
             Self::Prove(args) => prove::prove(session, &args),

@@ -346,7 +346,7 @@ fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
     }
     if let Some(until) = own.locked_until.filter(|until| *until > now) {
         let cause = format!("this node gets no tasks or fees until {until} because of a proven offence");
-        found.push(Fail.of(Kind::Unpaid, cause).with_command("mesh30k wallet stake show --offences"));
+        found.push(Fail.of(Kind::Unpaid, cause).with_command("mesh30k wallet stake evidence"));
     }
     for (role, until) in own.roles.iter().filter(|(_, until)| (1..NOTICE_MS).contains(&until.since_ms(now))) {
         let cause = format!("this node's term as {role} ends in {}", SpanMs(until.since_ms(now)));

@@ -98,7 +98,7 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Requesters do not use this node until {until}, because of a proven offence."),
-            Some("mesh30k wallet stake show --offences"),
+            Some("mesh30k wallet stake evidence"),
         );
     }
     for part in unpaid.iter().take(LISTED_MAX) {
@@ -129,7 +129,7 @@ fn owed(why: &mut DiagnosisBuilder, UnpaidPart { escrow, price, open_until }: &U
                  node's result."
             .to_owned(),
     };
-    let command = format!("mesh30k task escrow {escrow}");
+    let command = format!("mesh30k task escrow show {escrow}");
     why.cause(format!("This node completed a part of a task for {price}. {outlook}"), Some(&command));
 }
 

@@ -81,7 +81,7 @@ pub(super) fn flood_survives_full_restart(mesh: &mut TestMesh, shell: &Shell) {
     assert!(queue.iter().all(|row| row.case.is_open()) && priorities.is_sorted_by(|a, b| a >= b), "{priorities:?}");
     assert_eq!((priorities[832], priorities[999]), (4, 3));
     let chain: ConflictChain = wait_until("the chain verifies", MINUTE, || {
-        let answer = shell.run(&["--json", "mesh", "conflict", "list", "--verify", "0"]);
+        let answer = shell.run(&["--json", "mesh", "conflict", "verify", "0"]);
         serde_json::from_str(&answer.stdout).map_err(|_| answer.stderr)
     });
     let kept = chain.records.iter().map(|record| &record.case).filter(|case| case.conflict.agent.0 >= FIRST_AGENT);

@@ -1,4 +1,4 @@
-//! `mesh30k wallet stake show --offences`: lists a node's evidence of validator misbehaviour.
+//! `mesh30k wallet stake evidence`: lists a node's evidence of validator misbehaviour.
 
 use anyhow::Result;
 use mesh30k_chain::{EvidenceKind, EvidenceRow, EvidenceState};
