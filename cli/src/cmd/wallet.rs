@@ -26,10 +26,20 @@ use crate::session::{NODE_KEY, Names, Session};
 /// Check your balance, pay, get free FTNS, and manage keys and stake.
 #[derive(Subcommand)]
 pub(crate) enum Wallet {
-    /// Show an account's balance or rewards, or fetch a proof of the balance.
-    #[command(after_help = "Examples:\n  mesh30k wallet balance\n  mesh30k wallet balance alice --rewards\n  \
-                            mesh30k wallet balance alice --proof --out proof.json")]
-    Balance(BalanceArgs),
+    /// Show an account's balance.
+    #[command(after_help = "Examples:\n  mesh30k wallet balance\n  mesh30k wallet balance alice")]
+    Balance {
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
+        account: String,
+    },
+    /// Show an account's dividends.
+    #[command(after_help = "Example: mesh30k wallet rewards alice")]
+    Rewards {
+        /// An address (ftns1...), node:N, a key name or a member name.
+        #[arg(default_value = NODE_KEY)]
+        account: String,
+    },
     /// Pay someone now, later or in a batch, and wait until the transaction is final.
     #[command(after_help = "Examples:\n  mesh30k wallet send 12.5 bob --memo lunch\n  \
                             mesh30k wallet send 12.5 bob --key alice --at 2026-12-01T08:00Z\n  \
@@ -46,15 +56,19 @@ pub(crate) enum Wallet {
         #[arg(long, short = 'n', value_name = "N", default_value_t = 20)]
         limit: usize,
     },
-    /// Show a transaction's status, or print its receipt.
+    /// Show a transaction's status.
     #[command(after_help = "Example: mesh30k wallet show \
-                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e --receipt > receipt.json")]
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e")]
     Show {
         /// Transaction ID.
         id: TxId,
-        /// Print the receipt of the final transaction, which can be verified offline.
-        #[arg(long)]
-        receipt: bool,
+    },
+    /// Print the receipt of a final transaction, which can be verified offline.
+    #[command(after_help = "Example: mesh30k wallet receipt \
+                            5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e5f0c9a1e > receipt.json")]
+    Receipt {
+        /// Transaction ID.
+        id: TxId,
     },
     /// Get free FTNS for your first tasks, once a day.
     Faucet(faucet::Faucet),
@@ -76,34 +90,18 @@ pub(crate) enum Wallet {
                       mesh30k wallet timestamp --check report.pdf --genesis genesis.json"
     )]
     Timestamp(timestamp::TimestampArgs),
+    /// Fetch a proof of an account's balance, or of its non-existence, at the latest final block.
+    #[command(after_help = "Example: mesh30k wallet prove alice --out proof.json")]
+    Prove(proof::ProofRequest),
     /// Verify a receipt or state proof offline, trusting only the genesis file.
     #[command(after_help = "Example: mesh30k wallet verify proof.json --genesis genesis.json")]
     Verify {
-        /// Output of `wallet show --receipt` or `wallet balance --proof`.
+        /// Output of `wallet receipt` or `wallet prove`.
         file: PathBuf,
         /// Genesis file of the chain.
         #[arg(long)]
         genesis: PathBuf,
     },
-}
-
-#[derive(Args)]
-pub(crate) struct BalanceArgs {
-    /// An address (ftns1...), node:N, a key name or a member name.
-    #[arg(default_value = NODE_KEY)]
-    account: String,
-    /// Show the account's dividends instead.
-    #[arg(long, conflicts_with_all = ["proof", "out", "state_key"])]
-    rewards: bool,
-    /// Fetch a proof of the balance, or of the account's non-existence, at the latest final block.
-    #[arg(long, requires = "out")]
-    proof: bool,
-    /// Output file for the proof, which must not exist yet.
-    #[arg(long, short, value_name = "FILE", requires = "proof")]
-    out: Option<PathBuf>,
-    /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by `node export`.
-    #[arg(long, value_name = "HEX", requires = "proof", conflicts_with = "account")]
-    state_key: Option<String>,
 }
 
 #[derive(Args)]
@@ -131,11 +129,12 @@ pub(crate) struct SendArgs {
 impl Wallet {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::Balance(args) => args.run(session),
+            Self::Balance { account } => balance(session, &account),
+            Self::Rewards { account } => rewards::show(session, &account),
             Self::Send(args) => args.run(session),
             Self::History { account, limit } => history(session, &account, limit),
-            Self::Show { id, receipt: false } => show(session, id),
-            Self::Show { id, receipt: true } => {
+            Self::Show { id } => show(session, id),
+            Self::Receipt { id } => {
                 let receipt = session.client()?.receipt(&id)?;
                 Ok(Output::json_document(&serde_json::to_string(&receipt)?))
             }
@@ -145,18 +144,8 @@ impl Wallet {
             Self::Stake(command) => command.run(session),
             Self::Tx(command) => command.run(session),
             Self::Timestamp(args) => timestamp::anchor(session, &args),
+            Self::Prove(request) => request.run(session),
             Self::Verify { file, genesis } => proof::verify(&file, &genesis),
-        }
-    }
-}
-
-impl BalanceArgs {
-    fn run(self, session: &Session) -> Result<Output> {
-        let Self { account, rewards, out, state_key, .. } = self;
-        match out {
-            Some(out) => proof::ProofRequest { account, state_key, out }.run(session),
-            None if rewards => rewards::show(session, &account),
-            None => balance(session, &account),
         }
     }
 }

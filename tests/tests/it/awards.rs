@@ -20,7 +20,7 @@ fn guide_pays_an_award_and_dividends() {
     let alice = balance("alice");
     let bob = balance("bob");
     let due = wait_until("a quarter has ended", OUTCOME_TIMEOUT, || {
-        let rewards = json("wallet balance --rewards alice");
+        let rewards = json("wallet rewards alice");
         rewards["dividends"]["due"].as_u64().filter(|due| *due > 0).ok_or_else(|| rewards.to_string())
     });
 

@@ -68,10 +68,10 @@ pub(crate) enum Carbon {
         /// An address (ftns1...), node:N, a key name or a member name.
         #[arg(default_value = NODE_KEY)]
         account: String,
-        /// Show the issued, held and retired carbon credits of all accounts instead.
-        #[arg(long, conflicts_with = "account")]
-        all: bool,
     },
+    /// Show the issued, held and retired carbon credits of all accounts.
+    #[command(after_help = "Example: mesh30k market carbon credits")]
+    Credits,
 }
 
 /// Arguments of `mesh30k market carbon report`.
@@ -108,8 +108,8 @@ impl Carbon {
                 session.execute(&key, Operation::TransferCredits(op))
             }
             Self::Declare(args) => declare::declare(session, &args),
-            Self::Show { account, all: false } => declare::show(session, &account),
-            Self::Show { all: true, .. } => credits(session),
+            Self::Show { account } => declare::show(session, &account),
+            Self::Credits => credits(session),
         }
     }
 }

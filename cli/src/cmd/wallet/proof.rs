@@ -1,4 +1,4 @@
-//! `mesh30k wallet balance --proof` and `mesh30k wallet verify`: receipts and state proofs that can be verified offline, without trusting a node.
+//! `mesh30k wallet prove` and `mesh30k wallet verify`: receipts and state proofs that can be verified offline, without trusting a node.
 
 use std::path::{Path, PathBuf};
 
@@ -13,6 +13,7 @@ use mesh30k_ledger::{export, query};
 use mesh30k_tasks_core::json::parse_untrusted;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use clap::Args;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -20,17 +21,23 @@ use serde_json::Value;
 use crate::exit::UsageError;
 use crate::files::{create, read_text};
 use crate::render::Output;
-use crate::session::Session;
+use crate::session::{NODE_KEY, Session};
 
 /// Maximum file size: four times the largest possible receipt.
 const FILE_BYTES_MAX: u64 = 32 << 20;
 
-/// A request for a state proof, to be written to `out`.
-pub(super) struct ProofRequest {
-    pub(super) account: String,
-    /// A raw state key in hexadecimal, which is proven instead of the account.
-    pub(super) state_key: Option<String>,
-    pub(super) out: PathBuf,
+/// Arguments of `mesh30k wallet prove`.
+#[derive(Args)]
+pub(crate) struct ProofRequest {
+    /// An address (ftns1...), node:N, a key name or a member name.
+    #[arg(default_value = NODE_KEY)]
+    account: String,
+    /// Prove the value of a raw state key instead. Give it in hexadecimal, as written by `node export`.
+    #[arg(long, value_name = "HEX", conflicts_with = "account")]
+    state_key: Option<String>,
+    /// Output file, which must not exist yet.
+    #[arg(long, short, value_name = "FILE")]
+    out: PathBuf,
 }
 
 /// Details of the block in a verified proof.
@@ -113,7 +120,7 @@ pub(crate) fn verify(file: &Path, genesis: &Path) -> Result<Output> {
         (true, false) => verify_receipt(&parse(file, &text)?, &genesis),
         (false, true) => verify_state(&parse(file, &text)?, &genesis),
         _ => bail!(
-            "{} is neither a receipt (`mesh30k wallet show --receipt`) nor a state proof (`mesh30k wallet balance --proof`)",
+            "{} is neither a receipt (`mesh30k wallet receipt`) nor a state proof (`mesh30k wallet prove`)",
             file.display()
         ),
     }

@@ -1,4 +1,4 @@
-//! `mesh30k wallet balance --rewards`: an account's dividends.
+//! `mesh30k wallet rewards`: an account's dividends.
 
 use anyhow::Result;
 use mesh30k_api::rewards::RewardsAnswer;

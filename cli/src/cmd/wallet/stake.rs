@@ -22,16 +22,16 @@ const PAGES_MAX: usize = 20;
 /// Manage stake and slashing.
 #[derive(Subcommand)]
 pub(crate) enum Stake {
-    /// Show the bonded and unbonding stake of an account, a node or all accounts.
-    #[command(after_help = "Examples:\n  mesh30k wallet stake show node:2\n  mesh30k wallet stake show --all")]
+    /// Show the bonded and unbonding stake of an account or a node.
+    #[command(after_help = "Example: mesh30k wallet stake show node:2")]
     Show {
         /// An address (ftns1...), node:N, a key name or a member name.
         #[arg(value_name = "ACCOUNT", default_value = NODE_KEY)]
         owner: String,
-        /// List all accounts that have stake.
-        #[arg(long, conflicts_with = "owner")]
-        all: bool,
     },
+    /// List all accounts that have stake.
+    #[command(after_help = "Example: mesh30k wallet stake list")]
+    List,
     /// Bond stake for a role.
     #[command(
         after_help = "Examples:\n  mesh30k wallet stake add 20 --role host --key alice\n  mesh30k wallet stake add 100 --role \
@@ -72,8 +72,8 @@ pub(crate) struct StakeArgs {
 impl Stake {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         match self {
-            Self::Show { owner, all: false } => show(session, &owner),
-            Self::Show { all: true, .. } => list(session),
+            Self::Show { owner } => show(session, &owner),
+            Self::List => list(session),
             Self::Evidence { hex } => evidence::show(session, hex),
             Self::Add(args) => add(session, &args),
             Self::Withdraw(args) => withdraw(session, &args),

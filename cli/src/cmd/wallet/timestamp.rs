@@ -86,12 +86,11 @@ fn write(session: &Session, file: &Path, hash: Hash, key: &str, proof: PathBuf) 
     let transfer = Transfer { to: session.sender(key)?.0, amount: Uftns(1), memo: memo(&hash) };
     let Some(row) = session.submit(key, Operation::Transfer(transfer))? else {
         if session.is_offline() {
-            note(format_args!("Afterwards, save the proof: mesh30k wallet show --receipt ID > {}", proof.display()));
+            note(format_args!("Afterwards, save the proof: mesh30k wallet receipt ID > {}", proof.display()));
         }
         return Ok(Output::empty());
     };
-    let again =
-        || format!("the hash is on the ledger; fetch the proof with `mesh30k wallet show --receipt {}`", row.id);
+    let again = || format!("the hash is on the ledger; fetch the proof with `mesh30k wallet receipt {}`", row.id);
     let receipt: Receipt = session.client()?.receipt(&row.id).with_context(again)?;
     create(&proof, &(serde_json::to_string(&receipt)? + "\n")).with_context(again)?;
     let done = anchored(file, hash, &receipt, proof);

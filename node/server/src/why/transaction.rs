@@ -26,7 +26,7 @@ pub(super) async fn answer(
 }
 
 fn explain(why: &mut DiagnosisBuilder, id: TxId, found: &TxStatus) {
-    let receipt = format!("mesh30k wallet show --receipt {id}");
+    let receipt = format!("mesh30k wallet receipt {id}");
     match found {
         TxStatus::Unknown => why.cause_with_remedy(
             "The transaction is not in this node's mempool or stored blocks.",

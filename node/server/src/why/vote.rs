@@ -69,7 +69,7 @@ fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Atte
         own_vote(why, row, voter);
     }
     if let Some(Attempt { id, height, outcome }) = last_try {
-        let receipt = format!("mesh30k wallet show --receipt {id}");
+        let receipt = format!("mesh30k wallet receipt {id}");
         if outcome.is_executed() {
             why.note(format!("The vote is final in block {height}."), Some(&receipt));
         } else {

@@ -99,7 +99,7 @@ pub(crate) fn file_timestamp_verifies(shell: &Shell, home: &Path, mesh: &TestMes
     refused(&alone.run(&offline), 4, "the file was changed");
     // The receipt of an unrelated transaction is not a proof for the file.
     let sent = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
-    let receipt = shell.run(&["wallet", "show", "--receipt", sent["id"].as_str().unwrap()]).stdout;
+    let receipt = shell.run(&["wallet", "receipt", sent["id"].as_str().unwrap()]).stdout;
     let proof = home.join("other.json");
     fs::write(&proof, receipt).unwrap();
     let other = [&offline[..], &["--proof-file", proof.to_str().unwrap()]].concat();

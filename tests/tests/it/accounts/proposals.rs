@@ -53,7 +53,7 @@ pub(crate) fn wait_executed(shell: &Shell, numbers: &[String]) {
     assert_eq!(reviewers(shell), (4, true), "the three founders and bob");
     let roles = shown(shell, &["gov", "info", "roles"]);
     assert!(roles.contains("guardian") && roles.contains(" UTC"), "{roles}");
-    let credits = json(shell, &["market", "carbon", "show", "--all"]);
+    let credits = json(shell, &["market", "carbon", "credits"]);
     assert_eq!(credits["accounts"][0]["held_ug"], 2_500_000_000_u64, "{credits}");
     refused(&shell.run(&["gov", "vote", &numbers[1], "yes", "--key", "bob"]), 4, "voting ended");
 }

@@ -13,7 +13,7 @@ use mesh30k_tests::wait::wait_until;
 use super::{DUE_MAX, json, refused, shown};
 
 pub(crate) fn starts_empty(shell: &Shell) {
-    assert!(shown(shell, &["wallet", "stake", "show", "--all"]).contains("No account has stake"));
+    assert!(shown(shell, &["wallet", "stake", "list"]).contains("No account has stake"));
     let alice = shown(shell, &["wallet", "stake", "show", "alice"]);
     assert!(alice.contains("no stake") && alice.contains("unbonding period is 7 d"), "{alice}");
 }
@@ -41,7 +41,7 @@ pub(crate) fn unbonding_is_delayed(shell: &Shell, mesh: &TestMesh) {
     let number = format!("node:{}", mesh.status(1).unwrap().node.unwrap());
     let node = shown(shell, &["wallet", "stake", "show", &number]);
     assert!(node.contains("7.000000 FTNS") && node.contains("node 1"), "{node}");
-    let list = shown(shell, &["wallet", "stake", "show", "--all"]);
+    let list = shown(shell, &["wallet", "stake", "list"]);
     assert!(list.contains("7.000000 FTNS") && list.contains("15.000000 FTNS"), "{list}");
     refused(&shell.run(&["wallet", "stake", "show", "node:99"]), 4, "node 99 is not on the ledger");
     assert_eq!(shell.run(&["wallet", "stake", "add", "1", "--role", "cook", "--key", "alice"]).code, Some(2));

@@ -25,7 +25,7 @@ fn new_node_starts_from_exported_history() {
     mesh.pay(1);
     mesh.wait_caught_up(GONE, 1);
     let api = mesh.node(GONE).api_url();
-    let receipt = ok(&shell, &["wallet", "show", "--receipt", &id, "--api", &api]);
+    let receipt = ok(&shell, &["wallet", "receipt", &id, "--api", &api]);
     let alice = mesh.account("alice").to_string();
     let history = format!("/v1/accounts/{alice}/history?limit=1000");
     let before: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
@@ -52,7 +52,7 @@ fn new_node_starts_from_exported_history() {
     wait_until("the new node answers", RETURN_MAX, || {
         mesh.api(GONE).status().map(|_| ()).map_err(|error| error.to_string())
     });
-    assert_eq!(ok(&shell, &["wallet", "show", "--receipt", &id, "--api", &api]), receipt);
+    assert_eq!(ok(&shell, &["wallet", "receipt", &id, "--api", &api]), receipt);
     let after: Vec<TransactionRow> = mesh.api(GONE).get(&history).unwrap();
     let ids = |rows: &[TransactionRow]| rows.iter().map(|row| (row.id, row.height)).collect::<Vec<_>>();
     // Newer payments are listed first.

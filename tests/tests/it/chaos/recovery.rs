@@ -100,7 +100,7 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let before = first_transaction(mesh, 1, stuck).expect("a payment before");
     let after = first_transaction(mesh, stuck.0 + 1, mesh.height(1)).expect("a payment after");
     let receipt = |id: Hash, file: &str| {
-        let answer = ok(shell, &["wallet", "show", "--receipt", &id.to_string(), "--api", &api]);
+        let answer = ok(shell, &["wallet", "receipt", &id.to_string(), "--api", &api]);
         std::fs::write(shell.home().join(file), answer).unwrap();
         verify(file)
     };
@@ -110,7 +110,7 @@ fn proofs_hold(mesh: &TestMesh, shell: &Shell, stuck: Height) {
     let handed = "validators changed once since the genesis";
     assert!(new.contains("certified by nodes 1, 2 of validators 1, 2 (epoch 1)") && new.contains(handed), "{new}");
     let bob = mesh.account("bob").to_string();
-    ok(shell, &["wallet", "balance", "--proof", &bob, "--out", "bob.json", "--api", &api]);
+    ok(shell, &["wallet", "prove", &bob, "--out", "bob.json", "--api", &api]);
     let held = verify("bob.json");
     assert!(held.contains(&format!("account {bob} holds")) && held.contains(handed), "{held}");
 

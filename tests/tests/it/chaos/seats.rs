@@ -87,7 +87,7 @@ fn json(shell: &Shell, words: &[&str]) -> Value {
 /// Checks that a receipt verifies with only the genesis as the trust anchor, even after two validator-set changes.
 fn receipt_holds(mesh: &TestMesh, shell: &Shell, home: &Path) {
     let paid = json(shell, &["wallet", "send", "1", "bob", "--key", "alice"]);
-    let receipt = shell.run(&["wallet", "show", "--receipt", paid["id"].as_str().unwrap()]);
+    let receipt = shell.run(&["wallet", "receipt", paid["id"].as_str().unwrap()]);
     std::fs::write(home.join("receipt.json"), receipt.stdout).unwrap();
     let genesis = mesh.layout().genesis_file().display().to_string();
     let verified = shell.run(&["wallet", "verify", "receipt.json", "--genesis", &genesis]);

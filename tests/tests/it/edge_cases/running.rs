@@ -208,7 +208,7 @@ fn receipts(setup: Setup) {
     let bob = setup.mesh.account("bob").to_string();
     let sent = setup.shell.run(&["wallet", "send", "2", &bob, "--key", "alice", "--json"]);
     let id = serde_json::from_str::<TransactionRow>(&sent.stdout).unwrap().id.to_string();
-    let receipt = setup.shell.run(&["wallet", "show", "--receipt", &id]).stdout;
+    let receipt = setup.shell.run(&["wallet", "receipt", &id]).stdout;
     let (held, absent) = proofs_of_state(&setup, &bob);
     let balance = setup.shell.run(&["wallet", "balance", "bob", "--json"]);
     let balance = serde_json::from_str::<AccountRow>(&balance.stdout).unwrap().balance_uftns;
@@ -248,20 +248,16 @@ fn proofs_of_state(setup: &Setup, bob: &str) -> (String, String) {
     let nobody = mesh30k_ledger::types::AccountId([7; 20]).to_string();
     let prove = |account: &str, name: &str| {
         let path = setup.home.join(name);
-        let answer = setup.shell.run(&["wallet", "balance", "--proof", account, "--out", text(&path)]);
+        let answer = setup.shell.run(&["wallet", "prove", account, "--out", text(&path)]);
         assert!(answer.code == Some(0) && answer.stdout.contains("mesh30k wallet verify"), "{answer:?}");
         fs::read_to_string(path).unwrap()
     };
     let proofs = (prove(bob, "held.json"), prove(&nobody, "absent.json"));
-    let again = setup.shell.run(&["wallet", "balance", "--proof", bob, "--out", text(&setup.home.join("held.json"))]);
+    let again = setup.shell.run(&["wallet", "prove", bob, "--out", text(&setup.home.join("held.json"))]);
     says(&again, 2, &["already exists"]);
-    says(&setup.shell.run(&["wallet", "balance", "--proof", "--out", "x.json"]), 2, &["no default key"]);
-    says(
-        &setup.shell.run(&["wallet", "balance", "--proof", "--state-key", "6g", "--out", "x.json"]),
-        2,
-        &["is not hexadecimal"],
-    );
-    let outside = setup.shell.run(&["wallet", "balance", "--proof", "--state-key", "6d74", "--out", "x.json"]);
+    says(&setup.shell.run(&["wallet", "prove", "--out", "x.json"]), 2, &["no default key"]);
+    says(&setup.shell.run(&["wallet", "prove", "--state-key", "6g", "--out", "x.json"]), 2, &["is not hexadecimal"]);
+    let outside = setup.shell.run(&["wallet", "prove", "--state-key", "6d74", "--out", "x.json"]);
     says(&outside, 4, &["key 6d74 is not in the committed state"]);
     proofs
 }
