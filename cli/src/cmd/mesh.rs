@@ -28,8 +28,26 @@ pub(crate) enum Mesh {
     /// List and remove the members of a private mesh.
     #[command(subcommand)]
     Member(member::Member),
-    /// List or search the agents of all nodes; show the slowest, statistics or history.
+    /// List the agents of all nodes, or search their names and descriptions.
+    #[command(after_help = "Examples:\n  mesh30k mesh agents scanned invoices\n  \
+                            mesh30k mesh agents --sector 0 --class E --limit 10")]
     Agents(agents::Agents),
+    /// Find the best agents by capability, class, region or score.
+    #[command(after_help = "Example: mesh30k mesh find --capability compute -n 50 --max-score 500")]
+    Find(agents::Find),
+    /// List the slowest agents, their bottlenecks, and whether tasks avoid them.
+    #[command(after_help = "Example: mesh30k mesh slow --sector 0")]
+    Slow(agents::Slow),
+    /// Show agent counts, scores and delays.
+    #[command(after_help = "Example: mesh30k mesh statistics --by sector")]
+    Statistics {
+        /// Level at which to group the statistics.
+        #[arg(long, value_enum, default_value_t = agents::By::Mesh)]
+        by: agents::By,
+    },
+    /// Show the impedance of an agent or a sector over time.
+    #[command(after_help = "Example: mesh30k mesh history --agent 17 --last 7d")]
+    History(agents::History),
     /// Show the topology: sectors, coordinators, clusters and cluster leads.
     #[command(after_help = "Example: mesh30k mesh tree")]
     Tree {
@@ -56,6 +74,10 @@ impl Mesh {
             Self::Tree { sector } => tree(session, sector),
             Self::Member(command) => command.run(session),
             Self::Agents(command) => command.run(session),
+            Self::Find(command) => command.run(session),
+            Self::Slow(command) => command.run(session),
+            Self::Statistics { by } => agents::statistics(session, by),
+            Self::History(command) => command.run(session),
             Self::Report(command) => command.run(session),
             Self::Say(command) => command.run(session),
             Self::Breaker(command) => command.run(session),

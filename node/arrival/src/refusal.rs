@@ -138,7 +138,7 @@ pub enum EventError {
     #[error("no agent subscribes to events; attach one with `mesh30k agent attach NAME --on-event -- COMMAND`")]
     NoSubscriber,
     /// No attached agent has this name.
-    #[error("no agent is named {0}; see `mesh30k mesh agents --best --capability attached --state any`")]
+    #[error("no agent is named {0}; see `mesh30k mesh find --capability attached --state any`")]
     UnknownName(Recipient),
     /// The agent exists, but takes no actions.
     #[error("agent {0} does not subscribe to events; attach it with --on-event, or give it an SDK event handler")]

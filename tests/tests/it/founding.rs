@@ -136,11 +136,9 @@ fn freeze_and_thaw([ana, ben, cem]: &[Person; 3], validators: &[Person], api: &s
 fn trade(buyer: &Person, seller: &Person) {
     let agent = seller.shell.paste("agent", "exec mesh30k agent attach shout --no-trial -- tr a-z A-Z");
     agent.wait_for("is agent");
-    wait_until("the buyer finds the agent", TIMEOUT, || {
-        match buyer.run_ok("mesh agents --best --capability attached") {
-            found if found.contains("shout") => Ok(()),
-            found => Err(found),
-        }
+    wait_until("the buyer finds the agent", TIMEOUT, || match buyer.run_ok("mesh find --capability attached") {
+        found if found.contains("shout") => Ok(()),
+        found => Err(found),
     });
     buyer.fails("run shout --text hello", "mesh30k wallet faucet");
     let claimed = buyer.run_ok("wallet faucet");

@@ -166,11 +166,11 @@ fn plan_step(setup: &Setup) {
 }
 
 fn queries_and_delegation(setup: &Setup) {
-    let found = setup.json(&["mesh", "agents", "--best", "--capability", "compute", "-n", "5"]);
+    let found = setup.json(&["mesh", "find", "--capability", "compute", "-n", "5"]);
     let scores: Vec<u64> = found.as_array().unwrap().iter().map(|row| number(row, "/score")).collect();
     assert!(scores.len() == 5 && scores.is_sorted(), "{found}");
     let sum = |by: &str, field: &str| -> u64 {
-        let rows = setup.json(&["mesh", "agents", "--statistics", "--by", by]);
+        let rows = setup.json(&["mesh", "statistics", "--by", by]);
         rows.as_array().unwrap().iter().map(|row| number(row, field)).sum()
     };
     assert_eq!([sum("sector", "/agents"), sum("cluster", "/agents")], [sum("mesh", "/agents"); 2]);
@@ -178,11 +178,11 @@ fn queries_and_delegation(setup: &Setup) {
 
     // Sector voters sample agent history every 15 s. In a mesh of three nodes, each node is a voter of every sector.
     let history = wait_until("the history of agent 7", Duration::from_secs(40), || {
-        let answer = setup.shell.run(&["mesh", "agents", "--history", "--agent", "7", "--json"]);
+        let answer = setup.shell.run(&["mesh", "history", "--agent", "7", "--json"]);
         serde_json::from_str::<Value>(&answer.stdout).map_err(|_| answer.stderr)
     });
     assert!(number(&history, "/periods/0/mean_us") > 0 && number(&history, "/now_us") > 0, "{history}");
-    let unknown = setup.shell.run(&["mesh", "agents", "--history", "--agent", "999999"]);
+    let unknown = setup.shell.run(&["mesh", "history", "--agent", "999999"]);
     refused(&unknown, 4, &["no history of agent 999999"]);
 
     let run_on_best = |flags: &str| -> Value {

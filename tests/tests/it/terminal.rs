@@ -84,7 +84,7 @@ fn top(tmux: &Tmux, mesh: &mut TestMesh) {
     tmux.shows("node 1 of ");
     tmux.press(&["C-c"]);
     tmux.shows("code 0\nsane");
-    tmux.press(&[r#"until "$M" mesh agents --statistics; do sleep 1; done"#, "Enter"]);
+    tmux.press(&[r#"until "$M" mesh statistics; do sleep 1; done"#, "Enter"]);
     // The table is too wide, so its remaining columns are printed below it.
     tmux.shows("\n\n scope ");
 }

@@ -1,10 +1,10 @@
-//! `mesh30k mesh agents`: six views of the agent registry.
+//! `mesh30k mesh agents`, `find`, `slow`, `statistics` and `history`: views of the agent registry.
 
 mod contexts;
 mod search;
 mod slow;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::{ArgGroup, Args, ValueEnum};
 use mesh30k_api::mesh::{AgentRow, HistoryAnswer, StatisticsRow};
 use mesh30k_client::operations::{self, FindRequest};
@@ -14,72 +14,90 @@ use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::millis;
 
 use self::contexts::KnownContexts;
-use crate::exit::UsageError;
 use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::price;
 
-const HELP: &str = "Examples:
-  mesh30k mesh agents scanned invoices
-  mesh30k mesh agents --sector 0 --class E --limit 10
-  mesh30k mesh agents --best --capability compute -n 50 --max-score 500
-  mesh30k mesh agents --slow --sector 0
-  mesh30k mesh agents --statistics --by sector
-  mesh30k mesh agents --history --agent 17 --last 7d";
-/// The options that only `--best` uses.
-const SEARCH_OPTIONS: [&str; 5] = ["capability", "max_score", "region", "green", "sort"];
 /// Default number of rows in the plain list.
 const LIST_ROWS: u32 = 50;
-/// Default number of rows with words, `--best` and `--slow`.
+/// Default number of rows in a ranking.
 const RANKED_ROWS: u32 = 10;
 
+/// Arguments of `mesh30k mesh agents`.
 #[derive(Args)]
-#[command(after_help = HELP, group = ArgGroup::new("view"))]
-#[command(group = ArgGroup::new("search").args(SEARCH_OPTIONS).multiple(true).requires("best"))]
 pub(crate) struct Agents {
     /// Find the active agents that have any of these words in their name or description, the best match first.
-    #[arg(group = "view")]
-    #[arg(conflicts_with_all = ["search", "class", "sector", "cluster", "node", "agent", "state", "by", "over"])]
+    #[arg(conflicts_with_all = ["class", "sector", "cluster", "node", "agent", "state"])]
     words: Vec<String>,
-    /// Search the registry for the best matching agents.
-    #[arg(long, group = "view", conflicts_with_all = ["cluster", "node", "agent", "by", "over"])]
-    best: bool,
-    /// List the slowest agents, their bottlenecks, and whether tasks avoid them.
-    #[arg(long, group = "view", conflicts_with_all = ["search", "class", "node", "state", "by", "over"])]
-    slow: bool,
-    /// Show agent counts, scores and delays.
-    #[arg(long, group = "view")]
-    #[arg(conflicts_with_all = ["search", "class", "sector", "cluster", "node", "agent", "state", "limit", "over"])]
-    statistics: bool,
-    /// Show the impedance of one --agent over time, or the median and the 95th percentile of one --sector. For an agent,
-    /// you must query a Raft voter of its sector.
-    #[arg(long, group = "view", conflicts_with_all = ["search", "class", "cluster", "node", "state", "limit", "by"])]
-    history: bool,
-    /// Match only this cluster, such as 3-2.
-    #[arg(long)]
-    cluster: Option<ClusterId>,
+    #[command(flatten)]
+    scope: ScopeFilter,
     /// Match only agents on this node.
     #[arg(long)]
     node: Option<String>,
+    /// Match only this class, A to F.
+    #[arg(long)]
+    class: Option<AgentClass>,
+    /// Match only this state: active, degraded, offline, quarantined or frozen.
+    #[arg(long)]
+    state: Option<String>,
+    /// Maximum number of rows [default: 50, or 10 with WORDS]
+    #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+}
+
+/// Arguments of `mesh30k mesh find`.
+#[derive(Args)]
+pub(crate) struct Find {
+    #[command(flatten)]
+    filter: AgentFilter,
+    /// Match only this state: active, degraded, offline, quarantined, frozen or any.
+    #[arg(long, default_value = "active")]
+    state: String,
+    /// Maximum number of rows.
+    #[arg(long, short = 'n', value_name = "N", default_value_t = RANKED_ROWS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+/// Arguments of `mesh30k mesh slow`.
+#[derive(Args)]
+pub(crate) struct Slow {
+    #[command(flatten)]
+    scope: ScopeFilter,
+    /// Maximum number of rows.
+    #[arg(long, short = 'n', value_name = "N", default_value_t = RANKED_ROWS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+}
+
+/// Arguments of `mesh30k mesh history`.
+#[derive(Args)]
+#[command(group = ArgGroup::new("subject").args(["agent", "sector"]).required(true))]
+pub(crate) struct History {
+    /// Show this agent. You must query a Raft voter of its sector.
+    #[arg(long)]
+    agent: Option<AgentId>,
+    /// Show the median and the 95th percentile of this sector.
+    #[arg(long)]
+    sector: Option<SectorId>,
+    /// Time range; the resolution is one minute, 30 minutes or three hours.
+    #[arg(long, value_name = "DURATION", value_enum, default_value_t = Span::Hour)]
+    last: Span,
+}
+
+/// Selects a part of the mesh.
+#[derive(Args)]
+struct ScopeFilter {
+    /// Match only this sector.
+    #[arg(long)]
+    sector: Option<SectorId>,
+    /// Match only this cluster, such as 3-2.
+    #[arg(long)]
+    cluster: Option<ClusterId>,
     /// Match only this agent.
     #[arg(long)]
     agent: Option<AgentId>,
-    /// Match only this state: active, degraded, offline, quarantined or frozen; with --best, also any [default with
-    /// --best: active]
-    #[arg(long)]
-    state: Option<String>,
-    #[command(flatten)]
-    filter: AgentFilter,
-    /// Maximum number of rows [default: 50, or 10 with WORDS, --best and --slow]
-    #[arg(long, short = 'n', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    limit: Option<u32>,
-    /// Level at which to group the statistics.
-    #[arg(long, value_enum, default_value_t = By::Mesh, requires = "statistics")]
-    by: By,
-    /// Time range of the history; the resolution is one minute, 30 minutes or three hours.
-    #[arg(long = "last", value_name = "DURATION", value_enum, default_value_t = Span::Hour, requires = "history")]
-    over: Span,
 }
 
 /// The time range of a history.
@@ -95,7 +113,7 @@ enum Span {
 
 /// The level at which statistics are grouped.
 #[derive(Clone, Copy, ValueEnum)]
-enum By {
+pub(crate) enum By {
     Mesh,
     Sector,
     Cluster,
@@ -143,40 +161,47 @@ impl AgentFilter {
     }
 }
 
+impl ScopeFilter {
+    /// Returns the filters as a URL query.
+    fn query(&self, limit: u32) -> String {
+        let mut query = format!("limit={limit}");
+        query.extend(self.sector.map(|sector| format!("&sector={sector}")));
+        query.extend(self.cluster.map(|cluster| format!("&cluster={cluster}")));
+        query.extend(self.agent.map(|agent| format!("&agent={agent}")));
+        query
+    }
+}
+
 impl Agents {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let sector = self.filter.sector;
-        let ranked_rows = self.limit.unwrap_or(RANKED_ROWS);
         if !self.words.is_empty() {
-            search::run(session, &self.words, ranked_rows)
-        } else if self.best {
-            let state = Some(self.state.unwrap_or_else(|| "active".to_owned()));
-            find(session, &FindRequest { n: Some(ranked_rows as usize), state, ..self.filter.order() })
-        } else if self.slow {
-            slow::run(session, &self.query(session, ranked_rows)?)
-        } else if self.statistics {
-            statistics(session, self.by)
-        } else if self.history {
-            let advice = "--history needs either --agent or --sector";
-            ensure!(self.agent.is_some() != sector.is_some(), UsageError(advice.into()));
-            history(session, self.agent, sector, self.over)
-        } else {
-            list(session, &self.query(session, self.limit.unwrap_or(LIST_ROWS))?)
+            return search::run(session, &self.words, self.limit.unwrap_or(RANKED_ROWS));
         }
-    }
-
-    /// Returns the filters as a URL query.
-    fn query(&self, session: &Session, limit: u32) -> Result<String> {
         let node = self.node.as_ref().map(|node| session.node(node)).transpose()?;
         let state = self.state.as_ref().map(|state| state.replace(|letter: char| !letter.is_ascii_alphabetic(), ""));
-        let mut query = format!("limit={limit}");
-        query.extend(self.filter.sector.map(|sector| format!("&sector={sector}")));
-        query.extend(self.cluster.map(|cluster| format!("&cluster={cluster}")));
+        let mut query = self.scope.query(self.limit.unwrap_or(LIST_ROWS));
         query.extend(node.map(|node| format!("&node={node}")));
-        query.extend(self.agent.map(|agent| format!("&agent={agent}")));
-        query.extend(self.filter.class.map(|class| format!("&class={class}")));
+        query.extend(self.class.map(|class| format!("&class={class}")));
         query.extend(state.map(|state| format!("&state={state}")));
-        Ok(query)
+        list(session, &query)
+    }
+}
+
+impl Find {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        find(session, &FindRequest { n: Some(self.limit as usize), state: Some(self.state), ..self.filter.order() })
+    }
+}
+
+impl Slow {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        slow::run(session, &self.scope.query(self.limit))
+    }
+}
+
+impl History {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        history(session, self.agent, self.sector, self.last)
     }
 }
 
@@ -235,7 +260,7 @@ fn find(session: &Session, order: &FindRequest) -> Result<Output> {
     Ok(out)
 }
 
-fn statistics(session: &Session, by: By) -> Result<Output> {
+pub(super) fn statistics(session: &Session, by: By) -> Result<Output> {
     let by = match by {
         By::Mesh => "mesh",
         By::Sector => "sector",

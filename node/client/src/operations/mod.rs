@@ -26,7 +26,7 @@ pub enum OperationError {
     Client(#[from] ClientError),
     /// No agent matches the delegation filters.
     #[error(
-        "no agent that can run tasks matches the filters; see `mesh30k mesh agents --best --capability compute --state any`"
+        "no agent that can run tasks matches the filters; see `mesh30k mesh find --capability compute --state any`"
     )]
     NoMatchingAgent,
 }

@@ -192,7 +192,7 @@ fn explain(why: &mut DiagnosisBuilder, facts: &Facts) {
     if has_demand && quicker + cheaper > 0 && (facts.done == 0 || facts.agents.len() == 1) {
         why.cause(
             format!("Other agents are likely to be chosen first. {text}"),
-            Some("mesh30k mesh agents --best --sort impedance"),
+            Some("mesh30k mesh find --sort impedance"),
         );
     } else {
         why.note(text, None);

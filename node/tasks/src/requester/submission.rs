@@ -301,7 +301,7 @@ pub(super) async fn find_agents(
     }
     if sellers.is_empty() && is_pooled && (is_remote || !hosts.is_empty()) {
         return Err(TaskError::NotFound(format!(
-            "no agent {query} is attached to a node that the task may use; see `mesh30k mesh agents --best \
+            "no agent {query} is attached to a node that the task may use; see `mesh30k mesh find \
              --capability attached`"
         )));
     }
@@ -423,7 +423,7 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
         if let Some(skill) = namesakes.iter().find_map(|record| Skill::of(record.capabilities)) {
             return Ok(TaskError::NotFound(format!(
                 "agent {query} has the skill `{skill}`, but this request needs an agent with the skill `{needed}`; see \
-                 `mesh30k mesh agents --best --capability attached`"
+                 `mesh30k mesh find --capability attached`"
             )));
         }
     }
@@ -437,6 +437,6 @@ async fn why_absent(context: &Context, query: &AgentQuery) -> Result<TaskError, 
     let what = if query.name.is_none() && query.skill.is_some() { "agent with the skill" } else { "agent" };
     Ok(TaskError::NotFound(match PlacementError::inactive(&registry, &records, mesh.now()) {
         Some(reason) => format!("{query} is not available: {reason}"),
-        None => format!("no {what} {query} is attached now; see `mesh30k mesh agents --best --capability attached`"),
+        None => format!("no {what} {query} is attached now; see `mesh30k mesh find --capability attached`"),
     }))
 }

@@ -90,7 +90,7 @@ fn faults_are_named(report: &Report) {
 
 /// Returns the score in the registry, which an agent has only after its first outcome.
 fn reliability_ppm(ana: &Member, name: &str) -> Option<u32> {
-    let json = ana.shell.run_ok("mesh agents --best --capability actuate --state any -n 20 --json");
+    let json = ana.shell.run_ok("mesh find --capability actuate --state any -n 20 --json");
     let rows: Vec<FoundRow> = serde_json::from_str(&json).unwrap();
     rows.iter().find(|row| row.name.is_some_and(|own| own.as_str() == name))?.reliability_ppm
 }

@@ -30,8 +30,8 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     assert_eq!(attaching.map(|attach| attach.ended().code), [Some(0); 2]);
     write(ana, "config/version", "one");
     write(ana, "config/data/weights", "w");
-    ana.prints("mesh agents --best --capability run", "solver@ben");
-    ana.prints("mesh agents --best --capability run", "solver@cleo");
+    ana.prints("mesh find --capability run", "solver@ben");
+    ana.prints("mesh find --capability run", "solver@cleo");
     let report = broadcast(ana, "--to solver --file config");
     assert_eq!(report["acted"], 2, "{report}");
     let first = context_of(ben);
@@ -71,7 +71,7 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     let report = broadcast(ana, &format!("--to solver@ben --file {first}"));
     assert_eq!(report["acted"], 1, "{report}");
     assert_eq!(ok(ben, "mesh30k run solver@ben --text x"), "one 1");
-    ana.prints("mesh agents --best --capability run", "(differs)");
+    ana.prints("mesh find --capability run", "(differs)");
 }
 
 /// Returns the report, also if an agent has missed the switch.

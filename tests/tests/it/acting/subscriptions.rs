@@ -49,7 +49,7 @@ fn group_attaches_and_detaches_as_a_whole() {
     let _: Value = ana.api().with_token(&group.token).post("/v1/work/detach", &json!({})).unwrap();
     assert!(owner.get::<Vec<AttachedRow>>("/v1/agents").unwrap().is_empty());
     assert_eq!(attach(vec![subscriber("lamp")]).unwrap().agents, group.agents[..1], "ids are reused");
-    let found = ok(&ana, "mesh30k mesh agents --best --capability actuate --json");
+    let found = ok(&ana, "mesh30k mesh find --capability actuate --json");
     assert!(found.contains("lamp") && !found.contains("camera"), "{found}");
     wait_until("the list and the map to omit detached ids", OUTCOME_TIMEOUT, || {
         let rows: Vec<AgentRow> = owner.get("/v1/mesh/agents?limit=1000").unwrap();

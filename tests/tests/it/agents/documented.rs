@@ -64,7 +64,7 @@ pub(super) fn documented_examples_work(here: &Shell, there: &Shell) {
         agent.wait_for("is ready");
     }
     wait_until("the other node lists all three", Duration::from_secs(30), || {
-        let found = there.run_ok("mesh agents --best --capability attached --json");
+        let found = there.run_ok("mesh find --capability attached --json");
         if ["shout", "qwen3", "anna"].iter().all(|name| found.contains(name)) { Ok(()) } else { Err(found) }
     });
     pasted(there, "run shout", &["HELLO, MESH", "THE BEST AGENT", "shout"]);

@@ -78,7 +78,7 @@ fn trial(owner: &ApiClient, name: &str, input: &[u8]) -> Result<Vec<u8>, String>
 
 fn wait_found(shell: &Shell, row: &AttachedRow) {
     wait_until("the other node shows the full name", OUTCOME_TIMEOUT, || {
-        let found = shell.run_ok("mesh agents --best --capability attached");
+        let found = shell.run_ok("mesh find --capability attached");
         if found.contains(&row.full_name()) { Ok(()) } else { Err(found) }
     });
 }

@@ -59,7 +59,7 @@ fn python_agents_stream_and_call_each_other_within_limits() {
     });
     for node in [1, 2] {
         wait_until("the node lists all agents", WAIT_MAX, || {
-            let found = shell_at(home.path(), &mesh, node).run_ok("mesh agents --best --capability attached --json");
+            let found = shell_at(home.path(), &mesh, node).run_ok("mesh find --capability attached --json");
             if AGENTS.iter().all(|(name, ..)| found.contains(name)) { Ok(()) } else { Err(found) }
         });
     }

@@ -83,7 +83,7 @@ fn command_agent_returns_both_streams(lab: &Lab) {
     let script =
         "read n; echo stdout-$n; echo stderr-$n >&2; ulimit -c 0; case $n in 2) exit 1;; 3) kill -SEGV $$;; esac";
     ok(ben, &format!("mesh30k agent attach logger --save --no-trial --slots 3 -- sh -c '{script}'"));
-    ana.prints("mesh agents --best --capability attached", "logger@ben");
+    ana.prints("mesh find --capability attached", "logger@ben");
     for number in 1..=3 {
         write(ana, &format!("numbers/{number}"), format!("{number}\n"));
     }

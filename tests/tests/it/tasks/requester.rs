@@ -128,7 +128,7 @@ impl Requester {
     #[track_caller]
     pub(crate) fn wait_for_agents(&self, name: &str, count: usize) {
         wait_until(&format!("{count} agents are called {name}"), OUTCOME_TIMEOUT, || {
-            let found = self.ok("mesh agents --best --capability attached --json");
+            let found = self.ok("mesh find --capability attached --json");
             if found.matches(&format!(r#""name":"{name}""#)).count() == count { Ok(()) } else { Err(found) }
         });
     }

@@ -23,7 +23,7 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
         ]
     });
     if matches.agents.is_empty() {
-        out.hint("No active agent matches. `mesh30k mesh agents --best --capability attached` lists agents by name.");
+        out.hint("No active agent matches. `mesh30k mesh find --capability attached` lists agents by name.");
     } else {
         out.table(&["name", "skill", "price", "description"], &[2], rows.collect());
     }

@@ -1,4 +1,4 @@
-//! `mesh30k mesh agents --slow`: lists the slowest agents and their bottlenecks.
+//! `mesh30k mesh slow`: lists the slowest agents and their bottlenecks.
 
 use anyhow::Result;
 use mesh30k_api::mesh::SlowRow;
