@@ -393,7 +393,7 @@ rejections! {
             => "the candidate is in office until {until}; the election opens automatically at {election_at}";
         /// A validator cannot unbond its validator stake while it is seated.
         113 "still_seated" StillSeated(node: NodeId)
-            => "node {node} is a validator, so its stake stays bonded; first run `mesh30k gov propose validator --remove {node}`";
+            => "node {node} is a validator, so its stake stays bonded; first run `mesh30k gov propose remove-validator {node}`";
         /// A voted thaw bars operators and guardians from freezing the scope for a time.
         130 "freeze_barred" FreezeBarred { scope: Scope, proposal: ProposalId, until: TimeMs }
             => "after the thaw by proposal {proposal}, only a vote can freeze {scope} until {until}; \

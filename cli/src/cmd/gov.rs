@@ -31,11 +31,18 @@ pub(crate) enum Gov {
     /// List proposals, newest first.
     #[command(after_help = "Examples:\n  mesh30k gov list\n  mesh30k gov list --needs-vote")]
     List(lists::ListArgs),
-    /// Show a proposal, its tally, its deadlines and its likely outcome, or list its votes.
-    #[command(
-        after_help = "Examples:\n  mesh30k gov show 1 --account alice\n  mesh30k gov show 1 --votes --choice no,abstain"
-    )]
+    /// Show a proposal, its tally, its deadlines and its likely outcome.
+    #[command(after_help = "Example: mesh30k gov show 1 --account alice")]
     Show(show::ShowArgs),
+    /// List a proposal's votes and their reasons, by descending voting power.
+    #[command(after_help = "Example: mesh30k gov votes 1 --choice no,abstain")]
+    Votes {
+        /// Proposal ID.
+        proposal: ProposalId,
+        /// List only the votes with these choices: yes, no, abstain.
+        #[arg(long, value_delimiter = ',')]
+        choice: Vec<Choice>,
+    },
     /// Vote on a proposal; this overrides your delegate, and you can change your vote until voting ends.
     #[command(after_help = "Example: mesh30k gov vote 1 no --reason \"the budget is too high\" --key alice")]
     Vote {
@@ -54,16 +61,20 @@ pub(crate) enum Gov {
     Propose(propose::Kind),
     /// Show the parameters, constitution, roles, validators, operators, delegations, policy or emergencies.
     Info(info::Info),
-    /// Let another account vote with your power whenever you do not vote, or revoke that.
-    #[command(after_help = "Examples:\n  mesh30k gov delegate bob --topic economy --key carol\n  \
-                            mesh30k gov delegate --revoke --key carol")]
+    /// Let another account vote with your power whenever you do not vote.
+    #[command(after_help = "Example: mesh30k gov delegate bob --topic economy --key carol")]
     Delegate {
         /// An address (ftns1...), node:N or a key name.
-        #[arg(required_unless_present = "revoke")]
-        account: Option<String>,
-        /// Revoke the delegation; this also applies to proposals that are already open.
-        #[arg(long, conflicts_with = "account")]
-        revoke: bool,
+        account: String,
+        /// Only this topic: economy, safety, technical, roles or general [default: all topics]
+        #[arg(long)]
+        topic: Option<Topic>,
+        #[command(flatten)]
+        by: Signer,
+    },
+    /// Revoke a delegation; this also applies to proposals that are already open.
+    #[command(after_help = "Example: mesh30k gov undelegate --key carol")]
+    Undelegate {
         /// Only this topic: economy, safety, technical, roles or general [default: all topics]
         #[arg(long)]
         topic: Option<Topic>,
@@ -118,13 +129,15 @@ impl Gov {
         match self {
             Self::List(args) => args.run(session),
             Self::Show(args) => args.run(session),
+            Self::Votes { proposal, choice } => lists::votes(session, proposal, &choice),
             Self::Vote { proposal, choice, reason, by } => {
                 let vote = Vote { proposal, choice, reason: reason.unwrap_or_default() };
                 session.done(&by.key, Operation::Vote(vote), &format!("voted {choice} on proposal {proposal}"))
             }
             Self::Propose(kind) => kind.run(session),
             Self::Info(info) => info.run(session),
-            Self::Delegate { account, topic, by, .. } => voting::delegate(session, account.as_deref(), topic, &by),
+            Self::Delegate { account, topic, by } => voting::delegate(session, Some(&account), topic, &by),
+            Self::Undelegate { topic, by } => voting::delegate(session, None, topic, &by),
             Self::Simulate { subject } => proposing::simulate(session, &subject),
             Self::Suggest(args) => args.run(session),
             Self::Withdraw(OnProposal { proposal, by }) => {

@@ -20,10 +20,11 @@ const WRITES: [(&str, &str); 12] = [
     ("wallet stake", "add withdraw prove"),
     ("market", "offer buy rate withdraw"),
     ("market carbon", "retire send declare"),
-    ("gov", "vote delegate withdraw signal review suggest"),
+    ("gov", "vote delegate undelegate withdraw signal review suggest"),
     (
         "gov propose",
-        "parameters text pay stop-stream role validator operators freeze thaw deny carbon-tables import-credits revert",
+        "parameters text pay stop-stream role remove-role validator remove-validator operators freeze thaw deny allow \
+         carbon-tables import-credits revert",
     ),
     ("gov award", "propose endorse cancel"),
     ("gov carbon", "attest signal report-intensity"),

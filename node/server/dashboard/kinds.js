@@ -97,7 +97,7 @@ export const KINDS = {
     isForAll: true,
     effect: () => 'The delegate no longer votes with your power, even on proposals that are already open.',
     order: ({ topic }) => ({ undelegate: { topic: topic || null } }),
-    words: ({ topic }) => ['gov', 'delegate', '--revoke', ...flag('--topic', topic)],
+    words: ({ topic }) => ['gov', 'undelegate', ...flag('--topic', topic)],
   },
   cascade: {
     title: 'Start an event',

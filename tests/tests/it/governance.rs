@@ -47,7 +47,7 @@ fn failing_proposals_cost_nothing(shell: &Shell) {
     let before = nonce();
     for (command, code) in [
         ("gov propose pay 99999 bob", 4),
-        ("gov propose validator --remove 1", 4),
+        ("gov propose remove-validator 1", 4),
         ("gov propose parameters short voting_ms=3", 2),
     ] {
         let words: Vec<&str> = command.split(' ').chain(["--key", "carol"]).collect();
@@ -67,7 +67,7 @@ fn guide_works_for_a_new_operator() {
     treasury_payment(&shell);
     paste(&shell, "gov delegate bob", &["economy bob", "votes yes 64.", "carol counts as yes, by delegate bob"]);
     paste(&shell, "gov vote 3 no", &["votes yes 32.", "carol voted no"]);
-    paste(&shell, "gov delegate --revoke", &["revoked"]);
+    paste(&shell, "gov undelegate", &["revoked"]);
     paste(&shell, "--offline", &["Dry run"]);
     assert_eq!(json(&shell, "gov show 4")["title"], "Publish the audit report");
     // Open both remaining votes before waiting for either.

@@ -10,6 +10,7 @@ use mesh30k_ledger::features::governance::{
     TreasuryPayment,
 };
 use mesh30k_ledger::features::policy::PolicyChange;
+use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{
     CarbonMass, PolicyTarget, ProposalId, Region, RegionError, Scope, SectorId, Uftns, decimal,
 };
@@ -54,15 +55,31 @@ pub(crate) enum Kind {
         #[command(flatten)]
         by: Proposer,
     },
-    /// Propose appointing an account to a role for one term, or removing it from the role.
-    #[command(after_help = "Examples:\n  mesh30k gov propose role reviewer bob --key alice\n  \
-        mesh30k gov propose role reviewer bob --remove --title \"bob retires\" --key alice")]
+    /// Propose appointing an account to a role for one term.
+    #[command(after_help = "Example: mesh30k gov propose role reviewer bob --key alice")]
     Role(RoleArgs),
-    /// Propose adding a validator, replacing its key, or removing it.
-    #[command(after_help = "Examples:\n  \
-        mesh30k gov propose validator 5 6b23c0d5f35d1b11f9b683f0b0a617355deb11277d91ae091d399c655b87940d --key alice\n  \
-        mesh30k gov propose validator 2 --remove --title \"node 2 retires\" --key alice")]
-    Validator(seats::SeatArgs),
+    /// Propose removing an account from a role.
+    #[command(after_help = "Example: mesh30k gov propose remove-role reviewer bob --key alice")]
+    RemoveRole(RoleArgs),
+    /// Propose adding a validator, or replacing its key.
+    #[command(after_help = "Example: mesh30k gov propose validator 5 \
+        6b23c0d5f35d1b11f9b683f0b0a617355deb11277d91ae091d399c655b87940d --key alice")]
+    Validator {
+        /// A node ID; the node must have bonded stake as a validator.
+        node: String,
+        /// The node's validator key, as shown by `mesh30k node identity` on its machine.
+        validator_key: PublicKey,
+        #[command(flatten)]
+        by: Proposer,
+    },
+    /// Propose removing a validator.
+    #[command(after_help = "Example: mesh30k gov propose remove-validator 2 --title \"node 2 retires\" --key alice")]
+    RemoveValidator {
+        /// The validator's node ID.
+        node: String,
+        #[command(flatten)]
+        by: Proposer,
+    },
     /// Propose replacing some of the operator keys.
     #[command(after_help = "Example: mesh30k gov propose operators --remove ana --add dan --key alice")]
     Operators(seats::OperatorArgs),
@@ -74,11 +91,19 @@ pub(crate) enum Kind {
     /// Propose ending a freeze; operators and guardians then cannot freeze that scope again for a while.
     #[command(after_help = "Example: mesh30k gov propose thaw --scope sector:1 --key alice")]
     Thaw(ThawArgs),
-    /// Propose that hosts refuse a module, an agent or a skill, or lift such a denial.
+    /// Propose that hosts refuse a module, an agent or a skill.
     #[command(
         after_help = "Example: mesh30k gov propose deny agent:17 --description \"leaks inputs\" --emergency --key alice"
     )]
     Deny(DenyArgs),
+    /// Propose lifting the denial of a module, an agent or a skill.
+    #[command(after_help = "Example: mesh30k gov propose allow agent:17 --key alice")]
+    Allow {
+        /// module:HASH, agent:N or skill:NAME.
+        target: PolicyTarget,
+        #[command(flatten)]
+        by: Proposer,
+    },
     /// Propose changes to the carbon intensities, the access list or the list of climate-vulnerable regions.
     #[command(
         after_help = "Example: mesh30k gov propose carbon-tables --source \"Ember 2027\" --intensity US=369.5 --access KE=yes"
@@ -110,12 +135,18 @@ impl Kind {
                 let summary = format!("stop the stream of proposal {proposal}");
                 by.propose(session, summary, ProposalKind::StopStream(proposal))
             }
-            Self::Role(args) => args.run(session),
-            Self::Validator(args) => args.run(session),
+            Self::Role(args) => args.run(session, true),
+            Self::RemoveRole(args) => args.run(session, false),
+            Self::Validator { node, validator_key, by } => seats::propose(session, &node, Some(validator_key), by),
+            Self::RemoveValidator { node, by } => seats::propose(session, &node, None, by),
             Self::Operators(args) => args.run(session),
             Self::Freeze(args) => args.run(session),
             Self::Thaw(args) => args.run(session),
             Self::Deny(args) => args.run(session),
+            Self::Allow { target, by } => {
+                let summary = format!("allow {target}");
+                by.propose(session, summary, ProposalKind::Policy(PolicyChange { target, denied: false }))
+            }
             Self::CarbonTables(args) => args.run(session),
             Self::ImportCredits(args) => args.run(session),
             Self::Revert { proposal, by } => proposing::revert(session, proposal, by),
@@ -195,24 +226,20 @@ impl PayArgs {
     }
 }
 
-/// Arguments of `mesh30k gov propose role`.
+/// Arguments of `mesh30k gov propose role` and `remove-role`.
 #[derive(Args)]
 pub(crate) struct RoleArgs {
     /// Role: oracle, reviewer or guardian.
     role: ElectedRole,
     /// An address (ftns1...), node:N, a key name or a member name.
     account: String,
-    /// Propose removing the account from the role instead.
-    #[arg(long)]
-    remove: bool,
     #[command(flatten)]
     by: Proposer,
 }
 
 impl RoleArgs {
-    fn run(self, session: &Session) -> Result<Output> {
-        let Self { role, account: named, remove, by } = self;
-        let appointed = !remove;
+    fn run(self, session: &Session, appointed: bool) -> Result<Output> {
+        let Self { role, account: named, by } = self;
         let change = RoleChange { role, account: session.account(&named)?, appointed };
         let verb = if appointed { "appoint" } else { "dismiss" };
         by.propose(session, format!("{verb} {named} as {role}"), ProposalKind::Role(change))
@@ -275,9 +302,6 @@ impl FreezeArgs {
 pub(crate) struct DenyArgs {
     /// module:HASH, agent:N or skill:NAME.
     target: PolicyTarget,
-    /// Propose lifting the denial instead.
-    #[arg(long, conflicts_with = "emergency")]
-    remove: bool,
     #[command(flatten)]
     urgency: Urgency,
     #[command(flatten)]
@@ -286,9 +310,9 @@ pub(crate) struct DenyArgs {
 
 impl DenyArgs {
     fn run(self, session: &Session) -> Result<Output> {
-        let Self { target, remove, urgency, by } = self;
-        let summary = format!("{} {target}", if remove { "allow" } else { "deny" });
-        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: !remove }))
+        let Self { target, urgency, by } = self;
+        let summary = format!("deny {target}");
+        urgency.propose(session, by, summary, ProposalKind::Policy(PolicyChange { target, denied: true }))
     }
 }
 

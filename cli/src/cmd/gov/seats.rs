@@ -13,28 +13,11 @@ use crate::render::Output;
 use crate::session::Session;
 use crate::units::utc;
 
-/// Arguments of `mesh30k gov propose validator`.
-#[derive(Args)]
-pub(crate) struct SeatArgs {
-    /// A node ID; the node must have bonded stake as a validator.
-    node: String,
-    /// The node's validator key, as shown by `mesh30k node identity` on its machine.
-    #[arg(required_unless_present = "remove")]
-    validator_key: Option<PublicKey>,
-    /// Propose removing the validator instead.
-    #[arg(long, conflicts_with = "validator_key")]
-    remove: bool,
-    #[command(flatten)]
-    by: Proposer,
-}
-
-impl SeatArgs {
-    pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let node = session.node(&self.node)?;
-        let kind = ProposalKind::Seat(SeatChange { node, key: self.validator_key });
-        let verb = if self.remove { "remove" } else { "add" };
-        self.by.propose(session, format!("{verb} node {node} as a validator"), kind)
-    }
+/// Proposes `node` as a validator with this key, or proposes its removal if `key` is `None`.
+pub(super) fn propose(session: &Session, node: &str, key: Option<PublicKey>, by: Proposer) -> Result<Output> {
+    let node = session.node(node)?;
+    let verb = if key.is_some() { "add" } else { "remove" };
+    by.propose(session, format!("{verb} node {node} as a validator"), ProposalKind::Seat(SeatChange { node, key }))
 }
 
 /// Arguments of `mesh30k gov propose operators`.

@@ -7,12 +7,12 @@ use anyhow::Result;
 use clap::Args;
 use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, threshold};
 use mesh30k_api::tuning::CanaryRow;
-use mesh30k_ledger::features::governance::{Choice, ProposalKind, ProposalStatus, Track};
+use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::types::{AccountId, ProposalId, TimeMs};
 use mesh30k_terminal::{Line, Tone, count, percent};
 
-use super::{canary, lists};
+use super::canary;
 use crate::output::from_now;
 use crate::render::Output;
 use crate::screen::{field, field_label};
@@ -27,19 +27,10 @@ pub(crate) struct ShowArgs {
     /// Show how this account's power votes; can be repeated [default: the keys `node` and `operator`]
     #[arg(long)]
     account: Vec<String>,
-    /// List the votes and their reasons instead, by descending voting power.
-    #[arg(long, conflicts_with = "account")]
-    votes: bool,
-    /// List only the votes with these choices: yes, no, abstain.
-    #[arg(long, value_delimiter = ',', requires = "votes", conflicts_with = "account")]
-    choice: Vec<Choice>,
 }
 
 impl ShowArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        if self.votes {
-            return lists::votes(session, self.proposal, &self.choice);
-        }
         let client = session.client()?;
         let voters = Voters::named_or_own(session, &self.account)?;
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;

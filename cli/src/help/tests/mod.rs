@@ -45,7 +45,7 @@ fn options_are_consistent_across_commands() {
 #[test]
 fn option_has_one_form_everywhere() {
     // These take a value only where the command's arguments do not already name the object.
-    let exceptions = ["remove", "revoke", "keep", "model"];
+    let exceptions = ["remove", "keep", "model"];
     let mut root = crate::Cli::command();
     root.build();
     let mut forms = std::collections::BTreeMap::new();

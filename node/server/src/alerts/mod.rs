@@ -181,7 +181,7 @@ fn offender(row: &OffenderRow, is_private: bool) -> Finding {
     } else {
         (
             "unless its operator finds and fixes a fault, vote it out",
-            Some(format!("mesh30k gov propose validator --remove {node}")),
+            Some(format!("mesh30k gov propose remove-validator {node}")),
         )
     };
     let cause = format!("{who} {description} ({evidence})");

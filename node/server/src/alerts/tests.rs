@@ -93,7 +93,7 @@ fn offender_is_named_and_only_a_validator_can_be_voted_out() {
     is_only(&voter, Warn, "Voter 3 of sector 2");
     assert_eq!(
         (validator[0].command.as_deref(), voter[0].command.as_deref()),
-        (Some("mesh30k gov propose validator --remove 3"), None)
+        (Some("mesh30k gov propose remove-validator 3"), None)
     );
 }
 

@@ -59,7 +59,7 @@ pub(crate) fn wait_executed(shell: &Shell, numbers: &[String]) {
 }
 
 pub(crate) fn dismissed(shell: &Shell) {
-    let words = ["gov", "propose", "role", "--remove", "reviewer", "bob", "--title", "bob retires", "--key", "alice"];
+    let words = ["gov", "propose", "remove-role", "reviewer", "bob", "--title", "bob retires", "--key", "alice"];
     let number = made(&json(shell, &words)).to_owned();
     json(shell, &["gov", "vote", &number, "yes", "--key", "bob"]);
     executed(shell, &number);

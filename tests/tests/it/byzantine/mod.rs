@@ -97,10 +97,10 @@ fn assert_status_names_offender(mesh: &TestMesh) {
     for number in [HONEST[0], OBSERVER] {
         let said = wait_until(&format!("node {number} names the offender"), RETURN_MAX, || {
             let said = unwrapped(&shell.run(&["status", "--api", &mesh.node(number).api_url()]).stdout);
-            if said.contains(&format!("gov propose validator --remove {OFFENDER}")) { Ok(said) } else { Err(said) }
+            if said.contains(&format!("gov propose remove-validator {OFFENDER}")) { Ok(said) } else { Err(said) }
         });
         assert!(
-            HONEST.iter().all(|honest| !said.contains(&format!("gov propose validator --remove {honest}"))),
+            HONEST.iter().all(|honest| !said.contains(&format!("gov propose remove-validator {honest}"))),
             "{said}"
         );
     }
@@ -110,7 +110,7 @@ fn assert_status_names_offender(mesh: &TestMesh) {
 fn assert_vote_removes_offender(mesh: &TestMesh) {
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::of(home.path(), mesh).with("MESH30K_API", &mesh.node(OBSERVER).api_url());
-    decide(&shell, &["gov", "propose", "validator", "--remove", &OFFENDER.to_string()]);
+    decide(&shell, &["gov", "propose", "remove-validator", &OFFENDER.to_string()]);
     wait_until("the offender has lost its seat", RETURN_MAX, || {
         let set: Value = serde_json::from_str(&shell.run_ok("gov info validators --json")).unwrap();
         let seats = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone());

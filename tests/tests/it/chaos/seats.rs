@@ -41,7 +41,7 @@ fn new_validator_replaces_killed_founder() {
     mesh.restart(2);
     mesh.wait_caught_up(2, 3);
 
-    decide(&shell, &["gov", "propose", "validator", "--remove", "1"]);
+    decide(&shell, &["gov", "propose", "remove-validator", "1"]);
     wait_is_validator(&mesh, 1, false);
     let set = json(&shell, &["gov", "info", "validators"]);
     let nodes: Vec<_> = set["validators"].as_array().unwrap().iter().map(|seat| seat["node"].clone()).collect();

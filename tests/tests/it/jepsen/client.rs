@@ -171,7 +171,7 @@ impl<'a> Client<'a> {
     fn validator_change(&self, deadline: Deadline<'_>) -> Result<String> {
         let seats = self.site.api().validators()?.validators;
         if seats.iter().any(|seat| seat.node == NodeId(CANDIDATE as u64)) {
-            return Ok(format!("validator {CANDIDATE} --remove"));
+            return Ok(format!("remove-validator {CANDIDATE}"));
         }
         let identity = self.cluster.site(CANDIDATE).run("node identity --json", deadline)?;
         let identity: Value = serde_json::from_str(&identity)?;
