@@ -68,13 +68,12 @@ pub(crate) enum Agent {
     /// Attach an agent, run a trial task, and serve tasks until Ctrl-C or save the agent.
     #[command(after_help = ATTACH_HELP, override_usage = "mesh30k agent attach [OPTIONS] [NAME] [-- PROGRAM...]")]
     Attach(Box<attach::Attach>),
-    /// List this node's attached and saved agents, or their checkpoints.
-    #[command(after_help = "Examples:\n  mesh30k agent list\n  mesh30k agent list --checkpoints")]
-    List {
-        /// List the checkpoints of the agents and their replicas instead.
-        #[arg(long)]
-        checkpoints: bool,
-    },
+    /// List this node's attached and saved agents.
+    #[command(after_help = "Example: mesh30k agent list")]
+    List,
+    /// List the checkpoints of this node's agents, and their replicas.
+    #[command(after_help = "Example: mesh30k agent checkpoints")]
+    Checkpoints,
     /// Show an agent's settings, load, reliability and finished work.
     #[command(after_help = "Example: mesh30k agent show poet")]
     Show { name: AgentName },
@@ -134,14 +133,14 @@ impl Agent {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
             Self::Attach(attach) => attach.run(session),
-            Self::List { checkpoints: false } => list(session, &owner()?),
+            Self::List => list(session, &owner()?),
+            Self::Checkpoints => checkpoints(&owner()?),
             Self::Show { name } => show(session, &owner()?, name),
             Self::Logs { name, follow } => log::run(&owner()?, name, follow),
             Self::Detach { name, delete_state: false } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/detach"), &())?;
                 Ok(Output::new(&answer).with_line(format!("{name} is detached")))
             }
-            Self::List { checkpoints: true } => checkpoints(&owner()?),
             Self::Detach { name, delete_state: true } => {
                 let answer: Accepted = owner()?.post(&format!("/v1/agents/{name}/forget"), &())?;
                 Ok(Output::new(&answer).with_line(format!("{name} is detached and its state is deleted")))

@@ -40,25 +40,18 @@ enum Manage {
     /// List conversations.
     #[command(after_help = "Example: mesh30k chat list")]
     List,
-    /// Show a conversation's members, token budgets and pinned facts, or its transcript.
-    #[command(after_help = "Examples:\n  mesh30k chat show trip\n  mesh30k chat show trip --transcript")]
-    Show {
-        name: AgentName,
-        /// Print the full transcript instead.
-        #[arg(long)]
-        transcript: bool,
-    },
-    /// Pin a fact, so that it is in every prompt, or unpin it.
-    #[command(
-        after_help = "Examples:\n  mesh30k chat pin trip \"The budget is 900 euros.\"\n  mesh30k chat pin trip 1 --remove"
-    )]
-    Pin {
-        name: AgentName,
-        fact: String,
-        /// Unpin the fact, given by its text or its number in `chat show`.
-        #[arg(long)]
-        remove: bool,
-    },
+    /// Show a conversation's members, token budgets and pinned facts.
+    #[command(after_help = "Example: mesh30k chat show trip")]
+    Show { name: AgentName },
+    /// Print a conversation's full transcript.
+    #[command(after_help = "Example: mesh30k chat transcript trip")]
+    Transcript { name: AgentName },
+    /// Pin a fact, so that it is in every prompt.
+    #[command(after_help = "Example: mesh30k chat pin trip \"The budget is 900 euros.\"")]
+    Pin { name: AgentName, fact: String },
+    /// Unpin a fact, given by its text or its number in `chat show`.
+    #[command(after_help = "Example: mesh30k chat unpin trip 1")]
+    Unpin { name: AgentName, fact: String },
     /// Hand a conversation over to other models or agents, or create it.
     #[command(
         after_help = "Examples:\n  mesh30k chat move trip --model gemma3\n  mesh30k chat move sums --agent tally \
@@ -108,12 +101,12 @@ impl Manage {
     fn run(self, session: &Session, client: &ApiClient) -> Result<Output> {
         let row = match self {
             Self::List => return show::list(session, &client.get::<Vec<_>>("/v1/conversations")?),
-            Self::Show { name, transcript: true } => {
+            Self::Transcript { name } => {
                 return Ok(show::transcript(session, &client.transcript(name.as_str())?));
             }
-            Self::Show { name, transcript: false } => client.get(&path(name, ""))?,
-            Self::Pin { name, fact, remove: false } => client.post(&path(name, "/pin"), &FactRequest { fact })?,
-            Self::Pin { name, fact, remove: true } => {
+            Self::Show { name } => client.get(&path(name, ""))?,
+            Self::Pin { name, fact } => client.post(&path(name, "/pin"), &FactRequest { fact })?,
+            Self::Unpin { name, fact } => {
                 let ConversationRow { facts, .. } = client.get(&path(name, ""))?;
                 let numbered = fact.parse::<usize>().ok().and_then(|number| facts.get(number.checked_sub(1)?));
                 client.post(&path(name, "/unpin"), &FactRequest { fact: numbered.cloned().unwrap_or(fact) })?

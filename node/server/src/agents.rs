@@ -190,9 +190,8 @@ async fn detach(State(state): State<ApiState>, Segment(name): Segment<AgentName>
 async fn forget(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
     let was_saved = state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))?;
     let was_known = state.member()?.attach_service.forget(name).await.map_err(|error| ApiError::internal(&error))?;
-    let unknown = || {
-        ApiError::not_found(format!("this node has no data for agent {name}; see `mesh30k agent list --checkpoints`"))
-    };
+    let unknown =
+        || ApiError::not_found(format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`"));
     (was_known || was_saved).then_some(Json(Accepted {})).ok_or_else(unknown)
 }
 

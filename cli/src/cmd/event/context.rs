@@ -103,7 +103,7 @@ fn pin(owner: &ApiClient, hash: Hash, series: &str) -> Result<()> {
     let existing = owner.blob(&hash.to_string())?.pin;
     ensure!(
         existing.as_ref().is_none_or(|pin| pin.name.starts_with(PIN_PREFIX)),
-        "these files are pinned for another purpose; run `mesh30k node blob pin {} --remove` first",
+        "these files are pinned for another purpose; run `mesh30k node blob unpin {}` first",
         hash.short()
     );
     let was_used = existing.as_ref().is_some_and(|pin| !series_of(&pin.name).ends_with(ATTEMPTS));

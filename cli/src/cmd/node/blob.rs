@@ -59,7 +59,7 @@ pub(crate) enum Blob {
         all: bool,
     },
     /// Protect a blob from eviction, and set its replicas and readers.
-    #[command(after_help = "Examples:\n  mesh30k node blob pin 3f9a --copies 3\n  mesh30k node blob pin 3f9a --remove")]
+    #[command(after_help = "Example: mesh30k node blob pin 3f9a --copies 3")]
     Pin {
         /// The blob's hash. It may be abbreviated if this node has the blob.
         #[arg(value_parser = hash_prefix)]
@@ -67,11 +67,15 @@ pub(crate) enum Blob {
         #[command(flatten)]
         pin: PinArgs,
         /// Confirm that the blob is a directory, and also pin and share the files that it lists.
-        #[arg(long, conflicts_with = "remove")]
+        #[arg(long)]
         recursive: bool,
-        /// Remove the pin and the replicas instead.
-        #[arg(long, conflicts_with = "PinArgs")]
-        remove: bool,
+    },
+    /// Remove a blob's pin and its replicas, so that it can be evicted.
+    #[command(after_help = "Example: mesh30k node blob unpin 3f9a")]
+    Unpin {
+        /// The blob's hash, which may be abbreviated.
+        #[arg(value_parser = hash_prefix)]
+        hash: String,
     },
     /// Delete a blob and its replicas, or the inputs of another node's jobs.
     #[command(after_help = "Examples:\n  mesh30k node blob remove 3f9a\n  mesh30k node blob remove --from ana")]
@@ -117,11 +121,11 @@ impl Blob {
                 get(&node, &hash, out.as_deref(), from.map(|from| session.node(&from)).transpose()?)
             }
             Self::List { all } => list(session, &node, all),
-            Self::Pin { hash, remove: true, .. } => {
+            Self::Unpin { hash } => {
                 note_if_sold(&node, &hash);
                 Ok(report(node.unpin_blob(&hash)?, "is no longer pinned"))
             }
-            Self::Pin { hash, pin, recursive, .. } => {
+            Self::Pin { hash, pin, recursive } => {
                 let row = node.fetch_blob(&hash, None)?;
                 let advice = format!(
                     "blob {hash} lists other files, and sharing it would share them; add --recursive if it is a \

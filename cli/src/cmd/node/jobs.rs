@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
-use clap::Args;
+use clap::{Args, Subcommand};
 use mesh30k_api::jobs::{JobList, JobRow, JobState, StopJobs, StoppedJobs};
 use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::SpanMs;
@@ -26,11 +26,21 @@ The node keeps draining after a restart, until `node resume`.";
 
 /// Arguments of `mesh30k node jobs`.
 #[derive(Args)]
-#[command(after_help = "Examples:\n  mesh30k node jobs\n  mesh30k node jobs --stop 17 18")]
+#[command(after_help = "Examples:\n  mesh30k node jobs\n  mesh30k node jobs stop 17 18")]
 pub(crate) struct Jobs {
-    /// Stop these jobs. They start again from the beginning on another machine.
-    #[arg(long, value_name = "ID", num_args = 1..)]
-    stop: Vec<u64>,
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Stop jobs; they start again from the beginning on another machine.
+    #[command(after_help = "Example: mesh30k node jobs stop 17 18")]
+    Stop {
+        /// The ids that `node jobs` shows.
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<u64>,
+    },
 }
 
 /// Arguments of `mesh30k node drain`.
@@ -45,7 +55,10 @@ pub(crate) struct Drain {
 impl Jobs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let node = session.client()?.as_owner()?;
-        if self.stop.is_empty() { list(session, &node) } else { stop(session, &node, self.stop) }
+        match self.action {
+            Some(Action::Stop { ids }) => stop(session, &node, ids),
+            None => list(session, &node),
+        }
     }
 }
 

@@ -115,7 +115,7 @@ impl Pins {
                 let kind = if old.settings.is_directory { "directory" } else { "file" };
                 return Err(BlobError::Invalid(format!(
                     "blob {hash} is already pinned as a {kind}; to change that, first run \
-                     `mesh30k node blob pin {hash} --remove`"
+                     `mesh30k node blob unpin {hash}`"
                 )));
             }
             pin.replicas = old.replicas.clone();

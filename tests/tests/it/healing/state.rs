@@ -107,7 +107,7 @@ fn lost_disk_is_restored(mesh: &mut TestMesh, here: &Shell, there: &Shell) {
 /// Returns the paths of the counter agent's checkpoint and of its two replicas.
 fn files(mesh: &TestMesh, here: &Shell) -> [PathBuf; 3] {
     wait_until("it has two copies", WAIT_MAX, || {
-        let listed = paste(here, &format!("{} --json", block("agent list --checkpoints")));
+        let listed = paste(here, &format!("{} --json", block("agent checkpoints")));
         let rows: Vec<CheckpointRow> = serde_json::from_str(&listed).unwrap();
         let [one, other] = rows[0].copies[..] else { return Err(listed) };
         let places = [(HOST, "own"), (mesh.number_of(one), "held"), (mesh.number_of(other), "held")];

@@ -62,7 +62,7 @@ fn result_of(cluster: &Cluster, request: &Request, answer: &str, deadline: Deadl
             finish_plan(cluster, request, answer, deadline)?;
             Ok(fs::read_to_string(site.file(&format!("{tag}.out")))?)
         }
-        Workload::Model => site.run(&format!("chat show {tag} --transcript"), Deadline::after(OUTCOME_TIMEOUT)),
+        Workload::Model => site.run(&format!("chat transcript {tag}"), Deadline::after(OUTCOME_TIMEOUT)),
         Workload::Blob => site.run(&format!("node blob get {answer}"), Deadline::after(OUTCOME_TIMEOUT)),
         Workload::Registration => {
             let (id, _) = answer.split_once(' ').context("no node id")?;

@@ -38,7 +38,7 @@ fn stopped_job_waits_for_a_draining_member(lab: &Lab) -> String {
 
     let list: JobList = serde_json::from_str(&ok(ben, "mesh30k node jobs --json")).unwrap();
     assert_eq!(list.jobs[0].program, "hold");
-    exits(ben, 1, &format!("mesh30k node jobs --stop {} 999", list.jobs[0].id), &["no job 999"]);
+    exits(ben, 1, &format!("mesh30k node jobs stop {} 999", list.jobs[0].id), &["no job 999"]);
     ana.prints(&format!("task show {task}"), "owner stopped the job");
     ana.prints(&format!("task show {task}"), "draining");
     ben.prints("node blob list --all", "ana 3.");

@@ -47,8 +47,9 @@ fn executable_bit_survives(user: &Member) {
     write(user, "bin/plain", "");
     ok(user, "chmod +x bin/script; mesh30k run --host ana --mount bin --out built -- bin/script");
     ok(user, "mesh30k node blob get $(mesh30k node blob put built) --out copy");
-    let pin = format!("mesh30k node blob pin {}", ok(user, "mesh30k node blob put built"));
-    ok(user, &format!("{pin} --remove"));
+    let hash = ok(user, "mesh30k node blob put built");
+    let pin = format!("mesh30k node blob pin {hash}");
+    ok(user, &format!("mesh30k node blob unpin {hash}"));
     exits(user, 2, &pin, &["--recursive"]);
     ok(user, &format!("{pin} --recursive"));
     assert_eq!(ok(user, "find built copy -type f -perm -u+x"), "built/script copy/script");

@@ -48,7 +48,7 @@ fn check_founder(ana: &Member) {
     assert_eq!(ana.shell.run_ok(&format!("node blob get {}", saved(ana, "blob"))), "stored");
     assert_eq!(ana.shell.run_ok("plan result copy").trim(), "copy.txt");
     ana.prints("plan logs copy", "file.write ended");
-    ana.prints("chat show notes --transcript", "user: remembered tally: II");
+    ana.prints("chat transcript notes", "user: remembered tally: II");
     // The token is valid, and the agent has its state.
     let guest = Shell::new(ana.shell.home()).with("MESH30K_API_TOKEN", &saved(ana, "token"));
     assert_eq!(guest.run_ok(&format!("--api http://127.0.0.1:{} run tally --text again", ana.api_port)), "III");
