@@ -170,7 +170,10 @@ impl Content {
     #[must_use]
     pub fn new(bytes: Vec<u8>) -> Self {
         let (text, encoded) = payload::to_fields(bytes);
-        text.map_or_else(|| Self::Base64(encoded.unwrap_or_default()), Self::Text)
+        match text {
+            Some(text) => Self::Text(text),
+            None => Self::Base64(encoded.unwrap_or_default()),
+        }
     }
 
     /// Returns the bytes.
@@ -195,7 +198,10 @@ impl FromStr for AgentAddress {
     type Err = AgentAddressError;
 
     fn from_str(text: &str) -> Result<Self, AgentAddressError> {
-        let (name, owner) = text.split_once('@').map_or((text, None), |(name, owner)| (name, Some(owner)));
+        let (name, owner) = match text.split_once('@') {
+            Some((name, owner)) => (name, Some(owner)),
+            None => (text, None),
+        };
         let name = name.parse::<AgentName>()?;
         let owner = owner.map(str::parse::<AccountId>).transpose();
         Ok(Self { name, owner: owner.map_err(|error| AgentAddressError::Owner { name, error })? })

@@ -138,7 +138,10 @@ impl SliRow {
     /// Formats the value, such as `99.95 %` or `412 ms`, or a dash if there is no data.
     #[must_use]
     pub fn value_text(&self) -> String {
-        self.value.map_or_else(|| "-".to_owned(), |value| self.text(value))
+        match self.value {
+            Some(value) => self.text(value),
+            None => "-".to_owned(),
+        }
     }
 
     /// Formats the target, such as `≥ 99 %`.
