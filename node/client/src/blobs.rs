@@ -108,7 +108,10 @@ impl ApiClient {
     pub fn get_stream(&self, path: &str) -> Result<Option<impl Read + Send + use<>>, ClientError> {
         match self.send_get(path, |request| request.config().timeout_global(None).build().call())? {
             Ok(answer) if answer.status().is_success() => {
-                Ok((answer.status().as_u16() != 204).then(|| answer.into_body().into_reader()))
+                if answer.status().as_u16() == 204 {
+                    return Ok(None);
+                }
+                Ok(Some(answer.into_body().into_reader()))
             }
             failure => self.bytes(path, failure).map(|_| None),
         }
@@ -220,8 +223,12 @@ impl ApiClient {
             let missing = self.missing_blobs(batch.to_vec())?;
             let missing: Vec<_> = missing.iter().filter_map(|blob| sources.get_key_value(blob)).collect();
             let shares: Vec<_> = missing.chunks(missing.len().div_ceil(UPLOADS_MAX).max(1)).collect();
-            let results =
-                in_parallel(&shares, |share| share.iter().try_for_each(|&(blob, source)| upload(*blob, source)));
+            let results = in_parallel(&shares, |share| -> Result<(), ClientError> {
+                for &(blob, source) in share.iter() {
+                    upload(*blob, source)?;
+                }
+                Ok(())
+            });
             results.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())

@@ -84,7 +84,7 @@ impl CarbonTotals {
     #[must_use]
     pub fn report(&self) -> CarbonReport {
         let mut sums = CarbonReport::default();
-        for row in self.uses.iter() {
+        for row in &self.uses {
             sums.add_row(row);
         }
         sums.add_awards(self.awards);

@@ -61,7 +61,10 @@ impl ApiClient {
     /// # Errors
     /// Fails if the node does not answer, or if the token file is unreadable or belongs to another node.
     pub fn token(&self) -> Result<String, ClientError> {
-        self.known_token().map_or_else(|| self.find_owner_token(), Ok)
+        match self.known_token() {
+            Some(token) => Ok(token),
+            None => self.find_owner_token(),
+        }
     }
 
     /// Sends the GET request that `send` completes. Looks up the owner token only if the node asks for it.

@@ -45,7 +45,10 @@ impl ApiClient {
     pub(crate) fn expecting_issuer_of(self, token: &str) -> Self {
         let is_known = self.server_user.0.lock().is_some();
         let is_remote = || self.addresses().is_ok_and(|all| !all.iter().any(|address| address.ip().is_loopback()));
-        let Some(uid) = issuer_uid(token).filter(|_| !is_known && !is_remote()) else { return self };
+        let Some(uid) = issuer_uid(token) else { return self };
+        if is_known || is_remote() {
+            return self;
+        }
         // The pooled connections have not been checked, so the client needs a new pool.
         let checked = Self::build(&self.base, self.timeout, ServerUser(Arc::new(Mutex::new(Some(uid)))));
         Self { credentials: self.credentials, ..checked }
@@ -82,16 +85,20 @@ impl<In: Transport> Connector<In> for ServerUser {
 /// # Errors
 /// Fails if another user of this machine serves the address, or if the socket table cannot be read.
 pub fn check_token_recipient(server: SocketAddr, token: &str) -> io::Result<()> {
-    issuer_uid(token).map_or(Ok(()), |uid| check(&[server], uid))
+    match issuer_uid(token) {
+        Some(uid) => check(&[server], uid),
+        None => Ok(()),
+    }
 }
 
 fn check(addresses: &[SocketAddr], uid: u32) -> io::Result<()> {
     // This user's own listener may be an SSH tunnel.
     let trusted = [uid, ROOT_UID, own_uid()];
     let stranger = serving_uids(addresses)?.into_iter().find(|found| !trusted.contains(found));
-    stranger.map_or(Ok(()), |found| {
-        Err(io::Error::other(format!("user {found} listens on the port, but the node belongs to user {uid}")))
-    })
+    if let Some(found) = stranger {
+        return Err(io::Error::other(format!("user {found} listens on the port, but the node belongs to user {uid}")));
+    }
+    Ok(())
 }
 
 /// Returns the users of the sockets at the loopback addresses among `addresses`.

@@ -178,7 +178,10 @@ impl Signer {
     }
 
     fn cascade(&self, sector: Option<SectorId>, in_ms: Option<u32>, priority: u8, step: Step) -> Result<Outcome> {
-        let when = in_ms.map_or(When::Best, |ms| When::In { us: i64::from(ms) * 1_000, if_near: IfTooSoon::Best });
+        let when = match in_ms {
+            Some(ms) => When::In { us: i64::from(ms) * 1_000, if_near: IfTooSoon::Best },
+            None => When::Best,
+        };
         let order = EventRequest { sector, when, priority, ..EventRequest::cascade(Strategy::Hold) };
         if step == Step::Execute {
             return Ok(format!("Event {} has started.", events::start(&self.wallet, &order)?.id).into());
@@ -199,7 +202,10 @@ fn members(count: usize) -> String {
 }
 
 fn block(height: Option<Height>) -> String {
-    height.map_or_else(|| "-".to_owned(), |height| height.to_string())
+    match height {
+        Some(height) => height.to_string(),
+        None => "-".to_owned(),
+    }
 }
 
 fn seconds(us: i64) -> String {

@@ -94,7 +94,10 @@ impl ApiClient {
     pub fn list_tasks(&self, filter: &TaskFilter, limit: usize) -> Result<TaskPage, ClientError> {
         let path = format!("/v1/tasks?{}", filter_query(filter));
         join_pages(limit, |before, wanted| {
-            let cursor = before.map_or_else(String::new, |id| format!("&before={id}"));
+            let cursor = match before {
+                Some(id) => format!("&before={id}"),
+                None => String::new(),
+            };
             self.get(&format!("{path}&limit={wanted}{cursor}"))
         })
     }

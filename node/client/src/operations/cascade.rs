@@ -152,10 +152,13 @@ fn start_listed(
 fn listed_request(order: &EventRequest, batch: &BTreeSet<AgentId>, current: &[SelectedAgent]) -> Option<EventRequest> {
     let remaining = current.iter().map(|it| it.agent).filter(|agent| batch.contains(agent));
     let to: Vec<Recipient> = remaining.map(Recipient::Id).collect();
+    if to.is_empty() {
+        return None;
+    }
     // By default, T would wait for the slowest of the listed agents.
     let usual_ppm = order.to.is_empty().then_some(DEFAULT_CONFIDENCE_PPM);
     let confidence_ppm = order.confidence_ppm.or(usual_ppm);
-    (!to.is_empty()).then(|| EventRequest { to, confidence_ppm, classes: Vec::new(), sample: None, ..order.clone() })
+    Some(EventRequest { to, confidence_ppm, classes: Vec::new(), sample: None, ..order.clone() })
 }
 
 /// Starts the step's event for the agents that are in its classes now.

@@ -2,7 +2,6 @@
 
 use mesh30k_api::mesh::FoundRow;
 use mesh30k_api::tasks::{Program, TaskSpec};
-use mesh30k_ledger::types::Skill;
 
 use super::OperationError;
 use super::find::{FOUND_MAX, FindRequest, find};
@@ -15,9 +14,10 @@ use crate::ApiClient;
 pub fn delegate(client: &ApiClient, wanted: &FindRequest, task: &mut TaskSpec) -> Result<FoundRow, OperationError> {
     let (capability, name) = match &task.program {
         Program::Wasm(_) | Program::Native(_) => ("compute".to_owned(), None),
-        Program::Agent(query) => {
-            (query.skill.as_ref().map_or_else(|| "attached".to_owned(), Skill::to_string), query.name)
-        }
+        Program::Agent(query) => match &query.skill {
+            Some(skill) => (skill.to_string(), query.name),
+            None => ("attached".to_owned(), query.name),
+        },
     };
     let options = &mut task.options;
     let n = if name.is_none() && options.hosts.is_empty() && options.excluded_host.is_none() { 1 } else { FOUND_MAX };

@@ -60,7 +60,10 @@ impl Signer {
     pub(super) fn delegate(&self, to: Option<&str>, topic: Option<Topic>, step: Step) -> Result<Outcome> {
         let name = &self.name;
         let to = to.map(parse::<AccountId>).transpose()?;
-        let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
+        let topics = match topic {
+            Some(topic) => format!("the topic {topic}"),
+            None => "all topics".to_owned(),
+        };
         let (preview, done) = match to {
             Some(to) => (format!("{to} votes for key {name} on {topics}, unless {name} votes."), "Delegated"),
             None => (format!("No delegate votes for key {name} on {topics} any more."), "Revoked the delegation"),
@@ -86,7 +89,9 @@ impl Signer {
             return Err(SignerError::Invalid(simulated.outcome));
         }
         if step == Step::Preview {
-            preview.extend((!simulated.fee_uftns.is_zero()).then(|| format!("The fee is {}.", simulated.fee_uftns)));
+            if !simulated.fee_uftns.is_zero() {
+                preview.push(format!("The fee is {}.", simulated.fee_uftns));
+            }
             preview.extend(self.open_files.iter().flat_map(|files| files.superseded_by_next(client, account.account)));
             return Ok(preview.iter().map(|line| visible(line)).collect::<Vec<_>>().join("\n").into());
         }

@@ -67,7 +67,7 @@ fn fields(path: &str, value: &Value, lines: &mut Vec<String>) {
         |name: &str, value: &Value| fields(format!("{path}.{name}").trim_start_matches('.'), value, lines);
     match value {
         Value::Object(entries) => {
-            for (name, value) in entries.iter() {
+            for (name, value) in entries {
                 descend(name, value);
             }
         }

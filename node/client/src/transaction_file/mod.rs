@@ -122,7 +122,8 @@ impl Signers {
     /// Reads the signers from the ledger. `initial` is the policy of an account that has not sent a transaction yet.
     fn fetch(client: &ApiClient, tx: &Transaction, initial: &KeyPolicy) -> Result<Self, ClientError> {
         let account = client.account_keys(&tx.account)?.policy.unwrap_or_else(|| initial.clone());
-        Ok(Self { account, operators: tx.op.needs_operators().then(|| client.operators()).transpose()? })
+        let operators = if tx.op.needs_operators() { Some(client.operators()?) } else { None };
+        Ok(Self { account, operators })
     }
 
     fn operator_keys(&self) -> &[PublicKey] {
@@ -284,7 +285,10 @@ impl TransactionFile {
         if *fee_limit > FEE_LIMIT_DEFAULT {
             return invalid(format!("the fee limit is {fee_limit}, above the maximum of {FEE_LIMIT_DEFAULT}"));
         }
-        let Some(operators) = self.signers.operators.as_ref().filter(|_| op.needs_operators()) else { return Ok(()) };
+        if !op.needs_operators() {
+            return Ok(());
+        }
+        let Some(operators) = &self.signers.operators else { return Ok(()) };
         // The list of signers is untrusted, so also derive the key's own account.
         let pays = self.signers.account.contains(key) || KeyPolicy::single(*key).account() == *account;
         if pays && !may_pay && !self.is_signed_by(key) {
