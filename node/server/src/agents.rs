@@ -76,9 +76,11 @@ async fn attach_group(State(state): State<ApiState>, Body(group): Body<GroupDecl
     let names: Vec<AgentName> = group.agents.iter().map(|declared| declared.name).collect();
     let attached = service.attach_group(group.agents).await.map_err(refusal)?;
     // An earlier agent with one of these names may have had a spending limit.
-    if let Err(error) = names.into_iter().try_for_each(|name| state.tokens().set_agent_limit(name, Uftns::ZERO)) {
-        service.detach_token(&attached.token).await.map_err(|error| ApiError::internal(&error))?;
-        return Err(error.into());
+    for name in names {
+        if let Err(error) = state.tokens().set_agent_limit(name, Uftns::ZERO) {
+            service.detach_token(&attached.token).await.map_err(|error| ApiError::internal(&error))?;
+            return Err(error.into());
+        }
     }
     publish_or_detach(&state, &attached.agents, &attached.token).await?;
     Ok(Json(attached))
@@ -190,9 +192,11 @@ async fn detach(State(state): State<ApiState>, Segment(name): Segment<AgentName>
 async fn forget(State(state): State<ApiState>, Segment(name): Segment<AgentName>) -> Answer<Accepted> {
     let was_saved = state.member()?.saved.remove(name).map_err(|error| ApiError::internal(&error))?;
     let was_known = state.member()?.attach_service.forget(name).await.map_err(|error| ApiError::internal(&error))?;
-    let unknown =
-        || ApiError::not_found(format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`"));
-    (was_known || was_saved).then_some(Json(Accepted {})).ok_or_else(unknown)
+    if !was_known && !was_saved {
+        let detail = format!("this node has no data for agent {name}; see `mesh30k agent checkpoints`");
+        return Err(ApiError::not_found(detail));
+    }
+    Ok(Json(Accepted {}))
 }
 
 async fn checkpoints(State(state): State<ApiState>) -> Answer<Vec<CheckpointRow>> {

@@ -93,7 +93,10 @@ pub(super) async fn account(
 fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount, StateError> {
     let region = query::account(state, &account)?.and_then(|record| record.attested_region());
     let regions = query::regions(state)?;
-    let node = query::node_of_account(state, &account)?.map_or(Ok(None), |node| query::node(state, node))?;
+    let node = match query::node_of_account(state, &account)? {
+        Some(node) => query::node(state, node)?,
+        None => None,
+    };
     let host = node.map(|node| {
         let location = query::location(state, &node)?;
         let hardware = query::hardware(state, node.id)?;
@@ -115,7 +118,7 @@ fn account_of(state: &dyn StateRead, account: AccountId) -> Result<CarbonAccount
     ] {
         pending.extend(query::declaration(state, &account, &kind)?);
     }
-    for record in pending.iter_mut() {
+    for record in &mut pending {
         record.attested_by.retain(|reviewer| reviewers.contains(reviewer));
     }
     let baseline_region = query::baseline_region(state, &account)?.unwrap_or(Region::UNKNOWN);

@@ -55,10 +55,10 @@ pub(super) async fn panic(State(state): State<ApiState>, Segment(name): Segment<
     if !state.harness().is_enabled() {
         return Err(disabled());
     }
-    let is_injected = supervise::inject_panic(&name);
-    is_injected
-        .then_some(Json(()))
-        .ok_or_else(|| ApiError::not_found("no running task has that name; see /v1/harness/tasks"))
+    if !supervise::inject_panic(&name) {
+        return Err(ApiError::not_found("no running task has that name; see /v1/harness/tasks"));
+    }
+    Ok(Json(()))
 }
 
 pub(super) fn disabled() -> ApiError {

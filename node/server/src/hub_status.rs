@@ -11,7 +11,10 @@ use super::state::ApiState;
 
 /// Returns `None` unless this node is a hub or a volunteer on a public network, or if the state is unreadable.
 pub(super) fn hub_status(state: &ApiState) -> Option<HubStatus> {
-    let node = state.node().filter(|_| !state.ledger().reader().genesis().kind().is_private())?;
+    let node = state.node()?;
+    if state.ledger().reader().genesis().kind().is_private() {
+        return None;
+    }
     state.ledger().reader().read(|state| read(state, node)).ok()?
 }
 

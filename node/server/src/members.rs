@@ -22,8 +22,8 @@ pub(super) async fn list(State(state): State<ApiState>) -> Result<Json<MemberLis
     let members = rows(&state).map_err(internal)?;
     let mut unconfirmed = ledger.trust().branch().unacknowledged(&members.iter().map(|member| member.node).collect());
     unconfirmed.retain(|node| state.node() != Some(*node));
-    let digest = ledger.reader().genesis().kind().is_private().then(|| ledger.reader().read(admission_digest));
-    let digest = digest.transpose().map_err(internal)?;
+    let is_private = ledger.reader().genesis().kind().is_private();
+    let digest = if is_private { Some(ledger.reader().read(admission_digest).map_err(internal)?) } else { None };
     Ok(Json(MemberList { members, invitations, unconfirmed, admission_digest: digest }))
 }
 
@@ -37,7 +37,7 @@ pub(super) fn rows(state: &ApiState) -> Result<Vec<MemberRow>, StateError> {
     let me = state.node();
     let mut seen = candidates(ledger, state.control())?;
     let roster = ledger.reader().roster();
-    for member in seen.iter_mut() {
+    for member in &mut seen {
         member.is_online &= !state.has_forked(member.node);
     }
     let needed = must_stay(&seen, &state.removal().non_voting(ledger, state.control()));

@@ -76,7 +76,10 @@ fn jailed(ledger: &LedgerHandle, seat: &Validator, now: TimeMs) -> Option<Offend
 /// Returns the validators whose double signing the ledger has not punished yet, for example because it has stopped.
 fn equivocators(ledger: &LedgerHandle) -> Vec<OffenderRow> {
     let pending = ledger.evidence().rows().into_iter().filter_map(|kept| {
-        let node = kept.offender.filter(|_| matches!(kept.state, EvidenceState::Waiting | EvidenceState::GivenUp))?;
+        if !matches!(kept.state, EvidenceState::Waiting | EvidenceState::GivenUp) {
+            return None;
+        }
+        let node = kept.offender?;
         let what = if kept.kind == EvidenceKind::DoubleVote { "votes" } else { "headers" };
         let evidence = format!("two {what} at height {}", kept.height);
         Some(row(node, "equivocation", format!("signed conflicting {what}"), evidence))

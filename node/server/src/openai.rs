@@ -75,7 +75,10 @@ async fn respond(
 
 /// Charges the caller for the encoded copy of `body`, which a call keeps beside it. The extractor counts only one.
 fn charge_copy(body: &RequestBody) -> Result<(), ApiError> {
-    Share::current().map_or(Ok(()), |share| share.charge(body.size_bytes()))
+    match Share::current() {
+        Some(share) => share.charge(body.size_bytes()),
+        None => Ok(()),
+    }
 }
 
 async fn list(State(state): State<ApiState>) -> Result<Response, ApiError> {

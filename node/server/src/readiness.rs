@@ -46,12 +46,15 @@ impl ApiState {
         missing.extend(about(Kind::NotReady, ledger.trust().checkpoint_warning()));
         let members = super::members::rows(self).unwrap_or_default();
         // `join` and `doctor` print a pause. The validators on this node's old ledger say nothing about an outage.
-        if let Some(warning) =
-            ledger.trust().snapshot_warning().filter(|_| ledger.trust().branch().fork_warning().is_none())
+        if let Some(warning) = ledger.trust().snapshot_warning()
+            && ledger.trust().branch().fork_warning().is_none()
         {
             missing.push((Kind::Paused, warning));
         } else if let Some(outage) = ledger_outage(&members) {
-            missing.push(self.fork(&members).map_or((Kind::Paused, outage), |fork| (Kind::Unreachable, fork)));
+            match self.fork(&members) {
+                Some(fork) => missing.push((Kind::Unreachable, fork)),
+                None => missing.push((Kind::Paused, outage)),
+            }
         } else if let Some(stalled) = ledger.health().stalled() {
             missing.extend(about(Kind::Unreachable, self.unreached()));
             missing.push((Kind::Behind, stalled));
@@ -82,7 +85,9 @@ impl ApiState {
         // may be asleep, and only the timing of its first events would gain.
         let must_measure =
             !member.mesh.roster().sectors.is_empty() && !self.ledger().reader().genesis().kind().is_private();
-        missing.extend(unmeasured(&member.arrival.warm_up()).filter(|_| must_measure));
+        if must_measure {
+            missing.extend(unmeasured(&member.arrival.warm_up()));
+        }
         missing
     }
 
@@ -133,7 +138,9 @@ impl ApiState {
         if members.iter().all(|member| member.is_online || member.is_temporary) {
             warnings.extend(about(Kind::Validator, self.ledger().health().missing_votes()));
         }
-        warnings.extend(about(Kind::Unreachable, self.fork(&members).filter(|_| ledger_outage(&members).is_none())));
+        if ledger_outage(&members).is_none() {
+            warnings.extend(about(Kind::Unreachable, self.fork(&members)));
+        }
         warnings.extend(about(Kind::Disk, mesh30k_runtime::losses::warning(self.ledger().disk().path())));
         warnings.extend(about(Kind::Validator, self.possible_fork(&members)));
         warnings.extend(about(Kind::Upgrade, self.ledger().reader().upgrade_warning()));
@@ -218,7 +225,10 @@ fn own_account(state: &dyn StateRead, id: AccountId) -> Result<OwnAccount, State
 /// Returns a progress message while link latencies are still being measured. Events cannot be planned accurately until
 /// most links have been measured.
 fn unmeasured(warm: &WarmUp) -> Option<String> {
-    let missing = || match warm.led.saturating_sub(warm.led_warm) {
+    if warm.is_formed() {
+        return None;
+    }
+    let message = match warm.led.saturating_sub(warm.led_warm) {
         0 => format!("links are being measured: {} of {} are done", warm.mesh_warm, warm.mesh),
         own => {
             format!(
@@ -227,26 +237,28 @@ fn unmeasured(warm: &WarmUp) -> Option<String> {
             )
         }
     };
-    (!warm.is_formed()).then(missing)
+    Some(message)
 }
 
 /// Describes a calibration lock, if `locked` agents are affected.
 fn timing_attack(locked: u32) -> Option<String> {
-    (locked > 0).then(|| {
-        format!(
-            "suspected timing attack: {locked} agents reported false processing times, so their calibration is locked; \
-             `mesh30k node logs` on their cluster lead names them"
-        )
-    })
+    if locked == 0 {
+        return None;
+    }
+    Some(format!(
+        "suspected timing attack: {locked} agents reported false processing times, so their calibration is locked; \
+         `mesh30k node logs` on their cluster lead names them"
+    ))
 }
 
 fn unreached_sentence(reached: usize, all: usize, quorum: usize) -> Option<String> {
-    (reached < quorum).then(|| {
-        format!(
-            "{reached} of {all} validators are connected, {quorum} are needed: if the others are running, \
-             their addresses may have changed; add one to `network.bootstrap` and restart this node"
-        )
-    })
+    if reached >= quorum {
+        return None;
+    }
+    Some(format!(
+        "{reached} of {all} validators are connected, {quorum} are needed: if the others are running, \
+         their addresses may have changed; add one to `network.bootstrap` and restart this node"
+    ))
 }
 
 #[cfg(test)]

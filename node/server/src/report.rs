@@ -100,7 +100,10 @@ async fn version_of(control: &Control, mesh: &MeshHandle, node: NodeId, peer: &P
         mesh.post().ask(node, ControlRequest::Probe(node), ASK_TIMEOUT).await.ok()?;
     }
     // A member of a private mesh can answer before its announcement has arrived.
-    Some(release_of(control, peer).map_or_else(|| "unknown".to_owned(), |release| release.to_string()))
+    match release_of(control, peer) {
+        Some(release) => Some(release.to_string()),
+        None => Some("unknown".to_owned()),
+    }
 }
 
 /// Lists slow agents. Agents that the mesh currently avoids when assigning work are listed first.

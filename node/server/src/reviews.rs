@@ -42,6 +42,8 @@ async fn answer(
         _ => return Err(ApiError::bad_request("set either `answer` to a non-empty text, or `decline` to true")),
     };
     let is_accepted = state.member()?.attached.answer_review(id, outcome);
-    let gone = || ApiError::conflict(format!("question {id} was already answered, was cancelled or has expired"));
-    is_accepted.then_some(Json(Accepted {})).ok_or_else(gone)
+    if !is_accepted {
+        return Err(ApiError::conflict(format!("question {id} was already answered, was cancelled or has expired")));
+    }
+    Ok(Json(Accepted {}))
 }

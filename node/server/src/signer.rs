@@ -51,8 +51,9 @@ async fn handle(
     Body(request): Body<CommandRequest>,
     step: Step,
 ) -> Result<Json<Outcome>, ApiError> {
-    let Some(key) = state.access().member_key.as_ref().filter(|_| request.key == KEY_NAME) else {
-        return Err(ApiError::refused("this node cannot sign with that key; run `mesh30k dashboard --key NAME`"));
+    let key = match &state.access().member_key {
+        Some(key) if request.key == KEY_NAME => key,
+        _ => return Err(ApiError::refused("this node cannot sign with that key; run `mesh30k dashboard --key NAME`")),
     };
     let permit = COMMANDS.acquire().await.map_err(|_| ApiError::broken())?;
     let key = SecretKey::from_seed(key.to_seed());

@@ -111,7 +111,7 @@ fn stake_of(state: &dyn StateRead, owner: Owner) -> Result<Option<StakeAnswer>, 
     let globals = query::globals(state)?;
     let time = query::tip(state)?.time;
     // Restate each deadline as of now, so that clients need not add the freezes.
-    for part in record.unbonding.iter_mut() {
+    for part in &mut record.unbonding {
         part.until = globals.deadline(globals.time_of(part.until, time), time);
     }
     Ok(Some(StakeAnswer {

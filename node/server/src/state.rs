@@ -189,7 +189,10 @@ impl ApiState {
 
     /// Returns the last registration error, or `None` if the node is now registered.
     pub(super) fn registration_failure(&self) -> Option<String> {
-        self.0.registration_failure.load().as_deref().filter(|_| self.node().is_none()).cloned()
+        if self.node().is_some() {
+            return None;
+        }
+        self.0.registration_failure.load().as_deref().cloned()
     }
 
     /// Returns the components of a registered node, or a 503 error if they are not running yet.

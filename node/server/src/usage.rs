@@ -64,7 +64,10 @@ impl UsageWindow {
         let growth_bytes: i64 = self.intervals.iter().map(|interval| interval.growth_bytes).sum();
         let per_month =
             |bytes: u64| u64::try_from(u128::from(bytes) * MONTH_MS / u128::from(elapsed_ms)).unwrap_or(u64::MAX);
-        (elapsed_ms >= MEASURED_MIN_MS).then(|| MonthlyUsage {
+        if elapsed_ms < MEASURED_MIN_MS {
+            return None;
+        }
+        Some(MonthlyUsage {
             traffic_bytes: per_month(traffic_bytes),
             disk_growth_bytes: per_month(u64::try_from(growth_bytes).unwrap_or(0)),
         })

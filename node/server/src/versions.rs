@@ -57,8 +57,10 @@ pub(super) fn warnings(state: &ApiState, members: &[MemberRow]) -> Vec<ReportedP
         if let Some(member) = members.iter().find(|member| member.node == node) {
             return Some(warning(&format!("member {}", member.name), versions));
         }
-        (validators.contains(&node) || state.control().peers().is_empty())
-            .then(|| warning(&format!("node {node}"), versions))
+        if validators.contains(&node) || state.control().peers().is_empty() {
+            return Some(warning(&format!("node {node}"), versions));
+        }
+        None
     });
     warnings.take(SHOWN_MAX).collect()
 }

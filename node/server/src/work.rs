@@ -160,7 +160,10 @@ async fn save_state(
     }
     let kept = spawn_blocking("agent-state", move || attached.save_state(agent, lease, request.state)).await;
     let is_kept = kept.map_err(|_| ApiError::broken())?.map_err(|error| ApiError::internal(&error))?;
-    Ok(Json(is_kept.then_some(Accepted {}).ok_or(WorkError::NoLease)?))
+    if !is_kept {
+        return Err(WorkError::NoLease.into());
+    }
+    Ok(Json(Accepted {}))
 }
 
 async fn supervise(

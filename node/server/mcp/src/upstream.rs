@@ -108,7 +108,11 @@ impl Upstream {
             Self::Http(machine) => {
                 let sent = spawn_blocking("gateway", move || {
                     let client = machine.node().map_err(|reason| no_node(&reason))?;
-                    body.map_or_else(|| client.get(&path), |body| client.post(&path, &body)).map_err(explain)
+                    let answer = match body {
+                        Some(body) => client.post(&path, &body),
+                        None => client.get(&path),
+                    };
+                    answer.map_err(explain)
                 });
                 sent.await.map_err(ToolError::new)?
             }

@@ -98,7 +98,9 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
     }));
     all.extend(status.offenders.iter().map(|row| offender(row, status.kind.is_private())));
     // Report an outage once, not once per sector.
-    all.extend(alert_inputs.outage.is_self_reported_down.then(unheard));
+    if alert_inputs.outage.is_self_reported_down {
+        all.push(unheard());
+    }
     all.extend(outage(&alert_inputs.outage));
     all.extend(
         alert_inputs
@@ -167,14 +169,20 @@ fn connection(status: &Status, now: TimeMs) -> Option<Finding> {
         let remedy = "check its network connectivity first";
         return Some(Fail.of(Kind::Unreachable, cause).with_remedy(remedy).with_command(DOCTOR));
     }
+    if status.reachability != Reachability::Outbound {
+        return None;
+    }
     let cause = "this node is reachable only over its outbound connections";
     let remedy = "forward its port on the router so that other nodes behind NAT can connect";
-    (status.reachability == Reachability::Outbound).then(|| Warn.of(Kind::Unreachable, cause).with_remedy(remedy))
+    Some(Warn.of(Kind::Unreachable, cause).with_remedy(remedy))
 }
 
 fn offender(row: &OffenderRow, is_private: bool) -> Finding {
     let OffenderRow { node, sector, description, evidence, .. } = row;
-    let who = sector.map_or_else(|| format!("validator {node}"), |sector| format!("voter {node} of sector {sector}"));
+    let who = match sector {
+        Some(sector) => format!("voter {node} of sector {sector}"),
+        None => format!("validator {node}"),
+    };
     let suspension = row.suspended_until.map(|until| format!("It may not lead until {until}."));
     let (remedy, command) = if sector.is_some() || is_private {
         ("check the load, the clock and the software on that node", None)
@@ -202,7 +210,9 @@ fn outage(Outage { nodes, names, agents, blocks_finality, .. }: &Outage) -> Opti
         return Some(Warn.of(Kind::Down, cause).with_remedy(remedy).with_command("mesh30k mesh member list"));
     }
     let mut named: Vec<String> = nodes.iter().take(ALERTS_PER_KIND_MAX).map(NodeId::to_string).collect();
-    named.extend((nodes.len() > named.len()).then(|| format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX)));
+    if nodes.len() > named.len() {
+        named.push(format!("{} more", nodes.len() - ALERTS_PER_KIND_MAX));
+    }
     let (who, them) = match named.split_last()? {
         (only, []) => (format!("node {only} is"), "it"),
         (last, others) => (format!("nodes {} and {last} are", others.join(", ")), "them"),
@@ -230,8 +240,11 @@ fn arrival(event: &EventReport, now: TimeMs) -> Option<Finding> {
         }
         _ => return None,
     };
+    if now.since_ms(target) >= EVENT_NOTICE_MS {
+        return None;
+    }
     let alert = Warn.of(Kind::Arrival, format!("last event: {problem}"));
-    (now.since_ms(target) < EVENT_NOTICE_MS).then(|| alert.with_command(format!("mesh30k doctor late {}", event.event)))
+    Some(alert.with_command(format!("mesh30k doctor late {}", event.event)))
 }
 
 fn frozen(row: &FreezeRow, now: TimeMs) -> Finding {
@@ -277,25 +290,27 @@ fn breaker(BreakerRow { scope, reason, is_manual, .. }: &BreakerRow) -> Finding 
 }
 
 fn conflicts(ConflictCounts { open, urgent, quarantined, .. }: &ConflictCounts) -> Option<Finding> {
-    (*open > 0 || *quarantined > 0).then(|| {
-        let counts = [
-            ("Conflicts waiting for an operator", open),
-            ("Urgent conflicts", urgent),
-            ("Agents in quarantine", quarantined),
-        ];
-        let counts: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
-        let severity = if *urgent > 0 { Fail } else { Warn };
-        severity.of(Kind::Conflict, counts.join(". ")).with_command("mesh30k mesh conflict list")
-    })
+    if *open == 0 && *quarantined == 0 {
+        return None;
+    }
+    let counts = [
+        ("Conflicts waiting for an operator", open),
+        ("Urgent conflicts", urgent),
+        ("Agents in quarantine", quarantined),
+    ];
+    let counts: Vec<_> = counts.iter().filter(|(_, n)| **n > 0).map(|(what, n)| format!("{what}: {n}")).collect();
+    let severity = if *urgent > 0 { Fail } else { Warn };
+    Some(severity.of(Kind::Conflict, counts.join(". ")).with_command("mesh30k mesh conflict list"))
 }
 
 fn disk(status: &Status) -> Option<Finding> {
-    (status.disk.state == DiskState::Low.as_str()).then(|| {
-        let free = status.disk.free_bytes >> 20;
-        let cause = format!("the disk has {free} MiB left, and the node will soon become read-only");
-        let remedy = "free up disk space";
-        Warn.of(Kind::Disk, cause).with_remedy(remedy)
-    })
+    if status.disk.state != DiskState::Low.as_str() {
+        return None;
+    }
+    let free = status.disk.free_bytes >> 20;
+    let cause = format!("the disk has {free} MiB left, and the node will soon become read-only");
+    let remedy = "free up disk space";
+    Some(Warn.of(Kind::Disk, cause).with_remedy(remedy))
 }
 
 fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
@@ -308,21 +323,23 @@ fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
         let remedy = "synchronise the clock";
         return Some(Warn.of(Kind::Clock, cause).with_remedy(remedy).with_command("timedatectl set-ntp true"));
     }
-    (bound_us > CLOCK_BOUND_US).then(|| {
-        let cause = format!("this node's mesh time is accurate only to within {}", SpanMs(bound_us / 1_000));
-        let remedy = "reduce the latency to the validators or the load on this machine";
-        Warn.of(Kind::Clock, cause).with_remedy(remedy)
-    })
+    if bound_us <= CLOCK_BOUND_US {
+        return None;
+    }
+    let cause = format!("this node's mesh time is accurate only to within {}", SpanMs(bound_us / 1_000));
+    let remedy = "reduce the latency to the validators or the load on this machine";
+    Some(Warn.of(Kind::Clock, cause).with_remedy(remedy))
 }
 
 fn job(row: &BackgroundJobRow) -> Option<Finding> {
-    (row.state == BackgroundJobState::Abandoned).then(|| {
-        let job = row.job.as_str();
-        let subject = &row.subject;
-        let cause = format!("this node gave up submitting its {job} transaction for {subject}");
-        let remedy = "see the node's log for the errors";
-        Warn.of(Kind::BackgroundJob, cause).with_remedy(remedy)
-    })
+    if row.state != BackgroundJobState::Abandoned {
+        return None;
+    }
+    let job = row.job.as_str();
+    let subject = &row.subject;
+    let cause = format!("this node gave up submitting its {job} transaction for {subject}");
+    let remedy = "see the node's log for the errors";
+    Some(Warn.of(Kind::BackgroundJob, cause).with_remedy(remedy))
 }
 
 fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {

@@ -103,7 +103,7 @@ async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: N
     new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
     let options = &mut new.spec.options;
     options.timeout_ms = options.timeout_ms.into_iter().chain(timeout_ms).min();
-    for job in job.iter() {
+    if let Some(job) = &job {
         nested::inherit(options, job)?;
     }
     let task = state.member()?.tasks.submit(new).await.map_err(|error| refusal(error, is_nested))?;

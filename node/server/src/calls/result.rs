@@ -59,8 +59,10 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
         agent: run.and_then(|run| run.agent),
         cost_uftns: Uftns(status.bill.cost_uftns.0.saturating_add(status.bill.fees_uftns.0)),
         energy_mj: run.map_or(0, |run| run.reported_energy_mj),
-        energy_method: run
-            .map_or_else(|| "none used, because the result was cached".to_owned(), |run| run.energy_method.describe()),
+        energy_method: match run {
+            Some(run) => run.energy_method.describe(),
+            None => "none used, because the result was cached".to_owned(),
+        },
         carbon_ug: status.bill.carbon_ug,
         payment: run.and_then(|run| run.payment),
     };

@@ -110,10 +110,12 @@ fn row(
 ) -> Result<ProposalRow, StateError> {
     let is_active = proposal.status == ProposalStatus::Active;
     let (tally, is_tally_complete) = if is_active { count(state, ranking, proposal)? } else { (proposal.tally, true) };
-    let forecast = (is_active && is_tally_complete).then(|| {
+    let forecast = if is_active && is_tally_complete {
         let defeat = proposal.verdict(&tally).err();
-        Forecast { passes: defeat.is_none(), reason: defeat.map(|reason| reason.to_string()) }
-    });
+        Some(Forecast { passes: defeat.is_none(), reason: defeat.map(|reason| reason.to_string()) })
+    } else {
+        None
+    };
     // The current parameters are the previous values only until the proposal settles.
     let in_force = if proposal.status.is_settled() { None } else { Some(query::parameters(state)?) };
     let mut changes = proposal.kind.sentences(in_force.as_ref());
@@ -149,7 +151,10 @@ fn row(
 fn count(state: &dyn StateRead, ranking: &Ranking, proposal: &Proposal) -> Result<(Tally, bool), StateError> {
     let (tally, is_complete) = query::tally(state, proposal, ROW_RECORDS)?;
     let ranked = ranking.entry(proposal.id).filter(|entry| !is_complete && entry.tally.turnout() >= tally.turnout());
-    Ok(ranked.map_or((tally, is_complete), |entry| (entry.tally, entry.is_tally_complete)))
+    match ranked {
+        Some(entry) => Ok((entry.tally, entry.is_tally_complete)),
+        None => Ok((tally, is_complete)),
+    }
 }
 
 fn voter_row(state: &dyn StateRead, proposal: &Proposal, account: AccountId) -> Result<VoterRow, StateError> {
@@ -207,7 +212,10 @@ fn guardian_signals(state: &dyn StateRead, proposal: &Proposal) -> Result<Option
         _ => false,
     };
     let guardians = if may_signal { query::holders(state, ElectedRole::Guardian)? } else { Vec::new() };
-    Ok((!guardians.is_empty()).then(|| GuardianSignals {
+    if guardians.is_empty() {
+        return Ok(None);
+    }
+    Ok(Some(GuardianSignals {
         needed: (guardians.len() * 2).div_ceil(3),
         signalled: guardians.into_iter().filter(|guardian| proposal.guardians.contains(guardian)).collect(),
     }))

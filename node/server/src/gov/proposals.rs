@@ -81,7 +81,7 @@ fn ballots(state: &dyn StateRead, id: ProposalId) -> Result<Option<Vec<BallotRow
     let Some(proposal) = query::proposal(state, id)? else { return Ok(None) };
     let is_active = proposal.status == ProposalStatus::Active;
     let rows = query::votes(state, id, VOTES_MAX)?.into_iter().map(|(account, vote)| {
-        let power = is_active.then(|| query::voting_power(state, &proposal, &account)).transpose()?;
+        let power = if is_active { Some(query::voting_power(state, &proposal, &account)?) } else { None };
         Ok(BallotRow { account, choice: vote.choice, power, bonus_ppm: vote.bonus_ppm, reason: vote.reason })
     });
     rows.collect::<Result<_, StateError>>().map(Some)

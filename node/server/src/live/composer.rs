@@ -149,12 +149,15 @@ impl Composer {
 
 /// Returns mesh time, or the system time if the node has not joined the mesh yet.
 pub(super) fn now(state: &ApiState) -> TimeUs {
-    state.member().map_or_else(|_| TimeUs(clock::wall_us()), |member| member.mesh.now())
+    match state.member() {
+        Ok(member) => member.mesh.now(),
+        Err(_) => TimeUs(clock::wall_us()),
+    }
 }
 
 pub(super) fn events(member: &Member) -> Vec<EventReport> {
     let mut events = member.arrival.newest_actions(EVENTS);
-    for event in events.iter_mut() {
+    for event in &mut events {
         event.answers.truncate(ANSWERS);
     }
     events

@@ -171,7 +171,7 @@ pub(super) async fn recent_carbon(State(state): State<ApiState>) -> Result<Json<
     let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
     let hours = state.live().0.earnings.carbon_hours().await;
     let mut total = Use::default();
-    for hour in hours.iter() {
+    for hour in &hours {
         total.add(&hour.total);
     }
     Ok(Json(RecentCarbon { since, is_complete, total, hours }))

@@ -64,10 +64,13 @@ pub(super) fn by_prefix<T>(
     (what, command): (&str, &str),
 ) -> Result<(Hash, T), ApiError> {
     let prefix = prefix.chars().take(80).collect::<String>().to_ascii_lowercase();
-    let first = format!("{prefix:0<64}").parse::<Hash>().ok().filter(|_| prefix.len() >= PREFIX_DIGITS_MIN);
-    let first = first.ok_or_else(|| {
-        ApiError::bad_request(format!("`{prefix}` is not an id: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits"))
-    })?;
+    let first = match format!("{prefix:0<64}").parse::<Hash>() {
+        Ok(first) if prefix.len() >= PREFIX_DIGITS_MIN => first,
+        _ => {
+            let detail = format!("`{prefix}` is not an id: give {PREFIX_DIGITS_MIN} to 64 hexadecimal digits");
+            return Err(ApiError::bad_request(detail));
+        }
+    };
     let records = read(ledger, |state| table(state, &first, 2))?;
     let mut found = records.into_iter().filter(|(id, _)| id.to_string().starts_with(&prefix));
     match (found.next(), found.next()) {

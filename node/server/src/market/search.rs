@@ -90,7 +90,7 @@ pub(super) fn row(
         }
         Item::Credits => query::credits(state, &seller)?.map(|credits| credits.held_ug),
     };
-    let available = supply.filter(|_| record.is_open).unwrap_or(0).min(record.terms.stock.max(1));
+    let available = if record.is_open { supply.unwrap_or(0).min(record.terms.stock.max(1)) } else { 0 };
     Ok(ListingRow { id, record, available, agent_price_uftns, purchase: None })
 }
 

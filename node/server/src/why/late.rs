@@ -103,7 +103,9 @@ fn explain(why: &mut DiagnosisBuilder, event: &EventReport) {
     }
     let on_time = event.on_time;
     let mut all = count(event.selected, "agent");
-    all.extend((event.emulated > 0).then(|| format!(" ({} emulated)", event.emulated)));
+    if event.emulated > 0 {
+        all.push_str(&format!(" ({} emulated)", event.emulated));
+    }
     why.note(format!("By their own reports, {on_time} of {all} acted within 10 ms of T."), Some(&show));
 }
 

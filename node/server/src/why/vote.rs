@@ -65,7 +65,7 @@ fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>,
 }
 
 fn explain(why: &mut DiagnosisBuilder, row: &ProposalRow, last_try: Option<&Attempt>) {
-    for voter in row.voters.iter() {
+    for voter in &row.voters {
         own_vote(why, row, voter);
     }
     if let Some(Attempt { id, height, outcome }) = last_try {

@@ -35,10 +35,10 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
         Err(_) => Value::Null,
     };
     let body = if message.is_null() { Body::from(bytes) } else { Body::from(message.to_string()) };
-    if message["method"] == "notifications/cancelled" {
-        for key in call_key(&head.headers, &message["params"]["requestId"]) {
-            calls.cancel(key);
-        }
+    if message["method"] == "notifications/cancelled"
+        && let Some(key) = call_key(&head.headers, &message["params"]["requestId"])
+    {
+        calls.cancel(key);
     }
     let key = call_key(&head.headers, &message["id"]);
     let is_first = message["method"] == "initialize";
@@ -51,7 +51,7 @@ pub(crate) async fn serve_http(node: Upstream, calls: Arc<PendingCalls>, request
     let sessions = Arc::new(NeverSessionManager::default());
     let service = StreamableHttpService::new(move || Ok(server.clone()), sessions, config);
     let mut response = Box::pin(service.handle(Request::from_parts(head, body))).await.into_response();
-    if let Some(session) = is_first.then(new_session).flatten() {
+    if is_first && let Some(session) = new_session() {
         response.headers_mut().insert(SESSION_HEADER, session);
     }
     response

@@ -82,8 +82,8 @@ impl Run {
     fn request(self, node: ToolApi) -> Result<CallRequest, ToolError> {
         let mut input = Input { directories: node.directories(), files: BTreeMap::new(), bytes: 0, paths: 0 };
         // Refuse before anything is paid.
-        for out in self.out.iter() {
-            input.directories.confine_directory(out.as_ref()).map(drop)?;
+        if let Some(out) = &self.out {
+            input.directories.confine_directory(out.as_ref())?;
         }
         let module = match (self.program.as_deref(), self.module_base64) {
             (Some(name), None) => match programs::built_in(name) {
@@ -98,7 +98,7 @@ impl Run {
             (None, Some(path)) => input.read(path.as_ref())?,
             _ => return Err(ToolError::new("give only one of `stdin` and `stdin_path`")),
         };
-        for path in self.paths.iter() {
+        for path in &self.paths {
             input.add_tree(path.as_ref())?;
         }
         for InlineFile { name, text } in self.files {
