@@ -52,14 +52,14 @@ impl Console {
 
     /// Prints a wrapped paragraph.
     pub fn text(&self, text: &str) {
-        for line in wrap(text, "  ", columns()).iter() {
+        for line in &wrap(text, "  ", columns()) {
             self.line(line);
         }
     }
 
     /// Prints a dimmed paragraph.
     pub fn note(&self, text: &str) {
-        for line in wrap(text, "  ", columns()).iter() {
+        for line in &wrap(text, "  ", columns()) {
             self.put(&self.paint(Tone::Dim, line));
         }
     }
@@ -70,9 +70,9 @@ impl Console {
             return self.put(&self.paint(Tone::Good, "  passed"));
         }
         for failure in failures {
-            wrap(&format!("failed: {failure}"), "  ", columns())
-                .iter()
-                .for_each(|l| self.put(&self.paint(Tone::Bad, l)));
+            for line in &wrap(&format!("failed: {failure}"), "  ", columns()) {
+                self.put(&self.paint(Tone::Bad, line));
+            }
         }
     }
 

@@ -114,7 +114,10 @@ impl Line {
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|(_, text)| f.write_str(text))
+        for (_, text) in &self.0 {
+            f.write_str(text)?;
+        }
+        Ok(())
     }
 }
 
