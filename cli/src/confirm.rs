@@ -8,7 +8,9 @@ use crate::output::note;
 pub(crate) fn is_confirmed(question: &str) -> Result<bool> {
     let mut lines = question.split('\n');
     let last_line = lines.next_back().unwrap_or(question);
-    lines.for_each(note);
+    for line in lines {
+        note(line);
+    }
     mesh30k_terminal::prompt(&format!("{last_line} [y/N] "));
     let mut answer = String::new();
     if std::io::stdin().read_line(&mut answer).context("reading the answer")? == 0 {

@@ -22,7 +22,7 @@ pub(crate) fn fetch(url: &str, bytes_max: u64, timeout: Duration) -> Result<Vec<
     let is_proxied = config.proxy().is_some_and(|proxy| url.parse().is_ok_and(|uri| !proxy.is_no_proxy(&uri)));
     let answer = ureq::Agent::from(config).get(url).call();
     let bytes = answer.and_then(|mut answer| answer.body_mut().with_config().limit(bytes_max).read_to_vec());
-    let proxy = proxy_variable().filter(|_| is_proxied);
+    let proxy = if is_proxied { proxy_variable() } else { None };
     bytes.map_err(|error| anyhow!("{url} {}", failure(&error, proxy)))
 }
 

@@ -152,14 +152,15 @@ impl JoinedNode {
     /// Returns the error to show if the record names a data directory that no longer exists.
     pub(crate) fn moved() -> Option<UsageError> {
         let folder = Self::read()?.folder;
-        (!folder.path().exists()).then(|| {
-            UsageError(format!(
-                "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`. If it is \
-                 lost, run `mesh30k node restore BACKUP`, or start a new node with \
-                 `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
-                folder.path().display()
-            ))
-        })
+        if folder.path().exists() {
+            return None;
+        }
+        Some(UsageError(format!(
+            "the node's directory {} no longer exists; if you moved it, run `mesh30k join --dir NEW`. If it is \
+             lost, run `mesh30k node restore BACKUP`, or start a new node with \
+             `mesh30k init NAME` or `mesh30k join TOKEN|NETWORK`",
+            folder.path().display()
+        )))
     }
 
     /// Returns the recorded nodes that are running, newest first.
@@ -212,7 +213,10 @@ impl JoinedNode {
         let record = Record { node: self.clone(), machine: Some(Machine::this().clone()), sequence, file };
         replace(&record.file, &serde_json::to_string_pretty(&record)?)?;
         let (replaced, kept): (Vec<_>, Vec<_>) = earlier.into_iter().partition(|other| other.is_replaced_by(self));
-        replaced.into_iter().chain(surplus(kept)).try_for_each(|other| remove_record(&other.file))
+        for other in replaced.into_iter().chain(surplus(kept)) {
+            remove_record(&other.file)?;
+        }
+        Ok(())
     }
 
     /// Deletes the record that this machine has written for the node in `folder` since it booted.

@@ -7,7 +7,10 @@ use crate::session::Session;
 /// Returns the name of the member that runs `node`, or else the node's ID.
 pub(crate) fn node_name(session: &Session, node: NodeId) -> String {
     let member = session.members().iter().find(|member| member.node == node);
-    member.map_or_else(|| node.to_string(), |member| member.name.to_string())
+    match member {
+        Some(member) => member.name.to_string(),
+        None => node.to_string(),
+    }
 }
 
 /// Replaces each member's address and `node N` with its name. On a public network, the text is unchanged.

@@ -89,13 +89,18 @@ impl NodeDir {
     /// Loads the node's saved network file, if there is one.
     pub(crate) fn network(&self) -> Result<Option<NetworkFile>> {
         let path = self.dir.join(NETWORK_FILE);
-        Ok(path.exists().then(|| NetworkFile::read(&path)).transpose()?)
+        if !path.exists() {
+            return Ok(None);
+        }
+        Ok(Some(NetworkFile::read(&path)?))
     }
 
     /// Loads the node's genesis, if the directory holds a node.
     pub(crate) fn genesis(&self) -> Result<Option<Genesis>> {
-        let read = || read_json(&self.dir.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis file");
-        self.config.exists().then(read).transpose()
+        if !self.config.exists() {
+            return Ok(None);
+        }
+        read_json(&self.dir.join(GENESIS_FILE), NetworkFile::BYTES_MAX, "a genesis file").map(Some)
     }
 
     /// Returns the error for an attempt to use this directory, which has the genesis `own`, for another network.
@@ -113,7 +118,10 @@ impl NodeDir {
         if own.hash() != network.genesis().hash() {
             return Err(self.other_network(&own).into());
         }
-        Ok(self.network()?.map_or(Ok(()), |known| network.check_successor_of(&known))?)
+        if let Some(known) = self.network()? {
+            network.check_successor_of(&known)?;
+        }
+        Ok(())
     }
 
     /// Returns the saved configuration. Also merges in the settings from `network`, unless the node has already saved

@@ -23,7 +23,10 @@ pub(crate) fn error(error: &anyhow::Error) {
 
 /// Fails if any earlier write to stdout failed.
 pub(crate) fn complete() -> Result<()> {
-    mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
+    if let Some(error) = mesh30k_terminal::failure() {
+        bail!("the output could not be written: {error}");
+    }
+    Ok(())
 }
 
 /// Formats a time relative to `now`, using its two largest units: `in 4 min 10 s`, `2 h 5 min ago`.
@@ -66,7 +69,10 @@ pub(crate) fn sentence(error: &anyhow::Error) -> String {
 
 /// Formats a value, or `-` if it is missing.
 pub(crate) fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+    match value {
+        Some(value) => value.to_string(),
+        None => "-".to_owned(),
+    }
 }
 
 #[cfg(test)]

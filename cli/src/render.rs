@@ -202,8 +202,13 @@ impl Output {
                 }
             }
         }
-        self.notes.into_iter().map(Piece::Stderr).for_each(write);
-        self.failure.map_or(Ok(()), Err)
+        for text in self.notes {
+            write(Piece::Stderr(text));
+        }
+        match self.failure {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 }
 

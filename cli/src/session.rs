@@ -140,7 +140,10 @@ impl Session {
 
     /// Returns the directory of the node that commands query, or `None` if it is not a node of this user.
     pub(crate) fn local_node(&self) -> Option<NodeDir> {
-        self.queried_among(JoinedNode::running().filter(|_| self.api().is_some()).chain(JoinedNode::find()))
+        if self.api().is_none() {
+            return self.queried_among(JoinedNode::find().into_iter());
+        }
+        self.queried_among(JoinedNode::running().chain(JoinedNode::find()))
     }
 
     /// Returns the directory of the first node that commands query, among the testnet's nodes and then `joined`.
@@ -162,8 +165,11 @@ impl Session {
 
     /// Returns the members of a private mesh. The list is empty on a public network, and if no node is running.
     fn try_members(&self) -> Result<&[MemberRow], ClientError> {
-        let fetch = |client: ApiClient| Ok(client.get::<MemberList>("/v1/members")?.members);
-        self.members.get_or_init(|| self.client().map_or(Ok(Vec::new()), fetch)).as_deref().map_err(Clone::clone)
+        let members = self.members.get_or_init(|| match self.client() {
+            Ok(client) => Ok(client.get::<MemberList>("/v1/members")?.members),
+            Err(_) => Ok(Vec::new()),
+        });
+        members.as_deref().map_err(Clone::clone)
     }
 
     /// Returns an agent's full name, `NAME@OWNER`. In a private mesh, the owner is a member's name.
@@ -177,7 +183,10 @@ impl Session {
     /// Returns a member's name, or else the node's ID. [`Self::node`] accepts both.
     pub(crate) fn node_label(&self, node: NodeId) -> String {
         let member = self.members().iter().find(|member| member.node == node);
-        member.map_or_else(|| node.to_string(), |member| member.name.to_string())
+        match member {
+            Some(member) => member.name.to_string(),
+            None => node.to_string(),
+        }
     }
 
     fn member(&self, name: &str) -> Result<Option<&MemberRow>> {
@@ -186,24 +195,29 @@ impl Session {
 
     /// Returns a client for each node of the running local testnet. Returns an empty list if `--api` was given.
     pub(crate) fn testnet_nodes(&self) -> Vec<ApiClient> {
-        let testnet = self.testnet.as_ref().filter(|_| self.args.api.is_none());
-        testnet
-            .into_iter()
-            .flat_map(|testnet| &testnet.nodes)
-            .map(|node| ApiClient::with_timeout(&node.api, TESTNET_NODE_TIMEOUT))
-            .collect()
+        if self.args.api.is_some() {
+            return Vec::new();
+        }
+        let Some(testnet) = &self.testnet else { return Vec::new() };
+        testnet.nodes.iter().map(|node| ApiClient::with_timeout(&node.api, TESTNET_NODE_TIMEOUT)).collect()
     }
 
     /// Returns the keystore.
     pub(crate) fn keystore(&self) -> Result<Keystore> {
         let testnet = self.testnet.as_ref().map(|testnet| testnet.keys.clone());
-        let dir = self.args.keys.clone().or(testnet).map_or_else(running::default_keys_dir, Ok)?;
+        let dir = match self.args.keys.clone().or(testnet) {
+            Some(dir) => dir,
+            None => running::default_keys_dir()?,
+        };
         Ok(Keystore::new(dir))
     }
 
     /// Reads the passphrase from a file, the environment or the running testnet, or else prompts for it.
     pub(crate) fn passphrase(&self, prompt: &str) -> Result<Passphrase> {
-        self.given_passphrase()?.map_or_else(|| Ok(Passphrase::new(read_hidden(prompt)?)?), Ok)
+        match self.given_passphrase()? {
+            Some(passphrase) => Ok(passphrase),
+            None => Ok(Passphrase::new(read_hidden(prompt)?)?),
+        }
     }
 
     /// Like [`Self::passphrase`], but prompts twice, because a typing error would make a new key unusable.
@@ -218,10 +232,12 @@ impl Session {
     }
 
     fn given_passphrase(&self) -> Result<Option<Passphrase>> {
-        let file = self.args.passphrase_file.clone().or_else(|| {
-            let is_testnet_store = self.args.keys.is_none();
-            self.testnet.as_ref().filter(|_| is_testnet_store).map(|testnet| testnet.passphrase_file.clone())
-        });
+        let is_testnet_store = self.args.keys.is_none();
+        let file = match (&self.args.passphrase_file, &self.testnet) {
+            (Some(file), _) => Some(file.clone()),
+            (None, Some(testnet)) if is_testnet_store => Some(testnet.passphrase_file.clone()),
+            (None, _) => None,
+        };
         Ok(Passphrase::find(file.as_deref(), std::env::var(PASSPHRASE_VARIABLE).ok())?)
     }
 

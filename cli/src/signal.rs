@@ -15,7 +15,7 @@ pub(crate) fn on_signal<T: Send + 'static>(end: SyncSender<T>, message: T) -> Re
     let mut terminate = listen(SignalKind::terminate())?;
     // A handler would override `nohup`, so SIGHUP is also left alone if this system cannot tell.
     let handles_hangup = matches!(is_hangup_ignored(), Ok(false));
-    let mut hangup = handles_hangup.then(|| listen(SignalKind::hangup())).transpose()?;
+    let mut hangup = if handles_hangup { Some(listen(SignalKind::hangup())?) } else { None };
     thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {

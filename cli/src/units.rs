@@ -29,7 +29,10 @@ pub(crate) fn ftns(uftns: u64) -> String {
 /// Formats a size in the largest binary unit that gives a value of at least one.
 pub(crate) fn size(bytes: u64) -> String {
     let unit = [(30, "GiB"), (20, "MiB"), (10, "KiB")].into_iter().find(|(shift, _)| bytes >> *shift > 0_u64);
-    unit.map_or_else(|| format!("{bytes} B"), |(shift, name)| format!("{:.1} {name}", bytes as f64 / 2_f64.powi(shift)))
+    match unit {
+        Some((shift, name)) => format!("{:.1} {name}", bytes as f64 / 2_f64.powi(shift)),
+        None => format!("{bytes} B"),
+    }
 }
 
 /// Formats a price in FTNS, or as `free`.

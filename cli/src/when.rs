@@ -57,7 +57,10 @@ impl Span {
     pub(crate) fn within(min_ms: u64, max_ms: u64) -> impl Fn(&str) -> Result<Self, WhenError> + Clone + Send + Sync {
         move |text: &str| {
             let span = text.parse::<Self>()?;
-            (min_ms..=max_ms).contains(&span.ms).then_some(span).ok_or(WhenError::OutOfRange { min_ms, max_ms })
+            if !(min_ms..=max_ms).contains(&span.ms) {
+                return Err(WhenError::OutOfRange { min_ms, max_ms });
+            }
+            Ok(span)
         }
     }
 

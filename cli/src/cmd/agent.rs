@@ -223,15 +223,15 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
         present.chain(absent).collect(),
     );
     for SavedRow { name, failure, .. } in &saved {
-        for reason in failure.iter() {
+        if let Some(reason) = failure {
             out.line(format!("{name} is failing and is being restarted: {reason}"));
         }
     }
     for AttachedRow { name, breaker, model_failure, .. } in &attached {
-        for reason in model_failure.iter() {
+        if let Some(reason) = model_failure {
             out.line(format!("{name} is failing: {reason}"));
         }
-        for state in breaker.iter() {
+        if let Some(state) = breaker {
             out.line(format!("{name}: {state}; see `mesh30k agent logs {name}`"));
         }
     }
@@ -241,7 +241,10 @@ fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
 
 /// Describes an agent's shared context, if it or another agent with its name has one.
 fn context_line(AttachedRow { name, context, .. }: &AttachedRow) -> Option<String> {
-    let current = context.current.map_or_else(|| "no context".to_owned(), |hash| format!("context {}", hash.short()));
+    let current = match context.current {
+        Some(hash) => format!("context {}", hash.short()),
+        None => "no context".to_owned(),
+    };
     let remark = match (context.missed, &context.failure) {
         (Some(missed), Some(failure)) => format!(", and cannot catch up with {}: {failure}", missed.short()),
         (Some(missed), None) => format!(", and gets no work until it has caught up with {}", missed.short()),
@@ -286,10 +289,10 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     let mut out = Output::new(&Listed { attached: Some(&row), name: None, saved, earnings: Some(earnings) });
     let takes = row.work_us.map(|(p50, p95)| format!("median {}, p95 {}", millis(p50), millis(p95)));
     out.line(format!("{} is agent {}, {}", session.agent_name(row.name, row.owner), row.agent, state(&row)));
-    for description in row.description.iter() {
+    if let Some(description) = &row.description {
         out.line(format!("  purpose   {description}"));
     }
-    for schema in row.input_schema.iter() {
+    if let Some(schema) = &row.input_schema {
         out.line(format!("  input     {schema}"));
     }
     out.line(format!("  allow     {}", with_names(session, &row.allow.to_string())));
@@ -297,7 +300,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     if !row.checks.is_empty() {
         out.line(format!("  checks    {}", Vec::from_iter(row.checks.iter().map(ToString::to_string)).join(", ")));
     }
-    for state in row.breaker.iter() {
+    if let Some(state) = &row.breaker {
         out.line(format!("  breaker   {state}"));
     }
     if let Some(limit) = row.events_per_hour {
@@ -325,11 +328,11 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
         let since = from_now(TimeMs(wall_ms()), earnings.since);
         out.line(format!("  earned    {income} for {parts} paid tasks since {since}"));
     }
-    for it in saved.iter() {
+    if let Some(it) = saved {
         out.line(format!("  saved     {}", it.file.display()));
     }
     let failure = saved.and_then(|it| it.failure.as_ref()).or(row.failure.as_ref()).or(row.model_failure.as_ref());
-    for reason in failure.iter() {
+    if let Some(reason) = failure {
         out.line(format!("  failure   {reason}"));
     }
     Ok(out)

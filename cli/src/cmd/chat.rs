@@ -136,7 +136,10 @@ impl Partners {
         }
         let mut partners: Vec<_> = self.model.into_iter().map(|name| Partner::Model { name }).collect();
         if let Some(text) = &self.agent {
-            let (name, owner) = text.split_once('@').map_or((text.as_str(), None), |(name, owner)| (name, Some(owner)));
+            let (name, owner) = match text.split_once('@') {
+                Some((name, owner)) => (name, Some(owner)),
+                None => (text.as_str(), None),
+            };
             let name =
                 AgentAddress { name: name.parse()?, owner: owner.map(|text| session.account(text)).transpose()? };
             partners.push(Partner::Agent { name, host: self.host.map(|text| session.node(&text)).transpose()? });

@@ -111,7 +111,10 @@ impl Doctor {
             return Ok(session.local_node());
         }
         let running = JoinedNode::find().map(|joined| joined.folder).filter(|folder| folder.holder().is_some());
-        running.or_else(|| session.local_node()).map_or_else(|| self.place.folder(), Ok).map(Some)
+        match running.or_else(|| session.local_node()) {
+            Some(folder) => Ok(Some(folder)),
+            None => self.place.folder().map(Some),
+        }
     }
 }
 

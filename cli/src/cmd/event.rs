@@ -260,7 +260,10 @@ impl ActionOptions {
 /// Extracts a question keyword from free text, such as "what is your context hash?".
 fn parse_question(text: &str) -> Result<QuestionKind, UnknownQuestion> {
     let plain = text.to_lowercase().replace([' ', '-'], "_");
-    QuestionKind::ALL.into_iter().find(|kind| plain.contains(kind.name())).map_or_else(|| text.parse(), Ok)
+    match QuestionKind::ALL.into_iter().find(|kind| plain.contains(kind.name())) {
+        Some(kind) => Ok(kind),
+        None => text.parse(),
+    }
 }
 
 impl EventOptions {

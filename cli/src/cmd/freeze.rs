@@ -74,8 +74,10 @@ fn submit(session: &Session, key: &str, op: Operation) -> Result<Output> {
     let key = session.operator_key(key, "")?;
     // Submit immediately, because this is an emergency stop. Look up the operators only if submission fails.
     let submitted = session.submit(key, op).map_err(|error| {
-        let lookup = || session.client().ok()?.operators().ok();
-        match matches!(error.downcast_ref(), Some(WalletError::Client(_))).then(lookup).flatten() {
+        if !matches!(error.downcast_ref(), Some(WalletError::Client(_))) {
+            return error;
+        }
+        match session.client().ok().and_then(|client| client.operators().ok()) {
             Some(operators) if operators.threshold >= 2 => RefusedError(format!(
                 "{} operators must sign; add --offline {name}.json, and let each operator run `mesh30k wallet tx sign \
                  {name}.json`",

@@ -82,7 +82,8 @@ impl Join {
         {
             damage::repair(&folder)?;
         }
-        if let Some(dir) = self.node.dir.as_deref().filter(|_| self.if_own)
+        if self.if_own
+            && let Some(dir) = self.node.dir.as_deref()
             && !claim::is_served_here(&NodeDir::at(dir)?)?
         {
             // After a failure, launchd would restart the service for ever.
@@ -112,7 +113,7 @@ impl Join {
         {
             (folder, network, None)
         } else {
-            let moved = JoinedNode::moved().filter(|_| self.network.is_none() && dir.is_none());
+            let moved = if self.network.is_none() && dir.is_none() { JoinedNode::moved() } else { None };
             let source = Source::named(self.network.as_deref()).map_err(|error| moved.unwrap_or(error))?;
             let network = source.read()?;
             let folder = NodeDir::of(dir, network.genesis().chain)?;

@@ -109,7 +109,11 @@ impl LaunchTestNetwork {
         let listen = if host.is_ipv6() { format!("/ip6/::/tcp/{p2p_port}") } else { config.p2p.listen.join(",") };
         let publish = SocketAddr::new(wildcard(host), PUBLIC_PORT).to_string();
         // Fail before the genesis exists.
-        drop(bind(PUBLISH_KEY, config.network.publish().map_or_else(|| publish.parse(), Ok)?)?);
+        let socket = match config.network.publish() {
+            Some(socket) => socket,
+            None => publish.parse()?,
+        };
+        drop(bind(PUBLISH_KEY, socket)?);
         let defaults = [
             ("p2p.listen", listen),
             ("p2p.announce", endpoints.p2p.clone()),

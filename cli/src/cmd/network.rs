@@ -160,10 +160,11 @@ impl Network {
             Self::Page(page) => page.run(session),
             Self::Init(init) => init.run(now),
             Self::Add { file, introductions } => edit(&file, |network| {
-                introductions.iter().try_for_each(|path| {
+                for path in introductions.iter() {
                     let added = founding::add(network, &Introduction::read(path)?);
-                    added.with_context(|| format!("cannot add {}", path.display()))
-                })
+                    added.with_context(|| format!("cannot add {}", path.display()))?;
+                }
+                Ok(())
             }),
             Self::Sign { file, key, no_node } => sign(session, &file, &key, no_node),
             Self::Check { file, has, after } => check(&file, &has, after.as_deref(), now),
@@ -209,7 +210,9 @@ impl Renew {
 impl EditionArgs {
     fn apply(&self, network: &mut NetworkDescription, now: TimeMs) -> Result<()> {
         let expires = self.expires.resolve_at(now);
-        network.starts = self.starts.map_or(network.starts, |starts| starts.resolve_at(now));
+        if let Some(starts) = self.starts {
+            network.starts = starts.resolve_at(now);
+        }
         let usable = network.starts.max(now);
         ensure!(expires > usable, UsageError(format!("--expires is {expires}; it must be later than {usable}")));
         if let Some(latest) = network.latest_expiry() {
@@ -250,7 +253,7 @@ fn sign(session: &Session, path: &Path, key: &str, no_node: bool) -> Result<Outp
     let mut file = NetworkFile::read(path)?;
     is_signed(&file)?;
     check_genesis(&file)?;
-    if let Some(checkpoint) = file.description().checkpoint.filter(|_| !no_node) {
+    if !no_node && let Some(checkpoint) = file.description().checkpoint {
         let confirmed = checkpoint::confirm(session, file.genesis(), &checkpoint);
         confirmed.context("your node cannot confirm the trusted checkpoint (use --no-node to skip this check)")?;
     }

@@ -196,7 +196,8 @@ impl Node {
                 backup::restore(session, &backup, dir.as_deref(), only_member, &keep)
             }
             Self::Resources { place } => {
-                resources::show(session, place.is_given().then(|| place.config_file()).transpose()?.as_deref())
+                let config = if place.is_given() { Some(place.config_file()?) } else { None };
+                resources::show(session, config.as_deref())
             }
             Self::Service(command) => command.run(),
             Self::Logs(command) => command.run(session),

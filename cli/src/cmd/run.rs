@@ -62,7 +62,10 @@ impl Run {
 fn describe(best: &FoundRow) -> String {
     let FoundRow { agent, class, host, score, .. } = best;
     let impedance_ms = best.z_us / 1_000;
-    let reliability = best.reliability_ppm.map_or_else(|| "unknown".to_owned(), percent);
+    let reliability = match best.reliability_ppm {
+        Some(ppm) => percent(ppm),
+        None => "unknown".to_owned(),
+    };
     format!(
         "best agent: {agent} of class {class} on node {host}, score {score}, impedance {impedance_ms} ms, reliability \
          score {reliability}"

@@ -96,7 +96,7 @@ fn write_status(out: &mut Output, session: Session) -> Result<()> {
     let columns = screen::columns();
     // Without alerts, the headline depends on the other machines.
     let client = session.client()?.with_new_timeout(AGENT_COUNTS_TIMEOUT);
-    let pool: Option<PoolAnswer> = state.status.alerts.is_empty().then(|| client.get("/v1/pool"));
+    let pool: Option<PoolAnswer> = if state.status.alerts.is_empty() { Some(client.get("/v1/pool")) } else { None };
     out.styled(screen::headline(&state.status, pool.as_ref()).fold(columns));
     out.styled(screen::alerts(&state.status.alerts, columns));
     out.lazy_text(move |out| write_summary(out, &session, state, pool, columns));
@@ -145,7 +145,10 @@ fn governance_lines(session: &Session, client: &ApiClient, state: &mut LiveState
         match client.proposals(&ProposalsQuery { needs_vote: true, voters: accounts, limit, ..Default::default() }) {
             Ok(needed) => {
                 let names = session.names();
-                let name = |account: &AccountId| voters.name(account).map_or_else(|| names.of(account), str::to_owned);
+                let name = |account: &AccountId| match voters.name(account) {
+                    Some(name) => name.to_owned(),
+                    None => names.of(account),
+                };
                 lines = governance::needed_votes(&needed, &name, now, columns);
                 remove_listed(state, &needed);
             }

@@ -184,7 +184,10 @@ impl Task {
 /// Parses a full or abbreviated id.
 fn id_prefix(text: &str) -> Result<String, &'static str> {
     let is_valid = (1..=64).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_valid.then(|| text.to_ascii_lowercase()).ok_or("use up to 64 hexadecimal digits; see `mesh30k task list`")
+    if !is_valid {
+        return Err("use up to 64 hexadecimal digits; see `mesh30k task list`");
+    }
+    Ok(text.to_ascii_lowercase())
 }
 
 impl TaskId {
@@ -231,7 +234,7 @@ impl Retry {
         let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
         let given_dir = self.fetch.output.as_deref().map(path::absolute).transpose()?;
         let is_same_dir = recorded_dir.is_some() && (given_dir.is_none() || given_dir == recorded_dir);
-        let earlier = is_same_dir.then(|| client.task_parts(&task.id)).transpose()?;
+        let earlier = if is_same_dir { Some(client.task_parts(&task.id)?) } else { None };
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
             return run::detach(&client, &task, Extra::new());

@@ -228,7 +228,10 @@ fn describe_transaction(row: &HistoryRow, account: &AccountId, names: &Names) ->
     match &row.payment {
         Some(PaymentRow { to, amount_uftns, .. }) if row.transaction.succeeded == Some(true) => {
             if row.account == *account {
-                format!("paid {amount_uftns} to {}", to.map_or_else(|| "several".to_owned(), |to| names.of(&to)))
+                match to {
+                    Some(to) => format!("paid {amount_uftns} to {}", names.of(to)),
+                    None => format!("paid {amount_uftns} to several"),
+                }
             } else {
                 format!("received {amount_uftns} from {}", names.of(&row.account))
             }

@@ -52,7 +52,9 @@ pub(crate) fn running(status: &Status, ahead_ms: i64) -> Vec<Finding> {
     };
     let mut findings: Vec<_> = steps(status, ahead_ms).into_iter().take(reached).collect();
     findings.extend(status.nat.map(nat));
-    findings.extend((status.peers > 0).then(|| reachability(status.reachability)));
+    if status.peers > 0 {
+        findings.push(reachability(status.reachability));
+    }
     findings.extend(paths(&status.paths));
     findings.extend(status.warnings.iter().map(|warning| Severity::Warn.of_error(Kind::Mesh, warning)));
     // These are faults of the mesh, so they do not fail this node's check.
@@ -188,7 +190,9 @@ fn bootstrap(probes: &[Probe], proxy_variable: Option<&str>, has_peers: bool) ->
         let kind = if miss == ProbeFailure::Unresolved { Kind::Dns } else { Kind::Bootstrap };
         findings.push(severity.of(kind, format!("{} {cause}", probe.place)).with_remedy(remedy));
     }
-    if let Some(variable) = proxy_variable.filter(|_| severity == Severity::Fail) {
+    if severity == Severity::Fail
+        && let Some(variable) = proxy_variable
+    {
         let cause = format!("{variable} is set, but nodes do not use a proxy");
         let remedy = "they need direct outbound TCP";
         findings.push(severity.of(Kind::Proxy, cause).with_remedy(remedy));

@@ -49,15 +49,20 @@ impl Facts {
     /// Collects all facts. This takes several seconds if a bootstrap node does not respond.
     pub(crate) fn gather(config: &Config) -> Result<Self> {
         let genesis = config.genesis()?;
-        let bootstrap =
-            (!genesis.kind().is_private()).then(|| probe_all(&genesis.context(), &config.network.bootstrap));
-        let bootstrap = bootstrap.transpose().context("probing the bootstrap nodes")?;
+        let bootstrap = if genesis.kind().is_private() {
+            None
+        } else {
+            Some(probe_all(&genesis.context(), &config.network.bootstrap).context("probing the bootstrap nodes")?)
+        };
         let holder = datadir::holder(&config.node.data_dir);
-        let process = holder.map_or(Process::Stopped, |pid| match client(config).status() {
-            Ok(status) => Process::Running(Box::new(status)),
-            Err(ClientError::Refused(problem)) => Process::Starting(problem.detail),
-            Err(_) => Process::Unresponsive { pid },
-        });
+        let process = match holder {
+            Some(pid) => match client(config).status() {
+                Ok(status) => Process::Running(Box::new(status)),
+                Err(ClientError::Refused(problem)) => Process::Starting(problem.detail),
+                Err(_) => Process::Unresponsive { pid },
+            },
+            None => Process::Stopped,
+        };
         let keys = Keys::inspect(config);
         let disk = Disk::inspect(config)?;
         let ports = Port::inspect(config, holder.is_some());

@@ -23,8 +23,10 @@ pub(crate) fn is_live(status: &Status) -> bool {
 
 /// Downloads the published file of a test network, and returns a failure if it has another genesis than `known`.
 pub(crate) fn check(known: &NetworkFile) -> Option<Finding> {
-    let is_test_network = known.genesis().chain.is_test_network();
-    let url = known.description().pages.get(NetworkFile::JOIN_PAGE).filter(|_| is_test_network)?;
+    if !known.genesis().chain.is_test_network() {
+        return None;
+    }
+    let url = known.description().pages.get(NetworkFile::JOIN_PAGE)?;
     // A failed download is no evidence of a reset, and other checks report a server that is down.
     let served = download(url).ok().filter(|served| served.fingerprint() != known.fingerprint())?;
     let cause = format!("This network was reset: {url} now serves a new network, {}.", served.genesis().chain);

@@ -85,7 +85,10 @@ impl Matcher {
             let (length, values) = self.phrase(phrase, tokens, false)?;
             self.in_order(next, tokens.get(length..)?, &joined(slots, values)?)
         });
-        taken.or_else(|| may_skip.then(|| self.in_order(later, tokens, slots))?)
+        if taken.is_none() && may_skip {
+            return self.in_order(later, tokens, slots);
+        }
+        taken
     }
 
     /// Returns the length and captured values of `phrase` if it is a prefix of `tokens`.

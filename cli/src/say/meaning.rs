@@ -45,19 +45,23 @@ fn filled(word: &str, slots: &Slots) -> Option<String> {
     let Some(inner) = word.strip_prefix('{').and_then(|word| word.strip_suffix('}')) else {
         return Some(word.to_owned());
     };
-    let (names, default) = inner.split_once(':').map_or((inner, None), |(names, default)| (names, Some(default)));
+    let (names, default) = match inner.split_once(':') {
+        Some((names, default)) => (names, Some(default)),
+        None => (inner, None),
+    };
     names.split('|').find_map(|name| slots.get(name).map(String::as_str)).or(default).map(str::to_owned)
 }
 
 impl fmt::Display for Translation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("mesh30k")?;
-        self.arguments.iter().try_for_each(|word| {
+        for word in &self.arguments {
             if word.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_:.,/=".contains(letter)) {
-                write!(f, " {word}")
+                write!(f, " {word}")?;
             } else {
-                write!(f, " '{}'", word.replace('\'', r"'\''"))
+                write!(f, " '{}'", word.replace('\'', r"'\''"))?;
             }
-        })
+        }
+        Ok(())
     }
 }

@@ -60,7 +60,7 @@ fn every_rule_yields_valid_command() {
         };
         let meanings: Vec<Translation> = ["agent", "sector"].into_iter().filter_map(without).collect();
         assert!(!meanings.is_empty() && !rule.forms.is_empty(), "{}", rule.template);
-        for meaning in meanings.iter() {
+        for meaning in &meanings {
             parse(meaning).unwrap();
         }
         assert!(!rule.writes || rule.forms.iter().all(|form| matches!(form, Form::InOrder(_))), "{}", rule.template);

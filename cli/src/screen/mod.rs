@@ -63,9 +63,10 @@ pub(crate) fn command(words: &str) -> Line {
 pub(crate) fn headline(status: &Status, pool: Option<&pool::PoolAnswer>) -> Line {
     let worst = status.alerts.first().map(|alert| alert.severity);
     let alike = status.alerts.iter().filter(|alert| Some(alert.severity) == worst).count();
+    // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
+    let missed_slos = if status.kind.is_private() { 0 } else { status.slis.missed().count() };
     let verdict = match worst {
-        // The members of a private mesh sleep and restart routinely, so only `report` shows its SLOs.
-        None | Some(Severity::Ok) => match status.slis.missed().filter(|_| !status.kind.is_private()).count() {
+        None | Some(Severity::Ok) => match missed_slos {
             0 => match pool::trouble(pool) {
                 None => Tone::Good.of("All is well"),
                 Some(trouble) => Tone::Good.of("Running").and(Tone::Warn, format!(", {trouble}")),

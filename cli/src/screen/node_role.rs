@@ -38,10 +38,12 @@ fn unmet_phrase(condition: HubCondition) -> String {
 
 /// Describes the projected traffic and disk growth, and whether pruning limits the growth.
 pub(super) fn usage_sentences(status: &Status) -> Vec<String> {
-    let monthly = status.usage.map_or_else(
-        || "measuring".to_owned(),
-        |usage| format!("{} of traffic, {} of disk growth", size(usage.traffic_bytes), size(usage.disk_growth_bytes)),
-    );
+    let monthly = match status.usage {
+        Some(usage) => {
+            format!("{} of traffic, {} of disk growth", size(usage.traffic_bytes), size(usage.disk_growth_bytes))
+        }
+        None => "measuring".to_owned(),
+    };
     let pruning = status.retention_ms.map(|ms| pruning_sentence(status.usage, ms));
     let archive = status.disk.is_archive.then(|| "archive node: keeps every block".to_owned());
     [format!("per month: {monthly}")].into_iter().chain(pruning).chain(archive).collect()

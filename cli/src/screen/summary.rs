@@ -67,8 +67,13 @@ impl Summary<'_> {
 
     /// Renders the pool of a private mesh, which takes the place of the agent counts.
     pub(crate) fn private_pool(&self, columns: usize) -> Option<Vec<Line>> {
-        let waiting = || label(Tone::Dim, "pool").paragraph(Tone::Plain, "asking the members", columns);
-        self.state.status.kind.is_private().then(|| self.pool.map_or_else(waiting, |pool| pool::lines(pool, columns)))
+        if !self.state.status.kind.is_private() {
+            return None;
+        }
+        Some(match self.pool {
+            Some(pool) => pool::lines(pool, columns),
+            None => label(Tone::Dim, "pool").paragraph(Tone::Plain, "asking the members", columns),
+        })
     }
 
     /// Renders the given topics, omitting empty ones.
@@ -101,13 +106,17 @@ impl Summary<'_> {
     pub(crate) fn event(&self, event: &EventReport) -> String {
         let when = self.when(instant(event.at_us));
         let mut all = count(event.selected as usize, "agent");
-        all.extend((event.emulated > 0).then(|| format!(" ({} emulated)", grouped(event.emulated))));
+        if event.emulated > 0 {
+            all.push_str(&format!(" ({} emulated)", grouped(event.emulated)));
+        }
         if event.state != "complete" {
             return format!("{when}: {} for {all}", event.state);
         }
         let mut sentence =
             format!("{when}: {} of {all} acted within 10 ms of T", percent(event.on_time, event.selected));
-        sentence.extend((event.failed > 0).then(|| format!("; {} failed", grouped(event.failed))));
+        if event.failed > 0 {
+            sentence.push_str(&format!("; {} failed", grouped(event.failed)));
+        }
         sentence
     }
 
@@ -131,10 +140,10 @@ impl Summary<'_> {
             Topic::Mesh if pause(status).is_some() => ("mesh", vec!["agent counts are unknown".to_owned()]),
             Topic::Mesh => (
                 "mesh",
-                vec![
-                    self.agent_counts
-                        .map_or_else(|| "currently unknown".to_owned(), |agent_counts| agent_counts.sentence()),
-                ],
+                vec![match self.agent_counts {
+                    Some(agent_counts) => agent_counts.sentence(),
+                    None => "currently unknown".to_owned(),
+                }],
             ),
             Topic::Members => ("members", self.must_stay().into_iter().collect()),
             Topic::Control => ("control", status.one_party_label().into_iter().collect()),
@@ -156,7 +165,10 @@ impl Summary<'_> {
         let has_no_seat = |node: NodeId| self.members.iter().any(|member| member.node == node && !member.is_validator);
         let full = pool::machines_in(self.pool, HostCondition::DiskFull);
         let full: Vec<&str> = full.iter().filter(|row| !has_no_seat(row.node)).map(|row| row.name.as_str()).collect();
-        (status.kind.is_private() && status.not_ready.is_empty()).then(|| match &names[..] {
+        if !status.kind.is_private() || !status.not_ready.is_empty() {
+            return None;
+        }
+        Some(match &names[..] {
             _ if !full.is_empty() => {
                 format!("the disk is full on {}, so the ledger may pause if a member goes offline", full.join(" and "))
             }
@@ -189,7 +201,9 @@ impl Summary<'_> {
         ];
         sentences.extend(super::versions::sentence(&status.version, &status.peer_versions, self.members));
         sentences.extend(paths(&status.paths).map(|finding| format!("paths: {}", finding.cause)));
-        if let Some(Ok(own)) = self.pool.filter(|_| !status.kind.is_private()) {
+        if !status.kind.is_private()
+            && let Some(Ok(own)) = self.pool
+        {
             sentences.push(pool::load(own));
         }
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
@@ -203,8 +217,10 @@ impl Summary<'_> {
 
     fn earned(&self) -> Vec<String> {
         // In a private mesh work is free, and `mesh member list` counts it.
-        let earnings = self.state.earnings.as_ref().filter(|_| !self.state.status.kind.is_private());
-        let Some(earnings) = earnings else { return Vec::new() };
+        if self.state.status.kind.is_private() {
+            return Vec::new();
+        }
+        let Some(earnings) = &self.state.earnings else { return Vec::new() };
         let work = earnings.total;
         let span = if earnings.is_complete { "in the last day" } else { "so far (still counting)" };
         let tasks = if work.parts == 0 {
@@ -237,7 +253,10 @@ impl Summary<'_> {
 
     fn node_name(&self, node: NodeId) -> String {
         let member = self.members.iter().find(|member| member.node == node);
-        member.map_or_else(|| format!("node {node}"), |member| member.name.to_string())
+        match member {
+            Some(member) => member.name.to_string(),
+            None => format!("node {node}"),
+        }
     }
 
     fn job(&self, row: &BackgroundJobRow) -> String {

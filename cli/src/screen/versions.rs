@@ -14,8 +14,12 @@ pub(crate) fn sentence(own: &str, peers: &[VersionRow], members: &[MemberRow]) -
     let describe = |row: &VersionRow| {
         let mut text = format!("{} on {}", row.version, row.nodes.iter().map(name).collect::<Vec<_>>().join(", "));
         let unnamed = row.count.saturating_sub(row.nodes.len());
-        text.extend((unnamed > 0).then(|| format!(" and {unnamed} more")));
-        text.extend((!row.is_compatible).then_some(" (incompatible)"));
+        if unnamed > 0 {
+            text.push_str(&format!(" and {unnamed} more"));
+        }
+        if !row.is_compatible {
+            text.push_str(" (incompatible)");
+        }
         text
     };
     match peers {

@@ -66,7 +66,10 @@ impl SavedToken {
     fn load() -> Result<Option<Self>> {
         let Ok(dir) = data_home() else { return Ok(None) };
         let path = dir.join(FILE);
-        let saved = path.exists().then(|| read_json(&path, BYTES_MAX, "a saved token")).transpose();
+        if !path.exists() {
+            return Ok(None);
+        }
+        let saved = read_json(&path, BYTES_MAX, "a saved token").map(Some);
         saved.context("cannot read your token; save it again with `mesh30k node token use URL`")
     }
 }

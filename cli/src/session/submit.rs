@@ -151,7 +151,9 @@ impl Session {
     pub(crate) fn remember_file(&self, file: &TransactionFile, path: &Path) {
         let Ok(files) = self.open_files() else { return };
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        files.remember(file.transaction(), &path.display().to_string()).iter().for_each(note);
+        for warning in files.remember(file.transaction(), &path.display().to_string()) {
+            note(warning);
+        }
     }
 
     /// Warns if the next transaction of `key` takes the nonce of a file that is still collecting signatures.
@@ -159,7 +161,9 @@ impl Session {
         let client = self.client()?;
         // If the key is unusable, the caller reports that with better advice.
         if let (Ok(files), Ok((account, _))) = (self.open_files(), self.sender(key)) {
-            files.superseded_by_next(&client, account).iter().for_each(note);
+            for warning in files.superseded_by_next(&client, account) {
+                note(warning);
+            }
         }
         Ok(())
     }

@@ -130,7 +130,10 @@ fn mode_of(parent: &ArgMatches, path: &str) -> WriteMode {
     if matches.get_flag("dry_run") {
         return WriteMode::DryRun;
     }
-    let Some(path) = is_write.then(|| matches.get_one::<PathBuf>("offline")).flatten() else { return WriteMode::Send };
+    if !is_write {
+        return WriteMode::Send;
+    }
+    let Some(path) = matches.get_one::<PathBuf>("offline") else { return WriteMode::Send };
     let valid_ms = matches.get_one::<Span>("valid_for").map(|span| span.ms);
     WriteMode::Offline {
         path: path.clone(),

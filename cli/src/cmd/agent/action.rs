@@ -81,9 +81,10 @@ impl Actor {
     pub(super) fn act(&self, event: EventTarget, payload: &[u8], attempt: &Attempt, gate: Gate) -> Step {
         let failed = |failure: FailRequest| Step::failed(&failure.reason);
         match self {
-            Self::Program(program) => program
-                .act(event, payload, attempt, gate)
-                .map_or_else(failed, |(status, stderr)| Step::of_exit(status, &stderr)),
+            Self::Program(program) => match program.act(event, payload, attempt, gate) {
+                Ok((status, stderr)) => Step::of_exit(status, &stderr),
+                Err(failure) => failed(failure),
+            },
             Self::Person(person) => match person.confirm(payload, attempt, gate) {
                 Ok(None) => Step { started_us: Some(wall_us()), ..Step::new(ReportState::Done) },
                 Ok(Some(objection)) => Step::with_reason(ReportState::Conflict, &objection),

@@ -135,13 +135,16 @@ impl Attach {
         if self.trial.is_some() && !definition.takes_tasks() {
             bail!(UsageError("this --on-event agent takes no tasks, so it has no trial; remove --trial".to_owned()));
         }
-        let name = match definition.program()?.filter(|_| self.mcp && self.name.is_none()) {
-            Some(program) => name_of_server(session, &program)?,
-            None => self.name()?,
+        let name = match definition.program()? {
+            Some(program) if self.mcp && self.name.is_none() => name_of_server(session, &program)?,
+            _ => self.name()?,
         };
         // A person is asked a trial question only on request. A tool could have effects.
         let has_trial = !self.no_trial && !definition.person && !definition.mcp && definition.takes_tasks();
-        let input = self.trial.or_else(|| has_trial.then(|| TRIAL_INPUT.to_owned()));
+        let input = match self.trial {
+            None if has_trial => Some(TRIAL_INPUT.to_owned()),
+            given => given,
+        };
         if definition.has_concurrent_runs() {
             note(PRIVATE_DIRECTORIES);
         }

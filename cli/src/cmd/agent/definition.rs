@@ -271,20 +271,29 @@ impl Definition {
     /// Returns what the node must know about the agent. `kind` selects the default price, and `found` is the result of
     /// [`Self::find_model`].
     pub(super) fn declaration(&self, name: AgentName, kind: NetworkKind, found: Option<&Found>) -> Result<Declaration> {
-        let usual = self.model.as_ref().map(|_| Skill::Infer).or_else(|| self.person.then_some(Skill::Review));
+        let usual = if self.model.is_some() {
+            Skill::Infer
+        } else if self.person {
+            Skill::Review
+        } else {
+            Skill::default()
+        };
         let price = self.price.as_deref().map(str::parse::<Uftns>).transpose().context("invalid price")?;
         let spend = self.spend.as_deref().map(str::parse::<Uftns>).transpose().context("invalid spending limit")?;
-        let skill = self.skill.or(usual).unwrap_or_default();
+        let skill = self.skill.unwrap_or(usual);
         let slots = found.map_or(1, |found| found.facts.slots.unwrap_or(MODEL_SLOTS).min(MODEL_SLOTS_MAX));
         // Clients use the name that the owner typed: the model's, unless the agent has a name of its own.
         let id = self.model.clone().filter(|id| agent_name_of(id) == Ok(name)).unwrap_or_else(|| name.to_string());
-        let model = found.filter(|_| skill == Skill::Infer).map(|found| ModelInfo {
-            id,
-            context_tokens: self.context.or(found.facts.context_tokens),
-            parameters: found.facts.parameters,
-            state: found.facts.state,
-            abilities: found.facts.abilities,
-        });
+        let model = match found {
+            Some(found) if skill == Skill::Infer => Some(ModelInfo {
+                id,
+                context_tokens: self.context.or(found.facts.context_tokens),
+                parameters: found.facts.parameters,
+                state: found.facts.state,
+                abilities: found.facts.abilities,
+            }),
+            _ => None,
+        };
         Ok(Declaration {
             tools: Vec::new(),
             name,

@@ -73,7 +73,7 @@ impl ModelTerms {
 
     /// Returns whether `account` may call the models of a node whose account is `owner`.
     pub(in crate::cmd) fn allows(&self, owner: &AccountId, account: &AccountId) -> bool {
-        self.allow.clone().map_or_else(AllowList::default, AllowList).allows(owner, account)
+        self.allow.clone().map(AllowList).unwrap_or_default().allows(owner, account)
     }
 
     fn definition(&self, model: &str) -> Definition {

@@ -37,7 +37,13 @@ impl Person {
     pub(super) fn at_terminal() -> Self {
         let person = Self::without_terminal();
         let sender = person.keyboard.clone();
-        thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+        thread::spawn(move || {
+            for line in stdin().lines().map_while(Result::ok) {
+                if sender.send(line).is_err() {
+                    break;
+                }
+            }
+        });
         person
     }
 
@@ -61,7 +67,7 @@ impl Person {
         let typed = self.typed.lock();
         if stdin().is_terminal() {
             // Discard input that was typed before the prompt was shown.
-            typed.try_iter().for_each(drop);
+            while typed.try_recv().is_ok() {}
         }
         typed
     }
@@ -79,7 +85,9 @@ fn readable(input: &[u8]) -> Result<&str, FailRequest> {
 }
 
 fn show(text: &str) {
-    text.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)).for_each(note);
+    for line in text.lines().flat_map(|line| wrap(line, "  | ", COLUMNS)) {
+        note(line);
+    }
 }
 
 impl Backend for Person {

@@ -276,9 +276,14 @@ impl Program {
         let dir = dir.map_err(|error| {
             retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
         })?;
-        let held_input = gate.is_some().then(|| dir.write_input(input)).transpose();
-        let held_input = held_input
-            .map_err(|error| retryable_failure(format!("cannot write the input to a temporary file: {error}")))?;
+        let held_input = if gate.is_some() {
+            let path = dir
+                .write_input(input)
+                .map_err(|error| retryable_failure(format!("cannot write the input to a temporary file: {error}")))?;
+            Some(path)
+        } else {
+            None
+        };
         let mut command = self.command_with(held_input.as_deref());
         match purpose {
             Purpose::Job(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
@@ -293,7 +298,11 @@ impl Program {
                 work_dir.map_err(|error| retryable_failure(format!("cannot create a working directory: {error}")))?;
             command.current_dir(&work_dir).env("PWD", &work_dir);
         }
-        command.stdin(gate.map_or_else(Stdio::piped, Gate::into_stdin)).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let stdin = match gate {
+            Some(gate) => gate.into_stdin(),
+            None => Stdio::piped(),
+        };
+        command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child =
             command.spawn().map_err(|error| retryable_failure(format!("cannot start the program: {error}")))?;
         // The command's copy of the gate would hide the reaper's death.
@@ -387,7 +396,8 @@ pub(super) fn has_exited(child: &Child) -> bool {
 /// Kills the child's process group. Something is left in it only if the reaper was killed or suspended.
 fn kill_group(child: &mut Child) {
     // Both calls fail only if the process has already exited.
-    let _ = (kill_process_group(Pid::from_child(child), Signal::KILL), child.kill());
+    let _ = kill_process_group(Pid::from_child(child), Signal::KILL);
+    let _ = child.kill();
 }
 
 #[cfg(test)]

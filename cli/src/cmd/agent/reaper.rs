@@ -123,7 +123,8 @@ impl Reaper {
     fn reap(&mut self) -> bool {
         loop {
             match wait(WaitOptions::NOHANG) {
-                Ok(Some((pid, status))) => self.status = self.status.or((pid == self.program).then_some(status)),
+                Ok(Some((pid, status))) if pid == self.program && self.status.is_none() => self.status = Some(status),
+                Ok(Some(_)) => {}
                 Ok(None) => return true,
                 Err(_) => return false,
             }

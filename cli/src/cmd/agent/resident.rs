@@ -67,7 +67,9 @@ impl<'a> Resident<'a> {
         let mut command = self.program.command();
         command.env("MESH30K_API", self.client.base()).env("MESH30K_WORK_TOKEN", self.token);
         command.env("MESH30K_WORK_SLOTS", self.declared.slots.to_string()).stdin(Stdio::null());
-        command.envs(self.declared.on_event.then_some(("MESH30K_ON_EVENT", "1")));
+        if self.declared.on_event {
+            command.env("MESH30K_ON_EVENT", "1");
+        }
         let (mut output, writer) = io::pipe().context("cannot create a pipe for the program's output")?;
         command.stdout(writer.try_clone()?).stderr(writer);
         let log = Arc::clone(&self.log);

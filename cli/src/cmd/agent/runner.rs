@@ -90,8 +90,12 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         is_stopping: AtomicBool::new(false),
     });
     server.spawn_watch();
-    let subscribe = |actor| Subscriber::new(&server.client, attached.agent, actor, server.limit);
-    let subscriber = actor.filter(|_| definition.on_event && !definition.resident).map(subscribe).transpose()?;
+    let subscriber = match actor {
+        Some(actor) if definition.on_event && !definition.resident => {
+            Some(Subscriber::new(&server.client, attached.agent, actor, server.limit)?)
+        }
+        _ => None,
+    };
     follow_parent(session, &owner, name, definition, parent, (Arc::clone(&server), end.clone()));
     let (why, is_detached) = thread::scope(|scope| {
         if let Some(tools) = &tools {
@@ -106,7 +110,11 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         if let Some(program) = &resident {
             scope.spawn(|| {
                 let it = Resident::new(program, owner.base(), &attached.token, &declared, &server.is_stopping);
-                drop(end.try_send(it.supervise().map_or_else(End::Failed, |()| End::Detached)));
+                let why = match it.supervise() {
+                    Ok(()) => End::Detached,
+                    Err(error) => End::Failed(error),
+                };
+                drop(end.try_send(why));
             });
         } else {
             for _ in 0..declared.slots {
@@ -118,7 +126,9 @@ pub(super) fn run(session: &Session, name: AgentName, definition: &Definition, p
         }
         let why = ends.recv().unwrap_or(End::Stopped);
         server.is_stopping.store(true, Ordering::Relaxed);
-        subscriber.iter().for_each(Subscriber::stop);
+        if let Some(subscriber) = &subscriber {
+            subscriber.stop();
+        }
         let detach = || server.client.post::<_, Accepted>("/v1/work/detach", &()).is_ok();
         let is_detached = matches!(why, End::Detached) || detach();
         (why, is_detached)
@@ -157,8 +167,12 @@ fn follow_parent(
 
 /// Starts the agent's MCP server, if it has one.
 fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> Result<Option<Arc<ToolServer>>> {
-    let start = |program| ToolServer::start(name, program, definition.read_only.clone(), owner.clone()).map(Arc::new);
-    definition.program()?.filter(|_| definition.mcp).map(start).transpose()
+    let Some(program) = definition.program()? else { return Ok(None) };
+    if !definition.mcp {
+        return Ok(None);
+    }
+    let server = ToolServer::start(name, program, definition.read_only.clone(), owner.clone())?;
+    Ok(Some(Arc::new(server)))
 }
 
 /// Returns what runs the agent's jobs, and what would act on its events.

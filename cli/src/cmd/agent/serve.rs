@@ -57,7 +57,7 @@ impl Server {
             match client.post::<_, Option<Job>>(NEXT, &()) {
                 Ok(job) => {
                     is_unreachable = false;
-                    for job in job.iter() {
+                    if let Some(job) = &job {
                         self.work(&client, job);
                     }
                 }

@@ -99,7 +99,9 @@ impl Subscriber {
         let mut request = NoticesRequest { session: self.session.clone(), after: 0 };
         thread::scope(|scope| {
             while let Some(mut notices) = self.poll(&request) {
-                request.after = notices.last().map_or(request.after, |notice| notice.seq);
+                if let Some(notice) = notices.last() {
+                    request.after = notice.seq;
+                }
                 // The node removes an agent that was detached during the poll.
                 notices.retain(|notice| notice.agents.contains(&self.agent));
                 // Cancellations come first, because a go that is read after T acts at once.
@@ -203,7 +205,10 @@ impl Subscriber {
                 controls.cancel();
             });
             let start = self.await_start(event, controls, &cues);
-            let started_us = start.as_ref().ok().copied().filter(|_| self.actor.starts_at_gate());
+            let started_us = match &start {
+                Ok(at_us) if self.actor.starts_at_gate() => Some(*at_us),
+                _ => None,
+            };
             if started_us.is_some() {
                 self.report(event.id, Step { started_us, ..Step::new(ReportState::Started) });
             }

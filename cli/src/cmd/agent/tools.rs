@@ -27,7 +27,6 @@ use mesh30k_types::agent_name::{AgentName, NAME_BYTES_MAX};
 use parking_lot::Mutex;
 use rmcp::ServiceError;
 use rmcp::model::{CallToolResponse, CallToolResult, ContentBlock, ErrorCode, ResourceContents};
-use serde_json::Value;
 
 use self::connection::{Connection, IsOver};
 use super::attempt::{Answer, Attempt, Backend, permanent_failure};
@@ -196,8 +195,10 @@ fn answer_of(result: &CallToolResult) -> Answer {
         },
         _ => None,
     }));
-    let structured = result.structured_content.as_ref().filter(|_| texts.is_empty());
-    let mut text = structured.map_or_else(|| texts.join("\n"), Value::to_string);
+    let mut text = match &result.structured_content {
+        Some(structured) if texts.is_empty() => structured.to_string(),
+        _ => texts.join("\n"),
+    };
     if result.is_error == Some(true) {
         return Err(exit(TOOL_FAILED, &text));
     }

@@ -57,9 +57,9 @@ pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Outp
             Change::Pinned { fact } => out.line(format!("[pinned: {fact}]")),
             Change::Unpinned { fact } => out.line(format!("[unpinned: {fact}]")),
             Change::Asked { messages } => {
-                messages
-                    .iter()
-                    .for_each(|one| paragraph(&mut out, one["role"].as_str().unwrap_or_default(), &text_of(one)));
+                for message in messages.iter() {
+                    paragraph(&mut out, message["role"].as_str().unwrap_or_default(), &text_of(message));
+                }
             }
             Change::Handover(one) => {
                 paragraph(&mut out, &format!("[{}]", handover(&speaker(one.member), one)), &one.summary)

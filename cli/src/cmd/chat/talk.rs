@@ -79,8 +79,11 @@ impl Talk<'_> {
         let outcome = self.client.turn(self.name.as_str(), &request, |event| {
             if let TurnEvent::Failed(failure) = &event {
                 first_code.get_or_insert(failure.failure_code);
-                let speaker = printer.partners.get(failure.member).filter(|_| printer.partners.len() > 1);
-                failures.push(speaker.map_or_else(String::new, |speaker| format!("{speaker}: ")) + &failure.reason);
+                let prefix = match printer.partners.get(failure.member) {
+                    Some(speaker) if printer.partners.len() > 1 => format!("{speaker}: "),
+                    _ => String::new(),
+                };
+                failures.push(prefix + &failure.reason);
             }
             let mut out = match event {
                 TurnEvent::Delta { .. } => Output::empty(),

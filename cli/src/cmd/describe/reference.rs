@@ -43,12 +43,11 @@ fn argument(arg: &Arg) -> [String; 2] {
     let mut help = arg.get_long_help().or(arg.get_help()).map(ToString::to_string).unwrap_or_default();
     if arg.get_action().takes_values() {
         let choices: Vec<_> = arg.get_possible_values().iter().map(|value| value.get_name().to_owned()).collect();
-        let defaults: Vec<_> = arg
-            .get_default_values()
-            .iter()
-            .filter(|_| !arg.is_hide_default_value_set())
-            .map(|value| value.to_string_lossy())
-            .collect();
+        let defaults = if arg.is_hide_default_value_set() {
+            Vec::new()
+        } else {
+            arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect()
+        };
         let variable = arg.get_env().unwrap_or_default().to_string_lossy().into_owned();
         for (label, value) in [("one of", choices.join("`, `")), ("default", defaults.join(",")), ("env", variable)] {
             if !value.is_empty() {

@@ -72,8 +72,9 @@ fn list(path: &Path) -> Result<LocalTree> {
         }
         return Ok(entries);
     }
-    let Some(name) = path.file_name().and_then(|name| name.to_str()).filter(|_| path.is_file()) else {
-        bail!("cannot send {}: name a directory, or a regular file whose name is UTF-8", path.display());
+    let name = match path.file_name().and_then(|name| name.to_str()) {
+        Some(name) if path.is_file() => name,
+        _ => bail!("cannot send {}: name a directory, or a regular file whose name is UTF-8", path.display()),
     };
     Ok([(name.to_owned(), LocalEntry::File(path.to_owned()))].into())
 }

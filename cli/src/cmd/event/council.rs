@@ -131,7 +131,10 @@ fn row(session: &Session, report: &CouncilReport, member: &MemberRow) -> Vec<Str
         member.agent.to_string(),
         with_names(session, &member.name),
         node_name(session, member.host),
-        group.map_or_else(|| member.state.to_string(), |index| (index + 1).to_string()),
+        match group {
+            Some(index) => (index + 1).to_string(),
+            None => member.state.to_string(),
+        },
         or_dash(member.ready_us.map(from_target)),
         or_dash(member.revealed_us.map(from_target)),
     ]

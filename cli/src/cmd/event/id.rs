@@ -18,7 +18,10 @@ impl FromStr for EventPrefix {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_valid = (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        is_valid.then(|| Self(text.to_ascii_lowercase())).ok_or("use up to 32 hex digits; see `mesh30k event list`")
+        if !is_valid {
+            return Err("use up to 32 hex digits; see `mesh30k event list`");
+        }
+        Ok(Self(text.to_ascii_lowercase()))
     }
 }
 

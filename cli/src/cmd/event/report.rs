@@ -56,7 +56,10 @@ pub(super) fn output(
         Some(agreement) => write_answers(&mut out, report, agreement),
         None => write_action(&mut out, report, agents),
     }
-    if let Some(rows) = truth.filter(|_| !report.at_once && report.acted > 0) {
+    if let Some(rows) = truth
+        && !report.at_once
+        && report.acted > 0
+    {
         write_truth(&mut out, report, &rows);
     }
     if report.state == "cancelled" && report.no_answer > 0 {
@@ -114,7 +117,10 @@ pub(super) fn write_action(out: &mut Output, report: &EventReport, rows: Option<
         ));
     }
     if report.acted > 0 {
-        let bound = report.clock_bound_us.map_or_else(|| "unknown".to_owned(), |us| format!("±{}", millis(us.into())));
+        let bound = match report.clock_bound_us {
+            Some(us) => format!("±{}", millis(us.into())),
+            None => "unknown".to_owned(),
+        };
         out.line(format!("Hosts measured these times on their own clocks; the error bound is {bound}."));
     }
 }

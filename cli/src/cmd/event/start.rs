@@ -84,7 +84,8 @@ pub(super) fn run(session: &Session, wallet: &Wallet, order: &EventRequest, unti
     let probed = thread::spawn(|| responsive_nodes(nodes));
     match waiter.wait(started, until) {
         Ok(report) => {
-            if let Some(sent) = order.context.as_ref().filter(|_| report.acted > 0)
+            if let Some(sent) = &order.context
+                && report.acted > 0
                 && let Err(error) = context::keep(session, sent, &order.to)
             {
                 note(format_args!("cannot update the pins of the contexts: {error:#}"));

@@ -124,7 +124,10 @@ fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let names = session.names();
     let cells = rows.iter().map(|AwardRow { id, terms, status, reviewers, deadline }| {
         let verb = if *status == AwardStatus::Queued { "pays at" } else { "expires" };
-        let status = deadline.map_or_else(|| status.to_string(), |at| format!("{status}, {verb} {}", utc(at)));
+        let status = match *deadline {
+            Some(at) => format!("{status}, {verb} {}", utc(at)),
+            None => status.to_string(),
+        };
         let kind = terms.kind.to_string();
         let endorsed = reviewers.len().to_string();
         vec![id.short(), names.of(&terms.to), price(terms.amount), kind, terms.evidence.short(), endorsed, status]

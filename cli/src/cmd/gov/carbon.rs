@@ -103,10 +103,10 @@ pub(super) fn emergencies(session: &Session) -> Result<Output> {
         out.line("No emergency is in force.");
     }
     for row in rows {
-        let state = row.until.map_or_else(
-            || format!("not in force; {} of {} signals", row.signals.len(), row.needed),
-            |until| format!("in force until {} ({})", units::utc(until), from_now(now, until)),
-        );
+        let state = match row.until {
+            Some(until) => format!("in force until {} ({})", units::utc(until), from_now(now, until)),
+            None => format!("not in force; {} of {} signals", row.signals.len(), row.needed),
+        };
         out.line(format!("{}: {} {state}", row.region, row.kind));
         for (account, until) in &row.signals {
             out.line(format!("  {} signalled it until {}", names.of(account), units::utc(*until)));

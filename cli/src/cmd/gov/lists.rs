@@ -47,7 +47,7 @@ pub(crate) struct ListArgs {
 impl ListArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let Self { unsettled, needs_vote, account, before, offset, limit } = self;
-        let voters = needs_vote.then(|| Voters::named_or_own(session, &account)).transpose()?;
+        let voters = if needs_vote { Some(Voters::named_or_own(session, &account)?) } else { None };
         let voters = voters.map(|voters| voter_list(&voters.accounts()));
         let before = before.map(|id| id.0);
         let limit = Some(limit);

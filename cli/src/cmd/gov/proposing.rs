@@ -56,8 +56,8 @@ impl Details {
 
     /// Simulates a proposal and submits it.
     pub(super) fn open(&self, session: &Session, title: String, kind: ProposalKind) -> Result<Output> {
-        let row = self.submit(session, title, kind)?;
-        Ok(row.map_or_else(Output::empty, |row| self.opened(&row)))
+        let Some(row) = self.submit(session, title, kind)? else { return Ok(Output::empty()) };
+        Ok(self.opened(&row))
     }
 
     /// Previews and submits the proposal. Returns `None` if nothing was sent; see [`Session::submit`].
@@ -71,7 +71,7 @@ impl Details {
         let not_before = self.not_before.map(|when| earliest_execution(session, when)).transpose()?;
         let effects = effects(session.client()?.simulate_proposal(kind.clone())?)?;
         // `note` keeps line breaks, and a change can contain untrusted text.
-        for text in preview(&effects).iter() {
+        for text in &preview(&effects) {
             note(visible(text));
         }
         let propose = Operation::Propose(Propose { title, description, kind, not_before });
@@ -163,10 +163,10 @@ fn preview(effects: &ProposalEffects) -> Vec<String> {
     let mut lines = consequences(effects);
     lines.push(format!("Track: {track}, which needs {}, and a turnout of {quorum}.", threshold(track)));
     lines.push(format!("Timing: voting lasts {}, and the timelock {}.", SpanMs(*voting_ms), SpanMs(*timelock_ms)));
-    lines.extend((!effects.deposit_uftns.is_zero()).then(|| {
+    if !effects.deposit_uftns.is_zero() {
         let deposit = effects.deposit_uftns;
-        format!("Deposit: {deposit}, refunded if the quorum is met and a tenth of the votes are yes.")
-    }));
+        lines.push(format!("Deposit: {deposit}, refunded if the quorum is met and a tenth of the votes are yes."));
+    }
     lines
 }
 

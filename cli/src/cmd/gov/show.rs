@@ -36,13 +36,16 @@ impl ShowArgs {
         let detail = client.proposal_for(self.proposal, &voters.accounts())?;
         let mut out = Output::new(&detail);
         let names = session.names();
-        let name = |account: &AccountId| voters.name(account).map_or_else(|| names.of(account), str::to_owned);
+        let name = |account: &AccountId| match voters.name(account) {
+            Some(name) => name.to_owned(),
+            None => names.of(account),
+        };
         let has_started = matches!(
             (&detail.kind, detail.row.status),
             (ProposalKind::Canary(_), ProposalStatus::Canary | ProposalStatus::Executed | ProposalStatus::RolledBack)
         );
         let canary: Option<CanaryRow> =
-            has_started.then(|| client.get(&format!("/v1/canaries/{}", self.proposal))).transpose()?;
+            if has_started { Some(client.get(&format!("/v1/canaries/{}", self.proposal))?) } else { None };
         let view = View { detail: &detail, canary: canary.as_ref(), now: session.now()?, name: &name };
         out.styled(view.lines(mesh30k_terminal::columns()));
         Ok(out)
@@ -61,7 +64,10 @@ impl View<'_> {
     fn lines(&self, columns: usize) -> Vec<Line> {
         let detail = self.detail;
         let row = &self.detail.row;
-        let proposer = row.proposer.as_ref().map_or_else(|| "the ledger, because a term ends".to_owned(), self.name);
+        let proposer = match &row.proposer {
+            Some(account) => (self.name)(account),
+            None => "the ledger, because a term ends".to_owned(),
+        };
         let findings = detail
             .findings
             .iter()
@@ -179,7 +185,10 @@ impl View<'_> {
 
     fn outcome(&self) -> Option<String> {
         let row = &self.detail.row;
-        (row.status == ProposalStatus::Active).then(|| match &row.forecast {
+        if row.status != ProposalStatus::Active {
+            return None;
+        }
+        Some(match &row.forecast {
             Some(Forecast { reason: Some(reason), .. }) => format!("would be defeated if voting ended now: {reason}"),
             Some(_) => "would pass if voting ended now".to_owned(),
             None => "unknown until voting ends, because there are too many votes for a provisional count".to_owned(),

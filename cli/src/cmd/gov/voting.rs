@@ -58,7 +58,10 @@ pub(super) fn signal(session: &Session, proposal: ProposalId, by: &Signer, op: O
 /// Delegates to the account called `delegate`, or revokes the delegation if it is `None`.
 pub(super) fn delegate(session: &Session, delegate: Option<&str>, topic: Option<Topic>, by: &Signer) -> Result<Output> {
     let to = delegate.map(|name| session.account(name)).transpose()?;
-    let topics = topic.map_or_else(|| "all topics".to_owned(), |topic| format!("the topic {topic}"));
+    let topics = match topic {
+        Some(topic) => format!("the topic {topic}"),
+        None => "all topics".to_owned(),
+    };
     let said = match delegate {
         Some(name) => format!("delegated {topics} to {name}"),
         None => format!("revoked the delegation of {topics}"),

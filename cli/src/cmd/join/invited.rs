@@ -39,7 +39,10 @@ pub(super) fn join(mut launch: Launch<'_>, token: &str) -> Result<Output> {
     }
     launch.is_temporary = true;
     launch.screen.text(&format!("Joining {chain} as a temporary member"));
-    let resumed = dir_before_restart().map_or(Ok(None), |dir| ScratchDir::resume(&dir))?;
+    let resumed = match dir_before_restart() {
+        Some(dir) => ScratchDir::resume(&dir)?,
+        None => None,
+    };
     let scratch = match resumed {
         Some(scratch) => scratch,
         None => ScratchDir::create(&launch.node.dir.clone().unwrap_or_else(std::env::temp_dir))?,

@@ -41,7 +41,7 @@ impl LogPlace {
             Self::SharedFile => Some("warn"),
             Self::Journal => None,
         };
-        if let Some(level) = level.filter(|_| !is_level_chosen) {
+        if !is_level_chosen && let Some(level) = level {
             level.clone_into(&mut log.level);
         }
         if log.format == LogFormat::Auto {

@@ -25,8 +25,12 @@ impl RegionChoice {
             let zone = time_zone()?;
             Some(Self { region: country_of(&zone, &fs::read_to_string(ZONE_TABLE).ok()?)?, time_zone: Some(zone) })
         };
-        let guessed = (layers.origin("node.region") == Origin::Default).then(guess).flatten();
-        Ok(guessed.unwrap_or(Self { region, time_zone: None }))
+        if layers.origin("node.region") == Origin::Default
+            && let Some(guessed) = guess()
+        {
+            return Ok(guessed);
+        }
+        Ok(Self { region, time_zone: None })
     }
 
     pub(super) fn finding(&self) -> Finding {

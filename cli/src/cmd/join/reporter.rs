@@ -59,7 +59,7 @@ impl ProgressReporter {
                 ProgressAction::Report(done) => done.to_vec(),
                 ProgressAction::Diagnose => progress.obstacles(self.diagnose()),
             };
-            for finding in news.iter() {
+            for finding in &news {
                 self.screen.finding(finding);
             }
             let Some(status) = status else { continue };
@@ -178,7 +178,7 @@ impl ProgressReporter {
         };
         self.screen
             .text(&format!("\n{outcome} {seconds}.{tenths} s. In another terminal, try:\n  mesh30k status{api}"));
-        for command in commands.iter() {
+        for command in commands {
             self.screen.text(&format!("  mesh30k {command}"));
         }
         self.screen.text("Ctrl-C stops the node.");

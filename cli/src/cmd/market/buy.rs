@@ -80,7 +80,9 @@ impl BuyArgs {
 
     /// Sends a transaction only after the seller's node has confirmed that it can deliver, and never twice.
     fn buy_blob(&self, session: &Session, row: &ListingRow, buyer: AccountId) -> Result<Output> {
-        self.out.as_deref().map_or(Ok(()), check_new)?;
+        if let Some(path) = &self.out {
+            check_new(path)?;
+        }
         let dir = self.out.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
         if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
             bail!(UsageError(format!("directory {} does not exist; create it first", dir.display())));

@@ -116,7 +116,10 @@ impl Carbon {
 
 /// Loads the report. It has a row per task only for the tasks that `args` asks about.
 fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
-    let prefix = args.task.as_deref().or((args.by == Some(Grouping::Task)).then_some(""));
+    let prefix = match args.task.as_deref() {
+        None if args.by == Some(Grouping::Task) => Some(""),
+        given => given,
+    };
     let client = session.client()?;
     let totals = match prefix.map(str::to_ascii_lowercase) {
         Some(prefix) => CarbonTotals::fetch_tasks(&client, |id| id.to_string().starts_with(&prefix))?,

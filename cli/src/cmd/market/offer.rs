@@ -182,7 +182,10 @@ impl CommonArgs {
             }
             Err(error) => return Err(error.into()),
         };
-        let stock = stock.or((old.stock > 0).then_some(old.stock));
+        let stock = match stock {
+            None if old.stock > 0 => Some(old.stock),
+            given => given,
+        };
         ensure!(
             stock.is_some() || !item.is_divisible(),
             UsageError("give the amount for sale, with a mass such as 2g".to_owned())
@@ -201,7 +204,8 @@ impl CommonArgs {
     }
 
     fn submit(&self, session: &Session, id: Hash, op: Operation) -> Result<Output> {
-        Ok(session.submit(&self.key, op)?.map_or_else(Output::empty, |row| created(&row, Some(id))))
+        let Some(row) = session.submit(&self.key, op)? else { return Ok(Output::empty()) };
+        Ok(created(&row, Some(id)))
     }
 }
 

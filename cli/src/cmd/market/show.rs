@@ -9,7 +9,7 @@ use mesh30k_ledger::types::CarbonMass;
 use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 
-use crate::output::percent;
+use crate::output::{or_dash, percent};
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::{self, utc};
@@ -127,7 +127,7 @@ fn price(row: &ListingRow) -> String {
     let price = row.record.terms.price;
     match row.record.item {
         Item::Model(_) | Item::Data(_) | Item::Program(_) => units::price(price),
-        Item::Agent(_) => row.agent_price_uftns.map_or_else(|| "-".to_owned(), units::price),
+        Item::Agent(_) => or_dash(row.agent_price_uftns.map(units::price)),
         Item::Credits => format!("{price} per g"),
     }
 }
@@ -142,7 +142,10 @@ fn availability(row: &ListingRow) -> String {
 }
 
 fn mean(rating: &Rating) -> String {
-    rating.mean_milli().map_or_else(|| "-".to_owned(), |milli| format!("{}.{}", milli / 1_000, milli % 1_000 / 100))
+    match rating.mean_milli() {
+        Some(milli) => format!("{}.{}", milli / 1_000, milli % 1_000 / 100),
+        None => "-".to_owned(),
+    }
 }
 
 fn stars(rating: &Rating) -> String {

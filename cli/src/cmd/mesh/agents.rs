@@ -255,7 +255,9 @@ fn find(session: &Session, order: &FindRequest) -> Result<Output> {
     });
     let mut headings =
         vec!["agent", "class", "cluster", "node", "score", "Z", "reliable ‰", "price", "region", "capabilities"];
-    headings.extend(contexts.is_some().then_some("context"));
+    if contexts.is_some() {
+        headings.push("context");
+    }
     out.table(&headings, &[0, 3, 4, 5, 6, 7], rows.collect());
     Ok(out)
 }

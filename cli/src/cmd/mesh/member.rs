@@ -80,7 +80,10 @@ pub(crate) fn list_of(session: &Session) -> Result<(Status, MemberList)> {
 
 /// Fails at once if a transaction could not become final, instead of letting it time out.
 pub(crate) fn must_make_blocks(members: &[MemberRow]) -> Result<(), RefusedError> {
-    ledger_outage(members).map_or(Ok(()), |outage| Err(RefusedError(outage)))
+    match ledger_outage(members) {
+        Some(outage) => Err(RefusedError(outage)),
+        None => Ok(()),
+    }
 }
 
 fn listing(status: &Status, list: &MemberList, pool: &PoolAnswer) -> Output {

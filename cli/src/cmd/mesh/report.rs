@@ -38,7 +38,10 @@ impl Report {
         path.extend(self.sector.map(|sector| format!("&sector={sector}")));
         let report: SliReport = session.client()?.get(&path)?;
         let mut out = Output::new(&report);
-        let scope = self.sector.map_or_else(|| "The mesh".to_owned(), |sector| format!("Sector {sector}"));
+        let scope = match self.sector {
+            Some(sector) => format!("Sector {sector}"),
+            None => "The mesh".to_owned(),
+        };
         out.line(format!("{scope} in the last {span}"));
         if !report.total.unresponsive.is_empty() {
             let nodes: Vec<String> = report.total.unresponsive.iter().map(ToString::to_string).collect();
@@ -90,6 +93,10 @@ fn judged(row: &SliRow) -> Vec<String> {
         1 => format!("1 {sample}"),
         samples => format!("{} {sample}s", grouped(samples)),
     };
-    let verdict = row.met.map_or("-", |is_met| if is_met { "met" } else { "MISSED" });
+    let verdict = match row.met {
+        Some(true) => "met",
+        Some(false) => "MISSED",
+        None => "-",
+    };
     vec![row.label.clone(), row.value_text(), row.target_text(), verdict.to_owned(), basis]
 }

@@ -85,7 +85,9 @@ fn not_understood(grammar: &Grammar, sentence: &str) -> UsageError {
     });
     for (name, help) in nearest {
         note(format_args!("  mesh30k {name}"));
-        mesh30k_terminal::wrap(&help, "      ", 80).iter().for_each(note);
+        for line in mesh30k_terminal::wrap(&help, "      ", 80) {
+            note(line);
+        }
     }
     UsageError(match grammar.unknown(sentence).as_slice() {
         [] => "no command matches this sentence exactly, so nothing was run".to_owned(),

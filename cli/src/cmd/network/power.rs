@@ -93,24 +93,27 @@ pub(super) fn check(network: &NetworkDescription) -> Result<(), PowerError> {
     at_least("validators", validators, VALIDATORS_MIN)?;
     at_least("people with bootstrap nodes", hosts.len(), 2)?;
     let all_guardians = genesis.roles.iter().filter(|held| held.role == ElectedRole::Guardian).count();
-    by_founder(network).into_iter().try_for_each(|(name, Power { operator_keys, seats, guardians, votes_ppm })| {
+    for (name, Power { operator_keys, seats, guardians, votes_ppm }) in by_founder(network) {
         let name = name.to_owned();
         if operator_keys >= threshold {
-            Err(PowerError::Freezes(name))
-        } else if operators - operator_keys < threshold {
-            Err(PowerError::Blocks(name))
-        } else if validators - seats < genesis.validators.quorum() {
-            Err(PowerError::Stops(name))
-        } else if votes_ppm >= quorum_ppm.min(500_000) {
+            return Err(PowerError::Freezes(name));
+        }
+        if operators - operator_keys < threshold {
+            return Err(PowerError::Blocks(name));
+        }
+        if validators - seats < genesis.validators.quorum() {
+            return Err(PowerError::Stops(name));
+        }
+        if votes_ppm >= quorum_ppm.min(500_000) {
             // A founder who reaches the quorum alone can pass a proposal if no one else votes. A founder with half of
             // the voting power can always pass one.
-            Err(PowerError::Passes { name, votes_ppm, quorum_ppm })
-        } else if guardians > 0 && guardians * 3 >= all_guardians * 2 {
-            Err(PowerError::Cancels(name))
-        } else {
-            Ok(())
+            return Err(PowerError::Passes { name, votes_ppm, quorum_ppm });
         }
-    })
+        if guardians > 0 && guardians * 3 >= all_guardians * 2 {
+            return Err(PowerError::Cancels(name));
+        }
+    }
+    Ok(())
 }
 
 const fn at_least(what: &'static str, found: usize, min: usize) -> Result<(), PowerError> {

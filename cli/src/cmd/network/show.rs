@@ -40,10 +40,10 @@ pub(super) fn whole(file: &NetworkFile) -> Output {
     field(&mut out, "ends", or_dash(network.ends));
     field(&mut out, "successor", or_dash(network.successor.as_ref()));
     field(&mut out, "treasury", format!("{} FTNS", ftns(genesis.pools.treasury.0)));
-    for key in file.operators().keys.iter() {
+    for key in &file.operators().keys {
         field(&mut out, "operator", name(file, key));
     }
-    for (name, url) in network.pages.iter() {
+    for (name, url) in &network.pages {
         field(&mut out, "page", format!("{name}: {url}"));
     }
     out.line("");

@@ -62,7 +62,7 @@ fn seven() -> NetworkDescription {
 
 fn signed(network: NetworkDescription, by: &[u8]) -> NetworkFile {
     let mut file = NetworkFile::new(network).unwrap();
-    for seed in by.iter() {
+    for seed in by {
         file.sign(&key(*seed)).unwrap();
     }
     NetworkFile::parse(&file.to_json()).unwrap()

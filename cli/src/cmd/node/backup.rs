@@ -67,7 +67,10 @@ pub(super) fn backup(session: &Session, config_file: &Path, path: &Path) -> Resu
     let is_encrypted = passphrase.is_some();
     let row = json!({ "backup": path.to_string_lossy(), "files": files, "height": height, "encrypted": is_encrypted });
     let mut out = Output::new(&row);
-    let ledger = height.map_or_else(String::new, |height| format!(" and the ledger up to block {height}"));
+    let ledger = match height {
+        Some(height) => format!(" and the ledger up to block {height}"),
+        None => String::new(),
+    };
     out.line(format!("Backed up {files} files{ledger} to {}.", path.display()));
     out.line(if is_encrypted {
         "The backup is encrypted, and cannot be restored without its passphrase."

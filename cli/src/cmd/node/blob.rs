@@ -154,7 +154,11 @@ impl PinArgs {
         }
         pin.is_directory = row.is_directory;
         pin.name = self.name.unwrap_or(pin.name);
-        pin.copies = self.copies.or(self.model.then_some(MODEL_COPIES)).unwrap_or(pin.copies);
+        if let Some(copies) = self.copies {
+            pin.copies = copies;
+        } else if self.model {
+            pin.copies = MODEL_COPIES;
+        }
         pin.is_public |= self.public;
         for reader in &self.allow {
             match reader.parse::<NodeId>() {
@@ -283,5 +287,8 @@ fn report(blob: BlobRef, what: &str) -> Output {
 
 fn hash_prefix(text: &str) -> Result<String, &'static str> {
     let is_valid = (4..=64).contains(&text.len()) && text.bytes().all(|digit| digit.is_ascii_hexdigit());
-    is_valid.then(|| text.to_ascii_lowercase()).ok_or("a hash has 4 to 64 hexadecimal digits")
+    if !is_valid {
+        return Err("a hash has 4 to 64 hexadecimal digits");
+    }
+    Ok(text.to_ascii_lowercase())
 }

@@ -65,7 +65,7 @@ impl Configure {
             return Ok(Output::text_document(explain().trim_end()));
         }
         let has_node = self.place.is_given() || JoinedNode::find().is_some();
-        let file = has_node.then(|| self.place.config_file()).transpose()?;
+        let file = if has_node { Some(self.place.config_file()?) } else { None };
         let config = layers(file.as_deref(), &[])?.finish()?;
         let mut out = Output::new(&config);
         out.lines(toml::to_string(&config)?.trim_end().lines());

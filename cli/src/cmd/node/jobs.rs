@@ -92,9 +92,13 @@ pub(super) fn resume(session: &Session) -> Result<Output> {
 pub(super) fn warn_of_interruption(list: &JobList) {
     let running = list.jobs.iter().filter(|job| job.state != JobState::Queued).count();
     let results: usize = list.uncollected.iter().map(|results| results.count).sum();
-    let interrupted = (running > 0).then(|| format!("interrupts {}", count(running, "running job")));
-    let discarded = (results > 0).then(|| format!("discards {}", count(results, "uncollected result")));
-    let losses: Vec<_> = interrupted.into_iter().chain(discarded).collect();
+    let mut losses = Vec::new();
+    if running > 0 {
+        losses.push(format!("interrupts {}", count(running, "running job")));
+    }
+    if results > 0 {
+        losses.push(format!("discards {}", count(results, "uncollected result")));
+    }
     if !losses.is_empty() {
         let losses = losses.join(" and ");
         note(format_args!("Stopping the node {losses}. To lose no work, run `mesh30k node drain --wait` first."));
@@ -161,7 +165,9 @@ fn drain_progress(session: &Session, list: &JobList) -> String {
     let until_unpaused = " (paused until a thaw, or until cores or funds are available)";
     for (state, remark) in [(JobState::Running, ""), (JobState::Paused, until_unpaused)] {
         let jobs = list.jobs.iter().filter(|job| job.state == state).count();
-        awaited.extend((jobs > 0).then(|| count(jobs, &format!("{state} job")) + remark));
+        if jobs > 0 {
+            awaited.push(count(jobs, &format!("{state} job")) + remark);
+        }
     }
     for results in &list.uncollected {
         awaited.push(format!(

@@ -54,7 +54,8 @@ impl Lookup {
     fn client(&self) -> Result<ApiClient> {
         let client = self.session.reopened().home_client()?;
         let token = match &self.options.token_file {
-            Some(file) => file.exists().then(|| read_text(file, TOKEN_FILE_BYTES_MAX)).transpose()?,
+            Some(file) if file.exists() => Some(read_text(file, TOKEN_FILE_BYTES_MAX)?),
+            Some(_) => None,
             None => self.options.token.clone(),
         };
         // An assistant must never get the owner's rights, which the client would otherwise look up.

@@ -190,7 +190,9 @@ impl OrderArgs {
 
 fn sign(session: &Session, file: &Path, key: &str) -> Result<Output> {
     let mut signed: SignedRestart = read(file)?;
-    describe(&signed.command).into_iter().for_each(announce);
+    for line in describe(&signed.command) {
+        announce(line);
+    }
     let secret = session.unlock(key)?;
     if signed.signatures.iter().any(|one| one.key == secret.public()) {
         bail!("{} is already signed by {key}", file.display());

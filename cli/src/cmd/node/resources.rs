@@ -19,14 +19,17 @@ const LOAD_WINDOW: Duration = Duration::from_millis(300);
 
 /// Asks the running node. Reads this machine directly if none runs, or if `config` is given.
 pub(super) fn show(session: &Session, config: Option<&Path>) -> Result<Output> {
-    let resources: Resources = match config.is_none().then(|| session.client()) {
-        Some(Ok(client)) => client.get("/v1/resources")?,
-        Some(Err(error)) if session.uses_other_node() => return Err(error),
-        Some(Err(_)) => {
-            note("No node is running; this is what a node on this machine would offer.");
-            measure(JoinedNode::find().map(|joined| joined.folder.config_file()).as_deref())?
+    let resources: Resources = if config.is_some() {
+        measure(config)?
+    } else {
+        match session.client() {
+            Ok(client) => client.get("/v1/resources")?,
+            Err(error) if session.uses_other_node() => return Err(error),
+            Err(_) => {
+                note("No node is running; this is what a node on this machine would offer.");
+                measure(JoinedNode::find().map(|joined| joined.folder.config_file()).as_deref())?
+            }
         }
-        None => measure(config)?,
     };
     let mut out = Output::new(&resources);
     let Resources { readings, limits, offer } = resources;
@@ -66,7 +69,11 @@ fn machine(readings: &Readings) -> Vec<(&'static str, String)> {
         ("battery", battery.unwrap_or_else(|| "none found".to_owned())),
     ];
     for Accelerator { name, memory_mib } in &readings.accelerators {
-        rows.push(("accelerator", memory_mib.map_or_else(|| name.clone(), |mib| format!("{name}, {}", size(mib)))));
+        let text = match memory_mib {
+            Some(mib) => format!("{name}, {}", size(*mib)),
+            None => name.clone(),
+        };
+        rows.push(("accelerator", text));
     }
     if readings.accelerators.is_empty() {
         rows.push(("accelerator", "none found".to_owned()));

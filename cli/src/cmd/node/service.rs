@@ -123,7 +123,10 @@ fn install(manager: &Manager, folder: &NodeDir) -> Result<()> {
     let previous = read_if_present(manager.file())?.map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     if let Err(error) = manager.add(&text) {
         // The error to report is the first one.
-        let _ = previous.map_or_else(|| manager.discard(), |text| replace(manager.file(), &text));
+        let _ = match previous {
+            Some(text) => replace(manager.file(), &text),
+            None => manager.discard(),
+        };
         return Err(error);
     }
     if let Err(error) = manager.linger() {

@@ -29,7 +29,7 @@ pub(super) fn run(session: &Session, name: Option<&str>) -> Result<Output> {
 fn list(catalog: &Catalog) -> Output {
     let mut out = Output::new(catalog);
     let rows = catalog.actions.iter().map(|action| {
-        let hazard = catalog.denial(action).map_or_else(|| action.hazard.to_string(), |_| "denied".to_owned());
+        let hazard = if catalog.denial(action).is_some() { "denied".to_owned() } else { action.hazard.to_string() };
         vec![action.name.clone(), hazard, format!("{:.120}", action.summary.lines().next().unwrap_or_default())]
     });
     out.table(&["action", "hazard", "summary"], &[], rows.collect());
@@ -44,16 +44,16 @@ fn describe(action: &Action, catalog: &Catalog) -> Page {
     field("summary", &action.summary);
     field("result", &action.result.to_string());
     field("hazard", &action.hazard.to_string());
-    for capability in action.capabilities.iter() {
+    for capability in &action.capabilities {
         field("capability", capability);
     }
-    for precondition in action.preconditions.iter() {
+    for precondition in &action.preconditions {
         field("precondition", precondition);
     }
-    for effect in action.effects.iter() {
+    for effect in &action.effects {
         field("effect", effect);
     }
-    for entry in catalog.denial(action).iter() {
+    if let Some(entry) = catalog.denial(action) {
         field("denied", &format!("by `{entry}` in the node's policy"));
     }
     let parameters = action.parameters.iter().map(|it| {

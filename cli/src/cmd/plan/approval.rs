@@ -137,7 +137,9 @@ impl Approve {
             }
             emit(out)?;
         } else {
-            review.for_each(note);
+            for text in review {
+                note(text);
+            }
             ensure!(io::stdin().is_terminal(), self.refusal(plan));
             if !is_confirmed(&format!("{verbs} this plan?"))? {
                 // Revoking deletes only a proposal. The owner's own plan would stay in the list.
@@ -182,8 +184,12 @@ fn changes(client: &ApiClient, new: &PlanDetail) -> Option<String> {
     let row = rows.iter().find(|it| it.approval.is_some() && it.name == plan.name && it.folder == plan.folder)?;
     let old: PlanDetail = client.get(&format!("/v1/plans/{}", row.hash)).ok()?;
     let mut changed = Vec::new();
-    changed.extend((old.source != new.source).then(|| "the source".to_owned()));
-    changed.extend((row.schedule != plan.schedule).then(|| "the schedule".to_owned()));
+    if old.source != new.source {
+        changed.push("the source".to_owned());
+    }
+    if row.schedule != plan.schedule {
+        changed.push("the schedule".to_owned());
+    }
     let inputs = new.inputs.iter().filter(|input| !input.is_bound_by_path);
     let inputs = inputs.filter(|input| !old.inputs.iter().any(|it| it.path == input.path && it.hash == input.hash));
     changed.extend(inputs.map(|input| format!("the input {}", input.path)));

@@ -98,7 +98,10 @@ impl Draft {
         loop {
             match next {
                 Next::Check(source) => {
-                    let source = Plan::parse(&source).map_or(source, |plan| plan.to_text());
+                    let source = match Plan::parse(&source) {
+                        Ok(plan) => plan.to_text(),
+                        Err(_) => source,
+                    };
                     match node.try_out(&source)? {
                         Ok(detail) => return present(&detail),
                         Err(errors) => next = drafter.on_errors(&errors),
@@ -121,8 +124,9 @@ impl Draft {
     fn inherit(&mut self, client: &ApiClient, target: &str, folder: &Path) -> Result<FailedRun> {
         let run = latest_run(client, Some(target))?;
         let id = run.id.short();
-        let Some(error) = run.reason.filter(|_| run.state == RunState::Failed) else {
-            bail!(UsageError(format!("run {id} is {}, but --from needs a failed run", run.state)));
+        let error = match run.reason {
+            Some(reason) if run.state == RunState::Failed => reason,
+            _ => bail!(UsageError(format!("run {id} is {}, but --from needs a failed run", run.state))),
         };
         let PlanDetail { plan, source, inputs, .. } = client.get::<PlanDetail>(&format!("/v1/plans/{}", run.plan))?;
         if plan.folder != folder {
@@ -287,7 +291,7 @@ fn present(PlanDetail { plan, source, simulation, .. }: &PlanDetail) -> Result<O
     }
     let mut out = Output::new(&json!({ "source": source, "simulation": simulation }));
     out.lines(source.lines());
-    for warning in simulation.warnings.iter() {
+    for warning in &simulation.warnings {
         out.note(format_args!("Warning: {warning}"));
     }
     out.note("The draft is valid, but it may not do what you meant. Read it, and save it in this directory.");

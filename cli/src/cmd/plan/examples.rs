@@ -55,7 +55,7 @@ pub(super) fn run(name: Option<&str>, out: Option<PathBuf>) -> Result<Output> {
     let example = EXAMPLES.iter().find(|example| example.name == name).ok_or_else(unknown)?;
     let folder = out.unwrap_or_else(|| name.into());
     let paths: Vec<PathBuf> = example.files.iter().map(|(file, _)| folder.join(file)).collect();
-    for path in paths.iter() {
+    for path in &paths {
         files::check_new(path)?;
     }
     fs::create_dir_all(&folder).with_context(|| format!("cannot create {}", folder.display()))?;
@@ -63,7 +63,7 @@ pub(super) fn run(name: Option<&str>, out: Option<PathBuf>) -> Result<Output> {
         files::create(path, text)?;
     }
     let mut out = Output::new(&paths);
-    for path in paths.iter() {
+    for path in &paths {
         out.line(path.display());
     }
     if let Some(setup) = example.setup() {

@@ -99,14 +99,14 @@ impl Follower {
         }
         let mut page = Page::new();
         let folder = plan.map(|it| it.plan.folder).unwrap_or_default();
-        for path in detail.written.iter() {
+        for path in &detail.written {
             page.entry("wrote ", &located(&folder, path));
         }
-        for text in page.lines().iter() {
+        for text in page.lines() {
             out.hint(text);
         }
         out.hint(bill(run));
-        for text in explanation(run).lines().iter() {
+        for text in explanation(run).lines() {
             out.hint(text);
         }
         let code = match run.state {
@@ -133,7 +133,8 @@ impl Follower {
         let path = format!("/v1/runs/{}/output", self.id);
         Ok(Output::lazy(move || {
             // A result that is binary or huge is left to `plan result`.
-            report["result"] = has_result.then(|| client.text(&path).ok()).flatten().into();
+            let result = if has_result { client.text(&path).ok() } else { None };
+            report["result"] = result.into();
             Ok(report)
         }))
     }
@@ -161,7 +162,7 @@ const fn is_active(run: &RunRow) -> bool {
 /// Returns why a run has failed, is paused or is waiting.
 pub(super) fn explanation(run: &RunRow) -> Page {
     let mut page = Page::new();
-    for reason in run.reason.iter() {
+    if let Some(reason) = &run.reason {
         page.entry("  ", reason);
     }
     page
@@ -205,7 +206,10 @@ pub(super) fn output_path(run: &RunRow, step: Option<&str>) -> String {
 /// Streams a step's result to stdout.
 pub(super) fn write_result(out: &mut Output, client: &ApiClient, path: String) {
     let client = client.clone();
-    out.lazy_text(move |out| retrying(|| client.get_stream(&path))?.map_or(Ok(()), |body| copy_bytes(out, body)));
+    out.lazy_text(move |out| match retrying(|| client.get_stream(&path))? {
+        Some(body) => copy_bytes(out, body),
+        None => Ok(()),
+    });
 }
 
 /// Makes Ctrl-C say that the run continues.

@@ -60,7 +60,7 @@ pub(super) fn list(session: &Session, is_all: bool) -> Result<Output> {
     let listed: Vec<&RunRow> = runs.iter().filter(is_listed).collect();
     let rows = listed.iter().copied().map(run_row).collect();
     section(&mut page, "Runs", &["run", "name", "state", "started", "calls", "cost"], rows);
-    for run in listed.iter() {
+    for run in &listed {
         remark(&mut page, &run.id.short(), run.reason.as_deref());
     }
     out.lines(page.lines());
@@ -82,7 +82,10 @@ fn remark(page: &mut Page, id: &str, text: Option<&str>) {
 }
 
 fn plan_row(plan: &PlanRow) -> Vec<String> {
-    let author = plan.proposed_by.as_ref().map_or_else(|| "you".to_owned(), |token| format!("token {token}"));
+    let author = match &plan.proposed_by {
+        Some(token) => format!("token {token}"),
+        None => "you".to_owned(),
+    };
     let hazard = plan.hazard.to_string();
     let budget = plan.budget_uftns.to_string();
     vec![abbreviated(&plan.hash), plan.name.clone(), hazard, budget, author, utc(plan.created)]
@@ -116,7 +119,7 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
         return Ok(out);
     };
     page.heading(&bill(&run.run));
-    for reason in run.run.reason.iter() {
+    if let Some(reason) = &run.run.reason {
         page.entry("  ", reason);
     }
     let rows = plan.steps.iter().map(|step| {
@@ -127,7 +130,7 @@ pub(super) fn show(session: &Session, target: Option<&str>) -> Result<Output> {
             .collect()
     });
     page.table(&["step", "started", "done", "skipped", "failed"], &[1, 2, 3, 4], rows.collect());
-    for path in run.written.iter() {
+    for path in &run.written {
         page.entry("  wrote ", &located(&plan.plan.folder, path));
     }
     out.lines(page.lines());

@@ -32,7 +32,9 @@ impl Page {
 
     /// Starts a section. `title` must not be untrusted text.
     pub(super) fn heading(&mut self, title: &str) {
-        self.lines.extend((!self.lines.is_empty()).then(String::new));
+        if !self.lines.is_empty() {
+            self.lines.push(String::new());
+        }
         self.lines.push(title.to_owned());
     }
 
@@ -63,7 +65,7 @@ impl Page {
 
     /// Adds a table. The columns listed in `right` are right-aligned.
     pub(super) fn table(&mut self, headings: &[&str], right: &[usize], rows: Vec<Vec<String>>) {
-        for row in crate::money_columns::table(headings, right, rows).iter() {
+        for row in &crate::money_columns::table(headings, right, rows) {
             self.folded(" ", row);
         }
     }
@@ -75,7 +77,9 @@ impl Page {
 
     /// Prints the page to stderr.
     pub(super) fn note(&self) {
-        self.lines.iter().for_each(note);
+        for line in &self.lines {
+            note(line);
+        }
     }
 
     pub(super) fn lines(&self) -> &[String] {

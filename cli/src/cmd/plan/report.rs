@@ -53,7 +53,7 @@ pub(super) fn render(detail: &PlanDetail, budget: Option<Uftns>, purpose: Purpos
         programs(&mut page, detail);
     }
     if detail.plan.proposed_by.is_some() {
-        for input in detail.inputs.iter() {
+        for input in &detail.inputs {
             proposed_files(&mut page, &detail.plan.folder, input);
         }
     }
@@ -71,7 +71,7 @@ fn programs(page: &mut Page, detail: &PlanDetail) {
     let programs: Vec<_> = detail.steps.iter().filter(|step| step.action.as_deref() == Some("wasm.run")).collect();
     if !programs.is_empty() {
         page.heading("Programs in the sandbox");
-        for step in programs.iter() {
+        for step in &programs {
             page.quote(&step.text);
         }
     }
@@ -116,7 +116,10 @@ fn visit(folder: &Path, path: &Path, open: &mut Vec<PathBuf>) -> Result<Option<S
 fn steps(page: &mut Page, detail: &PlanDetail, simulation: &Simulation) {
     let rows = simulation.steps.iter().map(|step| {
         let action = detail.steps.iter().find(|row| row.path == step.step).and_then(|row| row.action.clone());
-        let calls = step.calls.map_or_else(|| "?".to_owned(), |calls| calls.to_string());
+        let calls = match step.calls {
+            Some(calls) => calls.to_string(),
+            None => "?".to_owned(),
+        };
         let [time, cost] = amounts(step.estimate);
         vec![step.step.clone(), action.unwrap_or_default(), calls, time, cost]
     });
@@ -139,7 +142,7 @@ fn files(page: &mut Page, detail: &PlanDetail, simulation: &Simulation, is_full:
     let hash = abbreviated(&detail.plan.hash);
     page.heading("Files");
     for input in inputs {
-        let state = input.hash.map_or_else(|| "does not exist".to_owned(), |_| size(input.bytes));
+        let state = if input.hash.is_some() { size(input.bytes) } else { "does not exist".to_owned() };
         let binding = if input.is_bound_by_path { ", may change between scheduled runs" } else { "" };
         page.entry("  reads    ", &format!("{} ({state}{binding})", input.path));
     }
@@ -195,7 +198,7 @@ fn consequences(page: &mut Page, simulation: &Simulation) {
 /// Returns one line for all disclosures with the same recipient and sources.
 fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for it in all.iter() {
+    for it in all {
         groups.entry((&it.to, &it.sources)).or_default().push(it);
     }
     groups.into_iter().map(|((to, sources), group)| {
@@ -206,7 +209,10 @@ fn disclosures(all: &[Disclosure]) -> impl Iterator<Item = String> {
             (_, more) => format!("and {} send", count(more, "more step")),
         };
         let bytes = group.iter().try_fold(0_u64, |sum, it| Some(sum.saturating_add(it.bytes?)));
-        let amount = bytes.map_or_else(|| "data".to_owned(), size);
+        let amount = match bytes {
+            Some(bytes) => size(bytes),
+            None => "data".to_owned(),
+        };
         let sources = if sources.is_empty() { "the plan's text".to_owned() } else { sources.join(", ") };
         format!("{} {verb} {amount} to {to}, derived from {sources}", named.join(", "))
     })
@@ -222,7 +228,10 @@ fn summary(page: &mut Page, detail: &PlanDetail, budget: Option<Uftns>) {
     }
     field("folder", &plan.folder.to_string_lossy());
     if let Some(schedule) = &plan.schedule {
-        let next = plan.next_run.map_or_else(|| "not active".to_owned(), |next| format!("next run {}", utc(next)));
+        let next = match plan.next_run {
+            Some(next) => format!("next run {}", utc(next)),
+            None => "not active".to_owned(),
+        };
         field("schedule", &format!("{schedule} (UTC), {next}"));
     }
     if let Some(problem) = &plan.problem {

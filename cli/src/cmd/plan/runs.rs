@@ -65,7 +65,7 @@ pub(super) fn change(session: &Session, target: &str, verb: &str, request: &impl
     let run: RunRow = client.post(&format!("/v1/runs/{id}/{verb}"), request)?;
     let mut out = Output::new(&run);
     out.line(bill(&run));
-    for text in explanation(&run).lines().iter() {
+    for text in explanation(&run).lines() {
         out.hint(text);
     }
     let next = if run.state == RunState::Paused { "resume" } else { "watch" };
@@ -87,7 +87,7 @@ pub(super) fn cancel(session: &Session, target: &str) -> Result<Output> {
         }
     }
     let mut out = Output::new(&json!({"schedules": stopped, "runs": cancelled}));
-    for plan in stopped.iter() {
+    for plan in &stopped {
         out.line(format!("plan {} is no longer scheduled", abbreviated(&plan.hash)));
     }
     out.lines(cancelled.iter().map(bill));

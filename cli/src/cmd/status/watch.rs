@@ -11,8 +11,8 @@ mod views;
 
 use std::io::{self, IsTerminal as _};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::thread;
 use std::time::Duration;
-use std::{iter, thread};
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::live::LiveMessage;
@@ -21,7 +21,7 @@ use mesh30k_client::{ApiClient, ClientError, Liveness};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::{Line, Tone};
 use ratatui::DefaultTerminal;
-use ratatui::crossterm::event::{self, Event};
+use ratatui::crossterm::event;
 use ratatui::style::Style;
 use ratatui::text::{self, Span, Text};
 
@@ -87,10 +87,14 @@ fn styled(line: &Line) -> text::Line<'_> {
 }
 
 fn read_keys(inputs: &SyncSender<Input>) {
-    let input = |event: Event| event.as_key_press_event().map_or(Input::Resized, Input::Key);
-    let mut all = iter::from_fn(|| event::read().ok()).map(input).chain([Input::Quit]);
-    // Sending fails once the UI has exited.
-    let _ = all.try_for_each(|input| inputs.send(input).ok());
+    while let Ok(event) = event::read() {
+        let input = event.as_key_press_event().map_or(Input::Resized, Input::Key);
+        // Sending fails once the UI has exited.
+        if inputs.send(input).is_err() {
+            return;
+        }
+    }
+    let _ = inputs.send(Input::Quit);
 }
 
 /// Follows the node's live stream, reconnecting for as long as the process runs.

@@ -30,8 +30,11 @@ impl FromStr for Array {
         let mut indices = Vec::new();
         for item in text.split(',').map(str::trim) {
             let width = if item.starts_with('0') { item.bytes().take_while(u8::is_ascii_digit).count() } else { 0 };
-            let range = parse_range(item).filter(|_| width <= DIGITS_MAX);
-            for index in range.ok_or_else(|| ArrayError::Syntax(item.to_owned()))? {
+            let range = match parse_range(item) {
+                Some(range) if width <= DIGITS_MAX => range,
+                _ => return Err(ArrayError::Syntax(item.to_owned())),
+            };
+            for index in range {
                 if !seen.insert(index) {
                     return Err(ArrayError::Duplicate(index));
                 }

@@ -178,7 +178,7 @@ impl Inbox {
     /// Returns the tasks that were handed over since the last call.
     fn take(&self) -> io::Result<BTreeSet<Hash>> {
         let ids = self.list(POSTED)?;
-        for id in ids.iter() {
+        for id in &ids {
             fs::rename(self.path(*id, POSTED), self.path(*id, TAKEN))?;
         }
         Ok(ids)

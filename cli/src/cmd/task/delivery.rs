@@ -176,7 +176,9 @@ impl Delivery {
     pub(super) fn finish(self, extra: Extra) -> Result<u8> {
         let id = self.task.id.short();
         emit(self.report(extra))?;
-        self.messages().iter().for_each(note);
+        for message in self.messages() {
+            note(message);
+        }
         self.check_delivered()?;
         if self.outcome.is_stdout_wrong {
             bail!("discard this output: it mixes two attempts; get the correct output with `mesh30k task result {id}`");
@@ -185,7 +187,9 @@ impl Delivery {
         if let Some(part) = self.outcome.unfinished {
             bail!(with_names(&self.session, &report::incomplete(&self.task, part)));
         }
-        if let Some(group) = self.task.group.filter(|_| self.only.is_none()) {
+        if self.only.is_none()
+            && let Some(group) = self.task.group
+        {
             // The minimum does not excuse a result that the node had, but has evicted.
             let without_result = self.task.parts.saturating_sub(self.task.parts_done) as usize;
             if group.is_met() && self.outcome.lost_parts <= without_result {
@@ -210,7 +214,9 @@ impl Delivery {
         let has_failures = !failures.is_empty();
         messages.extend(failures);
         messages.extend(group::start(&self.task));
-        messages.extend(group::minimum(&self.task).filter(|_| has_failures && self.task.state == TaskState::Done));
+        if has_failures && self.task.state == TaskState::Done {
+            messages.extend(group::minimum(&self.task));
+        }
         if let Some(dir) = &self.dir {
             messages.extend(dir.messages(!has_failures && self.outcome.unfinished.is_none()));
         }
@@ -324,7 +330,10 @@ impl Delivery {
 
     /// Saves a part's files, if there is an output directory. Returns the part's streams if they fit in memory.
     fn save_files(&mut self, row: &PartRow) -> Result<Option<(OutputIndex, Vec<u8>)>> {
-        let Some(dir) = self.dir.as_mut().filter(|_| row.result.is_some()) else { return Ok(None) };
+        if row.result.is_none() {
+            return Ok(None);
+        }
+        let Some(dir) = &mut self.dir else { return Ok(None) };
         let origin_of = if group::is_labelled(&self.task) { Origin::of_member } else { Origin::new };
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
@@ -414,8 +423,12 @@ impl Delivery {
 
     /// Fails if a file was refused, so that a script does not go on with a stale or missing one.
     fn check_saved(&self) -> Result<()> {
-        let refusal = self.dir.as_ref().and_then(|dir| dir.refusal(&self.task.id.short()));
-        refusal.map_or(Ok(()), |refusal| Err(anyhow!(refusal)))
+        if let Some(dir) = &self.dir
+            && let Some(refusal) = dir.refusal(&self.task.id.short())
+        {
+            bail!(refusal);
+        }
+        Ok(())
     }
 
     /// Fails if a part was delivered and then ran again with another result, because its host was caught lying.

@@ -85,7 +85,7 @@ pub(super) fn store(client: &ApiClient, files: &LocalTree, kind: Kind, line: &Co
         if is_mounted {
             listings.push(Tree::new(BTreeMap::from([(name.clone(), entry)]))?.to_bytes());
         }
-        let stdin = entry.content().filter(|_| !takes_path).unwrap_or(empty);
+        let stdin = if takes_path { empty } else { entry.content().unwrap_or(empty) };
         parts.push(PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() });
     }
     for (part, tree) in parts.iter_mut().zip(client.put_blob_batch(&listings)?) {

@@ -39,7 +39,10 @@ pub(super) fn start(task: &TaskStatus) -> Option<String> {
 
 /// Warns that a cancellation may have come too late, because hosts that know T start without their requester.
 pub(super) fn late_cancellation(task: &TaskStatus) -> Option<String> {
-    let group = task.group.filter(|_| task.state == TaskState::Cancelled)?;
+    if task.state != TaskState::Cancelled {
+        return None;
+    }
+    let group = task.group?;
     let others = if group.started < task.parts { "; parts without a report may have started" } else { "" };
     Some(format!("{}{others}", start(task)?))
 }

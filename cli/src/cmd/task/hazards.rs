@@ -106,7 +106,10 @@ fn outputs(arg: &str) -> Vec<Template> {
 /// Returns the value of an option of the form `KEY=VALUE`, or else the whole argument.
 pub(super) fn option_value(arg: &str) -> &str {
     let is_key = |key: &str| key.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
-    arg.split_once('=').filter(|(key, _)| is_key(key)).map_or(arg, |(_, value)| value)
+    match arg.split_once('=') {
+        Some((key, value)) if is_key(key) => value,
+        _ => arg,
+    }
 }
 
 #[cfg(test)]

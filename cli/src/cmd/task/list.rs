@@ -103,10 +103,13 @@ fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus]) {
     add_unless_empty("name", &|task| task.name.clone());
     add_unless_empty("person", &|task| task.token.map(String::from));
     add_unless_empty("reason", &|task| {
-        let waiting = task.reason.as_ref().filter(|_| !task.state.has_ended());
+        if let Some(reason) = &task.reason
+            && !task.state.has_ended()
+        {
+            return Some(with_names(session, reason));
+        }
         // The node gives no reason for a task that is new or has just left the backlog, so that `run` stays quiet.
-        let starting = || (task.state == TaskState::Queued).then(|| "waiting to start".to_owned());
-        waiting.map(|reason| with_names(session, reason)).or_else(starting)
+        (task.state == TaskState::Queued).then(|| "waiting to start".to_owned())
     });
     out.table(&headings, &[3, 4, 5], rows);
 }

@@ -60,7 +60,7 @@ impl Logs {
     /// Like `tail`, adds headings if there are several parts.
     fn print(&self) -> Result<()> {
         let stopped = self.stopped()?;
-        for (row, log) in stopped.iter() {
+        for (row, log) in &stopped {
             self.print_stopped(row, log)?;
         }
         let has_headings = (self.task.parts > 1 && self.only.is_none()) || !stopped.is_empty();
@@ -145,7 +145,7 @@ impl Logs {
                 Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
                 None => self.client.task_parts(&self.task.id)?,
             };
-            for row in rows.iter() {
+            for row in &rows {
                 reader.read_ended(row)?;
             }
             return reader.read_running();
@@ -181,7 +181,7 @@ impl Reader<'_> {
             if self.stopped.iter().any(|(_, log)| log.part == row.part) {
                 return Ok(());
             }
-            for failure in row.failure.iter() {
+            if let Some(failure) = &row.failure {
                 self.logs.note_unavailable(row, failure);
             }
             if row.failure.is_none() && row.host.is_some() && task.ended.is_some() {

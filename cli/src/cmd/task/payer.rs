@@ -16,9 +16,12 @@ pub(super) fn node_id(client: &ApiClient) -> Result<NodeId> {
 /// Signs a mandate that lets the node pay for `task` from the wallet's account. The node's own account needs none.
 pub(super) fn mandate(wallet: &Wallet, task: Hash, max_cost: Uftns) -> Result<Option<Mandate>> {
     let spender = wallet.client().node_account(node_id(wallet.client())?)?;
+    if spender == wallet.account() {
+        return Ok(None);
+    }
     // The limit also counts money that is locked but will be refunded.
     let limit = Uftns(max_cost.0.saturating_mul(2));
-    Ok((spender != wallet.account()).then(|| wallet.mandate(spender, task, limit)).transpose()?)
+    Ok(Some(wallet.mandate(spender, task, limit)?))
 }
 
 /// Prints a note if `purpose` will not raise the priority of the payer's task. Without a wallet, the node pays.

@@ -31,7 +31,7 @@ pub(super) fn run(session: &Session) -> Result<Output> {
         let headings = ["node", "rate", "jobs", "slots", "bond", "zone", "g/kWh", "source", "renewable"];
         out.table(&headings, &[1, 2, 3, 4, 6, 8], answer.quotes.iter().map(row).collect());
     }
-    for reason in answer.unavailable.iter() {
+    for reason in &answer.unavailable {
         out.hint(format_args!("No quote: {}", with_names(session, reason)));
     }
     if !answer.reference_rate_uftns.is_zero() {

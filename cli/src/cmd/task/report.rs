@@ -173,19 +173,24 @@ pub(super) const fn source(source: IntensitySource) -> &'static str {
 
 /// Returns the carbon fields of `task show`, with the source and the uncertainty of the energy.
 fn carbon_fields(bill: &Bill, is_native: bool) -> [(&'static str, Option<String>); 6] {
-    let metered = bill.intensity_source.filter(|_| bill.energy_mj > 0);
+    let metered = if bill.energy_mj > 0 { bill.intensity_source } else { None };
     let unmetered =
         || bill.intensity_source.map(|_| "not estimated, because the work has no fuel, tokens or CPU time".to_owned());
     let energy = |from| {
         let energy = units::energy(bill.energy_mj);
-        let method = bill.energy_method.filter(|_| is_native);
-        let how = method.map_or_else(|| ESTIMATE_METHOD.to_owned(), EnergyMethod::describe);
+        let how = match bill.energy_method {
+            Some(method) if is_native => method.describe(),
+            _ => ESTIMATE_METHOD.to_owned(),
+        };
         format!("{energy}, {how}; source of the grid intensity: {}", source(from))
     };
-    let extra = (bill.extra_runs > 0).then(|| {
+    let extra = if bill.extra_runs > 0 {
         let runs = count(bill.extra_runs as usize, "run");
-        format!("{} CO2e of that is from {runs} to verify, retry or hedge parts", units::carbon(bill.extra_carbon_ug))
-    });
+        let carbon = units::carbon(bill.extra_carbon_ug);
+        Some(format!("{carbon} CO2e of that is from {runs} to verify, retry or hedge parts"))
+    } else {
+        None
+    };
     let reported = |method: EnergyMethod| {
         let energy = units::energy(bill.reported_energy_mj);
         let carbon = units::carbon(bill.reported_carbon_ug);
@@ -207,14 +212,15 @@ fn carbon_fields(bill: &Bill, is_native: bool) -> [(&'static str, Option<String>
 /// Names the hosts that returned false results, if there are any.
 pub(super) fn liars(task: &TaskStatus) -> Option<String> {
     let nodes: Vec<String> = task.liars.iter().map(|node| format!("node {node}")).collect();
-    (!nodes.is_empty()).then(|| {
-        format!(
-            "{} returned a false result, which was not paid. To have the host slashed, run `mesh30k task \
-             prove {}`; this discloses the part's input to the validators.",
-            nodes.join(" and "),
-            task.id.short()
-        )
-    })
+    if nodes.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "{} returned a false result, which was not paid. To have the host slashed, run `mesh30k task \
+         prove {}`; this discloses the part's input to the validators.",
+        nodes.join(" and "),
+        task.id.short()
+    ))
 }
 
 /// Explains why `part` has no result, and what to do next.
@@ -343,7 +349,7 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     ];
     let warnings = task.warnings.iter().map(|text| ("warning", Some(text.clone())));
     for (name, value) in fields.into_iter().chain(warnings).chain(carbon_fields(&task.bill, task.resources.is_some())) {
-        for value in value.iter() {
+        if let Some(value) = &value {
             out.line(format!("{name:<8} {}", with_names(session, value)));
         }
     }
@@ -365,9 +371,14 @@ fn memory(bytes: u64) -> Option<String> {
 
 /// States what each part of a native task asks for.
 fn requested(request: ResourceRequest) -> String {
-    let mut items = vec![count(request.cpus as usize, "core")];
-    items.push(request.memory_bytes.map_or_else(|| "the host's default memory".to_owned(), units::size));
-    items.extend((request.gpus > 0).then(|| count(request.gpus as usize, "GPU")));
+    let memory = match request.memory_bytes {
+        Some(bytes) => units::size(bytes),
+        None => "the host's default memory".to_owned(),
+    };
+    let mut items = vec![count(request.cpus as usize, "core"), memory];
+    if request.gpus > 0 {
+        items.push(count(request.gpus as usize, "GPU"));
+    }
     items.extend(request.time_ms.map(|time_ms| format!("at most {}", SpanMs(time_ms))));
     format!("{} for each part", items.join(", "))
 }
@@ -416,13 +427,17 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
             or_dash(run.and_then(|run| memory_use(&run, task))),
             or_dash(run.map(|run| run.cost_uftns)),
         ];
-        cells.extend(has_start.then(|| or_dash(row.start.map(group::offset))));
+        if has_start {
+            cells.push(or_dash(row.start.map(group::offset)));
+        }
         cells
     });
     out.line("");
     let mut headings =
         vec!["part", "result", "exit", "node", "took", if has_fuel { "fuel" } else { "cpu" }, "memory", "cost"];
-    headings.extend(has_start.then_some("start"));
+    if has_start {
+        headings.push("start");
+    }
     out.table(&headings, &[2, 3, 4, 5, 6, 7], rows.collect());
     if hidden > 0 {
         out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));

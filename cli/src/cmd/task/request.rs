@@ -137,7 +137,9 @@ impl Request {
         let mut mounts = Mounts::read(&self.job.mount, kind, &selection)?;
         if kind == Kind::Native {
             let current = fs::canonicalize(".").context("cannot find the current directory")?;
-            mounts.add_named(&self.args, &current).into_iter().for_each(note);
+            for message in mounts.add_named(&self.args, &current) {
+                note(message);
+            }
         }
 
         let client = session.home_node()?;
@@ -156,7 +158,9 @@ impl Request {
         self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;
         spec.check()?;
-        self.payment.purpose.map_or(Ok(()), |purpose| payer::note_unattested(&client, wallet.as_ref(), purpose))?;
+        if let Some(purpose) = self.payment.purpose {
+            payer::note_unattested(&client, wallet.as_ref(), purpose)?;
+        }
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
         }
@@ -193,7 +197,10 @@ impl Request {
         else {
             return Ok(());
         };
-        if let Some(name) = self.program.as_ref().filter(|_| kind == Kind::Agent && kinds.contains(&Kind::Native)) {
+        if let Some(name) = &self.program
+            && kind == Kind::Agent
+            && kinds.contains(&Kind::Native)
+        {
             let hint = native_hint(name, &self.args);
             bail!("`{name}` is not a file, so it names {kind}, which takes only stdin, and no {option}. {hint}");
         }
@@ -237,7 +244,7 @@ impl Request {
             together: self.placement.together,
             minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,
-            excluded_host: self.placement.remote.then(|| payer::node_id(client)).transpose()?,
+            excluded_host: if self.placement.remote { Some(payer::node_id(client)?) } else { None },
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             within_ms: self.placement.within.map(|span| span.ms),

@@ -51,7 +51,10 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
             Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
         }
         Err(ClientError::Refused(problem)) if problem.status == 404 => {
-            let hint = missing_agent_hint(&client, &spec.program).map_or_else(String::new, |hint| format!(". {hint}"));
+            let hint = match missing_agent_hint(&client, &spec.program) {
+                Some(hint) => format!(". {hint}"),
+                None => String::new(),
+            };
             Err(anyhow!("{}{hint}", with_names(session, &problem.detail)))
         }
         Err(error @ ClientError::Refused(_)) => Err(anyhow!(with_names(session, &error.to_string()))),

@@ -107,7 +107,10 @@ impl Source {
         if let Ok(hash) = text.parse() {
             return Ok(Self::Blob(hash));
         }
-        let (name, owner) = text.split_once('@').map_or((text, None), |(name, owner)| (name, Some(owner)));
+        let (name, owner) = match text.split_once('@') {
+            Some((name, owner)) => (name, Some(owner)),
+            None => (text, None),
+        };
         let mut query = AgentQuery { skill: name.parse().ok(), ..AgentQuery::default() };
         if query.skill.is_none() {
             let hint = native_hint(text, &[]);

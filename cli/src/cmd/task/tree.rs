@@ -52,7 +52,8 @@ impl FromStr for MountArg {
 fn relative(path: &str) -> Option<String> {
     let names: Vec<_> = path.split('/').filter(|name| !matches!(*name, "" | ".")).collect();
     let normal = names.join("/");
-    (!path.starts_with('/') && (normal.is_empty() || check_path(&normal).is_ok())).then_some(normal)
+    let is_valid = !path.starts_with('/') && (normal.is_empty() || check_path(&normal).is_ok());
+    is_valid.then_some(normal)
 }
 
 fn is_below(path: &str, dir: &str) -> bool {
@@ -86,7 +87,9 @@ impl Mounts {
             let canonical = fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
             if canonical.is_dir() {
                 let mut selection = selection.clone();
-                selection.excluded.extend(destination.is_empty().then(|| canonical.join(OUT)));
+                if destination.is_empty() {
+                    selection.excluded.push(canonical.join(OUT));
+                }
                 layers.push((destination.clone(), list(local, &selection)?));
                 continue;
             }
@@ -196,7 +199,10 @@ fn command_hint(command: &str, current: &Path) -> Option<String> {
     if !command.contains('/') {
         return Some(format!("hosts look for {command:?} in their PATH; to run your own file, write ./{command}"));
     }
-    (file.mode() & 0o111 == 0).then(|| format!("{command:?} is not executable; run `chmod +x` on it"))
+    if file.mode() & 0o111 == 0 {
+        return Some(format!("{command:?} is not executable; run `chmod +x` on it"));
+    }
+    None
 }
 
 fn mount_hint(path: &str) -> String {

@@ -76,7 +76,7 @@ fn row(entry: &KeyEntry) -> KeyRow {
         account: entry.account.to_string(),
         kind: entry.kind,
         public_key: entry.public().ok(),
-        policy: Some(entry.policy.clone()).filter(|_| entry.kind == KeyKind::Multisig),
+        policy: if entry.kind == KeyKind::Multisig { Some(entry.policy.clone()) } else { None },
     }
 }
 
@@ -85,7 +85,7 @@ fn show(entry: &KeyEntry) -> Output {
     let mut out = Output::new(&row);
     out.line(row.name);
     out.line(format!("  account     {}", row.account));
-    for key in entry.policy.keys.iter() {
+    for key in &entry.policy.keys {
         out.line(format!("  public key  {key}"));
     }
     match entry.kind {

@@ -140,7 +140,10 @@ fn verify_receipt(receipt: &Receipt, genesis: &Genesis) -> Result<Output> {
         proven.id,
         proven.block.height,
         proven.block.chain,
-        proven.rejection.as_ref().map_or_else(|| "executed".to_owned(), |why| format!("rejected: {why}"))
+        match &proven.rejection {
+            Some(why) => format!("rejected: {why}"),
+            None => "executed".to_owned(),
+        }
     ));
     proven.block.write(&mut out);
     Ok(out)
@@ -175,7 +178,10 @@ fn verify_state(receipt: &StateReceipt, genesis: &Genesis) -> Result<Output> {
         (None, _, Some(value)) => {
             let kind = proven.kind.unwrap_or("record");
             out.line(format!("valid: key {} holds a {kind} of {} bytes {after}", proven.key, value.len()));
-            out.line(proven.record.as_ref().map_or_else(|| hex::encode(value), ToString::to_string));
+            match &proven.record {
+                Some(record) => out.line(record),
+                None => out.line(hex::encode(value)),
+            }
         }
     }
     proven.block.write(&mut out);

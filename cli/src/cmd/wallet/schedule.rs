@@ -105,7 +105,10 @@ impl Schedule {
 fn list(session: &Session, account: Option<&str>) -> Result<Output> {
     let account = account.map(|text| session.account(text)).transpose()?;
     let client = session.client()?;
-    let only = account.map_or_else(String::new, |account| format!("&account={account}"));
+    let only = match account {
+        Some(account) => format!("&account={account}"),
+        None => String::new(),
+    };
     let mut rows: Vec<ScheduleRow> = Vec::new();
     let mut from = Some(Hash::ZERO);
     for _ in 0..PAGES_MAX {
@@ -136,7 +139,10 @@ fn cells(row: ScheduleRow) -> Vec<String> {
         record.amount.to_string(),
         record.left.to_string(),
         or_dash(every),
-        record.from.map_or_else(|| "treasury".into(), |from| from.to_string()),
+        match record.from {
+            Some(from) => from.to_string(),
+            None => "treasury".to_owned(),
+        },
         record.to.to_string(),
         record.memo,
         schedule.to_string(),

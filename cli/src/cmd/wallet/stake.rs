@@ -134,7 +134,10 @@ fn show(session: &Session, owner: &str) -> Result<Output> {
     let answer = fetch(session, &session.account(owner)?.to_string())?;
     let mut out = Output::new(&answer);
     let StakeRow { account, node, record } = &answer.stake;
-    let node = node.map_or_else(String::new, |node| format!(", node {node}"));
+    let node = match node {
+        Some(node) => format!(", node {node}"),
+        None => String::new(),
+    };
     out.line(format!("account {account}{node}, {} available", answer.free_uftns));
     if record.bonded.is_empty() && record.unbonding.is_empty() {
         out.line("  no stake");

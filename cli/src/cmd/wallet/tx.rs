@@ -124,7 +124,7 @@ fn show(session: &Session, path: &Path) -> Result<Output> {
     let mut out = Output::new(&summary(&file, fate.as_ref()));
     out.lines(description(session, &file));
     out.line(format!("signatures   {} missing", file.missing()));
-    for fate in fate.iter() {
+    if let Some(fate) = &fate {
         out.line(format!("state        {fate}"));
     }
     Ok(out)
@@ -134,9 +134,16 @@ fn sign(session: &Session, args: &SignArgs) -> Result<Output> {
     let path = &args.file;
     let mut file = read(&args.file)?;
     let fate = ask_any_node(session, &mut file);
-    description(session, &file).iter().for_each(note);
-    fate.clone().map_or(Ok(()), Fate::check_is_signable)?;
-    let name = args.key.clone().map_or_else(|| needed_key(session, &file), Ok)?;
+    for line in description(session, &file) {
+        note(line);
+    }
+    if let Some(fate) = fate.clone() {
+        fate.check_is_signable()?;
+    }
+    let name = match &args.key {
+        Some(name) => name.clone(),
+        None => needed_key(session, &file)?,
+    };
     let now = if fate.is_some() { session.now()? } else { TimeMs(wall_ms()) };
     let may_pay = args.pay_fee || session.open_files()?.contains(file.transaction());
     file.check_signer(&session.public(&name)?, may_pay, now)?;
@@ -157,7 +164,10 @@ fn needed_key(session: &Session, file: &TransactionFile) -> Result<String> {
     let mut keys = session.keystore()?.list()?;
     keys.retain(|entry| matches!(entry.kind, KeyKind::Encrypted | KeyKind::SshAgent));
     keys.retain(|entry| entry.policy.keys.iter().any(|key| file.accepts(key)));
-    let any = keys.first().map_or_else(|| NODE_KEY.to_owned(), |entry| entry.name.to_string());
+    let any = match keys.first() {
+        Some(entry) => entry.name.to_string(),
+        None => NODE_KEY.to_owned(),
+    };
     keys.retain(|entry| !entry.policy.keys.iter().any(|key| file.is_signed_by(key)));
     match keys.iter().map(|entry| entry.name.as_str()).collect::<Vec<_>>().as_slice() {
         [] => Ok(any),

@@ -90,7 +90,9 @@ impl Demand {
     fn ask(&self, model: &Model, offer: &Offer, attempt: &Attempt) -> Answer {
         let lenders = self.lenders().clone();
         model.answer(offer, attempt).map_err(|mut failure| {
-            if let Some(lenders) = lenders.filter(|_| failure.retry) {
+            if failure.retry
+                && let Some(lenders) = lenders
+            {
                 let advice = "if a member has left, the next request places the model again";
                 failure.reason = format!("{}; parts of the model were on {lenders}; {advice}", failure.reason);
             }

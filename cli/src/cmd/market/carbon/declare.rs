@@ -89,7 +89,10 @@ fn parse(kind: Kind, value: &str, machine: Option<(u32, u32)>) -> Result<Declara
 pub(super) fn declare(session: &Session, args: &DeclareArgs) -> Result<Output> {
     let lifespan_h = args.lifetime.map(|span| u32::try_from(span.ms / HOUR_MS)).transpose()?;
     let what = parse(args.kind, &args.value, lifespan_h.map(|hours| (hours, args.slots.unwrap_or(1))))?;
-    let evidence = args.evidence.as_deref().map_or(Ok(Hash::ZERO), hash_of)?;
+    let evidence = match &args.evidence {
+        Some(text) => hash_of(text)?,
+        None => Hash::ZERO,
+    };
     session.execute(&args.key, Operation::Declare(Declare { what, evidence }))
 }
 
@@ -101,7 +104,7 @@ pub(crate) fn attest(session: &Session, args: &AttestArgs) -> Result<Output> {
 pub(super) fn show(session: &Session, account: &str) -> Result<Output> {
     let answer = session.client()?.carbon_account(&session.account(account)?)?;
     let mut out = Output::new(&answer);
-    for (name, value) in lines(&answer).iter() {
+    for (name, value) in lines(&answer) {
         out.line(format!("{name:<10} {value}"));
     }
     Ok(out)
@@ -140,15 +143,15 @@ fn host_lines(
     &HostDeclarations { node, location, renewable_ppm, hardware }: &HostDeclarations,
 ) -> [(&'static str, String); 3] {
     let attested = if location.is_attested { "attested" } else { "not attested, so work on it earns no credits" };
-    let hardware = hardware.map_or_else(
-        || "not declared, so reports omit its embodied carbon".to_owned(),
-        |hardware| {
+    let hardware = match hardware {
+        Some(hardware) => {
             let Hardware { embodied_g, lifespan_h, slots } = hardware;
             let [total, hourly] =
                 [embodied_g.saturating_mul(1_000_000), hardware.embodied_ug(HOUR_MS * 1_000)].map(units::carbon);
             format!("{total} over {lifespan_h} hours, {slots} concurrent tasks: {hourly} per task-hour")
-        },
-    );
+        }
+        None => "not declared, so reports omit its embodied carbon".to_owned(),
+    };
     [
         ("zone", format!("{} for node {node}, {attested}", location.zone)),
         ("renewable", percent(renewable_ppm)),

@@ -38,7 +38,7 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
     }
     let mut out = Output::new(&answer);
     if args.hourly {
-        for zone in answer.zones.iter() {
+        for zone in &answer.zones {
             write_history(&mut out, zone);
         }
         return Ok(out);
@@ -54,7 +54,7 @@ pub(super) fn intensity(session: &Session, args: &IntensityArgs) -> Result<Outpu
     if answer.feeds.is_empty() {
         out.line("This node has no live feed. To add one, set carbon.zone and carbon.key_file.");
     }
-    for feed in answer.feeds.iter() {
+    for feed in &answer.feeds {
         write_feed(&mut out, feed);
     }
     Ok(out)
@@ -72,13 +72,14 @@ fn source(row: &ZoneIntensity, now: TimeMs) -> String {
 
 fn write_feed(out: &mut Output, feed: &IntensityFeed) {
     out.line(format!("This node's feed for {} ({}):", feed.zone, feed.source));
-    out.line(feed.reading.map_or_else(
-        || "  FALLBACK to the ledger's value".to_owned(),
-        |reading| {
+    match feed.reading {
+        Some(reading) => {
             let method = if reading.is_estimated { "estimated" } else { "measured" };
-            format!("  {} g/kWh, {method}, for {}", units::intensity(reading.mg_per_kwh), units::utc(reading.at))
-        },
-    ));
+            let intensity = units::intensity(reading.mg_per_kwh);
+            out.line(format!("  {intensity} g/kWh, {method}, for {}", units::utc(reading.at)));
+        }
+        None => out.line("  FALLBACK to the ledger's value"),
+    }
     if let Some(error) = &feed.error {
         out.line(format!("  WARNING: {error} (failed polls: {})", feed.failures));
     }

@@ -8,6 +8,7 @@ use mesh30k_ledger::query::{CarbonReport, FundCheck, Use, UseKey};
 use mesh30k_ledger::types::{Region, TimeMs, Uftns};
 use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
 
+use crate::output::or_dash;
 use crate::units::{carbon, energy, hour, intensity, utc};
 
 /// Width of a bar, in columns.
@@ -77,7 +78,10 @@ impl Grouping {
             Self::Hour => utc(key.hour),
             Self::Day => key.hour.date(),
             Self::Task => {
-                let task = key.task.map_or_else(|| "free work".to_owned(), |task| task.short());
+                let task = match key.task {
+                    Some(task) => task.short(),
+                    None => "free work".to_owned(),
+                };
                 format!("{task} of {}", accounting.name(&key.requester))
             }
         }
@@ -98,7 +102,10 @@ pub(super) fn source_note() -> String {
 }
 
 fn region(region: Option<Region>) -> String {
-    region.map_or_else(|| "unknown".to_owned(), |region| region.to_string())
+    match region {
+        Some(region) => region.to_string(),
+        None => "unknown".to_owned(),
+    }
 }
 
 /// Renders a table of totals by `grouping`, with at most `limit` rows. Times are sorted chronologically. Other
@@ -272,7 +279,7 @@ fn hours(accounting: &CarbonTotals) -> Vec<String> {
             bar(sum.carbon_ug, most, BAR_COLUMNS),
             estimate(sum, carbon(sum.carbon_ug)),
             estimate(sum, avoided(sum)),
-            sum.mean_mg_per_kwh().map_or_else(|| "-".to_owned(), intensity),
+            or_dash(sum.mean_mg_per_kwh().map(intensity)),
             width = BAR_COLUMNS
         )
     };

@@ -17,7 +17,10 @@ pub(super) fn run(session: &Session, words: &[String], rows_max: u32) -> Result<
     let rows = matches.agents.iter().map(|DescribedRow { listed, description, .. }| {
         vec![
             or_dash(listed.name.map(|name| session.agent_name(name, listed.owner))),
-            listed.skill.map_or_else(|| "events".to_owned(), |skill| skill.to_string()),
+            match listed.skill {
+                Some(skill) => skill.to_string(),
+                None => "events".to_owned(),
+            },
             price(Uftns(listed.price_uftns)),
             or_dash(description.as_ref()),
         ]

@@ -35,11 +35,10 @@ pub(super) struct Snapshot {
 impl Snapshot {
     pub(super) fn render(&self) -> String {
         let status = &self.status;
-        let event = self
-            .report
-            .last_event
-            .as_ref()
-            .map_or_else(|| hint("No responding node has a record of a synchronised event."), histogram::render);
+        let event = match &self.report.last_event {
+            Some(event) => histogram::render(event),
+            None => hint("No responding node has a record of a synchronised event."),
+        };
         let versions = self.nodes_by(|node| node.version.as_deref().unwrap_or("unknown"));
         let nodes =
             html!("<h3>By reachability</h3>{}<h3>By version</h3>{}", self.nodes_by(|node| node.reach()), versions);
@@ -130,13 +129,15 @@ impl Snapshot {
     /// Renders node counts by group, largest first.
     fn nodes_by(&self, group: impl Fn(&NodeRow) -> &str) -> Html {
         let mut groups: BTreeMap<&str, (u64, &str)> = BTreeMap::new();
-        for node in self.nodes.iter() {
+        for node in &self.nodes {
             groups.entry(group(node)).or_insert((0, presence(node))).0 += 1;
         }
         let mut groups = Vec::from_iter(groups);
         groups.sort_by_key(|(_, (count, _))| Reverse(*count));
-        let others = groups.split_off(groups.len().min(GROUPS_SHOWN)).iter().map(|(_, (count, _))| count).sum();
-        groups.extend((others > 0).then_some(("others", (others, "quiet"))));
+        let others: u64 = groups.split_off(groups.len().min(GROUPS_SHOWN)).iter().map(|(_, (count, _))| count).sum();
+        if others > 0 {
+            groups.push(("others", (others, "quiet")));
+        }
         let all = self.nodes.len() as u64;
         groups.into_iter().map(|(name, (count, kind))| share(name, kind, (count, all), &grouped(count))).collect()
     }

@@ -125,12 +125,17 @@ pub(super) fn extract(reader: &mut SealedReader<impl Read>, dir: &Path) -> Resul
             Some((&tag, name)) if tag == FILE || tag == EXECUTABLE => {
                 let mode = if tag == EXECUTABLE { 0o700 } else { 0o600 };
                 let file = root.create_file(path_of(name), mode).with_context(|| creating(name))?;
-                current.replace(file).map_or(Ok(()), |complete| complete.sync_all())?;
+                if let Some(complete) = current.replace(file) {
+                    complete.sync_all()?;
+                }
             }
             _ => bail!(SealedError::Damaged),
         }
     }
-    Ok(current.map_or(Ok(()), |complete| complete.sync_all())?)
+    if let Some(complete) = current {
+        complete.sync_all()?;
+    }
+    Ok(())
 }
 
 fn path_of(name: &[u8]) -> &Path {

@@ -132,9 +132,14 @@ impl Selection<'_> {
             // A mark that is copied after its journal could exceed that copy.
             || name.extension().is_some_and(|extension| extension == HighWaterMark::EXTENSION)
             || (!self.is_private && name.ends_with(VALIDATOR_KEY_FILE));
+        if is_left_out {
+            return None;
+        }
         // Own checkpoints become replicas. The restored node compares them with other nodes' and uses the newest.
-        let as_replica = name.strip_prefix(OWN_CHECKPOINT_DIR).map(|agent| Path::new(REPLICA_DIR).join(agent));
-        (!is_left_out).then(|| as_replica.unwrap_or_else(|_| name.to_owned()))
+        match name.strip_prefix(OWN_CHECKPOINT_DIR) {
+            Ok(agent) => Some(Path::new(REPLICA_DIR).join(agent)),
+            Err(_) => Some(name.to_owned()),
+        }
     }
 }
 

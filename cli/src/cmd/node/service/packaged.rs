@@ -52,7 +52,10 @@ fn systemctl_of_enabled(dir: &Path) -> Option<&'static str> {
         // Many machines lack one of the two managers. `install` reports it if the one that it needs is missing.
         let shown = run("systemctl", &[scope, "show", "--property=UnitFileState,User,ExecStart", "mesh30k"]).ok()?;
         let property = |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
-        let uid = property("User").filter(|user| !user.is_empty()).map_or(Some(manager_uid), uid_of)?;
+        let uid = match property("User") {
+            None | Some("") => manager_uid,
+            Some(user) => uid_of(user)?,
+        };
         let is_enabled = property("UnitFileState")? == "enabled";
         (is_enabled && uid == owner && can_select(property("ExecStart")?, dir)).then_some(systemctl)
     })

@@ -65,7 +65,10 @@ impl<'a> Swap<'a> {
             Ok(ran) if ran.status.success() && ran.stdout == format!("mesh30k {version}\n").as_bytes() => return Ok(()),
             Ok(ran) => {
                 let printed = [ran.stderr, ran.stdout].concat();
-                String::from_utf8_lossy(&printed).lines().next().map_or_else(|| ran.status.to_string(), str::to_owned)
+                match String::from_utf8_lossy(&printed).lines().next() {
+                    Some(line) => line.to_owned(),
+                    None => ran.status.to_string(),
+                }
             }
             Err(error) => error.to_string(),
         };

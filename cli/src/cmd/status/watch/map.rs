@@ -84,7 +84,10 @@ impl Map {
 
     /// Renders one line per cluster, with one character per agent.
     pub(super) fn clusters(&self, columns: usize) -> Vec<Line> {
-        let who = |node: Option<NodeId>| node.map_or_else(|| "unknown".to_owned(), |node| format!("node {node}"));
+        let who = |node: Option<NodeId>| match node {
+            Some(node) => format!("node {node}"),
+            None => "unknown".to_owned(),
+        };
         let mut lines = self.heading(columns);
         for Sector { id, coordinator, agent_counts, clusters } in &self.sectors {
             let about = format!("  coordinator {}, {}", who(*coordinator), agent_counts.sentence());

@@ -47,7 +47,10 @@ fn overview(canvas: &Canvas<'_>) -> Vec<Line> {
     let room = rows.saturating_sub(wrong.len() + facts.len() + 6);
     let event = last_event(canvas, (room / 2).clamp(2, 8));
     let sectors = (room + 2).saturating_sub(event.len()).max(3);
-    let mesh = map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), |map| map.sectors(*columns, sectors));
+    let mesh = match map {
+        Some(map) => map.sectors(*columns, sectors),
+        None => summary.of(&[Topic::Mesh], *columns),
+    };
     [wrong, mesh, event, facts].join(&Line::default())
 }
 
@@ -56,8 +59,11 @@ fn status(Canvas { summary, columns, .. }: &Canvas<'_>) -> Vec<Line> {
 }
 
 fn agents(Canvas { summary, map, columns, .. }: &Canvas<'_>) -> Vec<Line> {
-    [Vec::new(), map.map_or_else(|| summary.of(&[Topic::Mesh], *columns), |map| map.clusters(*columns))]
-        .join(&Line::default())
+    let mesh = match map {
+        Some(map) => map.clusters(*columns),
+        None => summary.of(&[Topic::Mesh], *columns),
+    };
+    [Vec::new(), mesh].join(&Line::default())
 }
 
 fn events(canvas: &Canvas<'_>) -> Vec<Line> {

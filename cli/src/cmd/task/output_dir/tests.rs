@@ -161,7 +161,7 @@ fn restarted_delivery_keeps_edits() {
     };
     deliver();
     let paths = ["a", "part-0/b", "part-1/b"].map(|path| home.path().join(path));
-    for path in paths.iter() {
+    for path in &paths {
         fs::write(path, "edited").unwrap();
     }
     let dir = deliver();

@@ -63,7 +63,10 @@ impl AddArgs {
         if let Some(key) = policy.keys.iter().find(|key| !key.is_valid()) {
             return Err(UsageError(format!("{key} is not a valid Ed25519 public key")).into());
         }
-        let account = self.account.as_deref().map_or_else(|| Ok(policy.account()), |text| session.account(text))?;
+        let account = match &self.account {
+            Some(text) => session.account(text)?,
+            None => policy.account(),
+        };
         Ok(session.keystore()?.add_reference(&name, kind, policy, account)?)
     }
 

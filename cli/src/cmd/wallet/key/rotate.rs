@@ -101,7 +101,10 @@ pub(super) fn rotate(session: &Session, keystore: &Keystore, name: &KeyName) -> 
         height,
     };
     let mut out = Output::new(&rotated);
-    let told = height.map_or_else(|| "already on the ledger".to_owned(), |height| format!("final in block {height}"));
+    let told = match height {
+        Some(height) => format!("final in block {height}"),
+        None => "already on the ledger".to_owned(),
+    };
     out.line(format!("rotated key {name}, the account is unchanged: {told}"));
     out.line(format!("  account     {}", rotated.account));
     out.line(format!("  public key  {}", rotated.public_key));

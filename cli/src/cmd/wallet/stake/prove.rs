@@ -55,7 +55,7 @@ pub(super) fn prove(session: &Session, args: &ProveArgs) -> Result<Output> {
     if failures.len() == count && count > 0 {
         return Err(failures.swap_remove(0));
     }
-    for failure in failures.iter() {
+    for failure in &failures {
         note(sentence(failure));
     }
     Ok(if rows.is_empty() { Output::empty() } else { Output::new(&rows) })
