@@ -29,8 +29,10 @@ fn hint(error: &Error, root: &Command, words: &[&str]) -> Option<String> {
     }
     let (command, depth) = descend(root, words);
     if !command.has_subcommands() || depth == words.len() {
-        let given =
-            error.get(ContextKind::InvalidArg).filter(|_| error.kind() == ErrorKind::UnknownArgument)?.to_string();
+        if error.kind() != ErrorKind::UnknownArgument {
+            return None;
+        }
+        let given = error.get(ContextKind::InvalidArg)?.to_string();
         let (_, option) = OPTIONS.iter().find(|(other, own)| *other == given && find_option(command, own).is_some())?;
         return Some(format!("did you mean `{option}`?"));
     }
