@@ -15,8 +15,8 @@ use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
 use mesh30k_runtime::inbound::gossip_verdict;
 use parking_lot::Mutex;
 
-use super::handle::LedgerHandle;
 use super::observer::AnnouncementSink;
+use super::reader::LedgerReader;
 use super::wire::Announcement;
 
 /// Announcements more than this many blocks below the local tip are not relayed.
@@ -27,14 +27,14 @@ const RELAYED_MAX: usize = 4_096;
 /// Handles gossiped block announcements for a running ledger.
 #[derive(Clone)]
 pub struct Announcer {
-    handle: LedgerHandle,
+    reader: LedgerReader,
     sink: AnnouncementSink,
     relayed: Arc<Mutex<RelayedBlocks>>,
 }
 
 impl Announcer {
-    pub(super) fn new(handle: LedgerHandle, sink: AnnouncementSink) -> Self {
-        Self { handle, sink, relayed: Arc::default() }
+    pub(super) fn new(reader: LedgerReader, sink: AnnouncementSink) -> Self {
+        Self { reader, sink, relayed: Arc::default() }
     }
 
     /// Validates a gossiped announcement and passes it to the ledger.
@@ -54,7 +54,7 @@ impl Announcer {
         if self.sink.knows(certificate) {
             return ValidationResult::Ignore;
         }
-        let known = self.handle.reader().read(|state| {
+        let known = self.reader.read(|state| {
             Ok::<_, StateError>((query::validator_set(state)?, query::epoch(state)?, query::tip(state)?))
         });
         let Ok((validators, epoch, tip)) = known else { return ValidationResult::Ignore };
@@ -64,10 +64,10 @@ impl Announcer {
         if is_of_others || !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
             return ValidationResult::Ignore;
         }
-        let context = self.handle.reader().context();
+        let context = self.reader.context();
         if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
             // Rival recoveries have the same epoch and round. A ban would keep their sides from meeting.
-            let may_be_rival = self.handle.reader().genesis().kind().is_private() && tip.round.0 > 0;
+            let may_be_rival = self.reader.genesis().kind().is_private() && tip.round.0 > 0;
             return if may_be_rival { ValidationResult::Ignore } else { ValidationResult::Reject };
         }
         self.relayed(|relayed| relayed.note(certificate.height, subject));

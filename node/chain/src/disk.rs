@@ -13,8 +13,8 @@ use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{clock, shared_tick};
 use tokio_util::sync::CancellationToken;
 
-use crate::LedgerHandle;
 use crate::base_services::BaseServices;
+use crate::role::ConsensusRole;
 
 /// Polling interval. It is short, so a node cannot use up its reserved disk space between two checks.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The disk monitor and the components that it notifies.
 struct DiskTask {
     disk: DiskHandle,
-    ledger: LedgerHandle,
+    role: ConsensusRole,
     /// Initialised when the node first joins a Raft group.
     groups: Arc<ProcessGroups>,
     metrics: Metrics,
@@ -41,9 +41,9 @@ pub fn read(path: &Path) -> io::Result<DiskReading> {
 
 /// Starts the disk space monitor.
 pub fn watch(base: &BaseServices, disk: DiskHandle, metrics: &Metrics, stop: &CancellationToken) {
-    let ledger = base.ledger.clone();
+    let role = base.ledger.role().clone();
     let groups = Arc::clone(&base.groups);
-    let task = DiskTask { disk, ledger, groups, metrics: metrics.clone(), stop: stop.clone() };
+    let task = DiskTask { disk, role, groups, metrics: metrics.clone(), stop: stop.clone() };
     spawn_restarted("disk", task, |task| Box::pin(run(task)));
 }
 
@@ -89,7 +89,7 @@ impl DiskTask {
     /// This runs on every check while the disk is full, because new groups may have started. This node may also have
     /// been re-elected leader if there was no other candidate.
     async fn set_writers_read_only(&self, is_read_only: bool) {
-        self.ledger.role().set_read_only(is_read_only);
+        self.role.set_read_only(is_read_only);
         let Some(groups) = self.groups.made() else { return };
         groups.set_read_only(is_read_only);
         if is_read_only {

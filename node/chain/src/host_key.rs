@@ -8,24 +8,24 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn_restarted;
 use tokio_util::sync::CancellationToken;
 
-use crate::LedgerHandle;
+use crate::LedgerReader;
 
 /// Returns a handle to the host signing key of node `me`. The handle follows key rotations on the ledger until
 /// `stop` is cancelled.
 #[must_use]
 pub fn follow_host_key(
-    ledger: &LedgerHandle,
+    ledger: &LedgerReader,
     me: NodeId,
     identity: Arc<NodeIdentity>,
     stop: CancellationToken,
 ) -> ActiveHostKey {
     let key = ActiveHostKey::from(identity.host_keys().newest().host());
     let ledger = ledger.clone();
-    let finals = ledger.reader().finals();
+    let finals = ledger.finals();
     let mut known = None;
     let signs = key.clone();
     let mut refresh = move || {
-        let public = ledger.reader().roster().nodes.get(&me).map(|node| node.record.host_key);
+        let public = ledger.roster().nodes.get(&me).map(|node| node.record.host_key);
         let Some(public) = public.filter(|public| known != Some(*public)) else { return };
         known = Some(public);
         if !signs.take(identity.host_keys(), &public) {

@@ -271,6 +271,6 @@ impl LedgerService {
         spawn_critical("transactions", submission::receive(control.accept(lanes::TX)?, handle.clone(), sponsoring));
         spawn_critical("forwarding", submission::forward(handle.clone(), epochs.peers.clone()));
         epochs.start(groups).await?;
-        Ok(Announcer::new(handle, sink))
+        Ok(Announcer::new(handle.reader().clone(), sink))
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{MemberName, NodeId};
@@ -23,7 +23,7 @@ struct Participants {
 }
 
 /// Follows the ledger until `stop` is cancelled.
-pub fn start(ledger: &LedgerHandle, log: &EventLog, stop: &CancellationToken) {
+pub fn start(ledger: &LedgerReader, log: &EventLog, stop: &CancellationToken) {
     spawn_restarted("ledger-log", (ledger.clone(), log.clone(), stop.clone()), |(ledger, log, stop)| {
         Box::pin(async move {
             stop.run_until_cancelled(follow(ledger, log)).await;
@@ -31,10 +31,10 @@ pub fn start(ledger: &LedgerHandle, log: &EventLog, stop: &CancellationToken) {
     });
 }
 
-async fn follow(ledger: &LedgerHandle, log: &EventLog) {
+async fn follow(ledger: &LedgerReader, log: &EventLog) {
     let mut known: Option<Participants> = None;
     loop {
-        match ledger.reader().read(Participants::read) {
+        match ledger.read(Participants::read) {
             Ok(new) => {
                 new.log_changes(known.as_ref().unwrap_or(&new), log);
                 known = Some(new);

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::carbon::{CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PurposeRow};
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::accounts::Declaration;
 use mesh30k_ledger::features::carbon::CreditRecord;
 use mesh30k_ledger::features::governance::{ElectedRole, Endorsements};
@@ -35,17 +35,16 @@ pub(super) async fn report(
     State(state): State<ApiState>,
     Params(asked): Params<PageQuery>,
 ) -> Result<Json<CarbonPage>, ApiError> {
-    let ledger = state.ledger().clone();
+    let ledger = state.ledger().reader().clone();
     let from = Height(asked.from.unwrap_or(1).max(1));
     let sums = if asked.per_task == Some(true) { CarbonReport::per_task() } else { CarbonReport::default() };
     Ok(Json(blocking(move || page(&ledger, from, sums)).await?.map_err(|error| ApiError::internal(&error))?))
 }
 
-fn page(ledger: &LedgerHandle, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
-    ledger.reader().read(|state| {
+fn page(ledger: &LedgerReader, from: Height, sums: CarbonReport) -> Result<CarbonPage, StateError> {
+    ledger.read(|state| {
         let tip = query::tip(state)?;
-        let range =
-            ledger.reader().store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
+        let range = ledger.store().carbon_page(from, sums).map_err(|error| StateError::Storage(error.to_string()))?;
         Ok(CarbonPage {
             from,
             next: range.next,
@@ -54,7 +53,7 @@ fn page(ledger: &LedgerHandle, from: Height, sums: CarbonReport) -> Result<Carbo
             missing_blocks: range.missing_blocks(),
             uses: range.sums.rows().collect(),
             awards: range.sums.awards(),
-            opening: ledger.reader().genesis().pools,
+            opening: ledger.genesis().pools,
             totals: query::totals(state)?,
         })
     })
@@ -65,9 +64,9 @@ const fn credit_row((account, record): (AccountId, CreditRecord)) -> CreditRow {
 }
 
 pub(super) async fn credits(State(state): State<ApiState>) -> Result<Json<CreditsAnswer>, ApiError> {
-    let ledger = state.ledger().clone();
+    let ledger = state.ledger().reader().clone();
     let answer = blocking(move || {
-        ledger.reader().read(|state| {
+        ledger.read(|state| {
             let mut accounts = query::credit_accounts(state, CREDIT_ROWS + 1)?;
             let is_truncated = accounts.len() > CREDIT_ROWS;
             accounts.truncate(CREDIT_ROWS);

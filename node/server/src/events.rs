@@ -38,7 +38,7 @@ pub(super) struct StartParams {
 
 pub(super) fn events(state: &ApiState) -> Result<Events<'_>, ApiError> {
     let member = state.member()?;
-    Ok(Events { mesh: &member.mesh, arrival: &member.arrival, ledger: state.ledger() })
+    Ok(Events { mesh: &member.mesh, arrival: &member.arrival, ledger: state.ledger().reader() })
 }
 
 pub(super) async fn plan(

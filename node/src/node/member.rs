@@ -6,8 +6,8 @@ use std::time::Duration;
 use mesh30k_arrival::{self as arrival, ArrivalClock, ArrivalHandle, ArrivalParts, Harness, P2pLink, Rules};
 use mesh30k_arrival_core::hosted::Emulation;
 use mesh30k_blobs::{BlobError, BlobParts, Blobs, STALL_TIMEOUT};
-use mesh30k_chain::LedgerHandle;
 use mesh30k_chain::base_services::BaseServices;
+use mesh30k_chain::{LedgerHandle, LedgerReader};
 use mesh30k_config::Config;
 use mesh30k_config::datadir::DataDir;
 use mesh30k_consensus::raft::GroupSet;
@@ -76,11 +76,11 @@ pub(super) async fn start_member(
     attach_service.start_reconciler(stop);
     let attached = attach_service.attached().clone();
     let reports = Arc::new(MeasuredReports::new(&attached, roster));
-    let host_key = mesh30k_chain::follow_host_key(ledger, me, Arc::clone(&identity), stop.clone());
+    let host_key = mesh30k_chain::follow_host_key(ledger.reader(), me, Arc::clone(&identity), stop.clone());
     let service = start_mesh(base, groups, data, (me, host_key.clone()), Arc::clone(&reports), &metrics)?;
     let mesh = service.handle().clone();
     mesh.clock().wait_until_plausible(ledger).await;
-    failure_detector::start(mesh.sectors(), ledger, data.path(), stop);
+    failure_detector::start(mesh.sectors(), ledger.reader(), data.path(), stop);
     let arrival = start_arrival(base, emulation, &mesh, host_key.clone(), harness)?;
     reports.set(arrival.clone());
     let healer = mesh30k_repair::heal::start(data, ledger, &mesh, &attached, stop)?;
@@ -114,8 +114,9 @@ pub(super) async fn start_member(
         shutdown: stop.clone(),
     };
     let (tasks, gateway, plans) = start_work(services, data)?;
-    let conflicts = mesh30k_repair::conflicts::start(data.conflicts(), ledger, groups, &mesh, &arrival, &tasks, stop)?;
-    mesh30k_membership::ledger_log::start(ledger, mesh.journal(), stop);
+    let conflicts =
+        mesh30k_repair::conflicts::start(data.conflicts(), ledger.reader(), groups, &mesh, &arrival, &tasks, stop)?;
+    mesh30k_membership::ledger_log::start(ledger.reader(), mesh.journal(), stop);
     let member = Member {
         mesh,
         arrival,
@@ -188,7 +189,7 @@ fn start_mesh(
         roster: roster.clone(),
         groups: groups.clone(),
         ledger: Arc::new(ledger.clone()),
-        is_left_behind: left_behind(ledger.clone()),
+        is_left_behind: left_behind(ledger.reader().clone()),
         sli_store: SliStore::open(data.figures()),
         reports,
         metrics: metrics.clone(),
@@ -335,8 +336,8 @@ fn serve_events(base: &BaseServices, arrival: &ArrivalHandle, stop: &Cancellatio
     Ok(())
 }
 
-fn left_behind(ledger: LedgerHandle) -> LeftBehind {
-    Arc::new(move || ledger.reader().is_left_behind())
+fn left_behind(ledger: LedgerReader) -> LeftBehind {
+    Arc::new(move || ledger.is_left_behind())
 }
 
 /// Provides agent reports from the event delivery thread's measurements. There are no reports until that thread has

@@ -9,7 +9,7 @@ use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use mesh30k_api::event_log::ChangeKind;
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::staking::StakeRole;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -46,7 +46,7 @@ const RULES_PER_NODE_US: u64 = 1_000;
 const TERMS_MAX: usize = 16;
 
 /// Starts the health loop. Breaker commands are stored in the data directory `data`.
-pub fn start(sectors: &SectorHandle, ledger: &LedgerHandle, data: &Path, stop: &CancellationToken) {
+pub fn start(sectors: &SectorHandle, ledger: &LedgerReader, data: &Path, stop: &CancellationToken) {
     let open = || {
         Arc::new(BreakerCommandStore::open(data.join("breakers.json"), ledger.clone(), sectors.post().now().to_ms()))
     };
@@ -134,7 +134,7 @@ impl<'a> Service<'a> {
         let mut new =
             if is_ordinary { state.followed.view(now, &rules, &book) } else { state.mesh.poll(now, &rules, &book) };
         drop(state);
-        if self.orders.ledger.reader().genesis().kind().is_private() {
+        if self.orders.ledger.genesis().kind().is_private() {
             // The machines of a private mesh are often switched off. That is no reason to refuse work on the others.
             new.mode = new.mode.and(Some(Mode::Full));
         } else if !is_ordinary {
@@ -192,13 +192,13 @@ impl<'a> Service<'a> {
         self.orders.book().prune(&operators, now.to_ms());
         let ledger = &self.orders.ledger;
         let rules = Arc::new(HealthRules {
-            thresholds: ledger.reader().read(|state| Thresholds::read(state))?,
+            thresholds: ledger.read(|state| Thresholds::read(state))?,
             census: if self.is_ordinary {
                 HostWeights::default()
             } else {
                 read_weights(ledger, &roster, &mut self.bonds)?
             },
-            has_second_operator: ledger.reader().read(|state| query::operators(state))?.threshold > 1,
+            has_second_operator: ledger.read(|state| query::operators(state))?.threshold > 1,
         });
         self.rules = Some((Arc::clone(&rules), now, roster));
         Ok(rules)
@@ -297,10 +297,10 @@ fn first_recipients(post: &MeshTransport, book: &BreakerOverrides) -> BTreeSet<N
     nodes
 }
 
-fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -> Result<HostWeights, StateError> {
+fn read_weights(ledger: &LedgerReader, roster: &Roster, bonds: &mut BondCache) -> Result<HostWeights, StateError> {
     let placed = || roster.nodes.values().filter_map(|node| Some((&node.record, node.record.sector?)));
     let read = |accounts: &[AccountId]| {
-        ledger.reader().read(|state| {
+        ledger.read(|state| {
             let host_bond = |account: &AccountId| -> Result<Uftns, StateError> {
                 let bonds = query::bond(state, account)?.unwrap_or_default();
                 Ok(bonds.bonded.get(&StakeRole::Host).copied().unwrap_or_default())
@@ -310,7 +310,7 @@ fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -
     };
     bonds.refresh(&placed().map(|(record, _)| record.account).collect(), read)?;
     // Temporary members are expected to vanish, so they have no weight.
-    let members = ledger.reader().read(query::members)?;
+    let members = ledger.read(query::members)?;
     let is_temporary = |node| members.iter().any(|member| member.node == node && member.is_temporary);
     let hosts = placed().map(|(record, sector)| LedgerHostRecord {
         node: record.id,
@@ -324,6 +324,6 @@ fn read_weights(ledger: &LedgerHandle, roster: &Roster, bonds: &mut BondCache) -
         account: record.account,
         bond: bonds.get(&record.account),
     });
-    let unproven_agents_max = ledger.reader().read(|state| query::parameter(state, Parameter::NewHostAgents))?;
+    let unproven_agents_max = ledger.read(|state| query::parameter(state, Parameter::NewHostAgents))?;
     Ok(HostWeights::take(&hosts.collect::<Vec<_>>(), u32::try_from(unproven_agents_max).unwrap_or(u32::MAX)))
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::query;
@@ -31,20 +31,20 @@ pub enum ApplyBreakerError {
 }
 
 pub(crate) struct BreakerCommandStore {
-    pub(crate) ledger: LedgerHandle,
+    pub(crate) ledger: LedgerReader,
     path: PathBuf,
     book: Mutex<BreakerOverrides>,
 }
 
 impl BreakerCommandStore {
     /// Loads the saved commands. A corrupt file does not prevent startup, because other nodes also have the commands.
-    pub(crate) fn open(path: PathBuf, ledger: LedgerHandle, now: TimeMs) -> Self {
+    pub(crate) fn open(path: PathBuf, ledger: LedgerReader, now: TimeMs) -> Self {
         let lines: Vec<String> = private_file::load_or_move_aside(&path).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot load breaker commands; will fetch them from other nodes");
             Vec::new()
         });
         let orders = Self { ledger, path, book: Mutex::default() };
-        let chain = orders.ledger.reader().context();
+        let chain = orders.ledger.context();
         let operators = orders.operators().unwrap_or_default();
         for line in lines {
             let signed = hex::decode(line).ok().and_then(|bytes| decode(&bytes, MAX_SIGNED_COMMAND_BYTES).ok());
@@ -57,9 +57,9 @@ impl BreakerCommandStore {
 
     /// Applies a newly signed command.
     pub(crate) fn submit(&self, signed: SignedCommand<BreakerCommand>, now: TimeMs) -> Result<(), ApplyBreakerError> {
-        signed.check(&self.ledger.reader().context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
+        signed.check(&self.ledger.context(), &self.operators()?, now).map_err(BreakerCommandError::from)?;
         let scope = signed.order.scope;
-        let roster = self.ledger.reader().roster();
+        let roster = self.ledger.roster();
         match scope {
             Scope::Sector(sector) if !roster.sectors.contains_key(&sector) => Err(ApplyBreakerError::Unknown(scope)),
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
@@ -76,7 +76,7 @@ impl BreakerCommandStore {
         orders: Vec<SignedCommand<BreakerCommand>>,
         now: TimeMs,
     ) -> Result<bool, ApplyBreakerError> {
-        let chain = self.ledger.reader().context();
+        let chain = self.ledger.context();
         let operators = self.operators()?;
         let mut book = self.book();
         let mut has_news = false;
@@ -91,7 +91,7 @@ impl BreakerCommandStore {
     }
 
     pub(crate) fn operators(&self) -> Result<Vec<PublicKey>, StateError> {
-        Ok(self.ledger.reader().read(|state| query::operators(state))?.keys)
+        Ok(self.ledger.read(|state| query::operators(state))?.keys)
     }
 
     pub(crate) fn book(&self) -> MutexGuard<'_, BreakerOverrides> {

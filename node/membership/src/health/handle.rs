@@ -78,7 +78,7 @@ impl HealthHandle {
         let opens = signed.order.open_for_ms > 0;
         let orders = self.0.orders.get().ok_or(ApplyBreakerError::Starting)?;
         orders.submit(signed.clone(), now.to_ms())?;
-        self.state().to_compare = orders.ledger.reader().roster().sectors.keys().copied().collect();
+        self.state().to_compare = orders.ledger.roster().sectors.keys().copied().collect();
         self.0.wake.notify_one();
         let is_shown = |view: &Arc<HealthView>| {
             if opens { view.manual_overrides.get(&scope) == Some(&signed) } else { !view.tripped().contains(&scope) }

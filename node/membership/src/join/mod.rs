@@ -387,7 +387,7 @@ impl Registrar {
             let validators = self.ledger.reader().read(|state| query::validator_set(state))?;
             let (peer, sponsor) = self.next_sponsor(&validators).ok_or(RegistrationError::NoValidator)?;
             let account = self.account();
-            let solution = self.work.solution(&self.ledger, account, turn.nonce()).await?;
+            let solution = self.work.solution(self.ledger.reader(), account, turn.nonce()).await?;
             self.ask(peer, SponsorRequest { signed: Box::new(turn.sign(op, Some(sponsor))), solution }).await?
         };
         match self.settled(registration, &id).await? {

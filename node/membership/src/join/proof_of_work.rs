@@ -1,6 +1,6 @@
 //! The proof-of-work puzzle that a joining node solves before a validator sponsors its registration.
 
-use mesh30k_chain::{DIFFICULTY_FACTOR_MAX, LedgerHandle, Puzzle, Solution};
+use mesh30k_chain::{DIFFICULTY_FACTOR_MAX, LedgerReader, Puzzle, Solution};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, TimeMs};
@@ -48,15 +48,15 @@ impl ProofOfWork {
     /// Fails if the ledger cannot be read or has no final block yet.
     pub(super) async fn solution(
         &mut self,
-        ledger: &LedgerHandle,
+        ledger: &LedgerReader,
         account: AccountId,
         nonce: u64,
     ) -> Result<Option<Solution>, RegistrationError> {
-        let least = ledger.reader().read(|state| query::parameter(state, Parameter::RegistrationTries))?;
+        let least = ledger.read(|state| query::parameter(state, Parameter::RegistrationTries))?;
         if least == 0 {
             return Ok(None);
         }
-        let tip = *ledger.reader().finals().borrow();
+        let tip = *ledger.finals().borrow();
         let tries = self.take_tries(least);
         let is_good = |done: &&Done| {
             done.nonce == nonce && done.solution.tries >= tries && tip.time.since_ms(done.at) < SOLUTION_MAX_AGE_MS
@@ -68,7 +68,7 @@ impl ProofOfWork {
             return Err(RegistrationError::NoFinalBlock);
         }
         tracing::info!(tries, "solving the proof-of-work puzzle for registration");
-        let puzzle = Puzzle::new(&ledger.reader().context(), &account, nonce, &tip.block);
+        let puzzle = Puzzle::new(&ledger.context(), &account, nonce, &tip.block);
         let solved = supervise::spawn_blocking("puzzle", move || puzzle.solve(tip.height, tries)).await;
         let solution = solved?;
         self.done = Some(Done { nonce, at: tip.time, solution });

@@ -6,7 +6,7 @@ use mesh30k_api::councils::CouncilRequest;
 use mesh30k_api::events::{PlanAnswer, PlanRequest};
 use mesh30k_arrival::{Admission, ArrivalHandle, Directory, DirectoryEntry, EventError};
 use mesh30k_arrival_core::event::{EventId, SignedEvent};
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Capabilities, Scope};
@@ -24,7 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 pub struct Events<'a> {
     pub mesh: &'a MeshHandle,
     pub arrival: &'a ArrivalHandle,
-    pub ledger: &'a LedgerHandle,
+    pub ledger: &'a LedgerReader,
 }
 
 impl Events<'_> {
@@ -108,7 +108,7 @@ impl Events<'_> {
     }
 
     async fn directory(&self) -> Result<Directory, EventError> {
-        let members = self.ledger.reader().read(query::members)?;
+        let members = self.ledger.read(query::members)?;
         let members = members.into_iter().map(|member| (member.node, member.name.to_string())).collect();
         let mut directory = Directory { members, ..Directory::default() };
         let capabilities = Capabilities::ATTACHED;

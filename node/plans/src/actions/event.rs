@@ -148,8 +148,8 @@ fn parse<T: FromStr<Err: Display>>(services: &Services, value: &Value) -> Result
     value.to_text(services)?.parse::<T>().map_err(|error| Failure::new(FailureCode::Invalid, error.to_string()))
 }
 
-const fn events(services: &Services) -> Events<'_> {
-    Events { mesh: &services.mesh, arrival: &services.arrival, ledger: &services.ledger }
+fn events(services: &Services) -> Events<'_> {
+    Events { mesh: &services.mesh, arrival: &services.arrival, ledger: services.ledger.reader() }
 }
 
 /// Signs with the node's key, under the session in [`SESSION_FILE`] if that file exists.

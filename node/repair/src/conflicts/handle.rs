@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt as _, stream};
 use mesh30k_api::conflicts::{ConflictList, ConflictRow};
 use mesh30k_arrival::ArrivalHandle;
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId, TimeMs};
 use mesh30k_membership::mesh::MeshHandle;
@@ -33,7 +33,7 @@ pub(super) const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// A handle to the conflict service. Clones share the same state.
 #[derive(Clone)]
 pub struct ConflictHandle {
-    pub(super) ledger: LedgerHandle,
+    pub(super) ledger: LedgerReader,
     pub(super) groups: GroupSet<RaftRuntime>,
     pub(super) mesh: MeshHandle,
     pub(super) arrival: ArrivalHandle,

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_arrival::ArrivalHandle;
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_ledger::types::{AgentId, Scope, SectorId};
 use mesh30k_membership::mesh::MeshHandle;
@@ -33,7 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Fails if the "conflict" lane already has a handler.
 pub fn start(
     dir: PathBuf,
-    ledger: &LedgerHandle,
+    ledger: &LedgerReader,
     groups: &GroupSet<RaftRuntime>,
     mesh: &MeshHandle,
     arrival: &ArrivalHandle,
@@ -76,7 +76,7 @@ async fn every<F: Future<Output = ()>>(period: Duration, work: impl Fn() -> F) {
 }
 
 async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
-    while let Some(mut inbound) = hub.ledger.reader().recv_from_members(inbox).await {
+    while let Some(mut inbound) = hub.ledger.recv_from_members(inbox).await {
         let Some(request) = hub.mesh.post().decode_inbound::<Request>(&mut inbound) else { continue };
         let rule = match &request {
             Ok(Request::Challenge(_)) => &access::CONFLICT_CHALLENGE,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesh30k_api::carbon::CarbonHour;
 use mesh30k_api::earnings::{Earnings, PaidWork};
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::operation::{Effect, Operation, PartReleased};
 use mesh30k_ledger::outcome::Outcome;
 use mesh30k_ledger::query::{self, CarbonReport};
@@ -29,7 +29,7 @@ impl EarningsCache {
     /// transactions to scan. Returns `None` if the node is not registered.
     pub(super) async fn read(
         &self,
-        ledger: &LedgerHandle,
+        ledger: &LedgerReader,
         node: Option<NodeId>,
         budget: usize,
     ) -> Result<Option<Earnings>, ApiError> {
@@ -52,11 +52,11 @@ impl EarningsCache {
     }
 }
 
-fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) -> Result<Option<Earnings>, StateError> {
-    let tip = ledger.reader().read(query::tip)?;
+fn sum(ledger: &LedgerReader, node: NodeId, tally: &mut Tally, budget: usize) -> Result<Option<Earnings>, StateError> {
+    let tip = ledger.read(query::tip)?;
     // Scan the blocks outside `ledger.read`, because a long read would delay the next block.
     let is_complete = tally.advance(tip.height, tip.time, budget, |height| block_pay(ledger, node, height))?;
-    ledger.reader().read(|state| {
+    ledger.read(|state| {
         let Some(record) = query::node(state, node)? else { return Ok(None) };
         let zone = query::location(state, &record)?.zone;
         Ok(Some(Earnings {
@@ -70,8 +70,8 @@ fn sum(ledger: &LedgerHandle, node: NodeId, tally: &mut Tally, budget: usize) ->
     })
 }
 
-fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
-    let stored = ledger.reader().store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
+fn block_pay(ledger: &LedgerReader, node: NodeId, height: Height) -> Result<Option<BlockPay>, StateError> {
+    let stored = ledger.store().block(height).map_err(|error| StateError::Storage(error.to_string()))?;
     let Some(stored) = stored else { return Ok(None) };
     let mut work = Vec::new();
     for (signed, outcome) in stored.block.transactions.iter().zip(&stored.outcomes) {
@@ -87,7 +87,7 @@ fn block_pay(ledger: &LedgerHandle, node: NodeId, height: Height) -> Result<Opti
         }
     }
     let mut report = CarbonReport::default();
-    ledger.reader().read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
+    ledger.read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
     let time = stored.block.header.time;
     let transactions = stored.block.transactions.len();
     Ok(Some(BlockPay { time, transactions, work, carbon: report.total() }))

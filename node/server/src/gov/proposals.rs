@@ -7,7 +7,7 @@ use mesh30k_api::proposals::{
     BallotRow, PAGE_DEFAULT, PAGE_MAX, ProposalDetail, ProposalEffects, ProposalPage, ProposalQuery,
     ProposalSimulation, ProposalsQuery, SimulateProposal, VOTERS_MAX, VOTES_MAX,
 };
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Rules, Topic};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
@@ -62,9 +62,8 @@ pub(crate) async fn detail(
     id: ProposalId,
     voters: Vec<AccountId>,
 ) -> Result<ProposalDetail, ApiError> {
-    let found = with_ranking(state, move |ledger, ranking| {
-        ledger.reader().read(|state| pages::detail(state, ranking, id, &voters))
-    });
+    let found =
+        with_ranking(state, move |ledger, ranking| ledger.read(|state| pages::detail(state, ranking, id, &voters)));
     found.await?.ok_or_else(|| unknown(id))
 }
 
@@ -72,8 +71,8 @@ pub(super) async fn votes(
     State(state): State<ApiState>,
     Segment(id): Segment<ProposalId>,
 ) -> Result<Json<Vec<BallotRow>>, ApiError> {
-    let ledger = state.ledger().clone();
-    let rows = blocking(move || ledger.reader().read(|state| ballots(state, id))).await?;
+    let ledger = state.ledger().reader().clone();
+    let rows = blocking(move || ledger.read(|state| ballots(state, id))).await?;
     rows.map_err(|error| ApiError::internal(&error))?.map(Json).ok_or_else(|| unknown(id))
 }
 
@@ -91,9 +90,7 @@ pub(super) async fn simulate(
     State(state): State<ApiState>,
     Body(SimulateProposal { kind }): Body<SimulateProposal>,
 ) -> Result<Json<ProposalSimulation>, ApiError> {
-    with_ranking(&state, move |ledger, ranking| ledger.reader().read(|state| simulation(state, ranking, &kind)))
-        .await
-        .map(Json)
+    with_ranking(&state, move |ledger, ranking| ledger.read(|state| simulation(state, ranking, &kind))).await.map(Json)
 }
 
 fn simulation(state: &dyn StateRead, ranking: &Ranking, kind: &ProposalKind) -> Result<ProposalSimulation, StateError> {
@@ -116,8 +113,8 @@ pub(super) async fn delegations(
     State(state): State<ApiState>,
     Segment(account): Segment<AccountId>,
 ) -> Result<Json<Delegations>, ApiError> {
-    let ledger = state.ledger().clone();
-    let topics = blocking(move || ledger.reader().read(|state| delegation_rows(state, &account))).await?;
+    let ledger = state.ledger().reader().clone();
+    let topics = blocking(move || ledger.read(|state| delegation_rows(state, &account))).await?;
     Ok(Json(Delegations { account, topics: topics.map_err(|error| ApiError::internal(&error))? }))
 }
 
@@ -135,9 +132,9 @@ fn delegation_rows(state: &dyn StateRead, account: &AccountId) -> Result<Vec<Del
 /// Runs `read` on a blocking thread, with the latest ranking.
 async fn with_ranking<T: Send + 'static>(
     state: &ApiState,
-    read: impl FnOnce(&LedgerHandle, &Ranking) -> Result<T, StateError> + Send + 'static,
+    read: impl FnOnce(&LedgerReader, &Ranking) -> Result<T, StateError> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let ledger = state.ledger().clone();
+    let ledger = state.ledger().reader().clone();
     let ranking = state.ranking().read(&ledger).await?;
     blocking(move || read(&ledger, &ranking)).await?.map_err(|error| ApiError::internal(&error))
 }

@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::governance::{Proposal, ProposalStatus, Tally};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
@@ -44,9 +44,9 @@ pub(super) trait Views {
     fn view<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T;
 }
 
-impl Views for LedgerHandle {
+impl Views for LedgerReader {
     fn view<T>(&self, read: impl FnOnce(&dyn StateRead) -> T) -> T {
-        self.reader().read(read)
+        self.read(read)
     }
 }
 
@@ -156,11 +156,11 @@ pub(crate) struct RankingCache(Arc<Mutex<Option<Cached>>>);
 
 impl RankingCache {
     /// Returns the latest ranking, after replacing it if it is outdated. Only one ranking is computed at a time.
-    pub(super) async fn read(&self, ledger: &LedgerHandle) -> Result<Arc<Ranking>, ApiError> {
+    pub(super) async fn read(&self, ledger: &LedgerReader) -> Result<Arc<Ranking>, ApiError> {
         let ledger = ledger.clone();
         let mut slot = Arc::clone(&self.0).lock_owned().await;
         let ranking = blocking(move || {
-            let height = ledger.reader().read(|state| query::tip(state))?.height;
+            let height = ledger.read(|state| query::tip(state))?.height;
             let is_usable = |cached: &&Cached| cached.height == height || clock::monotonic() < cached.reuse_until;
             if let Some(cached) = slot.as_ref().filter(is_usable) {
                 return Ok(Arc::clone(&cached.ranking));

@@ -63,7 +63,7 @@ impl Composer {
         let is_complete = self.earnings.as_ref().is_some_and(|earnings| earnings.is_complete);
         let height = Some(state.ledger().reader().tip().height);
         if !is_complete || self.counted_at != height {
-            let read = state.live().0.earnings.read(state.ledger(), state.node(), EARNINGS_BUDGET).await;
+            let read = state.live().0.earnings.read(state.ledger().reader(), state.node(), EARNINGS_BUDGET).await;
             if let Ok(earnings) = read {
                 self.counted_at = height;
                 self.earnings = earnings;

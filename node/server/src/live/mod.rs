@@ -156,7 +156,7 @@ pub(super) async fn live(
 }
 
 pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earnings>, ApiError> {
-    let earnings = state.live().0.earnings.read(state.ledger(), state.node(), REQUEST_BUDGET).await?;
+    let earnings = state.live().0.earnings.read(state.ledger().reader(), state.node(), REQUEST_BUDGET).await?;
     earnings.map(Json).ok_or_else(|| ApiError::unavailable("this node is not registered yet; see /readyz"))
 }
 

@@ -44,7 +44,7 @@ pub(super) fn routes() -> Routes {
 async fn listings(State(state): State<ApiState>, Params(params): Params<ListingsQuery>) -> Answer<Page<ListingRow>> {
     let search = Search::new(params)?;
     let agents = agent_prices(&state).await;
-    Ok(Json(blocking(move || search.run(state.ledger(), &agents)).await??))
+    Ok(Json(blocking(move || search.run(state.ledger().reader(), &agents)).await??))
 }
 
 async fn listing(
@@ -52,9 +52,9 @@ async fn listing(
     Segment(prefix): Segment<String>,
     Params(ListingParams { buyer }): Params<ListingParams>,
 ) -> Answer<ListingRow> {
-    let (id, record) = by_prefix(state.ledger(), query::listings, &prefix, ("listing", "market list --all"))?;
+    let (id, record) = by_prefix(state.ledger().reader(), query::listings, &prefix, ("listing", "market list --all"))?;
     let agents = if matches!(record.item, Item::Agent(_)) { agent_prices(&state).await } else { AgentPrices::new() };
-    let row = read(state.ledger(), |state| {
+    let row = read(state.ledger().reader(), |state| {
         let purchase = buyer.map(|buyer| query::purchase(state, &buyer, &id)).transpose()?.flatten();
         Ok(ListingRow { purchase, ..search::row(state, &agents, id, record)? })
     });
@@ -81,7 +81,7 @@ async fn download(
 ) -> Answer<BlobRow> {
     let sale = sale(&state, id)?;
     let blobs = &state.member()?.blobs;
-    let purchase = read(state.ledger(), |state| query::purchase(state, &buyer, &id))?;
+    let purchase = read(state.ledger().reader(), |state| query::purchase(state, &buyer, &id))?;
     if purchase.and_then(|purchase| purchase.deliver_to) != state.node() {
         let id = id.short();
         let detail = format!("{buyer} has not bought listing {id} on this node; run `mesh30k market buy {id}`");
@@ -91,7 +91,7 @@ async fn download(
 }
 
 fn sale(state: &ApiState, id: Hash) -> Result<Sale, ApiError> {
-    let listing = read(state.ledger(), |state| query::listing(state, &id))?;
+    let listing = read(state.ledger().reader(), |state| query::listing(state, &id))?;
     let found = listing.and_then(|listing| listing.item.content().zip(listing.terms.node));
     let missing = || ApiError::not_found(format!("there is no listing {id} of a model, data set or program"));
     let (content, seller) = found.ok_or_else(missing)?;

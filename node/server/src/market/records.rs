@@ -1,6 +1,6 @@
 //! Batched reads of ledger tables whose keys are hashes.
 
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::Hash;
 
@@ -15,10 +15,10 @@ const BATCH: usize = 250;
 type Table<T> = fn(&dyn StateRead, &Hash, usize) -> Result<Vec<(Hash, T)>, StateError>;
 
 pub(super) fn read<T>(
-    ledger: &LedgerHandle,
+    ledger: &LedgerReader,
     query: impl FnOnce(&dyn StateRead) -> Result<T, StateError>,
 ) -> Result<T, ApiError> {
-    ledger.reader().read(query).map_err(|error| ApiError::internal(&error))
+    ledger.read(query).map_err(|error| ApiError::internal(&error))
 }
 
 /// Calls `each` for every record. Blocks.
@@ -26,7 +26,7 @@ pub(super) fn read<T>(
 /// Sellers can choose their listings' ids, so they could hide all others from a search that stops early. The price of a
 /// listing limits the number of records.
 pub(super) fn visit<T>(
-    ledger: &LedgerHandle,
+    ledger: &LedgerReader,
     table: Table<T>,
     mut each: impl FnMut(&dyn StateRead, Hash, T) -> Result<(), StateError>,
 ) -> Result<(), ApiError> {
@@ -58,7 +58,7 @@ fn visit_batch<T>(
 
 /// Returns the only record whose id starts with `prefix`. An error names `what` it is, and the `command` that lists them.
 pub(super) fn by_prefix<T>(
-    ledger: &LedgerHandle,
+    ledger: &LedgerReader,
     table: Table<T>,
     prefix: &str,
     (what, command): (&str, &str),

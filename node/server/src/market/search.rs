@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use mesh30k_api::market::{KINDS, ListingRow, ListingsQuery, Page, ROWS_MAX};
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::market::{Item, Listing};
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::{StateError, StateRead};
@@ -43,7 +43,7 @@ impl Search {
     }
 
     /// Returns a page of matches, the best rated first. Among equals, the oldest is first. Blocks.
-    pub(super) fn run(&self, ledger: &LedgerHandle, agents: &AgentPrices) -> Result<Page<ListingRow>, ApiError> {
+    pub(super) fn run(&self, ledger: &LedgerReader, agents: &AgentPrices) -> Result<Page<ListingRow>, ApiError> {
         let mut ranked = Vec::new();
         visit(ledger, query::listings, |state, id, listing| {
             let rank = (Reverse(listing.rating.rank_milli()), listing.published_at, id);

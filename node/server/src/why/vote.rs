@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use mesh30k_api::diagnosis::{Diagnosis, FindingKind};
 use mesh30k_api::proposals::{ProposalRow, VoterRow, threshold};
-use mesh30k_chain::LedgerHandle;
+use mesh30k_chain::LedgerReader;
 use mesh30k_consensus::storage::StoreError;
 use mesh30k_ledger::features::governance::ProposalStatus;
 use mesh30k_ledger::operation::Operation;
@@ -42,7 +42,7 @@ pub(super) async fn answer(
     State(state): State<ApiState>,
     Params(whose): Params<VoteParams>,
 ) -> Result<Json<Diagnosis>, ApiError> {
-    let ledger = state.ledger().clone();
+    let ledger = state.ledger().reader().clone();
     let last_try = blocking(move || last_try(&ledger, whose)).await?.map_err(|error| ApiError::internal(&error))?;
     let row = gov::detail(&state, whose.proposal, vec![whose.account]).await?.row;
     let has_voted = row.voters.iter().any(|voter| voter.choice.is_some() && voter.delegate.is_none());
@@ -53,9 +53,9 @@ pub(super) async fn answer(
     Ok(Json(why.build()))
 }
 
-fn last_try(ledger: &LedgerHandle, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
-    for (height, index) in ledger.reader().store().history(&whose.account, HISTORY_MAX)? {
-        if let Some((signed, outcome)) = ledger.reader().store().executed(height, index)?
+fn last_try(ledger: &LedgerReader, whose: VoteParams) -> Result<Option<Attempt>, StoreError> {
+    for (height, index) in ledger.store().history(&whose.account, HISTORY_MAX)? {
+        if let Some((signed, outcome)) = ledger.store().executed(height, index)?
             && matches!(&signed.tx.op, Operation::Vote(vote) if vote.proposal == whose.proposal)
         {
             return Ok(Some(Attempt { id: signed.id(), height, outcome }));
