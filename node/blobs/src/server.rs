@@ -101,7 +101,11 @@ impl Server {
     fn admit(self: &Arc<Self>, mut inbound: Inbound) {
         let Some(request) = decode::<Request>(&mut inbound) else { return };
         let Some(reply) = inbound.reply.take() else { return inbound.blame() };
-        let Some(sender) = self.roster.load().node_of(&inbound.peer) else { return };
+        let span = tracing::debug_span!("peer", peer = %inbound.peer);
+        let Some(sender) = self.roster.load().node_of(&inbound.peer) else {
+            tracing::debug!(parent: &span, "ignored a blob request from an unregistered node");
+            return;
+        };
         let quota = match request {
             Request::Read { .. } | Request::Locate(_) => &access::BLOB_READ.quota,
             Request::Find(_) | Request::Replicate(_) | Request::Release(_) => &access::BLOB_MANAGE.quota,
@@ -110,13 +114,20 @@ impl Server {
         };
         let permit = match inbound.admit(quota) {
             Ok(permit) => permit,
-            Err(error) => return reply.refuse(&error.to_string()),
+            Err(error) => {
+                tracing::debug!(parent: &span, node = %sender, reason = %error, "refused a blob request");
+                return reply.refuse(&error.to_string());
+            }
         };
         let server = Arc::clone(self);
         supervise::spawn("blob-request", async move {
             let _turn = server.readers.of(sender).acquire(1).await;
             let worker = Arc::clone(&server);
-            let response = on_pool(move || Ok(encode(&worker.answer(sender, request)))).await;
+            let response = on_pool(move || {
+                let _span = span.enter();
+                Ok(encode(&worker.answer(sender, request)))
+            })
+            .await;
             drop(permit);
             if let Ok(response) = response {
                 reply.send(response.into());
@@ -126,12 +137,20 @@ impl Server {
 
     pub(crate) fn answer(&self, sender: NodeId, request: Request) -> Response {
         let response = match request {
-            _ if sender != self.store.me && (self.must_refuse)(sender) => None,
+            _ if sender != self.store.me && (self.must_refuse)(sender) => {
+                tracing::debug!(node = %sender, reason = "this node may not serve the sender", "refused a blob request");
+                None
+            }
             Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
             Request::Locate(claim) => self.locate(sender, &claim),
             Request::Find(hash) => self.find(sender, &hash),
             Request::Announce(hash) => {
-                self.providers.insert(&self.roster.load(), self.store.me, hash, sender).then_some(Response::Stored)
+                if self.providers.insert(&self.roster.load(), self.store.me, hash, sender) {
+                    Some(Response::Stored)
+                } else {
+                    log_refusal(sender, &hash, "this node does not track the blob's providers, or has no room");
+                    None
+                }
             }
             Request::Providers(hash) => Some(Response::Holders(self.providers.get(&hash))),
             Request::Replicate(order) => self.replicate(sender, *order),
@@ -149,12 +168,25 @@ impl Server {
     /// Leases the claimed blob if the ticket lets `sender` read it. Checks the ticket first, so that the response time
     /// does not reveal whether the blob exists.
     fn authorise(&self, sender: NodeId, Claim { ticket, tree, blob }: &Claim) -> Option<Lease> {
-        let is_allowed = ticket.names(sender, &tree.unwrap_or(*blob).hash)
-            && tree.is_none_or(|tree| ticket.covers_files_of(&tree.hash))
-            && !ticket.is_expired(clock::wall_ms())
-            && self.tickets.is_authentic(ticket)
-            && tree.is_none_or(|tree| self.files(ticket.owner, &tree).is_some_and(|it| it.binary_search(blob).is_ok()));
-        is_allowed.then(|| self.store.peek(ticket.owner, blob)).flatten()
+        let is_in_directory =
+            |tree: BlobRef| self.files(ticket.owner, &tree).is_some_and(|files| files.binary_search(blob).is_ok());
+        let reason = if !ticket.names(sender, &tree.unwrap_or(*blob).hash) {
+            "the ticket is for another node or blob"
+        } else if tree.is_some_and(|tree| !ticket.covers_files_of(&tree.hash)) {
+            "the ticket does not cover the directory's files"
+        } else if ticket.is_expired(clock::wall_ms()) {
+            "the ticket has expired"
+        } else if !self.tickets.is_authentic(ticket) {
+            "the ticket is not signed by its owner"
+        } else if tree.is_some_and(|tree| !is_in_directory(tree)) {
+            "the directory is missing or does not contain the blob"
+        } else if let Some(lease) = self.store.peek(ticket.owner, blob) {
+            return Some(lease);
+        } else {
+            "this node does not have the blob"
+        };
+        log_refusal(sender, &blob.hash, reason);
+        None
     }
 
     fn files(&self, owner: NodeId, tree: &BlobRef) -> Option<Arc<[BlobRef]>> {
@@ -173,9 +205,17 @@ impl Server {
 
     fn read(&self, sender: NodeId, claim: &Claim, range: Range<u64>) -> Option<Response> {
         let size = claim.blob.size;
-        let bytes = range.end.checked_sub(range.start).filter(|bytes| (1..=READ_BYTES_MAX).contains(bytes))?;
+        let bytes = range.end.saturating_sub(range.start);
+        if !(1..=READ_BYTES_MAX).contains(&bytes) {
+            tracing::debug!(node = %sender, bytes, limit_bytes = READ_BYTES_MAX, "refused a read of invalid size");
+            return None;
+        }
         let is_aligned = |offset: u64| offset == size || (offset < size && offset.is_multiple_of(BLOCK_BYTES));
-        let lease = self.authorise(sender, claim).filter(|_| is_aligned(range.start) && is_aligned(range.end))?;
+        let lease = self.authorise(sender, claim)?;
+        if !is_aligned(range.start) || !is_aligned(range.end) {
+            log_refusal(sender, &claim.blob.hash, "the range does not consist of whole blocks");
+            return None;
+        }
         // Take the download first. It ends only after the blob has become complete.
         let partial = lease.partial();
         let (available, encoded) = if lease.is_complete() {
@@ -241,8 +281,13 @@ impl Server {
         let entries = [order.blob.hash, file_only(&order.blob.hash)];
         let is_senders = |ticket: &Ticket| ticket.owner == sender && entries.iter().any(|it| ticket.blobs == [*it]);
         if !is_senders(&order.ticket) || !order.public.iter().all(is_senders) {
+            log_refusal(sender, &order.blob.hash, "the replica's ticket is for another owner or blob");
             return None;
         }
         self.store.reported(self.hosted.replicate(order))
     }
+}
+
+fn log_refusal(node: NodeId, blob: &Hash, reason: &str) {
+    tracing::debug!(%node, blob = %blob.short(), reason, "refused a blob request");
 }

@@ -121,6 +121,16 @@ impl HostedReplicas {
             table.retain(|_, entry| entry.status != Response::Denied);
             let used_bytes: u64 = table.values().map(|entry| entry.replica.quota_bytes).sum();
             if table.len() >= REPLICAS_MAX || !(1..=self.limit_bytes - used_bytes).contains(&quota_bytes) {
+                tracing::debug!(
+                    owner = %ticket.owner,
+                    blob = %blob.hash.short(),
+                    bytes = quota_bytes,
+                    used_bytes,
+                    limit_bytes = self.limit_bytes,
+                    replicas = table.len(),
+                    replicas_max = REPLICAS_MAX,
+                    "refused a replica that does not fit"
+                );
                 return Ok(Response::Denied);
             }
         }

@@ -83,6 +83,9 @@ impl Repair {
 
     /// Asks hosts to delete their replicas. A host that is unreachable keeps its replica until it expires.
     pub(crate) async fn release(&self, blob: BlobRef, hosts: Vec<NodeId>) {
+        if !hosts.is_empty() {
+            tracing::debug!(blob = %blob.hash.short(), ?hosts, "releasing replicas");
+        }
         let request = Request::Release(blob);
         join_all(hosts.into_iter().map(|host| self.transfer.ask(host, &request))).await;
     }
@@ -136,6 +139,7 @@ impl Repair {
 
     /// Asks a node to store a replica. If it claims to have one, reads a random block of `sample` from it.
     async fn check_host(&self, pin: &Pin, host: NodeId, sample: BlobRef) -> Check {
+        let hash = pin.blob.hash;
         let sign = |grantee| self.tickets.sign(grantee, &[pin.ticket_entry()], REPLICA_LIFETIME);
         let public = pin.settings.is_public.then(|| sign(ANY_NODE));
         let order = ReplicaOrder { ticket: sign(host), blob: pin.blob, quota_bytes: pin.quota_bytes, public };
@@ -143,8 +147,14 @@ impl Repair {
             Ok(Response::Stored) if sample.size == 0 => return Check::Stored,
             Ok(Response::Stored) => {}
             Ok(Response::Fetching) => return Check::Fetching,
-            Ok(_) => return Check::Declined,
-            Err(_) => return Check::Failed,
+            Ok(_) => {
+                tracing::debug!(blob = %hash.short(), node = %host, "a host declined a replica");
+                return Check::Declined;
+            }
+            Err(error) => {
+                log_failed_check(&hash, host, error);
+                return Check::Failed;
+            }
         }
         let start = random() % sample.size / BLOCK_BYTES * BLOCK_BYTES;
         let end = sample.size.min(start + BLOCK_BYTES);
@@ -154,7 +164,14 @@ impl Repair {
             Ok(Response::Data { encoded, .. }) if Verified::decode(sample, start..end, &encoded).is_some() => {
                 Check::Stored
             }
-            _ => Check::Failed,
+            Ok(_) => {
+                log_failed_check(&hash, host, "it did not return the sampled block");
+                Check::Failed
+            }
+            Err(error) => {
+                log_failed_check(&hash, host, error);
+                Check::Failed
+            }
         }
     }
 
@@ -175,6 +192,10 @@ impl Repair {
 /// Returns a number that hosts cannot predict.
 fn random() -> u64 {
     getrandom::u64().unwrap_or_else(|_| clock::monotonic_us())
+}
+
+fn log_failed_check(blob: &Hash, node: NodeId, reason: impl ToString) {
+    tracing::debug!(blob = %blob.short(), %node, reason = reason.to_string(), "a host failed a replica check");
 }
 
 fn warn_on_error(result: Result<(), BlobError>) {

@@ -280,14 +280,22 @@ impl Store {
                 result = Ok(());
             }
         }
-        if bytes > 0 {
-            result.inspect_err(|_| self.metrics.count_drop("full"))?;
+        if bytes > 0
+            && let Err(error) = result
+        {
+            tracing::debug!(%owner, bytes, quota_bytes, disk_deficit_bytes, %error, "no room for a blob");
+            self.metrics.count_drop("full");
+            return Err(error);
+        }
+        if !victims.is_empty() {
+            tracing::debug!(%owner, bytes, quota_bytes, disk_deficit_bytes, "the blob store needs room");
         }
         Ok(victims)
     }
 
     fn unlink_victims(&self, index: &mut Index<Stored>, victims: &BTreeSet<Key>) -> Vec<TempFile> {
-        for _ in victims.iter() {
+        for (owner, blob) in victims {
+            tracing::debug!(%owner, blob = %blob.hash.short(), bytes = blob.size, "evicting a blob");
             self.metrics.count_drop("evicted");
         }
         victims.iter().flat_map(|key| self.unlink(index, key)).collect()
