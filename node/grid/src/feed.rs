@@ -30,8 +30,9 @@ impl<T> Feed<T> {
     pub(crate) fn record(&mut self, now: TimeMs, polled: Result<(TimeMs, T), FeedError>) {
         match polled.and_then(|(at, document)| self.check_age(at, now).map(|()| (at, document))) {
             Ok((at, document)) => {
-                if self.last.as_ref().is_none_or(|(known, _)| *known <= at) {
-                    self.last = Some((at, document));
+                match self.last {
+                    Some((known, _)) if known > at => tracing::debug!(%at, %known, "ignored an older document"),
+                    _ => self.last = Some((at, document)),
                 }
                 self.error = None;
                 self.consecutive_failures = 0;

@@ -88,8 +88,15 @@ fn values(entries: Vec<Entry>, zone: Zone) -> Result<BTreeMap<TimeMs, Value>, Fe
 
 /// Returns the last plausible value of each hour.
 fn hourly<'a>(values: impl Iterator<Item = (&'a TimeMs, &'a Value)>) -> Vec<HourlyIntensity> {
-    let hours: BTreeMap<TimeMs, u64> =
-        values.filter_map(|(at, (grams, _))| Some((start_of_hour(*at), milligrams(*grams).ok()?))).collect();
+    let mut hours = BTreeMap::new();
+    for (at, (grams, _)) in values {
+        match milligrams(*grams) {
+            Ok(mg_per_kwh) => {
+                hours.insert(start_of_hour(*at), mg_per_kwh);
+            }
+            Err(error) => tracing::debug!(%at, %error, "skipped an implausible intensity"),
+        }
+    }
     hours.into_iter().map(|(hour, mg_per_kwh)| HourlyIntensity { hour, mg_per_kwh }).collect()
 }
 

@@ -217,6 +217,9 @@ impl Shared {
             let _ = supervise::spawn_blocking("feed-poll", move || task.poll(&metrics)).await;
             self.polled.notify_one();
             let delay_ms = poller.feed().delay_ms(self.settings.refresh_s.saturating_mul(1_000));
+            if poller.feed().error(wall()).is_some() {
+                tracing::debug!(feed = poller.name, delay_ms, "waiting before polling a failed feed again");
+            }
             tokio::time::sleep(Duration::from_millis(delay_ms)).await;
         }
     }
@@ -229,6 +232,7 @@ impl<T> Poller<T> {
 
     /// Polls once. Every failure is logged, because the backoff limits their rate.
     fn poll(&self, metrics: &FeedMetrics) {
+        let _span = tracing::debug_span!("feed", name = self.name).entered();
         let polled = self.source.fetch().and_then(|bytes| (self.parse)(&bytes, wall()));
         let now = wall();
         let label = [self.name.as_str()];
