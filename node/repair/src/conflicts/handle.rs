@@ -21,6 +21,7 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_types::command::SignedCommand;
 use parking_lot::Mutex;
+use tracing::Instrument as _;
 
 use super::wire::{Answer, CaseFilter, ConflictError, Request, SectorRequest};
 
@@ -165,7 +166,10 @@ impl ConflictHandle {
     pub(super) async fn answer(&self, from: NodeId, request: Request) -> Result<Answer, ConflictError> {
         match request {
             Request::Challenge(challenge) => self.on_challenge(from, &challenge),
-            Request::Sector(sector, request) => self.log_writer(sector)?.answer(from, request).await,
+            Request::Sector(sector, request) => {
+                let span = tracing::debug_span!("sector", id = %sector);
+                self.log_writer(sector)?.answer(from, request).instrument(span).await
+            }
         }
     }
 

@@ -79,11 +79,13 @@ impl LogWriter<'_> {
         let _turn = self.voter_state.turn().await;
         let mut intake = self.read(|log| Intake::new(log, self.hub.now()));
         conflicts.retain(|conflict| {
-            let count = |refusal: &IntakeRefusal| match refusal {
+            let Err(refusal) = intake.admit(conflict) else { return true };
+            tracing::debug!(%reporter, agent = %conflict.agent, reason = ?refusal, "did not record a conflict");
+            match refusal {
                 IntakeRefusal::Known => self.hub.count_drop("conflict-known"),
                 IntakeRefusal::OverBudget => self.hub.count_drop("conflict-over-budget"),
-            };
-            intake.admit(conflict).inspect_err(count).is_ok()
+            }
+            false
         });
         let Some(worst) = conflicts.iter().max_by_key(|it| it.severity()).cloned() else { return Ok(()) };
         let reason = format!("{}, reported by node {reporter} (1 of {})", worst.observation, conflicts.len());

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, stream};
 use mesh30k_ledger::types::SectorId;
 use mesh30k_membership_core::conflict::{ReportKind, Suspicion};
+use tracing::Instrument as _;
 
 use super::handle::{CONCURRENT_REQUESTS_MAX, ConflictHandle};
 use super::wire::SectorRequest;
@@ -21,14 +22,19 @@ impl ConflictHandle {
             }
         }
         stream::iter(sectors)
-            .for_each_concurrent(CONCURRENT_REQUESTS_MAX, |(sector, all)| self.report_to(sector, kind, all))
+            .for_each_concurrent(CONCURRENT_REQUESTS_MAX, |(sector, all)| {
+                self.report_to(sector, kind, all).instrument(tracing::debug_span!("sector", id = %sector))
+            })
             .await;
     }
 
     async fn report_to(&self, sector: SectorId, kind: ReportKind, suspicions: Vec<Suspicion>) {
         let mut is_heard = true;
         for batch in suspicions.chunks(kind.max_suspicions()) {
-            is_heard = is_heard && self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await.is_ok();
+            if is_heard && let Err(error) = self.ask_sector(sector, SectorRequest::Report(batch.to_vec())).await {
+                tracing::debug!(reason = error.excerpt(), "cannot report suspicions; will retry");
+                is_heard = false;
+            }
             if !is_heard {
                 for suspicion in batch {
                     self.arrival.suspect(suspicion.clone());

@@ -19,6 +19,7 @@ use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes, shared_tick};
 use mesh30k_tasks::TaskHandle;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::handle::ConflictHandle;
 use super::handover;
@@ -85,21 +86,30 @@ async fn serve(hub: &ConflictHandle, inbox: &mut Inbox) {
         };
         let admitted = inbound.admit(&rule.quota);
         let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
-        match (admitted, request, hub.mesh.roster().node_of(&peer)) {
-            (Err(over), ..) => reply.refuse(&over.to_string()),
-            (_, Err(error), _) => reply.refuse(&error.to_string()),
-            (.., None) => reply.refuse("the requesting node is not registered in this node's ledger"),
+        let span = tracing::debug_span!("peer", %peer);
+        let reason = match (admitted, request, hub.mesh.roster().node_of(&peer)) {
+            (Err(over), ..) => over.to_string(),
+            (_, Err(error), _) => error.to_string(),
+            (.., None) => "the requesting node is not registered in this node's ledger".to_owned(),
             (Ok(pass), Ok(request), Some(from)) => {
                 let hub = hub.clone();
-                spawn("conflict", async move {
-                    match hub.mesh.post().encode_exchange(&hub.answer(from, request).await) {
+                let respond = async move {
+                    let answer = hub.answer(from, request).await;
+                    if let Err(error) = &answer {
+                        tracing::debug!(node = %from, reason = error.excerpt(), "refused a conflict request");
+                    }
+                    match hub.mesh.post().encode_exchange(&answer) {
                         Some(bytes) => reply.send(bytes),
                         None => reply.refuse("the response is too large for one message"),
                     }
                     drop(pass);
-                });
+                };
+                spawn("conflict", respond.instrument(span));
+                continue;
             }
-        }
+        };
+        tracing::debug!(parent: &span, reason, "refused a conflict request");
+        reply.refuse(&reason);
     }
 }
 

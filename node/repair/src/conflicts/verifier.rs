@@ -32,6 +32,9 @@ impl ConflictHandle {
         let told = suspicions.len();
         suspicions.retain(|suspicion| suspicion.is_coherent() && self.is_founded(sector, reporter, suspicion));
         self.mesh.post().metrics().count_drops("conflict-unfounded", (told - suspicions.len()) as u64);
+        if suspicions.len() < told {
+            tracing::debug!(%reporter, reported = told, kept = suspicions.len(), "dropped unfounded suspicions");
+        }
         let is_asked = |it: &Observation| it.receipt().is_none() && !matches!(it, Observation::Failure { .. });
         let asked = suspicions.iter().filter(|it| is_asked(&it.observation)).map(|it| it.agent).collect();
         let answers = self.challenge(asked, false).await;
@@ -103,6 +106,9 @@ impl ConflictHandle {
     async fn challenge_host(&self, host: NodeId, challenge: Challenge) -> Vec<SignedChallengeResponse> {
         let post = self.mesh.post();
         let answer = self.ask(host, Request::Challenge(challenge.clone())).await;
+        if let Err(error) = &answer {
+            tracing::debug!(node = %host, reason = error.excerpt(), "a host did not answer a challenge");
+        }
         let (Ok(Answer::ChallengeResponses(answers)), Some(key)) = (answer, post.host_key(host)) else {
             return Vec::new();
         };

@@ -97,4 +97,9 @@ impl ConflictError {
     pub(super) fn refused(why: impl ToString) -> Self {
         Self::Refused(why.to_string())
     }
+
+    /// Returns the start of the message, for the log. A peer can send a text of any length.
+    pub(super) fn excerpt(&self) -> String {
+        self.to_string().chars().take(200).collect()
+    }
 }

@@ -79,7 +79,11 @@ impl Healer {
                     drop(pass);
                     reply.send(postcard::to_stdvec(&steps).unwrap_or_default().into());
                 })),
-                Err(reason) => reply.refuse(&reason),
+                Err(reason) => {
+                    let span = tracing::debug_span!("peer", peer = %inbound.peer);
+                    tracing::debug!(parent: &span, reason, "refused a heal request");
+                    reply.refuse(&reason);
+                }
             }
         }
     }

@@ -71,6 +71,15 @@ impl<'a> HealRun<'a> {
         self.contexts().await;
         self.breakers();
         if !self.request.is_dry() {
+            for step in self.report.steps.iter().filter(|step| step.outcome != HealOutcome::Healthy) {
+                tracing::debug!(
+                    action = ?step.action,
+                    subject = format!("{:.80}", step.subject),
+                    outcome = ?step.outcome,
+                    detail = format!("{:.200}", step.detail),
+                    "a heal step ended"
+                );
+            }
             self.mesh.journal().info(ChangeKind::Heal, self.request.scope(), "heal ordered", &self.report);
         }
         self.report
