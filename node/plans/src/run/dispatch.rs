@@ -11,7 +11,9 @@ use mesh30k_plans_core::record::{Batch, Event, GIVEN_UP, Inquiry, Intent, Topic}
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
+use tracing::Instrument as _;
 
+use super::debug_log::run_span;
 use super::driver::Driver;
 use super::message::{Bill, Lane, Message, Report, Verdict};
 use super::task::Followed;
@@ -216,7 +218,10 @@ impl Driver {
             Verdict::Finished(outcome) => (outcome, false),
             Verdict::Reused(output) => (Ok(output), true),
             Verdict::Partial(failure) => (Err(failure), false),
-            Verdict::Again => return self.open.ready.push(call),
+            Verdict::Again => {
+                tracing::debug!(parent: &run_span(self.id), call = call.id, "queued a call again that had no effect");
+                return self.open.ready.push(call);
+            }
             Verdict::Unknown(cause) => {
                 let id = &call.id;
                 let cause = self.redact(&cause);
@@ -273,7 +278,7 @@ impl Driver {
         self.open.lanes.entry(lane).or_default().1 += 1;
         let driver = self.worker.driver.clone();
         let services = Arc::clone(&self.worker.context.services);
-        let work = Box::pin(work(self.worker.clone()));
+        let work = Box::pin(work(self.worker.clone())).instrument(run_span(self.id));
         let worker = async move {
             work.await;
             drop(driver.send(Message::Left(lane)).await);

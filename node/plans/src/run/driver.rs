@@ -16,6 +16,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc, oneshot, watch};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use super::debug_log::{log_event, run_span};
 use super::journal::RunJournal;
 use super::message::{Admission, Bill, Command, Lane, Message};
 use super::view::{Live, View};
@@ -138,6 +139,7 @@ impl Driver {
             Event::Finished { call, .. } => self.record.batch_of(call).is_some(),
             _ => true,
         };
+        log_event(self.id, &event);
         let at = now();
         self.journal.push(at, visible(&self.redact(text)).into_owned(), &event);
         self.record.apply(at, event);
@@ -171,11 +173,15 @@ impl Driver {
 
     /// Writes the buffered events, and then replies to the workers.
     pub(super) fn commit(&mut self) {
+        let was_writable = self.disk_problem.is_none();
         self.disk_problem = self
             .journal
             .commit(self.needs_sync)
             .err()
             .map(|error| format!("{error}; the run continues once the disk works again"));
+        if was_writable && let Some(reason) = &self.disk_problem {
+            tracing::debug!(parent: &run_span(self.id), reason, "cannot write the journal");
+        }
         self.publish();
         if self.disk_problem.is_none() {
             self.needs_sync = false;

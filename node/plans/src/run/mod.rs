@@ -22,6 +22,7 @@
 
 mod cache;
 mod context;
+mod debug_log;
 mod dispatch;
 mod driver;
 mod handle;

@@ -21,6 +21,7 @@ use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::context::Context;
+use super::debug_log::run_span;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
 use super::journal::{AuditReader, Cursor, RunJournal};
@@ -249,14 +250,20 @@ impl Runs {
                 }
             } else if surplus > 0 && state != RunState::Failed {
                 // A failed run without a driver could not be restored. Its files stay until a person cancels it.
+                tracing::debug!(parent: &run_span(id), runs_max = RUNS_MAX, "deleting an old run to make room");
                 self.forget(id);
                 surplus -= 1;
             }
         }
         match active.iter().find(|(state, _)| *state == RunState::Failed) {
             _ if active.len() < ACTIVE_MAX => {}
-            Some((_, oldest)) => oldest.cancel.cancel(),
+            Some((_, oldest)) => {
+                let _span = run_span(oldest.row().id).entered();
+                tracing::debug!(active_max = ACTIVE_MAX, "cancelling a failed run to make room");
+                oldest.cancel.cancel();
+            }
             None => {
+                tracing::debug!(active_max = ACTIVE_MAX, "refused a run, because too many are active");
                 let advice = "wait for one to end, or use `mesh30k plan cancel`";
                 return Err(PlanError::Unavailable(format!(
                     "{ACTIVE_MAX} runs are active, which is the limit; {advice}"

@@ -218,6 +218,7 @@ impl Store {
         };
         let record = self.save(&mut records, record)?;
         if let Some(evicted) = evicted {
+            tracing::debug!(plan = %evicted.short(), new_plan = %hash.short(), "evicting a plan to make room");
             self.remove(&mut records, evicted)?;
         }
         if let Some(simulation) = simulation {
