@@ -2,7 +2,9 @@
 
 use std::error::Error;
 
+use axum::extract::{MatchedPath, Request};
 use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use mesh30k_api::problem::{self, Problem};
 use mesh30k_types::failure::FailureCode;
@@ -179,8 +181,31 @@ impl IntoResponse for ApiError {
         let body = serde_json::to_vec(&self.0).unwrap_or_default();
         let mut response = (status, body).into_response();
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+        response.extensions_mut().insert(ProblemKind(self.0.kind));
         response
     }
+}
+
+/// A response extension that gives [`log_refusals`] the problem's type.
+#[derive(Clone)]
+struct ProblemKind(String);
+
+/// Logs each error response. The path, the query and the problem's detail may hold private data, so they are left out.
+pub(super) async fn log_refusals(request: Request, next: Next) -> Response {
+    let method = request.method().clone();
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let response = next.run(request).await;
+    let status = response.status();
+    if status.is_client_error() || status.is_server_error() {
+        tracing::debug!(
+            method = format!("{:.16}", method.as_str()),
+            route = route.as_ref().map_or("unknown", MatchedPath::as_str),
+            status = status.as_u16(),
+            problem = response.extensions().get::<ProblemKind>().map(|kind| kind.0.as_str()),
+            "refused an HTTP request"
+        );
+    }
+    response
 }
 
 /// Formats an error and its chain of sources as one line.

@@ -16,7 +16,7 @@ use super::connections::{self, Limits};
 use super::cors::cors;
 use super::guard::{Guard, guard};
 use super::hosts::AllowedHosts;
-use super::problem::ApiError;
+use super::problem::{ApiError, log_refusals};
 use super::routes::Routes;
 use super::shares::Shares;
 use super::state::ApiState;
@@ -173,12 +173,14 @@ fn protected(routes: Router, hosts: AllowedHosts) -> Router {
     guarded(routes.fallback(no_such_path).method_not_allowed_fallback(no_such_method), hosts)
 }
 
-/// Adds the request guard, the body size limit, and the error format and CORS for the gateway's clients.
+/// Adds the request guard, the body size limit, the log of refusals, and the error format and CORS for the gateway's
+/// clients.
 pub(super) fn guarded(routes: Router, hosts: AllowedHosts) -> Router {
     routes
         .layer(middleware::from_fn(super::openai::accept_api_key))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::from_fn_with_state(Guard::new(hosts.clone()), guard))
+        .layer(middleware::from_fn(log_refusals))
         .layer(middleware::from_fn(super::openai::convert_errors))
         .layer(middleware::from_fn_with_state(Arc::new(hosts), cors))
         .layer(middleware::map_response(|response: Response| std::future::ready(with_version(response))))
