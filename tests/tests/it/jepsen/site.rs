@@ -178,10 +178,10 @@ impl Site {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        if self.pid().is_some() {
-            if let Some(node) = self.node.lock().as_ref() {
-                node.signal(signal);
-            }
+        if self.pid().is_some()
+            && let Some(node) = self.node.lock().as_ref()
+        {
+            node.signal(signal);
         }
     }
 
