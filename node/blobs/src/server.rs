@@ -138,7 +138,7 @@ impl Server {
     pub(crate) fn answer(&self, sender: NodeId, request: Request) -> Response {
         let response = match request {
             _ if sender != self.store.me && (self.must_refuse)(sender) => {
-                tracing::debug!(node = %sender, reason = "this node may not serve the sender", "refused a blob request");
+                tracing::debug!(node = %sender, reason = "the ledger excludes the node", "refused a blob request");
                 None
             }
             Request::Read { claim, start, end } => self.read(sender, &claim, start..end),
@@ -177,7 +177,7 @@ impl Server {
         } else if ticket.is_expired(clock::wall_ms()) {
             "the ticket has expired"
         } else if !self.tickets.is_authentic(ticket) {
-            "the ticket is not signed by its owner"
+            "the ticket has an unknown owner or a wrong signature"
         } else if tree.is_some_and(|tree| !is_in_directory(tree)) {
             "the directory is missing or does not contain the blob"
         } else if let Some(lease) = self.store.peek(ticket.owner, blob) {
