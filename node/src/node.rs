@@ -370,7 +370,7 @@ fn network_seed(store_id: &Hash) -> u64 {
     u64::from_le_bytes(*store_id.as_bytes().first_chunk::<8>().unwrap_or(&[0; 8]))
 }
 
-/// Registers this node on the ledger, lets it catch up, and starts the job that keeps its record up to date.
+/// Registers this node on the ledger, lets it catch up, and starts the loop that keeps its record up to date.
 async fn register(
     profile: HostProfile,
     base: &BaseServices,

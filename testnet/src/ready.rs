@@ -210,7 +210,7 @@ mod tests {
             mempool: 0,
             hosted_agents: 0,
             health: Default::default(),
-            background_jobs: Vec::new(),
+            duties: Vec::new(),
             slis: Default::default(),
             replay: String::new(),
             alerts: Vec::new(),

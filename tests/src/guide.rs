@@ -1,7 +1,7 @@
 //! Runs the commands of a documentation page against a test mesh, as a reader would on a local testnet.
 //!
 //! All blocks that are fenced as `sh` run in order in one `bash -e`, so variables carry over. A block that cannot run in a
-//! test is fenced as `bash` instead, and sample output as `text`. Background jobs end with the page.
+//! test is fenced as `bash` instead, and sample output as `text`. Background processes end with the page.
 //!
 //! The mesh appears as the running local testnet. Commands use node 1, and know the keys `alice`, `bob`, `carol` and
 //! `operator`. `$NODE1`, `$NODE2` and so on are the nodes' API addresses. With `--api $NODE2`, the default key is that of

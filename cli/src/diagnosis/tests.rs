@@ -23,7 +23,7 @@ fn facts(change: impl FnOnce(&mut Status)) -> Facts {
         "version": env!("CARGO_PKG_VERSION"), "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer",
         "peers": 3, "reachability": "relayed", "nat": "cone", "final_height": 9, "final_time": NOW_MS, "clock": NOW_MS,
         "ordered_height": 9, "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "mempool": 0, "hosted_agents": 2,
-        "background_jobs": [], "replay": "", "not_ready": [], "peak_rss_kib": 0,
+        "duties": [], "replay": "", "not_ready": [], "peak_rss_kib": 0,
     }))
     .unwrap();
     change(&mut status);

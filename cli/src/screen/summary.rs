@@ -5,7 +5,7 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::live::LiveState;
 use mesh30k_api::members::MemberRow;
 use mesh30k_api::pool::HostCondition;
-use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, Reachability};
+use mesh30k_api::status::{DutyRow, DutyState, Reachability};
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{NodeId, TimeMs, Uftns};
 use mesh30k_membership_core::health::Mode;
@@ -135,7 +135,7 @@ impl Summary<'_> {
         match topic {
             Topic::Node => ("node", self.node()),
             Topic::Earned => ("earned", self.earned()),
-            Topic::Duties => ("jobs", self.jobs()),
+            Topic::Duties => ("duties", self.duties()),
             Topic::Ledger => ("ledger", self.ledger()),
             Topic::Mesh if pause(status).is_some() => ("mesh", vec!["agent counts are unknown".to_owned()]),
             Topic::Mesh => (
@@ -242,13 +242,12 @@ impl Summary<'_> {
         vec![tasks, format!("balance {balance}{more}")]
     }
 
-    /// Lists the background jobs. A private mesh shows only those that are unfinished or have failed.
-    fn jobs(&self) -> Vec<String> {
+    /// Lists the duties. A private mesh shows only those that are unfinished or have failed.
+    fn duties(&self) -> Vec<String> {
         let status = &self.state.status;
-        let is_shown = |row: &&BackgroundJobRow| {
-            !status.kind.is_private() || !matches!(row.state, BackgroundJobState::Idle | BackgroundJobState::Done)
-        };
-        status.background_jobs.iter().filter(is_shown).map(|row| self.job(row)).collect()
+        let is_shown =
+            |row: &&DutyRow| !status.kind.is_private() || !matches!(row.state, DutyState::Idle | DutyState::Done);
+        status.duties.iter().filter(is_shown).map(|row| self.duty(row)).collect()
     }
 
     fn node_name(&self, node: NodeId) -> String {
@@ -259,16 +258,16 @@ impl Summary<'_> {
         }
     }
 
-    fn job(&self, row: &BackgroundJobRow) -> String {
+    fn duty(&self, row: &DutyRow) -> String {
         let state = match row.state {
-            BackgroundJobState::Idle => "idle".to_owned(),
-            BackgroundJobState::Pending => format!("pending ({})", row.note),
-            BackgroundJobState::Done => "done".to_owned(),
-            BackgroundJobState::Unpaid => "insufficient funds for the fee; try `mesh30k wallet faucet`".to_owned(),
-            BackgroundJobState::Abandoned => format!("failed ({})", row.note),
+            DutyState::Idle => "idle".to_owned(),
+            DutyState::Pending => format!("pending ({})", row.note),
+            DutyState::Done => "done".to_owned(),
+            DutyState::Unpaid => "insufficient funds for the fee; try `mesh30k wallet faucet`".to_owned(),
+            DutyState::Abandoned => format!("failed ({})", row.note),
         };
         let last = row.last_done.map(|at| format!(", last {}", self.when(at))).unwrap_or_default();
-        format!("{} of {}: {state}{last}", row.job.as_str(), row.subject)
+        format!("{} of {}: {state}{last}", row.duty.as_str(), row.subject)
     }
 
     fn ledger(&self) -> Vec<String> {

@@ -44,7 +44,7 @@ impl FakeNode {
         json!({
             "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 1, "peer_id": "", "role": "validator", "peers": 0,
             "final_height": 1, "final_time": 0, "clock": clock_ms, "ordered_height": 1, "leader": 1, "halted": null,
-            "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "mempool": 0, "hosted_agents": 0, "background_jobs": [],
+            "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "mempool": 0, "hosted_agents": 0, "duties": [],
             "replay": "", "not_ready": [], "peak_rss_kib": 0,
         })
     }

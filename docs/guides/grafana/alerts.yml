@@ -53,13 +53,13 @@ groups:
         annotations:
           summary: A component of the node panicked.
           runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshpanicked"
-      - alert: MeshBackgroundJobsUnpaid
-        expr: mesh30k_background_jobs_unpaid > 0
+      - alert: MeshDutiesUnpaid
+        expr: mesh30k_duties_unpaid > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: The node cannot pay the fees of its background jobs.
-          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshbackgroundjobsunpaid"
+          summary: The node cannot pay the fees of its duties.
+          runbook_url: "{{ $externalLabels.docs }}/guides/monitoring.html#meshdutiesunpaid"
       - alert: MeshEvidenceUnsettled
         expr: mesh30k_evidence_unsettled > 0
         for: 15m

@@ -87,16 +87,16 @@ tests:
               runbook_url: /guides/monitoring.html#meshpanicked
   - interval: 1m
     input_series:
-      - { series: 'mesh30k_background_jobs_unpaid', values: 0x59 1x59 }
+      - { series: 'mesh30k_duties_unpaid', values: 0x59 1x59 }
     alert_rule_test:
-      - { alertname: MeshBackgroundJobsUnpaid, eval_time: 59m }
-      - alertname: MeshBackgroundJobsUnpaid
+      - { alertname: MeshDutiesUnpaid, eval_time: 59m }
+      - alertname: MeshDutiesUnpaid
         eval_time: 100m
         exp_alerts:
           - exp_labels: { severity: warning }
             exp_annotations:
-              summary: The node cannot pay the fees of its background jobs.
-              runbook_url: /guides/monitoring.html#meshbackgroundjobsunpaid
+              summary: The node cannot pay the fees of its duties.
+              runbook_url: /guides/monitoring.html#meshdutiesunpaid
   - interval: 1m
     input_series:
       - { series: 'mesh30k_evidence_unsettled', values: 0x59 1x59 }

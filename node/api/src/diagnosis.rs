@@ -70,8 +70,8 @@ pub enum FindingKind {
     Frozen,
     /// The node cannot pay fees, or it is jailed.
     Unpaid,
-    /// A background job could not get its transaction onto the ledger.
-    BackgroundJob,
+    /// A duty could not get its transaction onto the ledger.
+    Duty,
     /// A carbon intensity feed or the disaster feed is failing.
     Feed,
     /// A validator is not voting, or a validator or sector voter misbehaves.

@@ -1,4 +1,4 @@
-//! `GET /v1/status`: a node's state and its background jobs.
+//! `GET /v1/status`: a node's state and its duties.
 
 use mesh30k_ledger::features::upgrades::PendingUpgrade;
 use mesh30k_ledger::types::{Hash, Height, MemberName, NetworkKind, NodeId, SectorId, TimeMs};
@@ -89,8 +89,8 @@ pub struct Status {
     /// Conflict counts for the whole mesh, as last reported by the coordinators.
     #[serde(default)]
     pub conflicts: ConflictCounts,
-    /// The node's background jobs and when each last completed.
-    pub background_jobs: Vec<BackgroundJobRow>,
+    /// The node's duties and when each last completed.
+    pub duties: Vec<DutyRow>,
     /// SLIs of this node's own sectors over the last 24 hours. Up to 30 seconds old.
     #[serde(default)]
     pub slis: SliSet,
@@ -296,10 +296,10 @@ pub struct DiskRow {
     pub is_archive: bool,
 }
 
-/// A kind of background job. Each job submits transactions to the ledger automatically.
+/// A kind of duty. Each duty submits transactions to the ledger automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BackgroundJob {
+pub enum Duty {
     /// Attestation of a sector's state. Each of the sector's Raft voters submits one per period.
     Attestation,
     /// An oracle's report of its grid's carbon intensity.
@@ -314,7 +314,7 @@ pub enum BackgroundJob {
     LostSector,
 }
 
-impl BackgroundJob {
+impl Duty {
     /// Returns the name used as a metric label.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
@@ -329,10 +329,10 @@ impl BackgroundJob {
     }
 }
 
-/// The state of a background job.
+/// The state of a duty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum BackgroundJobState {
+pub enum DutyState {
     /// There is currently nothing to do.
     Idle,
     /// Pending or in progress.
@@ -345,18 +345,18 @@ pub enum BackgroundJobState {
     Abandoned,
 }
 
-/// The status of one background job.
+/// The status of one duty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct BackgroundJobRow {
-    pub job: BackgroundJob,
-    /// The job's subject: a sector, a grid zone or a key generation.
+pub struct DutyRow {
+    pub duty: Duty,
+    /// The duty's subject: a sector, a grid zone or a key generation.
     pub subject: String,
-    /// The job's state.
-    pub state: BackgroundJobState,
+    /// The duty's state.
+    pub state: DutyState,
     /// Time of the last completion known to this node, in Unix milliseconds.
     pub last_done: Option<TimeMs>,
     /// Time of the next attempt, if known, in Unix milliseconds.
     pub next_at: Option<TimeMs>,
-    /// Human-readable description of the last action, or of why the job is idle.
+    /// Human-readable description of the last action, or of why the duty is idle.
     pub note: String,
 }

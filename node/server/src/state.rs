@@ -10,7 +10,7 @@ use mesh30k_chain::LedgerHandle;
 use mesh30k_grid::GridHandle;
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::{AccountId, NodeId, TimeMs};
-use mesh30k_membership::duties::BackgroundJobHandle;
+use mesh30k_membership::duties::DutyHandle;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::private::RemovalWatch;
 use mesh30k_membership::reachability::{Reachability, ReachabilityWatch};
@@ -50,8 +50,8 @@ pub struct Member {
     pub saved: SavedAgents,
     pub healer: Healer,
     pub attach_service: AttachService,
-    /// Background jobs that submit transactions automatically.
-    pub duties: BackgroundJobHandle,
+    /// Duties that submit transactions automatically.
+    pub duties: DutyHandle,
 }
 
 /// Who may use the API, and what the dashboard may sign.

@@ -104,7 +104,7 @@ pub(super) fn current_status(state: &ApiState) -> Status {
         hosted_agents: node.map_or(0, |node| ledger.reader().roster().hosted_by(node).count()),
         health: super::health::brief(state),
         conflicts: state.member().map(|member| member.conflicts.counts()).unwrap_or_default(),
-        background_jobs: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
+        duties: state.member().map(|member| member.duties.rows()).unwrap_or_default(),
         slis: state.member().map(|member| member.mesh.sectors().slis().store().shown()).unwrap_or_default(),
         replay: state.replay().to_owned(),
         alerts: Vec::new(),

@@ -15,7 +15,7 @@ use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_membership::duties::{self, BackgroundJobHandle, BackgroundJobParts};
+use mesh30k_membership::duties::{self, DutyHandle, DutyParts};
 use mesh30k_membership::failure_detector;
 use mesh30k_membership::join::{HostProfile, Registrar};
 use mesh30k_membership::mesh::{AgentReports, MeshHandle, MeshParts, MeshService};
@@ -203,8 +203,8 @@ fn start_duties(
     grid: Option<GridHandle>,
     metrics: &Metrics,
     stop: &CancellationToken,
-) -> BackgroundJobHandle {
-    duties::start(BackgroundJobParts {
+) -> DutyHandle {
+    duties::start(DutyParts {
         me: mesh.me(),
         identity: Arc::clone(identity),
         ledger: ledger.clone(),

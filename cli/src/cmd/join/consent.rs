@@ -36,7 +36,8 @@ pub(super) fn with_answer(settings: Layers, kind: NetworkKind, screen: &Screen) 
     Ok(settings)
 }
 
-/// Returns whether a person can see and answer a question. A background job would be stopped if it read the terminal.
+/// Returns whether a person can see and answer a question. A background process would be stopped if it read the
+/// terminal.
 fn is_interactive() -> bool {
     io::stderr().is_terminal() && rustix::termios::tcgetpgrp(io::stdin()) == Ok(rustix::process::getpgrp())
 }

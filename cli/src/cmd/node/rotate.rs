@@ -7,7 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState, Status};
+use mesh30k_api::status::{Duty, DutyRow, DutyState, Status};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_config::Config;
 use mesh30k_keys::identity::NodeIdentity;
@@ -54,8 +54,8 @@ pub(super) fn rotate(config: &Config, keys: &Path) -> Result<Output> {
     Ok(out)
 }
 
-fn is_done(row: &BackgroundJobRow, generation: u32) -> bool {
-    row.state == BackgroundJobState::Done && row.subject == format!("generation {generation}")
+fn is_done(row: &DutyRow, generation: u32) -> bool {
+    row.state == DutyState::Done && row.subject == format!("generation {generation}")
 }
 
 /// An API client for the local node whose keys are being rotated.
@@ -73,9 +73,9 @@ impl LocalNode {
         Ok(is_it.then_some(Self(client)))
     }
 
-    fn row(&self) -> Result<BackgroundJobRow> {
+    fn row(&self) -> Result<DutyRow> {
         let status = self.0.status()?;
-        let row = status.background_jobs.into_iter().find(|row| row.job == BackgroundJob::Keys);
+        let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys);
         row.context("the node is still starting; try again when `mesh30k status` shows that it is ready")
     }
 
@@ -86,19 +86,17 @@ impl LocalNode {
                 return Ok(());
             }
             match row.state {
-                BackgroundJobState::Unpaid => {
+                DutyState::Unpaid => {
                     let sentence = format!(
                         "the node's account cannot pay the fee, and the node will retry automatically; {}",
                         mesh30k_ledger::rejection::HOW_TO_GET_FUNDS
                     );
                     return Err(RefusedError(format!("{sentence} ({})", row.note)).into());
                 }
-                BackgroundJobState::Abandoned => {
+                DutyState::Abandoned => {
                     bail!("the ledger rejected the new keys ({}); restart the node to retry", row.note)
                 }
-                BackgroundJobState::Idle | BackgroundJobState::Pending | BackgroundJobState::Done => {
-                    thread::sleep(POLL_INTERVAL)
-                }
+                DutyState::Idle | DutyState::Pending | DutyState::Done => thread::sleep(POLL_INTERVAL),
             }
         }
         bail!("some new keys are not on the ledger yet; the node will keep submitting them, see `mesh30k status`")

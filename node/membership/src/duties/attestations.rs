@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_api::status::{Duty, DutyRow, DutyState};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::{SectorAttestationRecord, SectorDigests};
 use mesh30k_ledger::operation::AttestSector;
@@ -32,7 +32,7 @@ pub(super) trait AttestationView {
 }
 
 #[derive(Debug)]
-struct AttestationJob {
+struct AttestationDuty {
     anchor: AttestSector,
     progress: RetryState,
     /// The registry root and conflict log head, as attested by a majority of the sector's voters.
@@ -44,7 +44,7 @@ struct AttestationJob {
 #[derive(Debug)]
 pub(super) struct AttestationScheduler {
     me: NodeId,
-    words: BTreeMap<SectorId, Option<AttestationJob>>,
+    words: BTreeMap<SectorId, Option<AttestationDuty>>,
     last_done: BTreeMap<SectorId, TimeMs>,
 }
 
@@ -75,7 +75,7 @@ impl AttestationScheduler {
             let kept = self.words.entry(*sector).or_default();
             if kept.as_ref().map(|word| word.anchor.period) != fresh.map(|seal| seal.period) {
                 let me = self.me;
-                *kept = fresh.map(|seal| AttestationJob::new(*sector, seal, first_try(me, *sector, seal.period, now)));
+                *kept = fresh.map(|seal| AttestationDuty::new(*sector, seal, first_try(me, *sector, seal.period, now)));
             }
             let Some(word) = kept else { continue };
             if word.settle(self.me, now, view) {
@@ -94,25 +94,25 @@ impl AttestationScheduler {
     }
 
     /// Returns one status row per sector.
-    pub(super) fn rows(&self) -> Vec<BackgroundJobRow> {
-        let row = |(sector, word): (&SectorId, &Option<AttestationJob>)| {
+    pub(super) fn rows(&self) -> Vec<DutyRow> {
+        let row = |(sector, word): (&SectorId, &Option<AttestationDuty>)| {
             let progress = word.as_ref().map(|word| word.progress);
-            BackgroundJobRow {
-                job: BackgroundJob::Attestation,
+            DutyRow {
+                duty: Duty::Attestation,
                 subject: format!("sector {sector}"),
-                state: progress.map_or(BackgroundJobState::Idle, |progress| progress.state),
+                state: progress.map_or(DutyState::Idle, |progress| progress.state),
                 last_done: self.last_done.get(sector).copied(),
                 next_at: progress.and_then(|progress| progress.next_at()),
                 note: word
                     .as_ref()
-                    .map_or_else(|| "the sector has no digest for the last day yet".to_owned(), AttestationJob::note),
+                    .map_or_else(|| "the sector has no digest for the last day yet".to_owned(), AttestationDuty::note),
             }
         };
         self.words.iter().map(row).collect()
     }
 }
 
-impl AttestationJob {
+impl AttestationDuty {
     const fn new(sector: SectorId, seal: PeriodDigest, first_try: TimeMs) -> Self {
         let heads = SectorDigests { registry_root: seal.root, conflicts_head: seal.conflicts_head };
         let anchor = AttestSector { sector, period: seal.period, heads, away: BTreeSet::new() };

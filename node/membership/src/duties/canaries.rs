@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow};
+use mesh30k_api::status::{Duty, DutyRow};
 use mesh30k_ledger::features::governance::canary::{CanaryRecord, Measurement, Metric, ReportCanary};
 use mesh30k_ledger::types::{NodeId, ProposalId, SectorId, TimeMs};
 use mesh30k_membership_core::sli::Counts;
@@ -19,7 +19,7 @@ const SETTLE_MS: u64 = 2_000;
 const PATIENT_TRIES: u32 = 2;
 
 #[derive(Debug)]
-struct ReportJob {
+struct ReportDuty {
     /// The voters that this node has seen as the sector's coordinator since the canary started.
     coordinators: BTreeSet<NodeId>,
     progress: RetryState,
@@ -49,12 +49,12 @@ impl DueReport {
 #[derive(Debug)]
 pub(super) struct CanaryScheduler {
     me: NodeId,
-    jobs: BTreeMap<(ProposalId, SectorId), ReportJob>,
+    duties: BTreeMap<(ProposalId, SectorId), ReportDuty>,
 }
 
 impl CanaryScheduler {
     pub(super) const fn new(me: NodeId) -> Self {
-        Self { me, jobs: BTreeMap::new() }
+        Self { me, duties: BTreeMap::new() }
     }
 
     /// Notes each sector's current coordinator, and returns the reports that are due.
@@ -65,42 +65,42 @@ impl CanaryScheduler {
         coordinator_of: impl Fn(SectorId) -> Option<NodeId>,
         can_pay: impl Fn(ReportCanary) -> bool,
     ) -> Vec<DueReport> {
-        let mut before = std::mem::take(&mut self.jobs);
+        let mut before = std::mem::take(&mut self.duties);
         let mut due = Vec::new();
         for record in running.iter().filter(|record| !record.is_superseded) {
             let proposal = record.proposal;
             for (&sector, reports) in &record.reports {
                 let Some(own_report) = reports.0.get(&self.me) else { continue };
-                let mut job = before.remove(&(proposal, sector)).unwrap_or_else(|| ReportJob {
+                let mut duty = before.remove(&(proposal, sector)).unwrap_or_else(|| ReportDuty {
                     coordinators: BTreeSet::new(),
                     progress: RetryState::waiting(record.ends_at().plus_ms(SETTLE_MS)),
                 });
-                job.coordinators.extend(coordinator_of(sector));
-                job.coordinators.retain(|node| reports.0.contains_key(node));
+                duty.coordinators.extend(coordinator_of(sector));
+                duty.coordinators.retain(|node| reports.0.contains_key(node));
                 if own_report.is_some() {
-                    job.progress.done();
+                    duty.progress.done();
                 }
                 let any_report = ReportCanary { proposal, sector, measurement: Measurement { value: 0, samples: 0 } };
-                if !job.coordinators.is_empty() && job.progress.tries_now(now, || can_pay(any_report)) {
-                    let sources = job.coordinators.iter().copied().chain([self.me]).collect();
+                if !duty.coordinators.is_empty() && duty.progress.tries_now(now, || can_pay(any_report)) {
+                    let sources = duty.coordinators.iter().copied().chain([self.me]).collect();
                     let metric = record.canary.metric;
-                    let accepts_gaps = job.progress.tries > PATIENT_TRIES;
+                    let accepts_gaps = duty.progress.tries > PATIENT_TRIES;
                     due.push(DueReport { proposal, sector, sources, metric, accepts_gaps });
                 }
-                self.jobs.insert((proposal, sector), job);
+                self.duties.insert((proposal, sector), duty);
             }
         }
         due
     }
 
     /// Returns one status row per report.
-    pub(super) fn rows(&self) -> impl Iterator<Item = BackgroundJobRow> + '_ {
-        self.jobs.iter().map(|((proposal, sector), job)| BackgroundJobRow {
-            job: BackgroundJob::Canary,
+    pub(super) fn rows(&self) -> impl Iterator<Item = DutyRow> + '_ {
+        self.duties.iter().map(|((proposal, sector), duty)| DutyRow {
+            duty: Duty::Canary,
             subject: format!("sector {sector}"),
-            state: job.progress.state,
+            state: duty.progress.state,
             last_done: None,
-            next_at: job.progress.next_at(),
+            next_at: duty.progress.next_at(),
             note: format!("report on the canary of proposal {proposal}"),
         })
     }

@@ -2,7 +2,7 @@
 //!
 //! Compares the newest key generation with the ledger to find the keys that still have to be submitted.
 
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_api::status::{Duty, DutyRow, DutyState};
 use mesh30k_keys::host_keys::Generation;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::operation::RotateKey;
@@ -12,7 +12,7 @@ use super::retry::RetryState;
 
 /// Lifetime of a key generation (one version of the host and agent keys): 30 days.
 pub(super) const LIFETIME_MS: u64 = 30 * 86_400_000;
-/// Maximum number of keys submitted per iteration of the job loop.
+/// Maximum number of keys submitted per iteration of the duty loop.
 pub(super) const BATCH_MAX: usize = 64;
 
 /// The public keys of a host and its agents, as recorded on the ledger.
@@ -112,7 +112,7 @@ impl KeyRotationScheduler {
     }
 
     /// Returns the status row, or `None` before the first check.
-    pub(super) fn row(&self) -> Option<BackgroundJobRow> {
+    pub(super) fn row(&self) -> Option<DutyRow> {
         let newest = self.newest.as_ref()?;
         let is_done = newest.missing == 0;
         let all = newest.agents.len().saturating_add(1);
@@ -121,10 +121,10 @@ impl KeyRotationScheduler {
         } else {
             format!("{} of {all} keys are not on the ledger yet", newest.missing)
         };
-        Some(BackgroundJobRow {
-            job: BackgroundJob::Keys,
+        Some(DutyRow {
+            duty: Duty::Keys,
             subject: format!("generation {}", newest.number),
-            state: if is_done { BackgroundJobState::Done } else { newest.progress.state },
+            state: if is_done { DutyState::Done } else { newest.progress.state },
             last_done: (is_done && newest.number > 1).then_some(newest.made_at),
             next_at: if is_done { Some(newest.made_at.plus_ms(LIFETIME_MS)) } else { newest.progress.next_at() },
             note,

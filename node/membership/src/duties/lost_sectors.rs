@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
-use mesh30k_api::status::BackgroundJob;
+use mesh30k_api::status::Duty;
 use mesh30k_ledger::operation::{Operation, ReportLostSector};
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
 use mesh30k_runtime::{clock, shared_tick};
 
 use super::loss_watch::LossWatch;
-use super::service::{BackgroundJobParts, POLL_INTERVAL, submit_operation, unreadable};
+use super::service::{DutyParts, POLL_INTERVAL, submit_operation, unreadable};
 
 /// Number of observations per `sector_lost_after_ms`, unless [`POLL_INTERVAL`] gives more.
 const POLLS_PER_DELAY: u64 = 4;
@@ -20,21 +20,21 @@ const LAG_MAX_BLOCKS: u64 = 8;
 const REPORTS_MAX: usize = 16;
 
 /// Watches the sectors' voters while this node is a validator. Never returns.
-pub(super) async fn run(parts: &BackgroundJobParts) {
+pub(super) async fn run(parts: &DutyParts) {
     let mut watch = LossWatch::default();
     loop {
         let delay = parts.ledger.reader().read(|state| query::parameter(state, Parameter::SectorLostAfterMs));
         let delay_ms = delay.inspect_err(unreadable).unwrap_or(u64::MAX);
         let submit = |report: ReportLostSector| {
             tracing::warn!(sector = %report.sector, lost = ?report.lost, "sector has lost its quorum; reporting it");
-            submit_operation(parts, (BackgroundJob::LostSector, Operation::ReportLostSector(report)))
+            submit_operation(parts, (Duty::LostSector, Operation::ReportLostSector(report)))
         };
         futures::future::join_all(due(parts, &mut watch, delay_ms).into_iter().map(submit)).await;
         shared_tick::sleep(POLL_INTERVAL.min(Duration::from_millis(delay_ms / POLLS_PER_DELAY))).await;
     }
 }
 
-fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
+fn due(parts: &DutyParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<ReportLostSector> {
     let status = parts.ledger.health().chain_status();
     let post = parts.sectors.post();
     if !status.is_validator || post.control().is_private() || is_cut_off(parts) {
@@ -53,7 +53,7 @@ fn due(parts: &BackgroundJobParts, watch: &mut LossWatch, delay_ms: u64) -> Vec<
 }
 
 /// Returns whether this validator has no peers, or reaches no majority of the validators.
-fn is_cut_off(parts: &BackgroundJobParts) -> bool {
+fn is_cut_off(parts: &DutyParts) -> bool {
     let post = parts.sectors.post();
     let Ok(validators) = parts.ledger.reader().read(|state| query::validator_set(state)) else { return true };
     let reached = validators.0.iter().filter(|seat| post.reaches(seat.node)).count();

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use mesh30k_api::feeds::Reading;
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_api::status::{Duty, DutyRow, DutyState};
 use mesh30k_grid::{DisasterAlert, GridHandle, signals};
 use mesh30k_ledger::features::carbon::FRESH_MS;
 use mesh30k_ledger::features::governance::ElectedRole;
@@ -61,10 +61,10 @@ impl OracleView {
         let reports = self.readings.iter().filter_map(|(&zone, reading)| {
             let reading = reading.filter(|reading| is_report_due(now, reading.at, self.reported_at.get(&zone)))?;
             let report = ReportIntensity { zone, mg_per_kwh: reading.mg_per_kwh };
-            Some(((BackgroundJob::Intensity, zone, None), Operation::ReportIntensity(report)))
+            Some(((Duty::Intensity, zone, None), Operation::ReportIntensity(report)))
         });
         let signals = signals(now, &self.alerts, &self.signalled).into_iter().map(|signal| {
-            let subject: Subject = (BackgroundJob::Emergency, signal.region.into(), Some(signal.kind));
+            let subject: Subject = (Duty::Emergency, signal.region.into(), Some(signal.kind));
             (subject, Operation::SignalEmergency(signal))
         });
         reports.chain(signals).collect()
@@ -78,8 +78,8 @@ fn is_report_due(now: TimeMs, reading_at: TimeMs, reported_at: Option<&TimeMs>) 
     reported_at.is_none_or(|at| *at < hour && (reading_at >= hour || now.since_ms(hour) >= HOUR_MS / 2))
 }
 
-/// A job, the zone or country that it is about, and the kind of an emergency.
-type Subject = (BackgroundJob, Zone, Option<Disaster>);
+/// A duty, the zone or country that it is about, and the kind of an emergency.
+type Subject = (Duty, Zone, Option<Disaster>);
 
 /// Retries an oracle's transactions until the ledger has them.
 #[derive(Debug, Default)]
@@ -96,36 +96,36 @@ impl OracleScheduler {
         now: TimeMs,
         view: OracleView,
         can_pay: impl Fn(&Operation) -> bool,
-    ) -> Vec<(BackgroundJob, Operation)> {
+    ) -> Vec<(Duty, Operation)> {
         let wanted = view.wanted(now);
         self.view = view;
         // New data does not reset the retry count, because every rejected attempt costs a fee. Time does.
         self.pending.retain(|subject, (began, retry)| {
-            let may_restart = retry.state == BackgroundJobState::Abandoned && now.since_ms(*began) >= FRESH_MS;
+            let may_restart = retry.state == DutyState::Abandoned && now.since_ms(*began) >= FRESH_MS;
             wanted.contains_key(subject) && !may_restart
         });
         let due = wanted.into_iter().filter(|(subject, op)| {
             let (_, retry) = self.pending.entry(*subject).or_insert((now, RetryState::waiting(now)));
             retry.tries_now(now, || can_pay(op))
         });
-        due.map(|((job, ..), op)| (job, op)).collect()
+        due.map(|((duty, ..), op)| (duty, op)).collect()
     }
 
     /// Returns a status row for each zone, and for each signal that the ledger lacks.
-    pub(super) fn rows(&self) -> Vec<BackgroundJobRow> {
-        let zones = self.view.readings.keys().map(|zone| (BackgroundJob::Intensity, *zone, None));
-        let signals = self.pending.keys().copied().filter(|(job, ..)| *job == BackgroundJob::Emergency);
-        let row = |(job, zone, kind): Subject| {
-            let retry = self.pending.get(&(job, zone, kind)).map(|(_, retry)| retry);
+    pub(super) fn rows(&self) -> Vec<DutyRow> {
+        let zones = self.view.readings.keys().map(|zone| (Duty::Intensity, *zone, None));
+        let signals = self.pending.keys().copied().filter(|(duty, ..)| *duty == Duty::Emergency);
+        let row = |(duty, zone, kind): Subject| {
+            let retry = self.pending.get(&(duty, zone, kind)).map(|(_, retry)| retry);
             let (state, note) = match (retry, self.view.readings.get(&zone)) {
                 (Some(retry), _) => (retry.state, "not on the ledger yet"),
-                (None, Some(Some(_))) => (BackgroundJobState::Done, "reports once an hour"),
-                (None, _) => (BackgroundJobState::Idle, "the feed has no fresh reading"),
+                (None, Some(Some(_))) => (DutyState::Done, "reports once an hour"),
+                (None, _) => (DutyState::Idle, "the feed has no fresh reading"),
             };
-            let last_done = self.view.reported_at.get(&zone).copied().filter(|_| job == BackgroundJob::Intensity);
+            let last_done = self.view.reported_at.get(&zone).copied().filter(|_| duty == Duty::Intensity);
             let next_at = retry.and_then(RetryState::next_at);
             let subject = kind.map_or_else(|| zone.to_string(), |kind| format!("{zone} {kind}"));
-            BackgroundJobRow { job, subject, state, last_done, next_at, note: note.to_owned() }
+            DutyRow { duty, subject, state, last_done, next_at, note: note.to_owned() }
         };
         zones.chain(signals).map(row).collect()
     }

@@ -1,13 +1,13 @@
-//! Retry state of a background job: exponential backoff with a limit on attempts.
+//! Retry state of a duty: exponential backoff with a limit on attempts.
 
-use mesh30k_api::status::BackgroundJobState;
+use mesh30k_api::status::DutyState;
 use mesh30k_chain::retry_policy::{RETRY_BACKOFF, RETRY_MAX_MS, TRIES_MAX};
 use mesh30k_ledger::types::TimeMs;
 
 /// The retry state of one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RetryState {
-    pub(super) state: BackgroundJobState,
+    pub(super) state: DutyState,
     pub(super) tries: u32,
     next_at: TimeMs,
 }
@@ -15,12 +15,12 @@ pub(super) struct RetryState {
 impl RetryState {
     /// Creates a state whose first attempt is due at `next_at`.
     pub(super) const fn waiting(next_at: TimeMs) -> Self {
-        Self { state: BackgroundJobState::Pending, tries: 0, next_at }
+        Self { state: DutyState::Pending, tries: 0, next_at }
     }
 
     /// Marks the transaction as recorded on the ledger, regardless of which attempt submitted it.
     pub(super) const fn done(&mut self) {
-        self.state = BackgroundJobState::Done;
+        self.state = DutyState::Done;
     }
 
     /// Returns whether to attempt the transaction now, and counts the attempt.
@@ -31,14 +31,14 @@ impl RetryState {
             return false;
         }
         if self.tries >= TRIES_MAX {
-            self.state = BackgroundJobState::Abandoned;
+            self.state = DutyState::Abandoned;
         } else if can_pay() {
-            self.state = BackgroundJobState::Pending;
+            self.state = DutyState::Pending;
             self.next_at = now.plus_ms(RETRY_BACKOFF.delay_ms(self.tries));
             self.tries = self.tries.saturating_add(1);
             return true;
         } else {
-            self.state = BackgroundJobState::Unpaid;
+            self.state = DutyState::Unpaid;
             self.next_at = now.plus_ms(RETRY_MAX_MS);
         }
         false
@@ -50,7 +50,7 @@ impl RetryState {
     }
 
     const fn is_open(&self) -> bool {
-        matches!(self.state, BackgroundJobState::Pending | BackgroundJobState::Unpaid)
+        matches!(self.state, DutyState::Pending | DutyState::Unpaid)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
         }
         assert_eq!(pauses[..6], [30_000, 60_000, 120_000, 240_000, 480_000, 600_000]);
         assert!(!progress.tries_now(NOW.plus_ms(u64::MAX / 2), || true));
-        assert_eq!((progress.state, progress.next_at()), (BackgroundJobState::Abandoned, None));
+        assert_eq!((progress.state, progress.next_at()), (DutyState::Abandoned, None));
     }
 
     #[test]
@@ -81,11 +81,11 @@ mod tests {
         let mut progress = RetryState::waiting(NOW);
         assert!(!progress.tries_now(NOW, || false));
         let later = NOW.plus_ms(RETRY_MAX_MS);
-        assert_eq!((progress.state, progress.tries, progress.next_at()), (BackgroundJobState::Unpaid, 0, Some(later)));
+        assert_eq!((progress.state, progress.tries, progress.next_at()), (DutyState::Unpaid, 0, Some(later)));
         assert!(
             !progress.tries_now(later.plus_ms(0), || false) && progress.tries_now(later.plus_ms(RETRY_MAX_MS), || true)
         );
-        assert_eq!((progress.state, progress.tries), (BackgroundJobState::Pending, 1));
+        assert_eq!((progress.state, progress.tries), (DutyState::Pending, 1));
         progress.done();
         assert!(progress.next_at().is_none() && !progress.tries_now(TimeMs(u64::MAX), || true));
     }

@@ -1,11 +1,11 @@
-//! The background job loop: submits the transactions that are due and publishes each job's progress.
+//! The duty loop: submits the transactions that are due and publishes each duty's progress.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use mesh30k_api::status::{BackgroundJob, BackgroundJobRow, BackgroundJobState};
+use mesh30k_api::status::{Duty, DutyRow, DutyState};
 use mesh30k_chain::LedgerHandle;
 use mesh30k_grid::GridHandle;
 use mesh30k_keys::identity::NodeIdentity;
@@ -32,8 +32,8 @@ use crate::sectors::{SectorHandle, away, voters};
 /// Polling interval. New data from a feed also wakes the loop.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Dependencies of the background jobs.
-pub struct BackgroundJobParts {
+/// Dependencies of the duties.
+pub struct DutyParts {
     pub me: NodeId,
     /// The node's keys. The host and agent keys are rotated.
     pub identity: Arc<NodeIdentity>,
@@ -56,7 +56,7 @@ struct Schedulers {
 }
 
 impl Schedulers {
-    fn new(parts: &BackgroundJobParts) -> Self {
+    fn new(parts: &DutyParts) -> Self {
         Self {
             anchors: AttestationScheduler::new(parts.me),
             oracle: OracleScheduler::default(),
@@ -66,14 +66,14 @@ impl Schedulers {
     }
 }
 
-/// A handle for reading the status of this node's background jobs. Clones share the same state.
+/// A handle for reading the status of this node's duties. Clones share the same state.
 #[derive(Clone)]
-pub struct BackgroundJobHandle(Arc<Mutex<Schedulers>>);
+pub struct DutyHandle(Arc<Mutex<Schedulers>>);
 
-impl BackgroundJobHandle {
-    /// Returns the status of every job.
+impl DutyHandle {
+    /// Returns the status of every duty.
     #[must_use]
-    pub fn rows(&self) -> Vec<BackgroundJobRow> {
+    pub fn rows(&self) -> Vec<DutyRow> {
         let schedulers = self.schedulers();
         let rows = schedulers.anchors.rows().into_iter().chain(schedulers.oracle.rows()).chain(schedulers.keys.row());
         rows.chain(schedulers.canaries.rows()).collect()
@@ -84,11 +84,11 @@ impl BackgroundJobHandle {
     }
 }
 
-/// Starts the background jobs.
+/// Starts the duties.
 #[must_use]
-pub fn start(parts: BackgroundJobParts) -> BackgroundJobHandle {
+pub fn start(parts: DutyParts) -> DutyHandle {
     let account = parts.ledger.wallet().account();
-    let handle = BackgroundJobHandle(Arc::new(Mutex::new(Schedulers::new(&parts))));
+    let handle = DutyHandle(Arc::new(Mutex::new(Schedulers::new(&parts))));
     let parts = Arc::new(parts);
     spawn_restarted("lost-sectors", Arc::clone(&parts), |parts| {
         Box::pin(async move {
@@ -101,9 +101,9 @@ pub fn start(parts: BackgroundJobParts) -> BackgroundJobHandle {
 }
 
 struct Service {
-    parts: Arc<BackgroundJobParts>,
+    parts: Arc<DutyParts>,
     account: AccountId,
-    handle: BackgroundJobHandle,
+    handle: DutyHandle,
     absences: Absences,
     was_unpaid: bool,
 }
@@ -147,7 +147,7 @@ impl Service {
         }
     }
 
-    fn due(&self, now: TimeMs) -> Vec<(BackgroundJob, Operation)> {
+    fn due(&self, now: TimeMs) -> Vec<(Duty, Operation)> {
         let sealed = self.sealed(now);
         let oracle = self.oracle_view(now);
         let ledger = &self.parts.ledger;
@@ -156,20 +156,20 @@ impl Service {
             .anchors
             .due(now, &sealed, &View { ledger, sectors: &self.parts.sectors, absences: &self.absences })
             .into_iter()
-            .map(|anchor| (BackgroundJob::Attestation, Operation::AttestSector(anchor)))
+            .map(|anchor| (Duty::Attestation, Operation::AttestSector(anchor)))
             .collect();
         if let Some(view) = oracle {
             due.extend(schedulers.oracle.due(now, view, |op| ledger.wallet().can_pay(op.clone())));
         }
         let rotations = self.rotations(now, &mut schedulers.keys);
-        due.extend(rotations.into_iter().map(|op| (BackgroundJob::Keys, Operation::RotateKey(op))));
+        due.extend(rotations.into_iter().map(|op| (Duty::Keys, Operation::RotateKey(op))));
         due
     }
 
     /// Measures and reports the canaries whose measurement has ended. The reports have a deadline, so they are
     /// submitted concurrently.
     async fn report_canaries(&self) {
-        let BackgroundJobParts { ledger, sectors, .. } = &*self.parts;
+        let DutyParts { ledger, sectors, .. } = &*self.parts;
         let Ok(running) = ledger.reader().read(query::running_canaries).inspect_err(unreadable) else { return };
         let due = self.handle.schedulers().canaries.due(
             sectors.post().now().to_ms(),
@@ -180,7 +180,7 @@ impl Service {
         let submit = |due: DueReport| async move {
             let (counts, is_complete) = sectors.slis().canary_counts(due.proposal, due.sector, &due.sources).await;
             if let Some(report) = due.report(&counts, is_complete) {
-                submit_operation(&self.parts, (BackgroundJob::Canary, Operation::ReportCanary(report))).await;
+                submit_operation(&self.parts, (Duty::Canary, Operation::ReportCanary(report))).await;
             }
         };
         futures::future::join_all(due.into_iter().map(submit)).await;
@@ -234,39 +234,39 @@ impl Service {
             .ok()
     }
 
-    /// Updates the job metrics, and logs a warning once when the account cannot pay a fee.
+    /// Updates the duty metrics, and logs a warning once when the account cannot pay a fee.
     fn publish_status(&mut self) {
         let rows = self.handle.rows();
         let metrics = &self.parts.metrics.duties;
         let count = |state| rows.iter().filter(|row| row.state == state).count();
-        let unpaid = count(BackgroundJobState::Unpaid);
-        let given_up = count(BackgroundJobState::Abandoned);
+        let unpaid = count(DutyState::Unpaid);
+        let given_up = count(DutyState::Abandoned);
         metrics.unpaid.set(i64::try_from(unpaid).unwrap_or(i64::MAX));
         metrics.given_up.set(i64::try_from(given_up).unwrap_or(i64::MAX));
         let disputed = self.handle.schedulers().anchors.disagreements();
         metrics.anchors_disputed.set(i64::try_from(disputed).unwrap_or(i64::MAX));
-        for job in [BackgroundJob::Attestation, BackgroundJob::Intensity, BackgroundJob::Keys] {
-            let done = rows.iter().filter(|row| row.job == job).filter_map(|row| row.last_done).max();
+        for duty in [Duty::Attestation, Duty::Intensity, Duty::Keys] {
+            let done = rows.iter().filter(|row| row.duty == duty).filter_map(|row| row.last_done).max();
             if let Some(at) = done {
-                metrics.set_done(job.as_str(), at.0);
+                metrics.set_done(duty.as_str(), at.0);
             }
         }
         if unpaid > 0 && !self.was_unpaid {
             let account = self.account;
-            tracing::warn!(%account, unpaid, "node account cannot pay the fees for background jobs; jobs are paused until it is funded");
+            tracing::warn!(%account, unpaid, "node account cannot pay the fees for duties; duties are paused until it is funded");
         }
         self.was_unpaid = unpaid > 0;
     }
 }
 
-pub(super) async fn submit_operation(parts: &BackgroundJobParts, (job, op): (BackgroundJob, Operation)) {
+pub(super) async fn submit_operation(parts: &DutyParts, (duty, op): (Duty, Operation)) {
     let on_signed = |id: TxId| {
-        parts.metrics.duties.count(job.as_str());
-        tracing::info!(job = job.as_str(), %id, "background job is submitting a transaction");
+        parts.metrics.duties.count(duty.as_str());
+        tracing::info!(duty = duty.as_str(), %id, "duty is submitting a transaction");
     };
     // The schedulers read the result from the ledger state.
     if let Err(error) = parts.ledger.wallet().execute(op, on_signed).await {
-        tracing::info!(job = job.as_str(), %error, "transaction submission failed; will retry");
+        tracing::info!(duty = duty.as_str(), %error, "transaction submission failed; will retry");
     }
 }
 

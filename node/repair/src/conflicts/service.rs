@@ -1,4 +1,4 @@
-//! Background jobs of the conflict service: request handling, reporting, context review and quarantine tracking.
+//! Background loops of the conflict service: request handling, reporting, context review and quarantine tracking.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

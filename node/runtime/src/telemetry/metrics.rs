@@ -7,7 +7,7 @@ use prometheus::{
 
 use super::actions::ActionMetrics;
 use super::blobs::BlobMetrics;
-use super::duties::BackgroundJobMetrics;
+use super::duties::DutyMetrics;
 use super::feeds::FeedMetrics;
 use super::health::HealthMetrics;
 use super::misbehaviour::MisbehaviourMetrics;
@@ -86,8 +86,8 @@ pub struct Metrics {
     pub conduct: MisbehaviourMetrics,
     /// Number of snapshot chunks served to other nodes.
     pub sync_chunks_served: IntCounter,
-    /// Background job metrics.
-    pub duties: BackgroundJobMetrics,
+    /// Duty metrics.
+    pub duties: DutyMetrics,
     /// The health of the carbon and disaster feeds.
     pub feeds: FeedMetrics,
     /// The machine's state and the node's offer.
@@ -148,7 +148,7 @@ impl Metrics {
             evidence_submitted: counter(r, "mesh30k_evidence_submitted_total", "Evidence sent to the ledger.")?,
             conduct: MisbehaviourMetrics::new(r)?,
             sync_chunks_served: counter(r, "mesh30k_sync_chunks_served_total", "Snapshot chunks served to peers.")?,
-            duties: BackgroundJobMetrics::new(r)?,
+            duties: DutyMetrics::new(r)?,
             feeds: FeedMetrics::new(r)?,
             resources: ResourceMetrics::new(r)?,
             health: HealthMetrics::new(r)?,

@@ -14,7 +14,7 @@ mod resources;
 
 pub use actions::ActionMetrics;
 pub use blobs::BlobMetrics;
-pub use duties::BackgroundJobMetrics;
+pub use duties::DutyMetrics;
 pub use feeds::FeedMetrics;
 pub use health::HealthMetrics;
 pub use logs::{LogError, LogFormat, LogSettings, init, subscriber};

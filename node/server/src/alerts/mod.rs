@@ -10,7 +10,7 @@ use mesh30k_api::events::EventReport;
 use mesh30k_api::freezes::FreezeRow;
 use mesh30k_api::health::{BreakerRow, HealthReport};
 use mesh30k_api::report::SliRow;
-use mesh30k_api::status::{BackgroundJobRow, BackgroundJobState, OffenderRow, Reachability, Status};
+use mesh30k_api::status::{DutyRow, DutyState, OffenderRow, Reachability, Status};
 use mesh30k_ledger::features::freeze::Freezer;
 use mesh30k_ledger::features::governance::ElectedRole;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
@@ -116,7 +116,7 @@ pub(super) fn alerts(status: &Status, alert_inputs: &AlertInputs) -> Vec<Finding
     all.extend(disk(status));
     all.extend(alert_inputs.drain.clone());
     all.extend(clock(alert_inputs));
-    all.extend(status.background_jobs.iter().filter_map(job));
+    all.extend(status.duties.iter().filter_map(duty));
     all.extend(alert_inputs.account.iter().flat_map(|own| account(own, status, now)));
     all.extend(alert_inputs.network_ends.and_then(|ends| network(ends, now)));
     all.sort_by_key(|alert| (alert.severity, alert.kind));
@@ -331,25 +331,25 @@ fn clock(alert_inputs: &AlertInputs) -> Option<Finding> {
     Some(Warn.of(Kind::Clock, cause).with_remedy(remedy))
 }
 
-fn job(row: &BackgroundJobRow) -> Option<Finding> {
-    if row.state != BackgroundJobState::Abandoned {
+fn duty(row: &DutyRow) -> Option<Finding> {
+    if row.state != DutyState::Abandoned {
         return None;
     }
-    let job = row.job.as_str();
+    let duty = row.duty.as_str();
     let subject = &row.subject;
-    let cause = format!("this node gave up submitting its {job} transaction for {subject}");
+    let cause = format!("this node gave up submitting its {duty} transaction for {subject}");
     let remedy = "see the node's log for the errors";
-    Some(Warn.of(Kind::BackgroundJob, cause).with_remedy(remedy))
+    Some(Warn.of(Kind::Duty, cause).with_remedy(remedy))
 }
 
 fn account(own: &OwnAccount, status: &Status, now: TimeMs) -> Vec<Finding> {
     let OwnAccount { id, funds, pays_fees, .. } = own;
     let mut found = Vec::new();
-    let unpaid = status.background_jobs.iter().find(|row| row.state == BackgroundJobState::Unpaid);
+    let unpaid = status.duties.iter().find(|row| row.state == DutyState::Unpaid);
     if unpaid.is_some() || (*pays_fees && *funds < LOW_FUNDS) {
         let (severity, lack) = match unpaid {
             Some(row) => {
-                (Fail, format!("cannot pay the fee for its {} transaction for {}", row.job.as_str(), row.subject))
+                (Fail, format!("cannot pay the fee for its {} transaction for {}", row.duty.as_str(), row.subject))
             }
             None => (Warn, format!("has only {funds} for fees")),
         };

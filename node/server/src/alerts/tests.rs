@@ -1,5 +1,5 @@
 use mesh30k_api::diagnosis::Severity;
-use mesh30k_api::status::BackgroundJob;
+use mesh30k_api::status::Duty;
 use mesh30k_ledger::types::AgentId;
 use serde_json::json;
 
@@ -11,7 +11,7 @@ const NOW: TimeMs = TimeMs(1_797_726_330_000);
 fn found(change: impl FnOnce(&mut Status, &mut AlertInputs, &mut OwnAccount)) -> Vec<Finding> {
     let mut status: Status = serde_json::from_value(json!({
         "version": "", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
-        "final_height": 9, "final_time": NOW, "clock": NOW, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [],
+        "final_height": 9, "final_time": NOW, "clock": NOW, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "duties": [],
         "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "replay": "", "not_ready": [], "peak_rss_kib": 0,
     }))
     .unwrap();
@@ -44,8 +44,8 @@ fn no_alerts_at_thresholds_or_on_single_node() {
 
 #[test]
 fn each_fault_raises_one_alert() {
-    let row = |state| BackgroundJobRow {
-        job: BackgroundJob::Attestation,
+    let row = |state| DutyRow {
+        duty: Duty::Attestation,
         subject: "sector 0".into(),
         state,
         last_done: None,
@@ -56,15 +56,11 @@ fn each_fault_raises_one_alert() {
     is_only(&found(|status, _, _| status.reachability = Reachability::Outbound), Warn, "outbound connections");
     is_only(&found(|status, _, _| status.disk.state = "low".into()), Warn, "0 MiB left");
     is_only(
-        &found(|status, _, _| status.background_jobs.push(row(BackgroundJobState::Unpaid))),
+        &found(|status, _, _| status.duties.push(row(DutyState::Unpaid))),
         Fail,
         "fee for its attestation transaction",
     );
-    is_only(
-        &found(|status, _, _| status.background_jobs.push(row(BackgroundJobState::Abandoned))),
-        Warn,
-        "gave up submitting",
-    );
+    is_only(&found(|status, _, _| status.duties.push(row(DutyState::Abandoned))), Warn, "gave up submitting");
     is_only(&found(|status, _, _| status.health.mode = Some(Mode::Emergency)), Fail, "mode emergency");
     is_only(&found(|status, _, _| status.conflicts.quarantined = 2), Warn, "quarantine: 2");
     is_only(&found(|_, seen, _| seen.outage.is_self_reported_down = true), Warn, "its agents count as offline");

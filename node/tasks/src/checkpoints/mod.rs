@@ -4,7 +4,7 @@
 //! the agent's host and replicated to two other nodes, called holders.
 //!
 //! - [`Checkpoints`] stores the checkpoints of this node's agents. A write returns only after it is on disk.
-//! - A background job replicates changes, verifies the replicas and restores lost checkpoints.
+//! - A background loop replicates changes, verifies the replicas and restores lost checkpoints.
 //! - Holders are derived from the ledger alone, so a node that lost its disk knows which nodes to ask.
 //!
 //! Checkpoints are encrypted with the host's key. A holder can detect corruption, but cannot read or forge a

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mesh30k_api::status::{BackgroundJob, BackgroundJobState};
+use mesh30k_api::status::{Duty, DutyState};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::cli::Shell;
@@ -47,9 +47,8 @@ impl Host {
     fn is_at(&self, mesh: &TestMesh, generation: u32) {
         wait_until("all keys are replaced", REPLACED_MAX, || {
             let status = mesh.status(self.number).map_err(|error| error.to_string())?;
-            let row =
-                status.background_jobs.into_iter().find(|row| row.job == BackgroundJob::Keys).ok_or("no duties yet")?;
-            let is_it = row.subject == format!("generation {generation}") && row.state == BackgroundJobState::Done;
+            let row = status.duties.into_iter().find(|row| row.duty == Duty::Keys).ok_or("no duties yet")?;
+            let is_it = row.subject == format!("generation {generation}") && row.state == DutyState::Done;
             if is_it { Ok(()) } else { Err(format!("{row:?}")) }
         });
     }

@@ -110,7 +110,9 @@ fn red_alert_declares_emergency_that_expires(mesh: &TestMesh, server: &Server) {
     let signals_sent = |number: u32| {
         let metrics = mesh.api(number).text("/metrics").unwrap();
         let has_read = metrics.contains("mesh30k_feed_fresh{feed=\"disasters\"} 1");
-        has_read.then(|| metrics.contains("jobs_submitted_total{kind=\"emergency\"}")).ok_or("not read yet".to_owned())
+        has_read
+            .then(|| metrics.contains("duties_submitted_total{kind=\"emergency\"}"))
+            .ok_or("not read yet".to_owned())
     };
     wait_until("the liar has signalled", REPORTED_MAX, only_lie_is_signalled);
     for number in [1, 2] {

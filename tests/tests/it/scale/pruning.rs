@@ -31,7 +31,7 @@ fn node_prunes_old_blocks_but_keeps_own_receipts() {
         mesh.wallet(name, number).execute(Operation::Transfer(transfer), TIMEOUT).unwrap()
     };
     let own = pay_self("alice", PRUNING);
-    // A block is kept if it also holds a transaction of the node's background jobs, so try several.
+    // A block is kept if it also holds a transaction of the node's duties, so try several.
     let mut others = Vec::new();
     let (pruned, id) = wait_until("a block is pruned", TIMEOUT, || {
         let row = pay_self("bob", VALIDATOR);

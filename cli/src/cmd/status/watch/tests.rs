@@ -12,7 +12,7 @@ use super::*;
 fn state(alerts: &Value) -> Input {
     let status = json!({
         "version": "1", "chain": "test", "genesis": "00".repeat(32), "node": 7, "peer_id": "", "role": "observer", "peers": 3,
-        "final_height": 9, "final_time": 0, "clock": 0, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "background_jobs": [], "replay": "",
+        "final_height": 9, "final_time": 0, "clock": 0, "ordered_height": 9, "mempool": 0, "hosted_agents": 2, "duties": [], "replay": "",
         "disk": {"state": "writable", "free_bytes": 0, "total_bytes": 0}, "not_ready": [], "peak_rss_kib": 0, "alerts": alerts,
     });
     let state = json!({"now_us": 0, "next_target_us": 9_000_000, "status": status, "transactions": 0,

@@ -1,7 +1,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_api::status::BackgroundJobState;
+use mesh30k_api::status::DutyState;
 use mesh30k_chain::retry_policy::TRIES_MAX;
 use mesh30k_ledger::features::topology::{SectorAttestationRecord, SectorDigests};
 use mesh30k_ledger::operation::AttestSector;
@@ -59,7 +59,7 @@ fn holds(now: TimeMs) -> Sealed {
     sealed(period, &period.to_le_bytes())
 }
 
-fn state(book: &AttestationScheduler) -> BackgroundJobState {
+fn state(book: &AttestationScheduler) -> DutyState {
     book.rows()[0].state
 }
 
@@ -93,7 +93,7 @@ fn voters_attest_once_daily_with_jitter() {
         let anchored = ledger.records[&(period, SECTOR)].anchored.unwrap();
         assert_eq!((anchored.registry_root, anchored.conflicts_head), (root, CONFLICTS));
     }
-    assert!(schedulers.iter().all(|book| state(book) == BackgroundJobState::Done && book.disagreements() == 0));
+    assert!(schedulers.iter().all(|book| state(book) == DutyState::Done && book.disagreements() == 0));
     assert!(schedulers.iter().all(|book| book.rows()[0].last_done.is_some()));
 }
 
@@ -112,7 +112,7 @@ fn voter_attests_again_after_ledger_drops_its_attestation() {
             ledger.records.clear();
         }
     }
-    assert_eq!((attestations, state(&scheduler)), (2, BackgroundJobState::Done));
+    assert_eq!((attestations, state(&scheduler)), (2, DutyState::Done));
 }
 
 #[test]
@@ -125,10 +125,10 @@ fn attestation_retries_are_capped_per_day() {
         let now = start.plus_ms(step * STEP_MS);
         tries += book.due(now, &holds(now), &ledger).len();
     }
-    assert_eq!((tries, state(&book)), (TRIES_MAX as usize, BackgroundJobState::Abandoned));
+    assert_eq!((tries, state(&book)), (TRIES_MAX as usize, DutyState::Abandoned));
     let now = end_of_period(DAY);
     book.due(now, &holds(now), &ledger);
-    assert_eq!(state(&book), BackgroundJobState::Pending, "a new day resets the retry limit");
+    assert_eq!(state(&book), DutyState::Pending, "a new day resets the retry limit");
 }
 
 #[test]
@@ -140,7 +140,7 @@ fn voter_without_funds_rechecks_periodically() {
         let now = start.plus_ms(step * STEP_MS);
         assert!(book.due(now, &holds(now), &ledger).is_empty());
     }
-    assert_eq!(state(&book), BackgroundJobState::Unpaid);
+    assert_eq!(state(&book), DutyState::Unpaid);
     assert!((50..70).contains(&ledger.asked.get()), "every ten minutes: {}", ledger.asked.get());
     ledger.is_poor = false;
     let now = start.plus_ms(41_000_000);
@@ -162,7 +162,7 @@ fn attestation_is_not_repeated_after_restart() {
     }
     assert_eq!(
         (state(&again), again.rows()[0].last_done),
-        (BackgroundJobState::Done, None),
+        (DutyState::Done, None),
         "the time is unknown after a restart"
     );
 }
@@ -175,7 +175,7 @@ fn skips_missing_digest_and_reports_mismatch() {
     let nothing = BTreeMap::from([(SECTOR, None)]);
     let late = now.plus_ms(LATE_JITTER_MS);
     assert!(book.due(now, &nothing, &ledger).is_empty() && book.due(late, &nothing, &ledger).is_empty());
-    assert_eq!(state(&book), BackgroundJobState::Idle);
+    assert_eq!(state(&book), DutyState::Idle);
     // A digest for another day is skipped too.
     assert!(book.due(late, &sealed(DAY - 1, b"old"), &ledger).is_empty());
     let heads = SectorDigests { registry_root: Hash::of(b"other"), conflicts_head: Hash::ZERO };

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_api::status::BackgroundJobState;
+use mesh30k_api::status::DutyState;
 use mesh30k_keys::host_keys::Generation;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::keys::SecretKey;
@@ -61,7 +61,7 @@ proptest! {
         prop_assert!(book.due(now.plus_ms(600_000), &newest, &hosted, |_| true).is_empty());
         prop_assert_eq!(told.len(), agents as usize + 1);
         prop_assert_eq!(hosted.host, newest.host().public());
-        prop_assert_eq!(book.row().unwrap().state, BackgroundJobState::Done);
+        prop_assert_eq!(book.row().unwrap().state, DutyState::Done);
     }
 }
 
@@ -82,7 +82,7 @@ fn rotates_after_thirty_days_or_key_loss() {
     assert!(book.needs_new_generation(TimeMs(made.0 - LIFETIME_MS), &hosted, true), "a wrong clock postdated the key");
     let second = node.host_keys().renew().unwrap();
     assert!(book.due(end, &second, &hosted, |_| false).is_empty());
-    assert_eq!(book.row().unwrap().state, BackgroundJobState::Unpaid);
+    assert_eq!(book.row().unwrap().state, DutyState::Unpaid);
     assert!(
         !book.needs_new_generation(end.plus_ms(2 * LIFETIME_MS), &hosted, true),
         "the current rotation must finish first"

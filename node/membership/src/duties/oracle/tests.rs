@@ -41,7 +41,7 @@ fn reports_once_in_every_hour() {
 fn reports_nothing_without_fresh_reading() {
     let mut scheduler = OracleScheduler::default();
     assert!(scheduler.due(START.plus_ms(FRESH_MS), view(None, Some(START)), |_| true).is_empty());
-    assert_eq!(scheduler.rows()[0].state, BackgroundJobState::Idle);
+    assert_eq!(scheduler.rows()[0].state, DutyState::Idle);
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn oracle_without_funds_waits() {
     let mut scheduler = OracleScheduler::default();
     assert!(scheduler.due(START, view(Some(START), None), |_| false).is_empty());
     let row = scheduler.rows().remove(0);
-    assert_eq!(row.state, BackgroundJobState::Unpaid);
+    assert_eq!(row.state, DutyState::Unpaid);
     assert_eq!(scheduler.due(row.next_at.unwrap(), view(Some(START), None), |_| true).len(), 1);
 }
 
