@@ -11,7 +11,7 @@ use mesh30k_runtime::clock::{monotonic_us, wall_ms};
 use mesh30k_terminal::{Console, grouped};
 
 use crate::demo::vote::VotingTimes;
-use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_job, programs, stalls, task, vote};
+use crate::demo::{DemoContext, cascades, closing, forming, freeze, grid_task, programs, stalls, task, vote};
 use crate::launcher::Fleet;
 use crate::layout::Layout;
 use crate::ready::{self, Ready};
@@ -125,8 +125,8 @@ pub fn run(options: &UpOptions) -> Result<()> {
     let mut fleet = Fleet::start(&layout, &program)?;
     console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
     let announced = other.is_none().then(|| announce(&console, &about(&layout, &fleet))).flatten();
-    let job = Job { options, is_resumed, started_us, announced: announced.as_ref() };
-    let result = drive(&job, &layout, &mut fleet, &console, &stop);
+    let startup = Startup { options, is_resumed, started_us, announced: announced.as_ref() };
+    let result = drive(&startup, &layout, &mut fleet, &console, &stop);
     drop(announced);
     if !fleet.stop() {
         console.note("Some nodes did not shut down cleanly in time and were killed.");
@@ -206,7 +206,7 @@ fn about(layout: &Layout, fleet: &Fleet) -> RunningTestnet {
 }
 
 /// The inputs for running the demo on a started testnet.
-struct Job<'a> {
+struct Startup<'a> {
     options: &'a UpOptions,
     /// True if the testnet already existed, so the demo has run before.
     is_resumed: bool,
@@ -215,8 +215,14 @@ struct Job<'a> {
 }
 
 /// Runs the demo and then waits for Ctrl-C. Returns the failed checks.
-fn drive(job: &Job<'_>, layout: &Layout, fleet: &mut Fleet, console: &Console, stop: &StopFlag) -> Result<Vec<String>> {
-    let Job { options, is_resumed, started_us, announced } = *job;
+fn drive(
+    startup: &Startup<'_>,
+    layout: &Layout,
+    fleet: &mut Fleet,
+    console: &Console,
+    stop: &StopFlag,
+) -> Result<Vec<String>> {
+    let Startup { options, is_resumed, started_us, announced } = *startup;
     console.heading("1  Start nodes and elect leaders");
     let ready = ready::wait(fleet, layout, console, stop, started_us).context("the mesh failed to start")?;
     if let Some(Err(error)) = announced.map(|announced| announced.update(&about(layout, fleet))) {
@@ -350,8 +356,8 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     for command in ["status --watch", "event cascade", "wallet send 12.5 bob --key alice --memo lunch"] {
         console.line(&format!("  {program}{named} {command}"));
     }
-    if layout.dir.join(grid_job::INPUT_FILE).is_file() {
-        let command = grid_job::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
+    if layout.dir.join(grid_task::INPUT_FILE).is_file() {
+        let command = grid_task::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
         console.note("To run the demo's task yourself:");
         for line in command.iter() {
             console.line(&format!("  {line}"));

@@ -21,12 +21,12 @@ impl Flusher {
         sync: impl FnMut() -> Result<(), StoreError> + Send + 'static,
         fatal: FatalHandler,
     ) -> Result<Self, StoreError> {
-        let (queue, jobs) = sync_channel(QUEUE_LEN);
+        let (queue, callbacks) = sync_channel(QUEUE_LEN);
         let thread = std::thread::Builder::new()
             .name("wal-flusher".into())
             .spawn(move || {
                 // A panic must be fatal. Otherwise writers would wait forever or treat unsynced data as durable.
-                if catch_unwind(AssertUnwindSafe(|| run(&jobs, sync, &fatal))).is_err() {
+                if catch_unwind(AssertUnwindSafe(|| run(&callbacks, sync, &fatal))).is_err() {
                     fatal("the write-ahead log sync thread panicked; aborting because the on-disk state is unknown");
                 }
             })
@@ -59,12 +59,12 @@ impl Drop for Flusher {
     }
 }
 
-fn run(jobs: &Receiver<DurableCallback>, mut sync: impl FnMut() -> Result<(), StoreError>, fatal: &FatalHandler) {
+fn run(callbacks: &Receiver<DurableCallback>, mut sync: impl FnMut() -> Result<(), StoreError>, fatal: &FatalHandler) {
     let mut waiting = Vec::new();
-    while let Ok(first) = jobs.recv() {
+    while let Ok(first) = callbacks.recv() {
         waiting.push(first);
         while waiting.len() < QUEUE_LEN
-            && let Ok(next) = jobs.try_recv()
+            && let Ok(next) = callbacks.try_recv()
         {
             waiting.push(next);
         }

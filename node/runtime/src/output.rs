@@ -31,7 +31,7 @@ pub static LOST: LazyLock<IntCounter> = LazyLock::new(|| {
     IntCounter::new("mesh30k_log_lines_dropped_total", help).expect("the metric name is valid")
 });
 
-enum Job {
+enum Message {
     Write(Vec<u8>),
     /// Flush marker: signals the sender once all earlier lines are written.
     Flush(SyncSender<()>),
@@ -40,7 +40,7 @@ enum Job {
 /// Non-blocking handle to an output stream. A background thread does the writing and exits when the last clone is
 /// dropped.
 #[derive(Clone)]
-pub struct Lines(SyncSender<Job>);
+pub struct Lines(SyncSender<Message>);
 
 impl Lines {
     /// Starts a writer thread on a duplicate of the file descriptor of `stream`.
@@ -54,18 +54,18 @@ impl Lines {
 
     #[expect(clippy::disallowed_methods, reason = "a panic here could not be logged")]
     fn begin(out: impl Write + Send + 'static) -> io::Result<Self> {
-        let (jobs, waiting) = sync_channel(WAITING_MAX);
+        let (messages, waiting) = sync_channel(WAITING_MAX);
         let write = move || {
             lower_thread_priority();
             write_all(&waiting, out);
         };
         thread::Builder::new().name("output".to_owned()).spawn(write)?;
-        Ok(Self(jobs))
+        Ok(Self(messages))
     }
 
     /// Queues a line that already ends with a newline.
     fn put(&self, line: Vec<u8>) {
-        if self.0.try_send(Job::Write(line)).is_err() {
+        if self.0.try_send(Message::Write(line)).is_err() {
             LOST.inc();
         }
     }
@@ -79,22 +79,22 @@ impl Lines {
     pub fn flush(&self) {
         let (tell, told) = sync_channel(1);
         // Do not wait if the queue is full, because the output is then stalled.
-        if self.0.try_send(Job::Flush(tell)).is_ok() {
+        if self.0.try_send(Message::Flush(tell)).is_ok() {
             let _ = told.recv_timeout(FLUSH_MAX);
         }
     }
 }
 
-fn write_all(waiting: &Receiver<Job>, mut out: impl Write) {
-    while let Ok(job) = waiting.recv() {
-        match job {
-            Job::Write(line) => {
+fn write_all(waiting: &Receiver<Message>, mut out: impl Write) {
+    while let Ok(message) = waiting.recv() {
+        match message {
+            Message::Write(line) => {
                 if out.write_all(one_line(&line).as_bytes()).is_err() {
                     LOST.inc();
                 }
             }
             // The waiter may have timed out.
-            Job::Flush(tell) => drop(tell.try_send(())),
+            Message::Flush(tell) => drop(tell.try_send(())),
         }
     }
 }

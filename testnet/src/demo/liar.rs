@@ -13,7 +13,7 @@ use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use serde::Serialize;
 
 use super::DemoContext;
-use super::grid_job::{COLUMNS, INPUT_FILE};
+use super::grid_task::{COLUMNS, INPUT_FILE};
 use super::requester::Requester;
 use crate::bonds::HOST_BOND;
 

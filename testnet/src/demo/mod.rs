@@ -17,7 +17,7 @@ pub mod cascades;
 pub mod closing;
 pub mod forming;
 pub mod freeze;
-pub mod grid_job;
+pub mod grid_task;
 pub mod liar;
 mod predictions;
 pub mod programs;

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::ApiClient;
 
-use super::grid_job::MODULE_FILE;
+use super::grid_task::MODULE_FILE;
 use crate::layout::Layout;
 
 /// The timeout of each task.

@@ -1,4 +1,4 @@
-//! Demo step 3: runs the [grid job](grid_job) on other nodes and pays for it from Bob's account.
+//! Demo step 3: runs the [grid task](grid_task) on other nodes and pays for it from Bob's account.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -11,7 +11,7 @@ use mesh30k_terminal::{count, grouped};
 use serde::Serialize;
 
 use super::DemoContext;
-use super::grid_job::{self, GridTotals, INPUT_FILE, MERGE_ARGUMENTS, MODULE_FILE};
+use super::grid_task::{self, GridTotals, INPUT_FILE, MERGE_ARGUMENTS, MODULE_FILE};
 use super::liar::{self, Liar};
 use super::requester::Requester;
 use crate::bonds;
@@ -59,21 +59,21 @@ impl TaskRun {
     }
 }
 
-/// Bonds the hosts, catches a liar, runs the job and prints the result.
+/// Bonds the hosts, catches a liar, runs the task and prints the result.
 ///
 /// # Errors
 /// Fails if a node does not respond or a task does not finish.
 pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
-    let csv = grid_job::input()?;
-    grid_job::save(&stage.layout.dir, &csv)?;
+    let csv = grid_task::input()?;
+    grid_task::save(&stage.layout.dir, &csv)?;
     bonds::bond_hosts(stage.layout)?;
     let requester = Requester::open(stage.layout)?;
     let liar = liar::catch(stage, &requester)?;
-    let map_arguments = grid_job::map_arguments(stage.layout.size.nodes);
+    let map_arguments = grid_task::map_arguments(stage.layout.size.nodes);
     let (status, partial) = requester.run(&format!("--input {INPUT_FILE} {map_arguments}"))?;
     fs::write(stage.layout.dir.join(PARTIAL_FILE), partial).with_context(|| format!("cannot write {PARTIAL_FILE}"))?;
     let (_, merged) = requester.run(&format!("--input {PARTIAL_FILE} {MERGE_ARGUMENTS}"))?;
-    let totals = grid_job::parse_output(&merged)?;
+    let totals = grid_task::parse_output(&merged)?;
     let runs: Vec<_> = requester.client.task_parts(&status.id)?.into_iter().filter_map(|row| row.result?.run).collect();
     let mut receipts_verified = 0;
     for payment in runs.iter().filter_map(|run| run.payment) {
@@ -88,7 +88,7 @@ pub fn run(stage: &DemoContext<'_>) -> Result<TaskRun> {
         price_uftns: status.bill.cost_uftns.0,
         energy_mj: status.bill.energy_mj,
         carbon_ug: status.bill.carbon_ug,
-        is_correct: totals == grid_job::reference(&csv)?,
+        is_correct: totals == grid_task::reference(&csv)?,
         liar,
     };
     show(stage, &run, &totals, &status.bill);
@@ -103,7 +103,7 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
         run.parts,
         count(run.hosts.len(), "node")
     ));
-    let command = grid_job::command("mesh30k", Path::new(""), stage.layout.size.nodes);
+    let command = grid_task::command("mesh30k", Path::new(""), stage.layout.size.nodes);
     for line in command.iter() {
         console.line(&format!("    {line}"));
     }

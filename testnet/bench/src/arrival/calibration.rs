@@ -3,7 +3,7 @@
 use mesh30k_sim::Scenario;
 use serde::Serialize;
 
-use super::jobs::{ArrivalBench, Job};
+use super::cases::{ArrivalBench, Case};
 use super::median::median;
 use super::runner::Results;
 
@@ -48,8 +48,8 @@ pub(super) fn curve(bench: &ArrivalBench, results: &Results) -> Vec<CalibrationP
 
 fn point(bench: &ArrivalBench, results: &Results, scenario: Scenario, wanted: f64) -> CalibrationPoint {
     let run = |seed: u64| {
-        let job: Job = bench.calibration_job(scenario, seed, wanted);
-        let counts = results.arrivals.get(&job.to_string())?.counts;
+        let case: Case = bench.calibration_case(scenario, seed, wanted);
+        let counts = results.arrivals.get(&case.to_string())?.counts;
         Some(CalibrationRun { seed, promised: counts.promised, kept: counts.kept })
     };
     let runs: Vec<CalibrationRun> = bench.seeds().into_iter().filter_map(run).collect();

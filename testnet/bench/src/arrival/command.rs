@@ -121,19 +121,19 @@ impl ProgressPrinter {
                 self.runs = runs;
                 self.bar = console.progress(events);
             }
-            Progress::Event(job) => {
+            Progress::Event(case) => {
                 self.counted += 1;
                 self.bar.inc(1);
-                self.bar.set_message(format!("{job}{}", self.left()));
+                self.bar.set_message(format!("{case}{}", self.left()));
             }
-            Progress::Over { job, report } => {
+            Progress::Over { case, report } => {
                 self.over += 1;
                 let share = report.map_or_else(String::new, |report| {
                     let hit = report.counts.within_10ms;
                     let of = report.counts.enrolled.max(1);
                     format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
                 });
-                let line = format!("  run {} of {}, {job}{share}{}", self.over, self.runs, self.left());
+                let line = format!("  run {} of {}, {case}{share}{}", self.over, self.runs, self.left());
                 // Print above the progress bar, if one is shown.
                 self.bar.suspend(|| console.line(&line));
             }

@@ -1,15 +1,15 @@
 //! Arrival benchmark: measures how close to a target time T the agents of a simulated mesh act.
 //!
-//! [`ArrivalBench`] expands into independent [`Job`]s, one per scenario, strategy and seed. [`run_bench`] runs them in
+//! [`ArrivalBench`] expands into independent [`Case`]s, one per scenario, strategy and seed. [`run_bench`] runs them in
 //! parallel and returns an [`ArrivalReport`] with the median over the seeds and the status of each [`Goal`].
 //! [`write_all`] saves the report as JSON, CSV, Markdown and SVG.
 
 mod calibration;
+mod cases;
 pub mod command;
 mod csv;
 mod figure;
 mod goals;
-mod jobs;
 mod markdown;
 mod median;
 mod report;
@@ -20,9 +20,9 @@ mod write;
 use thiserror::Error;
 
 pub use calibration::{CalibrationPoint, CalibrationRun};
+pub use cases::{ArrivalBench, Case};
 pub use figure::figure;
 pub use goals::{Bound, Goal, Unit};
-pub use jobs::{ArrivalBench, Job};
 pub use median::median;
 pub use report::{ArrivalReport, CascadeRuns, Medians, Row, Run};
 pub use runner::{Progress, run_bench};
@@ -38,7 +38,7 @@ pub enum BenchError {
     #[error(transparent)]
     Sim(#[from] SimError),
     /// The number of runs is out of range.
-    #[error("runs must be between 1 and {max}, got {0}", max = jobs::MAX_RUNS)]
+    #[error("runs must be between 1 and {max}, got {0}", max = cases::MAX_RUNS)]
     Runs(u32),
     /// A required list is empty.
     #[error("the list of {0} is empty; omit the option to use the defaults")]

@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use super::BenchError;
 use super::calibration::{CalibrationPoint, curve};
+use super::cases::{ArrivalBench, Case};
 use super::goals::{Goal, goals};
-use super::jobs::{ArrivalBench, Job};
 use super::median::median;
 use super::runner::Results;
 
@@ -180,7 +180,7 @@ impl Row {
 fn row(bench: &ArrivalBench, results: &Results, scenario: Scenario, kind: StrategyKind) -> Result<Row, BenchError> {
     let mut runs = Vec::new();
     for seed in bench.seeds() {
-        let name = Job::Arrival { scenario, seed, kind, target_p: None }.to_string();
+        let name = Case::Arrival { scenario, seed, kind, target_p: None }.to_string();
         let report = results.arrivals.get(&name).cloned().ok_or(BenchError::Lost(name))?;
         runs.push(Run { seed, report });
     }

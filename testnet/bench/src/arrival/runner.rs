@@ -1,4 +1,4 @@
-//! Runs the jobs in parallel.
+//! Runs the cases in parallel.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,7 +8,7 @@ use mesh30k_sim::{CascadeReport, StrategyReport, run_cascades, run_with};
 use parking_lot::Mutex;
 
 use super::BenchError;
-use super::jobs::{ArrivalBench, Job};
+use super::cases::{ArrivalBench, Case};
 use super::report::ArrivalReport;
 use super::write::file_error;
 
@@ -22,16 +22,16 @@ pub enum Progress<'a> {
         runs: usize,
     },
     /// A run has completed one more event.
-    Event(&'a Job),
+    Event(&'a Case),
     /// A run has finished.
     Over {
-        job: &'a Job,
+        case: &'a Case,
         /// The run's report; `None` for a cascade run.
         report: Option<&'a StrategyReport>,
     },
 }
 
-/// Results, keyed by job name.
+/// Results, keyed by case name.
 #[derive(Debug, Default)]
 pub(super) struct Results {
     pub(super) arrivals: BTreeMap<String, StrategyReport>,
@@ -50,17 +50,17 @@ pub fn run_bench(
     bench.check()?;
     // Fail now, and not after hours of simulation.
     fs::create_dir_all(folder).map_err(|source| file_error(folder, source))?;
-    let jobs = bench.jobs();
-    let events = jobs.iter().map(|job| u64::from(bench.config(job).waves)).sum();
-    progress(Progress::Begins { events, runs: jobs.len() });
-    let waiting = Mutex::new(jobs.iter().rev().copied().collect::<Vec<Job>>());
+    let cases = bench.cases();
+    let events = cases.iter().map(|case| u64::from(bench.config(case).waves)).sum();
+    progress(Progress::Begins { events, runs: cases.len() });
+    let waiting = Mutex::new(cases.iter().rev().copied().collect::<Vec<Case>>());
     let done = Mutex::new((Results::default(), None));
     std::thread::scope(|scope| {
         for _ in 0..bench.base.threads.max(1) {
             scope.spawn(|| {
                 loop {
-                    let Some(job) = waiting.lock().pop() else { break };
-                    if let Err(error) = one(bench, &job, &done, progress) {
+                    let Some(case) = waiting.lock().pop() else { break };
+                    if let Err(error) = one(bench, &case, &done, progress) {
                         done.lock().1.get_or_insert(error);
                         waiting.lock().clear();
                     }
@@ -79,23 +79,23 @@ type Done = Mutex<(Results, Option<BenchError>)>;
 
 fn one(
     bench: &ArrivalBench,
-    job: &Job,
+    case: &Case,
     done: &Done,
     progress: &(dyn Fn(Progress<'_>) + Sync),
 ) -> Result<(), BenchError> {
-    let config = bench.config(job);
-    let name = job.to_string();
+    let config = bench.config(case);
+    let name = case.to_string();
     let lost = || BenchError::Lost(name.clone());
-    match job {
-        Job::Arrival { kind, .. } => {
-            let mut all = run_with(&config, &|_, _| progress(Progress::Event(job)))?;
+    match case {
+        Case::Arrival { kind, .. } => {
+            let mut all = run_with(&config, &|_, _| progress(Progress::Event(case)))?;
             let report = all.strategies.remove(kind).ok_or_else(lost)?;
-            progress(Progress::Over { job, report: Some(&report) });
+            progress(Progress::Over { case, report: Some(&report) });
             done.lock().0.arrivals.insert(name, report);
         }
-        Job::Cascades { .. } => {
-            let report = run_cascades(&config, &|_| progress(Progress::Event(job)))?;
-            progress(Progress::Over { job, report: None });
+        Case::Cascades { .. } => {
+            let report = run_cascades(&config, &|_| progress(Progress::Event(case)))?;
+            progress(Progress::Over { case, report: None });
             done.lock().0.cascades.insert(name, report);
         }
     }

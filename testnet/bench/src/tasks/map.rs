@@ -5,7 +5,7 @@ use std::io::{BufWriter, Write as _};
 
 use anyhow::{Context as _, Result, ensure};
 use mesh30k_sandbox::programs::COLSTATS;
-use mesh30k_testnet::demo::grid_job::{self, COLUMNS, INPUT_FILE, MODULE_FILE};
+use mesh30k_testnet::demo::grid_task::{self, COLUMNS, INPUT_FILE, MODULE_FILE};
 
 use super::report::TaskReport;
 use super::testbed::{Testbed, VERIFY_MODES};
@@ -20,7 +20,7 @@ pub(super) fn run(bed: &Testbed, megabytes: u64) -> Result<TaskReport> {
     let mut report = TaskReport::new(
         "at most 1.5 times GNU parallel, under 150 MiB in each process, and one part runs again after the append",
     );
-    let data = String::from_utf8(grid_job::input()?)?;
+    let data = String::from_utf8(grid_task::input()?)?;
     let (header, rows) = data.split_once('\n').context("the grid data has no header")?;
     bed.write(MODULE_FILE, COLSTATS)?;
     bed.warm_up(COLSTATS, &["--merge"], b"")?;

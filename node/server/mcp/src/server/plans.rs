@@ -20,8 +20,8 @@ use crate::error::ToolError;
 const SHOWN_MAX: usize = 100;
 const LANGUAGE: &str = include_str!("language.txt");
 
-/// Describe the plan language, and list the actions, agents and models that a plan can use on this node. A plan is a job
-/// of several steps that runs after your user has approved it. Call this before you write a plan. Free.
+/// Describe the plan language, and list the actions, agents and models that a plan can use on this node. A plan is a
+/// workflow of several steps that runs after your user has approved it. Call this before you write a plan. Free.
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Actions {

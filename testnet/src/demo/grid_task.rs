@@ -1,4 +1,4 @@
-//! The demo's job: the wind energy that six US power grids generated, added up by the WASI program `colstats.wasm`.
+//! The demo's task: the wind energy that six US power grids generated, added up by the WASI program `colstats.wasm`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -60,7 +60,7 @@ pub fn map_arguments(nodes: u32) -> String {
     format!("--split csv --part-size 256KiB {hosts} --no-cache --key bob -- {}", COLUMNS.join(" "))
 }
 
-/// Returns the lines of the shell command that runs the job on the files in `dir`. `program` starts the CLI.
+/// Returns the lines of the shell command that runs the task on the files in `dir`. `program` starts the CLI.
 #[must_use]
 pub fn command(program: &str, dir: &Path, nodes: u32) -> [String; 3] {
     let module = dir.join(MODULE_FILE);

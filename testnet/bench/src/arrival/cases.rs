@@ -32,7 +32,7 @@ pub struct ArrivalBench {
 
 /// One simulation run.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub enum Job {
+pub enum Case {
     /// One strategy in one scenario.
     Arrival {
         scenario: Scenario,
@@ -45,8 +45,8 @@ pub enum Job {
     Cascades { seed: u64 },
 }
 
-impl fmt::Display for Job {
-    /// Formats the job's name.
+impl fmt::Display for Case {
+    /// Formats the case's name.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Arrival { scenario, seed, kind, target_p: None } => write!(f, "{scenario}-{seed}-{kind}"),
@@ -104,21 +104,21 @@ impl ArrivalBench {
         self.scenarios.iter().copied().filter(is_calibrated)
     }
 
-    /// Returns the job that measures calibration at target probability `p`. If `p` is the default for `hold`, this is
-    /// the regular `hold` job.
-    pub(super) fn calibration_job(&self, scenario: Scenario, seed: u64, p: f64) -> Job {
+    /// Returns the case that measures calibration at target probability `p`. If `p` is the default for `hold`, this is
+    /// the regular `hold` case.
+    pub(super) fn calibration_case(&self, scenario: Scenario, seed: u64, p: f64) -> Case {
         let kind = StrategyKind::Hold;
         let usual = self.strategies.contains(&kind) && p == kind.usual_p();
-        Job::Arrival { scenario, seed, kind, target_p: (!usual).then_some(p) }
+        Case::Arrival { scenario, seed, kind, target_p: (!usual).then_some(p) }
     }
 
-    /// Returns all jobs, ordered by seed.
+    /// Returns all cases, ordered by seed.
     #[must_use]
-    pub fn jobs(&self) -> Vec<Job> {
-        let mut jobs: Vec<Job> = Vec::new();
-        let mut add = |job: Job| {
-            if !jobs.contains(&job) {
-                jobs.push(job);
+    pub fn cases(&self) -> Vec<Case> {
+        let mut cases: Vec<Case> = Vec::new();
+        let mut add = |case: Case| {
+            if !cases.contains(&case) {
+                cases.push(case);
             }
         };
         for seed in self.seeds() {
@@ -126,29 +126,29 @@ impl ArrivalBench {
                 // Schedule the slowest first, so that the threads finish at about the same time.
                 let kinds = self.strategies.iter().rev().copied();
                 for kind in kinds {
-                    add(Job::Arrival { scenario, seed, kind, target_p: None });
+                    add(Case::Arrival { scenario, seed, kind, target_p: None });
                 }
             }
             for scenario in self.calibrated() {
                 for p in self.calibration.iter() {
-                    add(self.calibration_job(scenario, seed, *p));
+                    add(self.calibration_case(scenario, seed, *p));
                 }
             }
             if self.cascades {
-                add(Job::Cascades { seed });
+                add(Case::Cascades { seed });
             }
         }
-        jobs
+        cases
     }
 
-    /// Returns the simulator configuration for a job.
-    pub(super) fn config(&self, job: &Job) -> SimConfig {
+    /// Returns the simulator configuration for a case.
+    pub(super) fn config(&self, case: &Case) -> SimConfig {
         let base = SimConfig { threads: 1, ..self.base.clone() };
-        match *job {
-            Job::Arrival { scenario, seed, kind, target_p } => {
+        match *case {
+            Case::Arrival { scenario, seed, kind, target_p } => {
                 SimConfig { scenario, seed, strategies: vec![kind], target_p, ..base }
             }
-            Job::Cascades { seed } => {
+            Case::Cascades { seed } => {
                 SimConfig { scenario: Scenario::Mixed, seed, waves: base.waves.min(MAX_CASCADES), ..base }
             }
         }
@@ -187,16 +187,16 @@ mod tests {
     #[test]
     fn each_combination_runs_once_per_seed() {
         let bench = ArrivalBench::of_size(300);
-        let jobs = bench.jobs();
+        let cases = bench.cases();
         // Per seed: 5 scenarios × 4 strategies, 4 extra probabilities in 2 scenarios, and the cascades. The regular
         // `hold` run covers the fifth probability.
-        assert_eq!(jobs.len(), 5 * (5 * 4 + 2 * 4 + 1));
-        let names: std::collections::BTreeSet<String> = jobs.iter().map(ToString::to_string).collect();
-        assert_eq!(names.len(), jobs.len());
+        assert_eq!(cases.len(), 5 * (5 * 4 + 2 * 4 + 1));
+        let names: std::collections::BTreeSet<String> = cases.iter().map(ToString::to_string).collect();
+        assert_eq!(names.len(), cases.len());
         assert!(names.contains("replayed-5-hold-p0.95") && !names.contains("mixed-1-hold-p0.999"));
-        assert_eq!(bench.config(&jobs[0]).strategies, [StrategyKind::HoldHedge]);
+        assert_eq!(bench.config(&cases[0]).strategies, [StrategyKind::HoldHedge]);
         let without_hold = ArrivalBench { strategies: vec![StrategyKind::HoldHedge], runs: 1, ..bench };
-        assert!(without_hold.jobs().iter().any(|job| job.to_string() == "mixed-1-hold-p0.999"));
+        assert!(without_hold.cases().iter().any(|case| case.to_string() == "mixed-1-hold-p0.999"));
     }
 
     #[test]
