@@ -3,8 +3,8 @@
     from mesh30k import agent
 
     @agent("poet", price="0.05")
-    def poet(job):
-        return "An ode to " + job.input
+    def poet(call):
+        return "An ode to " + call.input
 
     poet.run()
 
@@ -22,12 +22,12 @@ from ._agent import Agent, agent
 from ._errors import BadInput, CallFailed, Conflict, Fail, Refuse, Refused
 from ._event import Event
 from ._executor import Executor
-from ._job import Job, RunResult
+from ._call import Call, RunResult
 from ._output import JobFailed, OutOfMemory, TimeLimit, UnsafeResult
 from ._subscriber import Subscriber, serve
 
 __all__ = [
-    "Agent", "BadInput", "CallFailed", "Conflict", "Event", "Fail", "Job", "Refuse",
+    "Agent", "BadInput", "Call", "CallFailed", "Conflict", "Event", "Fail", "Refuse",
     "Refused", "RunResult", "Subscriber", "agent", "serve",
 ]
 # The single file is only for agents, and drops the next line.

@@ -1,4 +1,4 @@
-# Attaches a handler to the node, and polls for its jobs.
+# Attaches a handler to the node, and polls for its calls.
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from typing import TypeVar
 from ._attempt import LEASE_MS, Attempt, start_loop
 from ._errors import Refused
 from ._event import Event
-from ._job import Job
+from ._call import Call
 from ._listener import ACTION_TIMEOUT_S, Listener
 from ._node import REQUEST_ERRORS, RETRY_PAUSE_S, Node, find_node, resident_node, unpack_field
 
@@ -31,7 +31,7 @@ class Agent:
     """A handler, with the terms on which it works. See `agent` for the arguments."""
 
     def __init__(
-        self, name: str, function: Callable[[Job], object], *, skill: str = "run",
+        self, name: str, function: Callable[[Call], object], *, skill: str = "run",
         price: str | float | Decimal | None = None, spend: str | float | Decimal = 0,
         slots: int = 1, energy: str = "grid", allow: str | Iterable[str] = "anyone",
         events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
@@ -149,12 +149,12 @@ class Agent:
             try:
                 offer = node.post("/v1/work/next?wait_ms=25000", {})
                 if offer:
-                    Attempt(Job(offer, node), node, loop).run(self._function)
+                    Attempt(Call(offer, node), node, loop).run(self._function)
             except REQUEST_ERRORS as error:
                 status = error.status if isinstance(error, Refused) else None
                 if status == 401:
                     self._detached.set()
-                # After a cancelled job (409), the slot is free at once.
+                # After a cancelled call (409), the slot is free at once.
                 if status != 409:
                     self._detached.wait(RETRY_PAUSE_S)
 
@@ -165,21 +165,21 @@ def agent(
     allow: str | Iterable[str] = "anyone",
     events_per_hour: int | None = None, action_timeout_s: float = ACTION_TIMEOUT_S,
     description: str | None = None, input_schema: dict[str, object] | None = None,
-) -> Callable[[Callable[[Job], object]], Agent]:
+) -> Callable[[Callable[[Call], object]], Agent]:
     """Decorator that turns a handler into an Agent.
 
-    The handler takes a Job. It returns str or bytes, or yields them to stream;
+    The handler takes a Call. It returns str or bytes, or yields them to stream;
     any other value is sent as JSON. It may be `async`.
 
     description: what the agent does, for everyone who may call it. The default is the
         first paragraph of the handler's docstring; "" publishes nothing.
     input_schema: a JSON Schema that tells callers the input's format. It is not enforced.
     skill: "run", "infer" for an agent that OpenAI clients can use, or "review".
-    price: FTNS per job, or per 1,000 tokens for "infer". The default is 0.01,
+    price: FTNS per call, or per 1,000 tokens for "infer". The default is 0.01,
         or 0 in a private mesh.
-    spend: the most FTNS that `Job.call` and `Job.run` may cost in total. On a public
+    spend: the most FTNS that `Call.call` and `Call.run` may cost in total. On a public
         network, `allow` must then name the callers.
-    slots: how many jobs run at the same time.
+    slots: how many calls run at the same time.
     allow: who may call the agent: "anyone", "owner", an account, or a list.
     events_per_hour: the rate limit of `Agent.event`, instead of the node's default.
     action_timeout_s: an event's action fails if it still runs this long after T. An

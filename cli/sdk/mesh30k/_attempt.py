@@ -1,4 +1,4 @@
-# Runs a handler on one job: renews the lease, streams the output, reports the end.
+# Runs a handler on one call: renews the lease, streams the output, reports the end.
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from functools import partial
 from typing import Any
 
 from ._errors import BadInput, Fail, Refused
-from ._job import Job, in_thread
+from ._call import Call, in_thread
 from ._node import REQUEST_ERRORS, RETRY_PAUSE_S, Node, is_transient, pack_output
 from ._timing import QUIET_AFTER_US, sleep_until, spawn, wall_us
 
@@ -42,33 +42,33 @@ def print_trace(error: BaseException) -> str:
 
 
 class Attempt:
-    """One attempt to do a job. `loop` runs the coroutines of all the agent's jobs."""
+    """One attempt to answer a call. `loop` runs the coroutines of all the agent's calls."""
 
-    def __init__(self, job: Job, node: Node, loop: asyncio.AbstractEventLoop) -> None:
-        self._job, self._node, self._loop = job, node, loop
+    def __init__(self, call: Call, node: Node, loop: asyncio.AbstractEventLoop) -> None:
+        self._call, self._node, self._loop = call, node, loop
         self._has_streamed = False
         self._start_reporter: threading.Thread | None = None
 
-    def run(self, handler: Callable[[Job], object]) -> None:
+    def run(self, handler: Callable[[Call], object]) -> None:
         """Runs a handler that returns the output."""
         # Renew the lease on a separate thread, so a busy worker does not look dead.
         threading.Thread(target=self._renew, daemon=True).start()
         try:
             self._work(handler)
         finally:
-            self._job.stopped.set()
+            self._call.stopped.set()
 
-    def _work(self, handler: Callable[[Job], object]) -> None:
+    def _work(self, handler: Callable[[Call], object]) -> None:
         try:
-            if self._job.is_held:
+            if self._call.is_held:
                 self._hold()
-            output = self._finish(handler(self._job))
-            verb, body = "done", {**pack_output(output), "usage": self._job.usage}
+            output = self._finish(handler(self._call))
+            verb, body = "done", {**pack_output(output), "usage": self._call.usage}
         except (Exception, SystemExit) as error:
             verb, body = self._failure(error)
         if self._start_reporter:
             self._start_reporter.join()
-        if self._job._log:
+        if self._call._log:
             self._beat()
         try:
             self._post(verb, body)
@@ -77,13 +77,13 @@ class Attempt:
 
     def _failure(self, error: BaseException) -> tuple[str, dict[str, Any]]:
         """Returns the request that reports `error`."""
-        if isinstance(error, BadInput) and self._job.endpoint and not self._has_streamed:
+        if isinstance(error, BadInput) and self._call.endpoint and not self._has_streamed:
             self._post("chunk", {"head": {"status": 400, "format": "text"}, "output": ""})
             return "done", pack_output(str(error))
         if isinstance(error, Fail):
             return "fail", {"reason": str(error), "retry": error.retry,
                             "exit_code": error.exit_code}
-        self._job._log.append(print_trace(error))
+        self._call._log.append(print_trace(error))
         # Without `retry`, an input that makes the handler raise cannot harm the agent.
         return "fail", {"reason": f"the agent raised {type(error).__name__}"}
 
@@ -104,7 +104,7 @@ class Attempt:
     def _await(self, made: object) -> object:
         future = asyncio.run_coroutine_threadsafe(self._finish_async(made), self._loop)
         while not wait([future], CANCEL_CHECK_S).done:
-            if self._job.stopped.is_set() and future.cancel():
+            if self._call.stopped.is_set() and future.cancel():
                 raise Fail("the work was cancelled", retry=True)
         return future.result()
 
@@ -118,7 +118,7 @@ class Attempt:
                 await in_thread(partial(self._send, part))
             return ""
         except (SystemExit, asyncio.CancelledError) as error:
-            # SystemExit would stop the loop, and with it the other jobs.
+            # SystemExit would stop the loop, and with it the other calls.
             raise RuntimeError(f"the handler ended with {error!r}") from error
         finally:
             if inspect.isasyncgen(made):
@@ -135,7 +135,7 @@ class Attempt:
             raise Fail(f"the node did not accept the output: {error}", is_lost) from None
 
     def _hold(self) -> None:
-        """Says that the job is ready, and returns at T. Raises if it must not start."""
+        """Says that the call is ready, and returns at T. Raises if it must not start."""
         window = None
         while window is None:
             window = self._post_patiently("hold?wait_ms=5000", {})
@@ -145,7 +145,7 @@ class Attempt:
         self._start_reporter.start()
         sleep_until(window["at_us"])
         now_us = wall_us()
-        if self._job.stopped.is_set():
+        if self._call.stopped.is_set():
             start.put(None)
             raise Fail("the work was cancelled", retry=True)
         if now_us > window["not_after_us"]:
@@ -160,36 +160,36 @@ class Attempt:
             try:
                 self._post_patiently("started", {"started_us": started_us})
             except Fail as error:
-                self._job._log.append(f"cannot report the start: {error}")
+                self._call._log.append(f"cannot report the start: {error}")
 
     def _post_patiently(self, verb: str, body: object) -> Any:
         """Repeats an idempotent request while the lease lasts."""
-        while not self._job.stopped.is_set():
+        while not self._call.stopped.is_set():
             try:
                 return self._post(verb, body)
             except REQUEST_ERRORS as error:
                 if not is_transient(error):
                     raise Fail(str(error), retry=True) from None
-                self._job.stopped.wait(RETRY_PAUSE_S)
+                self._call.stopped.wait(RETRY_PAUSE_S)
         raise Fail("the work was cancelled", retry=True)
 
     def _renew(self) -> None:
         renewed = time.monotonic()
-        while not self._job.stopped.wait(BEAT_EVERY_S):
+        while not self._call.stopped.wait(BEAT_EVERY_S):
             if self._beat():
                 renewed = time.monotonic()
             elif time.monotonic() - renewed >= LEASE_MS / 1000:
-                self._job.stopped.set()
+                self._call.stopped.set()
 
     def _beat(self) -> bool:
-        lines, self._job._log = self._job._log, []
+        lines, self._call._log = self._call._log, []
         try:
             self._post("heartbeat", {"log": "\n".join(lines)[-LOG_CHARS_MAX:]}, timeout=5)
             return True
         except REQUEST_ERRORS as error:
             if isinstance(error, Refused) and error.status in (401, 409):
-                self._job.stopped.set()
+                self._call.stopped.set()
             return False
 
     def _post(self, verb: str, body: object, timeout: float | None = 30) -> Any:
-        return self._node.post(f"/v1/work/{self._job.lease}/{verb}", body, timeout)
+        return self._node.post(f"/v1/work/{self._call.lease}/{verb}", body, timeout)

@@ -12,7 +12,7 @@ class Refused(Exception):
 
 
 class Fail(Exception):
-    """Raise this to fail a job with a reason that the requester sees.
+    """Raise this to fail a call with a reason that the requester sees.
 
     With `retry`, another agent is tried, and this agent's reliability drops.
     An `exit_code` from 1 to 255 becomes the exit code of `mesh30k run`.
@@ -33,7 +33,7 @@ class BadInput(Fail):
 
 
 class CallFailed(Fail):
-    """`Job.call` or `Job.run` failed. Unless it is caught, the job fails too."""
+    """`Call.call` or `Call.run` failed. Unless it is caught, the parent fails too."""
 
 
 class Refuse(Exception):

@@ -6,7 +6,6 @@ mod attempt;
 mod checks;
 mod definition;
 mod gate;
-mod job_dir;
 mod log;
 mod model;
 mod on_demand;
@@ -14,6 +13,7 @@ mod person;
 mod program;
 mod reaper;
 mod resident;
+mod run_dir;
 mod runner;
 mod save;
 mod sdk;
@@ -153,7 +153,7 @@ impl Agent {
 }
 
 fn skill_and_price(row: &AttachedRow) -> String {
-    if !row.takes_jobs() {
+    if !row.takes_calls() {
         return "none; it only acts on events".to_owned();
     }
     let AttachedRow { skill, price_uftns: price, .. } = *row;
@@ -161,7 +161,7 @@ fn skill_and_price(row: &AttachedRow) -> String {
 }
 
 fn skill_and_subscription(row: &AttachedRow) -> String {
-    match (row.takes_jobs(), row.on_event) {
+    match (row.takes_calls(), row.on_event) {
         (false, _) => "events".to_owned(),
         (true, true) => format!("{}+events", row.skill),
         (true, false) => row.skill.to_string(),
@@ -312,7 +312,7 @@ fn show(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output>
     if row.tools > 0 {
         out.line(format!("  tools     {}; see `mesh30k plan actions`", row.tools));
     }
-    if row.takes_jobs() {
+    if row.takes_calls() {
         out.line(format!("  slots     {} of {} in use", row.queue_depth, row.slots));
         out.line(format!("  duration  {}", or_dash(takes)));
     }

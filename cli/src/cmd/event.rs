@@ -62,7 +62,7 @@ pub(crate) enum Event {
     Broadcast {
         /// Message that the programs receive, at most 64 KiB; `-` reads it from stdin, where it may be binary.
         text: Option<String>,
-        /// Switch the agents to this file or directory at T; their later jobs find it in the directory
+        /// Switch the agents to this file or directory at T; their later calls find it in the directory
         /// `$MESH30K_CONTEXT`. To roll back, give the hash of an earlier context.
         #[arg(long, value_name = "PATH", requires = "to")]
         file: Option<PathBuf>,

@@ -44,7 +44,7 @@ pub struct Declaration {
     pub skill: Skill,
     /// Price per task, or per 1,000 tokens for the `infer` skill.
     pub price_uftns: Uftns,
-    /// Maximum number of concurrent jobs. A subscriber that takes no tasks has 0.
+    /// Maximum number of concurrent calls. A subscriber that takes no tasks has 0.
     pub slots: u16,
     /// Whether the agent subscribes to events, and acts on them at T. Models and MCP servers cannot subscribe.
     #[serde(default)]
@@ -54,7 +54,7 @@ pub struct Declaration {
     pub events_per_hour: Option<u32>,
     /// Lease duration in milliseconds. The agent's program must send a heartbeat within this interval.
     pub lease_ms: u64,
-    /// Time after which the agent gives up on a job, in milliseconds. The node only shows it, as a review's deadline.
+    /// Time after which the agent gives up on a call, in milliseconds. The node only shows it, as a review's deadline.
     #[serde(default)]
     pub timeout_ms: Option<u64>,
     pub energy: EnergySource,
@@ -88,7 +88,7 @@ impl Declaration {
 
     /// Returns whether the agent takes tasks and questions. Only then does it have state and a checkpoint.
     #[must_use]
-    pub const fn takes_jobs(&self) -> bool {
+    pub const fn takes_calls(&self) -> bool {
         self.slots > 0
     }
 }
@@ -99,7 +99,7 @@ pub struct AttachAnswer {
     pub agent: AgentId,
     /// The account of the agent's node: the second half of the full name `name@account`.
     pub owner: AccountId,
-    /// Bearer token that grants access to this agent's jobs only. It is returned only once.
+    /// Bearer token that grants access to this agent's calls only. It is returned only once.
     pub token: String,
 }
 
@@ -144,15 +144,15 @@ pub struct AttachedRow {
     pub events_per_hour: Option<u32>,
     /// Median and 95th percentile of a subscriber's time to prepare for an event, in microseconds.
     pub prepare_us: Option<(u64, u64)>,
-    /// True if a program is polling for this agent's jobs or events.
+    /// True if a program is polling for this agent's calls or events.
     pub is_present: bool,
-    /// Number of queued and running jobs.
+    /// Number of queued and running calls.
     pub queue_depth: u32,
     pub done: u64,
     pub failed: u64,
     /// A score for the last hour's tasks or actions, whichever is lower. Absent if there were none.
     pub reliability_ppm: Option<u32>,
-    /// Median and 95th percentile of job duration, in microseconds.
+    /// Median and 95th percentile of call duration, in microseconds.
     pub work_us: Option<(u64, u64)>,
     /// Why the agent's resident program exited, if it has not polled for work since.
     pub failure: Option<String>,
@@ -172,7 +172,7 @@ pub struct AttachedRow {
 /// The state of an agent's shared context: the files that `mesh30k event broadcast --file` sends.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ContextStatus {
-    /// Hash of the directory that the agent's next job gets.
+    /// Hash of the directory that the agent's next call gets.
     pub current: Option<Hash>,
     /// True if an agent with this name on another host had a different context when this node last asked.
     pub differs: bool,
@@ -187,14 +187,14 @@ pub struct ContextStatus {
 pub struct ContextRow {
     pub agent: AgentId,
     pub name: AgentName,
-    /// Hash of the directory that the agent's next job gets.
+    /// Hash of the directory that the agent's next call gets.
     pub context: Option<Hash>,
 }
 
 impl AttachedRow {
     /// Returns whether the agent takes tasks and questions.
     #[must_use]
-    pub const fn takes_jobs(&self) -> bool {
+    pub const fn takes_calls(&self) -> bool {
         self.slots > 0
     }
 
@@ -228,7 +228,7 @@ pub struct LogRow {
     pub text: String,
 }
 
-/// Request body of `POST /v1/agents/{name}/trial`: an unpaid test job.
+/// Request body of `POST /v1/agents/{name}/trial`: an unpaid test call.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "TrialRequestJson", into = "TrialRequestJson")]
 pub struct TrialRequest {
@@ -261,13 +261,13 @@ impl TryFrom<TrialRequestJson> for TrialRequest {
     }
 }
 
-/// Result of a test job.
+/// Result of a test call.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "TrialAnswerJson", into = "TrialAnswerJson")]
 pub struct TrialAnswer {
     pub output: Vec<u8>,
     pub wall_us: u64,
-    /// The amount that the job would have earned.
+    /// The amount that the call would have earned.
     pub price_uftns: Uftns,
 }
 
@@ -280,7 +280,7 @@ struct TrialAnswerJson {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     output_base64: Option<String>,
     wall_us: u64,
-    /// The amount that the job would have earned.
+    /// The amount that the call would have earned.
     price_uftns: Uftns,
 }
 

@@ -3,8 +3,8 @@
 //! A call is an ordinary task with one part, so its id also works in [`crate::tasks`]. It is the only kind of task that
 //! a spending token can submit: the input is part of the request, so the token never gains access to the node's blobs.
 //!
-//! An attached agent can make calls with its own token while it holds a lease. They end when that job ends, and count
-//! against the spending limit that the agent was attached with.
+//! An attached agent can make calls with its own token while it holds a lease. They end when the parent call ends, and
+//! count against the spending limit that the agent was attached with.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,7 +42,8 @@ pub struct CallRequest {
     /// The call fails after this many milliseconds. The default and the maximum is 9 minutes for a language model, and
     /// an hour otherwise.
     pub timeout_ms: Option<u64>,
-    /// The job for which an agent makes this call. Required with an agent's token, and refused with any other.
+    /// The lease of the parent call for which an agent makes this call. Required with an agent's token, and refused
+    /// with any other.
     pub lease: Option<LeaseId>,
 }
 

@@ -1,17 +1,17 @@
-//! Held jobs: an agent prepares a job, and starts it at the same instant as the task's other parts.
+//! Held calls: an agent prepares a call, and starts it at the same instant as the task's other parts.
 //!
 //! Times are in microseconds since the Unix epoch, on the local machine's clock.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Response of `POST /v1/work/{lease}/hold`, which says that the job is ready and renews its lease. The node sends it
+/// Response of `POST /v1/work/{lease}/hold`, which says that the call is ready and renews its lease. The node sends it
 /// shortly before the start. After `null`, ask again. After status 409, do not start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StartWindow {
     /// When to start, in microseconds since the Unix epoch on this machine's clock.
     pub at_us: i64,
-    /// A program that wakes after this time must fail the job instead of starting it.
+    /// A program that wakes after this time must fail the call instead of starting it.
     pub not_after_us: i64,
 }
 
@@ -19,6 +19,6 @@ pub struct StartWindow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct StartReport {
-    /// When the job started, in microseconds since the Unix epoch on this machine's clock.
+    /// When the call started, in microseconds since the Unix epoch on this machine's clock.
     pub started_us: i64,
 }

@@ -1,4 +1,4 @@
-//! `/v1/work`: the job protocol for attached programs. Every request requires the agent's token.
+//! `/v1/work`: the call protocol for attached programs. Every request requires the agent's token.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -15,18 +15,18 @@ pub const STATE_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of a program's stderr, and of a failed program's stdout, that the requester gets. The end is kept.
 pub const STDERR_BYTES_MAX: usize = 4 << 10;
 
-/// Response of `POST /v1/work/next`. The response is `null` if no job arrived before the timeout.
+/// Response of `POST /v1/work/next`. The response is `null` if no call arrived before the timeout.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct Job {
+pub struct LeasedCall {
     pub lease: LeaseId,
     /// The lease expires this many milliseconds after the last heartbeat.
     pub lease_ms: u64,
     /// The agent's most recently saved state. Initially empty.
     pub state: String,
-    /// The directory with the agent's shared context, on the node's machine. It does not change during the job.
+    /// The directory with the agent's shared context, on the node's machine. It does not change during the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<PathBuf>,
-    /// True if the program must prepare the job, and then get its start time from `POST /v1/work/{lease}/hold`.
+    /// True if the program must prepare the call, and then get its start time from `POST /v1/work/{lease}/hold`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_held: bool,
     #[serde(flatten)]
@@ -44,7 +44,7 @@ pub struct HeartbeatRequest {
 
 /// Request body of `POST /v1/work/{lease}/chunk`: the next part of the output. The output in `done` comes last.
 ///
-/// The node responds when it has room for more, and refuses the request once the job is cancelled. If the job has no
+/// The node responds when it has room for more, and refuses the request once the call is cancelled. If the call has no
 /// `endpoint`, the node collects the parts, and the requester gets them as one output.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -127,7 +127,7 @@ impl TryFrom<DoneRequestJson> for DoneRequest {
 pub struct FailRequest {
     /// Failure reason, which is shown to the requester. With `exit_code`, it is the last 4 KiB of the program's stderr.
     pub reason: String,
-    /// True if the job should be retried on another agent.
+    /// True if the call should be retried on another agent.
     #[serde(default)]
     pub retry: bool,
     /// The program's non-zero exit code, if it ran to its end. The requester's command exits with the same code.
@@ -149,7 +149,7 @@ pub struct StateRequest {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SuperviseRequest {
-    /// The program's exit reason, if it has exited. When this is set, the node reassigns the program's jobs
+    /// The program's exit reason, if it has exited. When this is set, the node reassigns the program's calls
     /// immediately.
     pub ended: Option<String>,
     /// The program's output since the last request. It is appended to the agent's log.

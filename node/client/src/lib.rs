@@ -68,7 +68,7 @@ pub use self::server_user::check_token_recipient;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum idle time of a connection that is reused. The node closes idle connections after a minute.
 const REUSE_MAX: Duration = Duration::from_secs(15);
-/// Maximum response size. Large enough for a page of agents, or a job with a model's largest request in Base64.
+/// Maximum response size. Large enough for a page of agents, or a call with a model's largest request in Base64.
 const BODY_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
 /// Error returned when a request to a node fails.

@@ -110,8 +110,8 @@ function showOne() {
   facts(at('agent-facts'), !placed ? [['State', 'not in the mesh']] : [
     ['ID', placed.agent], ['Kind', kindOf(placed)], ['Node', { text: nodeName(placed.host), href: `#/nodes/${placed.host}` }], ['Cluster', placed.cluster],
     ['Latency', latency], ['Price', isPrivate() ? null : row && price(row)], ['Reliability score', row && (typeof row.reliability_ppm === 'number' ? percent(row.reliability_ppm, 1e6) : 'no data')], ['Energy source', row?.energy],
-    ['Work done', mine && count(mine.done)], ['Work failed', mine && count(mine.failed)], ['Jobs queued', mine && count(mine.queue_depth)],
-    ['Median job time', mine?.work_us && delay(Number(mine.work_us[0]))], ['Allowed callers', mine?.allow.join(', ')],
+    ['Work done', mine && count(mine.done)], ['Work failed', mine && count(mine.failed)], ['Calls queued', mine && count(mine.queue_depth)],
+    ['Median call time', mine?.work_us && delay(Number(mine.work_us[0]))], ['Allowed callers', mine?.allow.join(', ')],
   ]);
   const isHere = placed?.host === state?.status.node;
   say(at('log-hint'), logName() ? (at('log').children.length ? '' : 'The log is empty.') : !row ? 'Only attached agents have a log.'

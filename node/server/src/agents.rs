@@ -27,7 +27,7 @@ type Answer<T> = Result<Json<T>, ApiError>;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct TrialParams {
-    /// Keep the state that the job saves. By default, the node discards it.
+    /// Keep the state that the call saves. By default, the node discards it.
     #[serde(default)]
     save_state: bool,
 }
@@ -48,7 +48,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/agents/{name}", show, "Get an attached agent")
         .get("/v1/agents/{id}/log", log, "Get an agent's recent log entries, by its name or id")
         .get("/v1/agents/{name}/earnings", earnings, "Get an agent's earnings for the last 24 hours")
-        .post("/v1/agents/{name}/trial", trial, "Run an unpaid test job on an agent")
+        .post("/v1/agents/{name}/trial", trial, "Run an unpaid test call on an agent")
         .post("/v1/agents/{name}/tools", set_tools, "Replace the tools of an attached MCP server")
         .post("/v1/agents/{name}/detach", detach, "Detach an agent and delete its saved definition")
         .post("/v1/agents/{name}/forget", forget, "Detach an agent and delete its state")

@@ -146,7 +146,7 @@ fn market_routes() -> Routes {
         .get("/v1/reserve", reserve::reserve, "Get the amount to reserve in addition to a part's price")
 }
 
-/// Returns the routes for managing attached agents, fetching their jobs and calling them.
+/// Returns the routes for managing attached agents, calling them and answering the calls.
 fn attached_routes() -> Routes {
     Routes::new().merge(agents::routes()).merge(tokens::routes()).merge(work::routes()).merge(calls::routes())
 }

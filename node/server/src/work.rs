@@ -1,4 +1,4 @@
-//! Job routes for attached programs.
+//! Call routes for attached programs.
 
 mod events;
 
@@ -10,8 +10,8 @@ use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
 use mesh30k_api::holds::{StartReport, StartWindow};
 use mesh30k_api::work::{
-    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, Job, ModelOrders, ModelReport, ReserveAnswer,
-    ReserveRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
+    Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, LeasedCall, ModelOrders, ModelReport,
+    ReserveAnswer, ReserveRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
 };
 use mesh30k_ledger::types::{Scope, Skill, is_unprintable};
 use mesh30k_runtime::clock::system_ahead_us;
@@ -27,14 +27,14 @@ use super::state::ApiState;
 
 pub(super) fn routes() -> Routes {
     Routes::new()
-        .post("/v1/work/next", next, "Wait for an agent's next job")
-        .post("/v1/work/{lease}/heartbeat", beat, "Renew a job's lease (heartbeat)")
-        .post("/v1/work/{lease}/hold", hold, "Report a held job as ready, and wait for its start time")
-        .post("/v1/work/{lease}/started", started, "Report when a held job started")
+        .post("/v1/work/next", next, "Wait for an agent's next call")
+        .post("/v1/work/{lease}/heartbeat", beat, "Renew a call's lease (heartbeat)")
+        .post("/v1/work/{lease}/hold", hold, "Report a held call as ready, and wait for its start time")
+        .post("/v1/work/{lease}/started", started, "Report when a held call started")
         .post("/v1/work/{lease}/chunk", chunk, "Submit the next part of a result")
         .post("/v1/work/{lease}/done", done, "Submit a result")
-        .post("/v1/work/{lease}/fail", fail, "Report a job as failed")
-        .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later jobs")
+        .post("/v1/work/{lease}/fail", fail, "Report a call as failed")
+        .post("/v1/work/{lease}/state", save_state, "Save the agent's state for later calls")
         .post("/v1/work/events/next", events::next, "Wait for the next notices to a token's subscribers")
         .post("/v1/work/events/report", events::report, "Report what subscribers did in an event")
         .post("/v1/work/supervise", supervise, "Check whether a long-running program must be restarted")
@@ -43,7 +43,7 @@ pub(super) fn routes() -> Routes {
         .post("/v1/work/detach", detach, "Detach the agent that owns the token")
 }
 
-/// Long-polls for the next job. The request body is unused but must be read. Otherwise the server could not detect a
+/// Long-polls for the next call. The request body is unused but must be read. Otherwise the server could not detect a
 /// client disconnect.
 async fn next(
     State(state): State<ApiState>,
@@ -51,13 +51,13 @@ async fn next(
     headers: HeaderMap,
     Params(wait): Params<Wait>,
     _: UnusedBody,
-) -> Result<Json<Option<Job>>, ApiError> {
-    let mut job = state.member()?.attached.next(token(&headers), wait.duration()).await?;
+) -> Result<Json<Option<LeasedCall>>, ApiError> {
+    let mut call = state.member()?.attached.next(token(&headers), wait.duration()).await?;
     // Programs read the system clock.
-    if let Some(deadline) = job.as_mut().and_then(|job| job.offer.deadline.as_mut()) {
+    if let Some(deadline) = call.as_mut().and_then(|call| call.offer.deadline.as_mut()) {
         deadline.0 = deadline.0.saturating_add_signed(system_ahead_us() / 1_000);
     }
-    Ok(Json(job))
+    Ok(Json(call))
 }
 
 async fn beat(

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_api::agents::AttachAnswer;
 use mesh30k_api::councils::{CouncilReport, CouncilRequest};
-use mesh30k_api::work::Job;
+use mesh30k_api::work::LeasedCall;
 use mesh30k_arrival_core::council::{MemberState, Transcript};
 use mesh30k_arrival_core::event::MissReason;
 use mesh30k_client::{ApiClient, ClientError, councils};
@@ -187,9 +187,9 @@ fn faults_are_named(mesh: &mut TestMesh, shell: &Shell, convener: u32, doomed: u
     let id = councils::convene(&mesh.wallet("operator", convener), None, &CouncilRequest { agents, ..request })
         .unwrap()
         .council;
-    let job: Job = eve.post("/v1/work/next?wait_ms=25000", &()).unwrap();
+    let call: LeasedCall = eve.post("/v1/work/next?wait_ms=25000", &()).unwrap();
     let say =
-        |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", job.lease), &json!({ "output": output }));
+        |verb: &str, output: &str| eve.post(&format!("/v1/work/{}/{verb}", call.lease), &json!({ "output": output }));
     assert_eq!([refusal(say("done", "first")), refusal(say("done", "second"))], [None, Some(409)]);
     let sealed = wait_until("the list is closed", TIMEOUT, || {
         let report: CouncilReport = owner.get(&format!("/v1/councils/{id}")).unwrap();

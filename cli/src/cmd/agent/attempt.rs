@@ -1,4 +1,4 @@
-//! One attempt to run a job. The worker thread and the lease renewal thread share its state.
+//! One attempt to run a call. The worker thread and the lease renewal thread share its state.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,11 +31,11 @@ pub(super) type Answer = Result<DoneRequest, FailRequest>;
 
 /// A backend that executes work outside the node: a program, a model or a person.
 pub(super) trait Backend: Send + Sync {
-    /// Executes the job. Implementations must return soon after the attempt is over or has reached its time limit, as
+    /// Executes the call. Implementations must return soon after the attempt is over or has reached its time limit, as
     /// [`Attempt::wait`] does. They must stop all their background work before returning.
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer;
 
-    /// Executes the job once `gate` opens.
+    /// Executes the call once `gate` opens.
     fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
         gate.pass().map_err(|why| retryable_failure(why.to_string()))?;
         self.answer(offer, attempt)
@@ -58,7 +58,7 @@ pub(super) struct Attempt {
     has_sent: Arc<AtomicBool>,
     log: Arc<Mutex<Vec<u8>>>,
     state: Arc<Mutex<String>>,
-    /// The node that takes parts of the output, and the job's lease there.
+    /// The node that takes parts of the output, and the call's lease there.
     node: Option<(ApiClient, LeaseId)>,
 }
 
@@ -153,7 +153,7 @@ impl Attempt {
         self.has_sent.load(Ordering::Relaxed)
     }
 
-    /// Locks the agent's saved state. The node sends the initial value with the job, and the backend may change it.
+    /// Locks the agent's saved state. The node sends the initial value with the call, and the backend may change it.
     pub(super) fn state(&self) -> MutexGuard<'_, String> {
         self.state.lock()
     }

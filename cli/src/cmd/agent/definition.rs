@@ -35,7 +35,7 @@ const API_KEY_BYTES_MAX: u64 = 8 << 10;
 const HEAD: &str = "# A saved agent. The node starts it, and restarts it when this file changes.\n\
                     # The keys match the options of `mesh30k agent attach`.\n";
 
-/// What runs an agent's jobs, and on which terms.
+/// What runs an agent's calls, and on which terms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Definition {
@@ -234,7 +234,7 @@ impl Definition {
         Ok(found.map(|program| program.with_environment(self.environment.clone())))
     }
 
-    /// Returns whether several processes of the program can run at once, each for one job.
+    /// Returns whether several processes of the program can run at once, each for one call.
     pub(super) fn has_concurrent_runs(&self) -> bool {
         !self.command.is_empty() && !self.resident && !self.mcp && self.slots.is_some_and(|slots| slots > 1)
     }

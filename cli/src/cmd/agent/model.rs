@@ -1,7 +1,7 @@
 //! Language model backend, for any server that implements the OpenAI API.
 //!
-//! A job with an endpoint is proxied: the request reaches the server with only `model` changed, and the server's status
-//! and bytes go to the node as they arrive. Any other job is text in, text out.
+//! A call with an endpoint is proxied: the request reaches the server with only `model` changed, and the server's
+//! status and bytes go to the node as they arrive. Any other call is text in, text out.
 
 mod facts;
 mod lookup;

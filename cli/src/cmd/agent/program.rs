@@ -1,4 +1,4 @@
-//! Subprocess backend: runs a program once per job, with the input on stdin and the result on stdout.
+//! Subprocess backend: runs a program once per call, with the input on stdin and the result on stdout.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -27,9 +27,9 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_pro
 
 use super::attempt::{Answer, Attempt, Backend, keep_tail, permanent_failure, retryable_failure};
 use super::gate::Gate;
-use super::job_dir::JobDir;
 use super::model::API_KEY_VARIABLE;
 use super::reaper::GRACE;
+use super::run_dir::RunDir;
 use crate::cmd::node::mcp::TOKEN_VARIABLE;
 use crate::exit::UsageError;
 
@@ -42,7 +42,7 @@ const STDERR_WAIT: Duration = Duration::from_millis(200);
 /// A fingerprint covers this much of each file, because an argument may name a large model.
 const FINGERPRINT_BYTES_MAX: u64 = 16 << 20;
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
-/// Environment variable that holds the job's idempotency key. The key stays the same across retries.
+/// Environment variable that holds the call's idempotency key. The key stays the same across retries.
 const KEY_VARIABLE: &str = "MESH30K_WORK_KEY";
 /// Environment variable with the path of the agent's state file.
 const STATE_VARIABLE: &str = "MESH30K_WORK_STATE";
@@ -66,8 +66,8 @@ pub(super) struct Program {
 /// Why a program runs.
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// A job with this idempotency key. Stdout is its result.
-    Job(Hash),
+    /// A call with this idempotency key. Stdout is its result.
+    Call(Hash),
     /// An event's action. Stdout goes to the agent's log.
     Action(EventTarget),
 }
@@ -76,7 +76,7 @@ enum Purpose {
 struct Run {
     status: ExitStatus,
     printed: Printed,
-    dir: JobDir,
+    dir: RunDir,
 }
 
 #[derive(Default)]
@@ -97,18 +97,18 @@ const ENDS: usize = 3;
 
 impl Backend for Program {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer {
-        let mut run = self.run(Purpose::Job(offer.key), &offer.input, attempt, None)?;
+        let mut run = self.run(Purpose::Call(offer.key), &offer.input, attempt, None)?;
         // A kill from outside need not be the input's fault, so the program gets a second try.
         if run.status.signal().is_some_and(is_external) && !offer.at_most_once {
             attempt.log(format!("the program was terminated by {}; restarting it\n", run.status).as_bytes());
-            run = self.run(Purpose::Job(offer.key), &offer.input, attempt, None)?;
+            run = self.run(Purpose::Call(offer.key), &offer.input, attempt, None)?;
         }
         run.into_answer(offer, attempt)
     }
 
     /// A killed program gets no second try, because its start time has passed.
     fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
-        self.run(Purpose::Job(offer.key), &offer.input, attempt, Some(gate))?.into_answer(offer, attempt)
+        self.run(Purpose::Call(offer.key), &offer.input, attempt, Some(gate))?.into_answer(offer, attempt)
     }
 }
 
@@ -117,7 +117,7 @@ impl Run {
         let Self { status, printed: Printed { stdout, mut stderr }, dir } = self;
         let code = match (status.code().map(u8::try_from), status.signal().map(u8::try_from)) {
             (Some(Ok(code)), _) => code,
-            // An exit code would tell the caller of an at-most-once job that its outcome is known.
+            // An exit code would tell the caller of an at-most-once call that its outcome is known.
             (_, Some(Ok(signal))) if !offer.at_most_once => {
                 let exit = Exit::Signal(signal);
                 let separator = if stderr.last().is_none_or(|last| *last == b'\n') { "" } else { "\n" };
@@ -272,7 +272,7 @@ impl Program {
             // The file may have changed since the agent was attached, and `exec` would tell only at T.
             Self::locate(&self.path).map_err(|error| retryable_failure(error.to_string()))?;
         }
-        let dir = JobDir::create(&attempt.state());
+        let dir = RunDir::create(&attempt.state());
         let dir = dir.map_err(|error| {
             retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
         })?;
@@ -286,7 +286,7 @@ impl Program {
         };
         let mut command = self.command_with(held_input.as_deref());
         match purpose {
-            Purpose::Job(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
+            Purpose::Call(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
             Purpose::Action(event) => {
                 command.env(EVENT_ID_VARIABLE, event.id.to_string()).env(EVENT_AT_VARIABLE, event.at_us.to_string())
             }
@@ -331,7 +331,7 @@ fn watch(child: &mut Child, purpose: Purpose, input: Vec<u8>, attempt: Attempt) 
     thread::spawn(move || {
         let mut bytes = Vec::new();
         let read = match purpose {
-            Purpose::Job(_) => stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map(|_| bytes),
+            Purpose::Call(_) => stdout.take(OUTPUT_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map(|_| bytes),
             Purpose::Action(_) => Ok(copy_to_log(stdout, &logger)),
         };
         tell_stdout.send(Ended::Stdout(read))

@@ -2,7 +2,7 @@
 //!
 //! A process group does not contain a daemon that calls `setsid`. On Linux, the orphans of a process go to its nearest
 //! subreaper (`PR_SET_CHILD_SUBREAPER`), so every descendant of the program stays a descendant of this process. There is
-//! one reaper per run, which keeps concurrent jobs apart and cleans up even if `agent attach` is killed.
+//! one reaper per run, which keeps concurrent calls apart and cleans up even if `agent attach` is killed.
 //!
 //! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its parent dies. It sends
 //! SIGTERM to all descendants and SIGKILL after a grace period. It then exits in the same way as the program did.

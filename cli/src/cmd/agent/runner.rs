@@ -1,4 +1,4 @@
-//! Runs an agent in this process: attaches it, serves its jobs, and detaches it on exit.
+//! Runs an agent in this process: attaches it, serves its calls, and detaches it on exit.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -175,7 +175,7 @@ fn start_tools(name: AgentName, definition: &Definition, owner: &ApiClient) -> R
     Ok(Some(Arc::new(server)))
 }
 
-/// Returns what runs the agent's jobs, and what would act on its events.
+/// Returns what runs the agent's calls, and what would act on its events.
 fn backend(
     definition: &Definition,
     found: Option<Found>,

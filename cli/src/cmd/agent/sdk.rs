@@ -5,7 +5,7 @@ const MODULES: [&str; 10] = [
     include_str!("../../../sdk/mesh30k/__init__.py"),
     include_str!("../../../sdk/mesh30k/_errors.py"),
     include_str!("../../../sdk/mesh30k/_node.py"),
-    include_str!("../../../sdk/mesh30k/_job.py"),
+    include_str!("../../../sdk/mesh30k/_call.py"),
     include_str!("../../../sdk/mesh30k/_timing.py"),
     include_str!("../../../sdk/mesh30k/_attempt.py"),
     include_str!("../../../sdk/mesh30k/_event.py"),

@@ -1,6 +1,6 @@
-//! Worker loop: polls the node for a job, runs it and submits the result.
+//! Worker loop: polls the node for a call, runs it and submits the result.
 //!
-//! A second thread renews the job's lease while it runs. An agent runs one loop per concurrent job.
+//! A second thread renews the call's lease while it runs. An agent runs one loop per concurrent call.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_api::holds::{StartReport, StartWindow};
-use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, Job, StateRequest};
+use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, LeasedCall, StateRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
 use mesh30k_runtime::clock::{monotonic, monotonic_us};
@@ -19,7 +19,7 @@ use super::attempt::{Answer, Attempt, Backend, CHUNK_TIMEOUT, retryable_failure}
 use super::gate::{self, NoStart};
 use crate::output::note;
 
-/// Long-poll route for the next job. Its `wait_ms` is shorter than the client's request timeout.
+/// Long-poll route for the next call. Its `wait_ms` is shorter than the client's request timeout.
 const NEXT: &str = "/v1/work/next?wait_ms=25000";
 /// Heartbeat interval. Heartbeat responses also notify the agent of freezes, so the interval is much shorter than the
 /// lease.
@@ -50,15 +50,15 @@ impl Server {
     /// Serves work until the agent is detached. Survives restarts of the node.
     pub(super) fn serve(&self) {
         // A client keeps only a few connections alive, so each slot has its own. The answer goes back on the connection
-        // that brought the job, because a new one costs milliseconds: the client first checks who listens on the port.
+        // that brought the call, because a new one costs milliseconds: the client first checks who listens on the port.
         let client = self.client.with_new_timeout(REQUEST_TIMEOUT);
         let mut is_unreachable = false;
         while !self.is_stopping.load(Ordering::Relaxed) {
-            match client.post::<_, Option<Job>>(NEXT, &()) {
-                Ok(job) => {
+            match client.post::<_, Option<LeasedCall>>(NEXT, &()) {
+                Ok(call) => {
                     is_unreachable = false;
-                    if let Some(job) = &job {
-                        self.work(&client, job);
+                    if let Some(call) = &call {
+                        self.work(&client, call);
                     }
                 }
                 Err(ClientError::Refused(problem)) if problem.status == 401 => return,
@@ -72,30 +72,30 @@ impl Server {
         }
     }
 
-    fn work(&self, client: &ApiClient, job: &Job) {
-        let attempt = if job.is_held { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
-        let attempt = &attempt.with_node(client.clone(), job.lease).with_context(job.context.clone());
+    fn work(&self, client: &ApiClient, call: &LeasedCall) {
+        let attempt = if call.is_held { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
+        let attempt = &attempt.with_node(client.clone(), call.lease).with_context(call.context.clone());
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
-        attempt.state().clone_from(&job.state);
+        attempt.state().clone_from(&call.state);
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
-            scope.spawn(move || self.renew(client, job, attempt, &ended));
-            let done = if job.is_held {
-                self.answer_held(client, job, attempt)?
+            scope.spawn(move || self.renew(client, call, attempt, &ended));
+            let done = if call.is_held {
+                self.answer_held(client, call, attempt)?
             } else {
-                self.backend.answer(&job.offer, attempt)?
+                self.backend.answer(&call.offer, attempt)?
             };
             let state = std::mem::take(&mut *attempt.state());
-            if state != job.state {
-                let kept = client.post(&format!("/v1/work/{}/state", job.lease), &StateRequest { state });
+            if state != call.state {
+                let kept = client.post(&format!("/v1/work/{}/state", call.lease), &StateRequest { state });
                 let Accepted {} =
                     kept.map_err(|error| retryable_failure(format!("cannot save the agent's state: {error}")))?;
             }
             Ok(done)
         });
         let took = millis(monotonic_us().saturating_sub(begun_us));
-        let said = match (deliver(client, job, &answer), answer) {
+        let said = match (deliver(client, call, &answer), answer) {
             (Err(ClientError::Refused(problem)), Err(_)) if problem.status == 409 => {
                 format!("ended after {took}: it was cancelled, or answered elsewhere")
             }
@@ -105,21 +105,21 @@ impl Server {
             (Err(error), Ok(_)) => format!("done in {took}, but the node did not accept the result: {error}"),
         };
         if prints_result {
-            note(format_args!("  {}  {said}", job.offer.key.short()));
+            note(format_args!("  {}  {said}", call.offer.key.short()));
         }
     }
 
-    /// Runs a job that starts at one instant with others. The node learns of the start before this returns.
-    fn answer_held(&self, client: &ApiClient, job: &Job, attempt: &Attempt) -> Answer {
+    /// Runs a call that starts at one instant with others. The node learns of the start before this returns.
+    fn answer_held(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt) -> Answer {
         let (hold, gate) =
             gate::pair().map_err(|error| retryable_failure(format!("cannot create a socket: {error}")))?;
         let hold = attempt.hold_with(hold);
         thread::scope(|scope| {
-            let work = scope.spawn(|| self.backend.answer_held(&job.offer, attempt, gate));
+            let work = scope.spawn(|| self.backend.answer_held(&call.offer, attempt, gate));
             let is_waiting = || !attempt.is_over() && !work.is_finished();
-            let start = attempt.release(&hold, || await_window(client, job, is_waiting));
+            let start = attempt.release(&hold, || await_window(client, call, is_waiting));
             if let Ok(started_us) = start {
-                let path = format!("/v1/work/{}/started", job.lease);
+                let path = format!("/v1/work/{}/started", call.lease);
                 if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us })) {
                     attempt.log(format!("cannot report the start: {error}\n").as_bytes());
                 }
@@ -132,13 +132,13 @@ impl Server {
         })
     }
 
-    /// Sends heartbeats to renew the job's lease until the job ends.
+    /// Sends heartbeats to renew the call's lease until the call ends.
     ///
     /// A failed heartbeat is retried. If the node refuses a heartbeat, or none succeeds for a whole lease duration, the
     /// lease is lost and the attempt is cancelled.
-    fn renew(&self, client: &ApiClient, job: &Job, attempt: &Attempt, ended: &Receiver<()>) {
-        let path = format!("/v1/work/{}/heartbeat", job.lease);
-        let timeout = if job.offer.endpoint.is_some() { CHUNK_TIMEOUT } else { REQUEST_TIMEOUT };
+    fn renew(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt, ended: &Receiver<()>) {
+        let path = format!("/v1/work/{}/heartbeat", call.lease);
+        let timeout = if call.offer.endpoint.is_some() { CHUNK_TIMEOUT } else { REQUEST_TIMEOUT };
         let mut renewed = monotonic();
         loop {
             let is_last = ended.recv_timeout(HEARTBEAT_INTERVAL) != Err(RecvTimeoutError::Timeout);
@@ -154,7 +154,7 @@ impl Server {
                 Err(ClientError::Refused(problem)) if problem.status < 500 => break,
                 Err(_) => {}
             }
-            if is_last || self.is_stopping.load(Ordering::Relaxed) || monotonic().since_ms(renewed) >= job.lease_ms {
+            if is_last || self.is_stopping.load(Ordering::Relaxed) || monotonic().since_ms(renewed) >= call.lease_ms {
                 break;
             }
         }
@@ -162,9 +162,9 @@ impl Server {
     }
 }
 
-/// Says that a held job is ready, and polls for its start time. Returns `None` if the job must not start.
-fn await_window(client: &ApiClient, job: &Job, is_waiting: impl Fn() -> bool) -> Option<StartWindow> {
-    let path = format!("/v1/work/{}/hold?wait_ms=1000", job.lease);
+/// Says that a held call is ready, and polls for its start time. Returns `None` if the call must not start.
+fn await_window(client: &ApiClient, call: &LeasedCall, is_waiting: impl Fn() -> bool) -> Option<StartWindow> {
+    let path = format!("/v1/work/{}/hold?wait_ms=1000", call.lease);
     while is_waiting() {
         match client.post::<_, Option<StartWindow>>(&path, &serde_json::Map::new()) {
             Ok(Some(window)) => return Some(window),
@@ -185,10 +185,10 @@ pub(super) fn is_transient(error: &ClientError) -> bool {
 }
 
 /// Submits the result, with retries. Retrying is safe, because the node accepts only one result per lease.
-fn deliver(client: &ApiClient, job: &Job, answer: &Answer) -> Result<Accepted, ClientError> {
+fn deliver(client: &ApiClient, call: &LeasedCall, answer: &Answer) -> Result<Accepted, ClientError> {
     with_retries(|| match answer {
-        Ok(done) => client.post(&format!("/v1/work/{}/done", job.lease), done),
-        Err(failed) => client.post(&format!("/v1/work/{}/fail", job.lease), failed),
+        Ok(done) => client.post(&format!("/v1/work/{}/done", call.lease), done),
+        Err(failed) => client.post(&format!("/v1/work/{}/fail", call.lease), failed),
     })
 }
 
@@ -248,9 +248,15 @@ mod tests {
         drop(listener);
         server.is_stopping.store(true, Ordering::Relaxed);
         let offer = Offer::new(OfferKind::Task, Hash::ZERO, Vec::new());
-        let job =
-            Job { lease: LeaseId(1), lease_ms: 60_000, state: String::new(), context: None, is_held: false, offer };
-        respond(&mut connection, &serde_json::to_string(&job).unwrap());
+        let call = LeasedCall {
+            lease: LeaseId(1),
+            lease_ms: 60_000,
+            state: String::new(),
+            context: None,
+            is_held: false,
+            offer,
+        };
+        respond(&mut connection, &serde_json::to_string(&call).unwrap());
         let request = respond(&mut connection, "{}");
         assert!(request.contains("/chunk "), "{request}");
     }

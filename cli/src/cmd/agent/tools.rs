@@ -1,6 +1,7 @@
-//! MCP backend (`--mcp`): keeps an MCP server running, declares its tools to the node, and turns jobs into tool calls.
+//! MCP backend (`--mcp`): keeps an MCP server running, declares its tools to the node, and passes the agent's calls to
+//! them.
 //!
-//! A job's input is a [`ToolCall`] as JSON.
+//! A call's input is a [`ToolCall`] as JSON.
 //!
 //! A plan must know whether a failed call can have had an effect, so failures are of two kinds:
 //! - With an exit code, the outcome is known: the tool has reported an error, or was not called.
@@ -34,9 +35,9 @@ use super::program::Program;
 use crate::exit::UsageError;
 use crate::output::note;
 
-/// The exit code of a job whose tool has reported an error.
+/// The exit code of a call whose tool has reported an error.
 const TOOL_FAILED: u8 = 1;
-/// The exit code of a job whose tool was not called.
+/// The exit code of a call whose tool was not called.
 const NOT_CALLED: u8 = 2;
 /// The errors with which a server refuses a request before it runs a tool.
 const REFUSALS: [ErrorCode; 3] = [ErrorCode::INVALID_REQUEST, ErrorCode::METHOD_NOT_FOUND, ErrorCode::INVALID_PARAMS];
@@ -127,7 +128,7 @@ impl ToolServer {
         Ok((Arc::clone(&state.connection), tools))
     }
 
-    /// Checks a job against the tools that the server has now. Not every server announces a change.
+    /// Checks a call against the tools that the server has now. Not every server announces a change.
     fn admit(&self, offer: &Offer, is_over: IsOver) -> Result<(Arc<Connection>, ToolCall)> {
         if offer.kind != OfferKind::Task || offer.endpoint.is_some() || !offer.callers.is_empty() {
             bail!("{} is an MCP server, and takes only tasks and the calls of plans", self.name);

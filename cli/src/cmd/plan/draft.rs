@@ -187,7 +187,7 @@ impl Checker {
 /// stranger could write a description that attracts the user's files.
 fn described_agents(client: &ApiClient) -> Result<BTreeMap<String, DescribedAgent>> {
     let own: Vec<AttachedRow> = client.get("/v1/agents")?;
-    let callable = own.into_iter().filter(|row| row.is_present && row.takes_jobs() && row.tools == 0);
+    let callable = own.into_iter().filter(|row| row.is_present && row.takes_calls() && row.tools == 0);
     let mut candidates = Vec::from_iter(callable.map(|row| (Some(row.name), row.description, row.input_schema)));
     if client.status()?.kind.is_private() {
         for skill in [Skill::Run, Skill::Review] {

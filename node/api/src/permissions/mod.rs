@@ -58,7 +58,7 @@ pub enum Permission {
     Operate,
     /// Manage the node, and its tokens, agents and stored files.
     Administer,
-    /// Fetch and answer an agent's jobs.
+    /// Fetch and answer an agent's calls.
     Work,
 }
 

@@ -1,8 +1,8 @@
 //! Call routes: tasks that send one text to an attached agent, or run one sandboxed program. The MCP server and
 //! attached agents use them.
 //!
-//! These routes keep no state. `spec` and `program` turn a request into a task, `nested` ties it to the job of the agent
-//! that made it, and `result` turns the task into a response.
+//! These routes keep no state. `spec` and `program` turn a request into a task, `nested` ties it to the call of the
+//! agent that made it, and `result` turns the task into a response.
 
 mod nested;
 mod pinned;
@@ -19,7 +19,7 @@ use mesh30k_api::models::ModelRow;
 use mesh30k_api::tasks::Program;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks::attached::{ParentJob, TokenError, TokenId};
+use mesh30k_tasks::attached::{ParentCall, TokenError, TokenId};
 use mesh30k_tasks::{Task, TaskError};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -51,7 +51,7 @@ struct NewCall {
     token: TokenId,
     work: Work,
     timeout_ms: Option<u64>,
-    job: Option<ParentJob>,
+    parent: Option<ParentCall>,
 }
 
 pub(super) fn routes() -> Routes {
@@ -67,14 +67,16 @@ async fn call(
     PayerAuth { token, agent }: PayerAuth,
     Body(request): Body<CallRequest, CALL_BYTES_MAX>,
 ) -> Answer<CallRow> {
-    let job = match (agent, request.lease) {
-        (Some(agent), Some(lease)) => Some(state.member()?.attached.parent_job(agent, lease)?),
-        (Some(_), None) => return Err(ApiError::bad_request("an agent can make calls only for a job; send `lease`")),
+    let parent = match (agent, request.lease) {
+        (Some(agent), Some(lease)) => Some(state.member()?.attached.parent_call(agent, lease)?),
+        (Some(_), None) => {
+            return Err(ApiError::bad_request("an agent can make calls only while it answers one; send `lease`"));
+        }
         (None, Some(_)) => return Err(ApiError::bad_request("`lease` needs the token of the agent that holds it")),
         (None, None) => None,
     };
     let earlier = |id: Hash| find(&state, Caller::Spender(token), &id.to_string()).ok();
-    let id = match job.as_ref().map(|job| job.key) {
+    let id = match parent.as_ref().map(|parent| parent.key) {
         None => spec::task_id(token, request.request_id.as_deref())?,
         Some(None) => spec::task_id(token, None)?,
         Some(Some(key)) => nested::task_id(spec::task_id(token, request.request_id.as_deref())?, key, earlier),
@@ -86,7 +88,7 @@ async fn call(
         Some(task) => task,
         // Submitting can fail because a concurrent request with the same id was first.
         None => {
-            let submission = submit(state.clone(), NewCall { id, token, work, timeout_ms, job });
+            let submission = submit(state.clone(), NewCall { id, token, work, timeout_ms, parent });
             let submitted = detached(submission).await?;
             submitted.or_else(|error| earlier(id).ok_or(error))?
         }
@@ -97,18 +99,18 @@ async fn call(
     result::wait(&task, Duration::ZERO).await.map(Json)
 }
 
-async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, job }: NewCall) -> Result<Task, ApiError> {
-    let is_nested = job.is_some();
+async fn submit(state: ApiState, NewCall { id, token, work, timeout_ms, parent }: NewCall) -> Result<Task, ApiError> {
+    let is_nested = parent.is_some();
     let mut new = work.into_task(&state, id, Some(token)).await?;
     new.has_free_fallback = has_free_fallback(&state, &new.spec.program, is_nested)?;
     let options = &mut new.spec.options;
     options.timeout_ms = options.timeout_ms.into_iter().chain(timeout_ms).min();
-    if let Some(job) = &job {
-        nested::inherit(options, job)?;
+    if let Some(parent) = &parent {
+        nested::inherit(options, parent)?;
     }
     let task = state.member()?.tasks.submit(new).await.map_err(|error| refusal(error, is_nested))?;
-    if let Some(job) = job {
-        spawn("nested-call", nested::cancel_with(job, task.clone()));
+    if let Some(parent) = parent {
+        spawn("nested-call", nested::cancel_with(parent, task.clone()));
     }
     Ok(task)
 }

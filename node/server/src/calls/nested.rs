@@ -1,35 +1,35 @@
-//! Nested calls: the calls that an agent makes for one of its jobs.
+//! Nested calls: the calls that an agent makes while it answers a parent call.
 
 use mesh30k_api::tasks::TaskOptions;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock;
 use mesh30k_tasks::Task;
-use mesh30k_tasks::attached::ParentJob;
+use mesh30k_tasks::attached::ParentCall;
 use mesh30k_tasks_core::attached::CALL_DEPTH_MAX;
 
 use crate::problem::ApiError;
 
-/// Gives a call the job's callers and at most the job's remaining time.
-pub(super) fn inherit(options: &mut TaskOptions, job: &ParentJob) -> Result<(), ApiError> {
-    if job.callers.len() > CALL_DEPTH_MAX {
+/// Gives a call the parent's callers and at most the parent's remaining time.
+pub(super) fn inherit(options: &mut TaskOptions, parent: &ParentCall) -> Result<(), ApiError> {
+    if parent.callers.len() > CALL_DEPTH_MAX {
         return Err(ApiError::refused(format!(
             "this call would have depth {}, but the limit is {CALL_DEPTH_MAX}; call the agents one after another",
-            job.callers.len()
+            parent.callers.len()
         )));
     }
-    let remaining_ms = job.deadline.map(|deadline| deadline.since_ms(TimeMs(clock::wall_ms())));
+    let remaining_ms = parent.deadline.map(|deadline| deadline.since_ms(TimeMs(clock::wall_ms())));
     if remaining_ms == Some(0) {
-        return Err(ApiError::conflict("the job's deadline has passed; stop working on the job"));
+        return Err(ApiError::conflict("the parent call's deadline has passed; stop working on it"));
     }
     options.timeout_ms = options.timeout_ms.into_iter().chain(remaining_ms).min();
-    options.callers.clone_from(&job.callers);
+    options.callers.clone_from(&parent.callers);
     Ok(())
 }
 
-/// Returns the task id for the idempotency key `id` within the job `key`.
+/// Returns the task id for the idempotency key `id` within the parent `key`.
 ///
-/// A job that is retried gets the results that it has already paid for. It gets a new id for each call that failed or
-/// was cancelled with the earlier attempt.
+/// A parent call that is retried gets the results that it has already paid for. It gets a new id for each call that
+/// failed or was cancelled with the earlier attempt.
 pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) -> Hash {
     let is_spent = |task: Task| {
         let has_succeeded =
@@ -46,10 +46,10 @@ pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) 
     }
 }
 
-/// Cancels `task` if its job ends first.
-pub(super) async fn cancel_with(mut job: ParentJob, task: Task) {
+/// Cancels `task` if its parent ends first.
+pub(super) async fn cancel_with(mut parent: ParentCall, task: Task) {
     tokio::select! {
         _ = task.settled() => {}
-        () = job.ended() => drop(task.cancel().await),
+        () = parent.ended() => drop(task.cancel().await),
     }
 }

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::chunks::Chunks;
 use super::contexts::{Contexts, Unpacked};
-use super::parent_job::ParentJob;
+use super::parent_call::ParentCall;
 use super::supervision::Supervision;
 use super::tokens::TokenId;
 
@@ -124,7 +124,7 @@ impl Attachment {
     /// Fails for a subscriber without slots.
     pub(super) fn check_takes_jobs(&self) -> Result<(), WorkError> {
         let declared = &self.registration.declared;
-        if declared.takes_jobs() {
+        if declared.takes_calls() {
             return Ok(());
         }
         Err(WorkError::Failed { reason: takes_no_jobs(declared.name), retry: false, exit_code: None })
@@ -171,10 +171,10 @@ impl Attachment {
     }
 
     /// Returns an unfinished job as the parent of a call.
-    pub(super) fn parent_job(&self, id: LeaseId) -> Option<ParentJob> {
+    pub(super) fn parent_call(&self, id: LeaseId) -> Option<ParentCall> {
         let job = self.jobs.get(&id)?;
         let (_, offer) = self.worker.unfinished().find(|(open, _)| *open == id)?;
-        Some(ParentJob {
+        Some(ParentCall {
             key: (offer.kind != OfferKind::Trial).then_some(offer.key),
             deadline: offer.deadline,
             callers: [offer.callers.as_slice(), &[self.registration.agent]].concat(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use mesh30k_api::agents::{AttachedRow, LogRow};
 use mesh30k_api::reviews::ReviewRow;
-use mesh30k_api::work::{Job, SuperviseAnswer};
+use mesh30k_api::work::{LeasedCall, SuperviseAnswer};
 use mesh30k_ledger::types::{AccountId, AgentId};
 use mesh30k_platform::launch::Progress;
 use mesh30k_runtime::clock::{self, monotonic_us};
@@ -187,7 +187,7 @@ impl Attached {
     ///
     /// # Errors
     /// Returns [`WorkError::Busy`] if the agent has too many concurrent polls.
-    pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<Job>, WorkError> {
+    pub async fn next(&self, token: &str, wait: Duration) -> Result<Option<LeasedCall>, WorkError> {
         let token = id_of(token);
         let mut changes = self.0.changes.subscribe();
         let begin = |it: &mut Attachment| {
@@ -207,7 +207,7 @@ impl Attached {
             let context = it.bind_context(lease, &self.0.contexts);
             it.note(&format!("{} started, {} bytes", offer.key.short(), offer.input.len()));
             let state = self.0.checkpoints.content(it.registration.agent)?.state.clone();
-            Some(Job {
+            Some(LeasedCall {
                 lease,
                 lease_ms: it.registration.declared.lease_ms,
                 state,
@@ -374,7 +374,7 @@ impl Attached {
     /// Returns the status of the agents that take tasks and questions.
     #[must_use]
     pub fn callable_rows(&self) -> Vec<AttachedRow> {
-        let is_callable = |it: &&Attachment| it.registration.declared.takes_jobs();
+        let is_callable = |it: &&Attachment| it.registration.declared.takes_calls();
         self.agents()
             .values()
             .filter(is_callable)

@@ -23,7 +23,7 @@ impl Attached {
         for report in reports.iter_mut().filter(|report| is_attached(report.agent)) {
             let has_state = self.with(report.agent, |it| {
                 it.describe(now_us, report);
-                it.registration.declared.takes_jobs()
+                it.registration.declared.takes_calls()
             });
             if has_state.is_none_or(|has_state| has_state && self.checkpoints().content(report.agent).is_none()) {
                 report.state = AgentState::Offline;
@@ -42,7 +42,7 @@ impl Attachment {
         if declared.on_event {
             report.impedance.prepare_p95_us = u32::try_from(prepare_us.1).unwrap_or(u32::MAX);
         }
-        let (p50_us, p95_us) = if declared.takes_jobs() { self.work_us() } else { prepare_us };
+        let (p50_us, p95_us) = if declared.takes_calls() { self.work_us() } else { prepare_us };
         report.impedance.processing_p50_us = p50_us.min(MAX_DELAY_US);
         report.impedance.processing_p95_us = p95_us.min(MAX_DELAY_US);
         report.impedance.queue_depth = u32::try_from(self.worker.queue_depth()).unwrap_or(u32::MAX);

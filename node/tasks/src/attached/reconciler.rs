@@ -223,7 +223,7 @@ fn split_by_record(
     let skills: BTreeMap<AgentId, Option<Skill>> =
         records.iter().map(|record| (record.id, Skill::of(record.capabilities))).collect();
     registrations.into_iter().partition(|registration| {
-        let skill = registration.declared.takes_jobs().then_some(registration.declared.skill);
+        let skill = registration.declared.takes_calls().then_some(registration.declared.skill);
         skills.get(&registration.agent) == Some(&skill)
     })
 }

@@ -160,7 +160,7 @@ impl AttachService {
         let mut registrations = self.registrations_beside(group)?;
         let slots: u64 = registrations.iter().map(|registration| u64::from(registration.declared.slots)).sum();
         validate(&declared, SLOTS_MAX.saturating_sub(slots))?;
-        let agent = if declared.takes_jobs() {
+        let agent = if declared.takes_calls() {
             self.choose_agent_id(&mut registrar, &declared, &registrations).await?
         } else {
             first_id(&self.choose_subscriber_ids(&mut registrar, group, &registrations).await?)?
@@ -179,7 +179,7 @@ impl AttachService {
         within("agents.length", group.len() as u64, 1, MAX_AGENTS_PER_HOST)?;
         for declared in &group {
             validate(declared, SLOTS_MAX)?;
-            if declared.takes_jobs() || !declared.spend_uftns.is_zero() {
+            if declared.takes_calls() || !declared.spend_uftns.is_zero() {
                 return Err(AttachError::NotForGroup(declared.name));
             }
         }
@@ -245,7 +245,7 @@ impl AttachService {
         let agents = self.agents_called(name);
         let was_subscriber = agents.iter().any(|agent| self.attached.subscription(*agent).is_some());
         let mut with_state = agents.clone();
-        with_state.retain(|agent| self.attached.row(*agent).is_none_or(|row| row.takes_jobs()));
+        with_state.retain(|agent| self.attached.row(*agent).is_none_or(|row| row.takes_calls()));
         self.commit(&self.registrations_without(name))?;
         with_state.iter().try_for_each(|agent| self.attached.checkpoints().reset(*agent, name))?;
         drop(one_at_a_time);
@@ -448,7 +448,7 @@ fn validate(declared: &Declaration, free_slots: u64) -> Result<(), AttachError> 
     if declared.on_event && (is_model || !declared.tools.is_empty()) {
         return Err(AttachError::CannotSubscribe(declared.name));
     }
-    if !declared.takes_jobs() && declared.skill != Skill::Run {
+    if !declared.takes_calls() && declared.skill != Skill::Run {
         return Err(AttachError::SkillWithoutSlots { name: declared.name, skill: declared.skill });
     }
     match declared.events_per_hour {

@@ -20,7 +20,7 @@ echo $(cat "$MESH30K_CONTEXT/version") $(wc -c <"$MESH30K_CONTEXT/data/weights")
 "#;
 
 #[test]
-fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
+fn context_switches_while_calls_run_and_an_offline_member_catches_up() {
     let mut lab = Lab::start();
     let [ana, ben, cleo] = &mut lab.members;
     let attaching = [&*ben, &*cleo].map(|host| {
@@ -36,11 +36,11 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     assert_eq!(report["acted"], 2, "{report}");
     let first = context_of(ben);
 
-    let long_job = start(ben, "long", "mesh30k run solver@ben --text wait");
-    let old_directory = wait_until("a job to start", OUTCOME_TIMEOUT, || {
+    let long_call = start(ben, "long", "mesh30k run solver@ben --text wait");
+    let old_directory = wait_until("a call to start", OUTCOME_TIMEOUT, || {
         fs::read_to_string(path(ben, "waiting")).map_err(|error| error.to_string())
     });
-    let jobs = start(ben, "jobs", "until [ -e go ]; do mesh30k run solver@ben --text x || exit; sleep 0.2; done");
+    let calls = start(ben, "calls", "until [ -e go ]; do mesh30k run solver@ben --text x || exit; sleep 0.2; done");
     cleo.node = None;
     write(ana, "config/version", "two");
     write(ana, "config/data/weights", vec![7; LARGE_BYTES]);
@@ -50,11 +50,11 @@ fn context_switches_while_jobs_run_and_an_offline_member_catches_up() {
     let new = format!("two {LARGE_BYTES}");
     assert_eq!(ok(ben, "mesh30k run solver@ben --text x"), new);
     write(ben, "go", "");
-    assert_eq!(long_job.ended().stdout.trim(), "one 1");
-    let jobs = jobs.ended();
-    let mut seen = Vec::from_iter(jobs.stdout.lines().chain([new.as_str()]));
+    assert_eq!(long_call.ended().stdout.trim(), "one 1");
+    let calls = calls.ended();
+    let mut seen = Vec::from_iter(calls.stdout.lines().chain([new.as_str()]));
     seen.dedup();
-    assert_eq!((jobs.code, seen), (Some(0), vec!["one 1", new.as_str()]));
+    assert_eq!((calls.code, seen), (Some(0), vec!["one 1", new.as_str()]));
     wait_until("the old context to be deleted", OUTCOME_TIMEOUT, || {
         if Path::new(&old_directory).exists() { Err(old_directory.clone()) } else { Ok(()) }
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_api::agents::{AttachAnswer, Declaration};
 use mesh30k_api::tasks::Stage;
-use mesh30k_api::work::Job;
+use mesh30k_api::work::LeasedCall;
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, Uftns};
@@ -66,13 +66,13 @@ fn status(client: &ApiClient, path: &str, body: &Value) -> u16 {
 }
 
 #[track_caller]
-fn next(worker: &ApiClient) -> Job {
-    let ask = || worker.post::<_, Option<Job>>("/v1/work/next?wait_ms=1000", &()).unwrap();
+fn next(worker: &ApiClient) -> LeasedCall {
+    let ask = || worker.post::<_, Option<LeasedCall>>("/v1/work/next?wait_ms=1000", &()).unwrap();
     wait_until("work comes", WAIT_MAX, || ask().ok_or_else(|| "none".to_owned()))
 }
 
-fn done(worker: &ApiClient, job: &Job, output: &str) -> u16 {
-    status(worker, &format!("/v1/work/{}/done", job.lease), &json!({ "output": output }))
+fn done(worker: &ApiClient, leased: &LeasedCall, output: &str) -> u16 {
+    status(worker, &format!("/v1/work/{}/done", leased.lease), &json!({ "output": output }))
 }
 
 pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
@@ -86,12 +86,12 @@ pub(super) fn tokens_are_scoped(mesh: &TestMesh) {
     }
     let asker = owner.clone();
     let trial = thread::spawn(move || asker.post::<_, Value>("/v1/agents/own/trial", &json!({ "input": "?" })));
-    let job = next(&own);
-    assert_eq!([&nobody, &owner, &spender, &other].map(|who| done(who, &job, "forged")), [401, 401, 401, 409]);
+    let leased = next(&own);
+    assert_eq!([&nobody, &owner, &spender, &other].map(|who| done(who, &leased, "forged")), [401, 401, 401, 409]);
     let call = |lease: Option<_>| json!({ "agent": "other", "input": "?", "lease": lease });
-    assert_eq!([&spender, &other].map(|who| status(who, "/v1/calls", &call(Some(job.lease)))), [400, 409]);
-    assert_eq!(["first", "second"].map(|output| done(&own, &job, output)), [200, 409]);
-    assert_eq!([None, Some(job.lease)].map(|lease| status(&own, "/v1/calls", &call(lease))), [400, 409]);
+    assert_eq!([&spender, &other].map(|who| status(who, "/v1/calls", &call(Some(leased.lease)))), [400, 409]);
+    assert_eq!(["first", "second"].map(|output| done(&own, &leased, output)), [200, 409]);
+    assert_eq!([None, Some(leased.lease)].map(|lease| status(&own, "/v1/calls", &call(lease))), [400, 409]);
     assert_eq!(trial.join().unwrap().unwrap()["output"], "first");
 }
 
@@ -115,13 +115,13 @@ pub(super) fn lost_task_fails_over_and_frozen_task_waits(mesh: &TestMesh) {
     assert_eq!(paid, [(second, Uftns(10_000))]);
 
     let task = user.detach(&format!("review --text '?' --host {} --key alice", mesh.id(2)));
-    let job = next(&steady);
+    let leased = next(&steady);
     user.ok(&format!("freeze --scope agent:{second} --reason drill"));
     wait_until("a heartbeat reports the freeze", WAIT_MAX, || {
-        let said = status(&steady, &format!("/v1/work/{}/heartbeat", job.lease), &json!({}));
+        let said = status(&steady, &format!("/v1/work/{}/heartbeat", leased.lease), &json!({}));
         if said == 409 { Ok(()) } else { Err(said.to_string()) }
     });
-    assert_eq!(done(&steady, &job, "frozen"), 409);
+    assert_eq!(done(&steady, &leased, "frozen"), 409);
     user.ok(&format!("thaw --scope agent:{second} --reason over"));
     assert_eq!(done(&steady, &next(&steady), "thawed"), 200);
     assert_eq!(user.ok(&format!("task wait {task}")), "thawed");
@@ -140,9 +140,9 @@ pub(super) fn answer_is_decrypted_only_after_payment(mesh: &mut TestMesh) {
     let (_, oracle) = attach(client(mesh, 2), "oracle", 60_000);
     user.wait_for_agents("oracle", 1);
     let task = user.detach("oracle --text '?' --key alice");
-    let job = next(&oracle);
+    let leased = next(&oracle);
     kill_process(validator, Signal::STOP).unwrap();
-    assert_eq!(done(&oracle, &job, ANSWER), 200);
+    assert_eq!(done(&oracle, &leased, ANSWER), 200);
     user.wait_for_stage(&task, Stage::Ran);
     mesh.kill(2);
     assert!(!can_read(), "the requester has the answer without having paid");

@@ -153,10 +153,10 @@ fn nested_call_is_not_the_owners(host: &Host) {
     let front = host.owner.clone().with_token(attached["token"].as_str().unwrap());
     let owner = host.owner.clone();
     thread::spawn(move || trial(&owner, "front", b"?"));
-    let job = wait_until("the job arrives", OUTCOME_TIMEOUT, || {
+    let leased = wait_until("the call arrives", OUTCOME_TIMEOUT, || {
         front.post::<_, Option<Value>>("/v1/work/next?wait_ms=1000", &()).unwrap().ok_or_else(String::new)
     });
-    let request = json!({ "agent": "private", "input": "?", "lease": job["lease"] });
+    let request = json!({ "agent": "private", "input": "?", "lease": leased["lease"] });
     let call: Value = front.post("/v1/calls", &request).unwrap();
     wait_refused(&host.owner, &call, "does not allow calls from tokens");
     host.owner.post::<_, Value>("/v1/agents/front/detach", &json!({})).unwrap();

@@ -117,7 +117,7 @@ fn answers_stream_and_stop(here: &Shell, thrifty: &Background) {
     assert!(refused.starts_with("HTTP/1.1 400") && refused.contains("I do not understand"), "{refused}");
 }
 
-/// Any caller could use up the limit with jobs that fail, or that it does not pay for.
+/// Any caller could use up the limit with calls that fail, or that it does not pay for.
 fn agent_cannot_spend_for_strangers(here: &Shell) {
     let answer = here.run(&["agent", "attach", "lavish", "--spend", "1", "--no-trial", "--", "cat"]);
     assert!(answer.code != Some(0) && unwrapped(&answer.stderr).contains("name its callers"), "{answer:?}");

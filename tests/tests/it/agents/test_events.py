@@ -1,4 +1,4 @@
-"""The Python SDK's side of events and held jobs, against a scripted node.
+"""The Python SDK's side of events and held calls, against a scripted node.
 
 It imports the single file of `mesh30k agent sdk`, which also exposes the internals.
 """
@@ -10,7 +10,7 @@ import unittest
 from unittest.mock import patch
 from urllib.parse import parse_qsl
 
-from mesh30k import OPEN_EVENTS_MAX, Attempt, Conflict, Job, Listener, Refuse, Refused
+from mesh30k import OPEN_EVENTS_MAX, Attempt, Call, Conflict, Listener, Refuse, Refused
 from mesh30k import start_loop, wait_listed, wall_us
 
 WAIT_S = 30
@@ -171,14 +171,14 @@ class Events(unittest.TestCase):
             node.expect("ready" if number < OPEN_EVENTS_MAX else "refused", event=str(number))
 
 
-class HeldJobs(unittest.TestCase):
-    def run_job(self, *answers):
-        """Runs a job whose requests to hold get these answers. Returns what happened."""
+class StartBarrier(unittest.TestCase):
+    def run_call(self, *answers):
+        """Runs a call whose requests to hold get these answers. Returns what happened."""
         self.answers = list(answers)
         self.steps = {}
         offer = {"lease": "l", "key": "k", "kind": "task", "input": "", "state": ""}
-        job = Job({**offer, "is_held": True}, self)
-        Attempt(job, self, LOOP).run(lambda _: self.steps.update(ran=wall_us()))
+        call = Call({**offer, "is_held": True}, self)
+        Attempt(call, self, LOOP).run(lambda _: self.steps.update(ran=wall_us()))
         return [step for step in self.steps if step != "heartbeat"]
 
     def post(self, path, body, _timeout):
@@ -190,13 +190,13 @@ class HeldJobs(unittest.TestCase):
 
     def test_start_is_reported_before_the_result(self):
         times = window()
-        self.assertEqual(self.run_job(None, times)[2:], ["done"])
+        self.assertEqual(self.run_call(None, times)[2:], ["done"])
         started_us = self.steps["started"]["started_us"]
         self.assertTrue(times["at_us"] <= started_us <= self.steps["ran"])
 
-    def test_late_or_cancelled_job_does_not_start(self):
+    def test_late_or_cancelled_call_does_not_start(self):
         for answer in [window(-2_000_000, 1_000_000), Refused(409, "cancelled")]:
-            self.assertEqual(self.run_job(answer), ["fail"])
+            self.assertEqual(self.run_call(answer), ["fail"])
 
 
 class Listing(unittest.TestCase):

@@ -1,4 +1,4 @@
-//! Extracts the text of a model server's answer, for jobs that are text in, text out.
+//! Extracts the text of a model server's answer, for calls that are text in, text out.
 
 use mesh30k_api::work::FailRequest;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};

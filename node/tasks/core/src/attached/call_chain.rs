@@ -23,7 +23,7 @@ pub struct CallChain {
 }
 
 impl CallChain {
-    /// Returns whether an agent's job waits for the result.
+    /// Returns whether an agent's call waits for the result.
     #[must_use]
     pub const fn is_nested(&self) -> bool {
         !self.callers.is_empty()

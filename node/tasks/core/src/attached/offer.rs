@@ -52,9 +52,9 @@ pub struct Offer {
     pub endpoint: Option<Endpoint>,
     /// The time at which the requester gives up, on the local machine's clock.
     pub deadline: Option<TimeMs>,
-    /// The agents that wait for this job, outermost first.
+    /// The agents that wait for this call, outermost first.
     pub callers: Vec<AgentId>,
-    /// True if the job has effects, so that the agent must not start it again after a crash.
+    /// True if the call has effects, so that the agent must not start it again after a crash.
     pub at_most_once: bool,
 }
 
@@ -77,10 +77,10 @@ struct OfferJson {
     /// The time at which the requester gives up, on the local machine's clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     deadline: Option<TimeMs>,
-    /// The agents that wait for this job, outermost first.
+    /// The agents that wait for this call, outermost first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     callers: Vec<AgentId>,
-    /// True if the job has effects, so that the agent must not start it again after a crash.
+    /// True if the call has effects, so that the agent must not start it again after a crash.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     at_most_once: bool,
 }
@@ -169,7 +169,7 @@ pub enum WorkError {
     /// No program is polling for this agent's work. The work did not start.
     #[error("no program is polling for this agent's work")]
     Absent,
-    /// The agent is already running its maximum number of concurrent jobs (slots). The work did not start.
+    /// The agent is already running its maximum number of concurrent calls (slots). The work did not start.
     #[error("all slots of the agent are in use")]
     Busy,
     /// The agent's circuit breaker is open. The work did not start.
@@ -185,8 +185,8 @@ pub enum WorkError {
     #[error("{}", describe_failure(.reason, *.exit_code))]
     Failed { reason: String, retry: bool, exit_code: Option<u8> },
     #[error(
-        "this agent does not hold that lease, because the job was completed, was cancelled or has expired; stop \
-         working on the job"
+        "this agent does not hold that lease, because the call was completed, was cancelled or has expired; stop \
+         working on the call"
     )]
     NoLease,
 }
@@ -207,7 +207,7 @@ impl WorkError {
     }
 }
 
-/// Describes a failed job in one sentence.
+/// Describes a failed call in one sentence.
 fn describe_failure(reason: &str, exit_code: Option<u8>) -> String {
     match (exit_code, reason.lines().rfind(|line| !line.trim().is_empty())) {
         (None, _) => reason.to_owned(),

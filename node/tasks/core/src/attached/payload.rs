@@ -1,4 +1,4 @@
-//! The JSON encoding of a job's input and output.
+//! The JSON encoding of a call's input and output.
 //!
 //! Bytes travel in one of two fields. Text stays readable in a field such as `output`. Anything else goes into the same
 //! field name with the suffix `_base64` (RFC 4648, with padding).

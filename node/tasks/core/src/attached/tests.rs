@@ -67,7 +67,7 @@ fn suspension_of_the_node_does_not_count_against_a_lease() {
 }
 
 #[test]
-fn successful_actions_do_not_hide_a_lost_job() {
+fn successful_actions_do_not_hide_a_lost_call() {
     let mut worker = at_work();
     worker.record_mut().on_action(1, true);
     assert_eq!(worker.record().reliability_ppm(1), Some(909_090));

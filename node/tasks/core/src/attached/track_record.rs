@@ -62,7 +62,7 @@ impl TrackRecord {
         median_and_p95(&self.prepare_us)
     }
 
-    /// Returns the times that decide the agent's class: those of its events or, with too few events, of its jobs.
+    /// Returns the times that decide the agent's class: those of its events or, with too few events, of its calls.
     #[must_use]
     pub fn response_us(&self) -> Option<(u64, u64)> {
         let mut samples = [&self.prepare_us, &self.work_us].into_iter();
@@ -70,8 +70,8 @@ impl TrackRecord {
     }
 
     /// Returns the success rate in the hour before `now_us`. The rate is smoothed with a prior, the default rate of a
-    /// new agent, so that a few outcomes cannot dominate it. Returns `None` without data. Jobs and actions have separate
-    /// rates, and the lower one counts.
+    /// new agent, so that a few outcomes cannot dominate it. Returns `None` without data. Calls and actions have
+    /// separate rates, and the lower one counts.
     #[must_use]
     pub fn reliability_ppm(&self, now_us: u64) -> Option<u32> {
         [&self.outcomes, &self.actions].into_iter().filter_map(|outcomes| outcomes.reliability_ppm(now_us)).min()

@@ -136,7 +136,7 @@ impl Worker {
         Ok(now_us.saturating_sub(*since_us))
     }
 
-    /// Records the start of a held job, so that the wait before it does not count as work.
+    /// Records the start of a held call, so that the wait before it does not count as work.
     pub fn on_started(&mut self, id: LeaseId, started_us: u64) {
         if let Some((_, Stage::Leased { since_us, .. })) = self.open.get_mut(&id) {
             *since_us = started_us.max(*since_us);

@@ -1,4 +1,4 @@
-# The job that a handler receives, and the calls that it can make.
+# The call that a handler receives, and the nested calls that it can make.
 
 from __future__ import annotations
 
@@ -38,8 +38,8 @@ class RunResult:
     error: str | None
 
 
-class Job:
-    """A work item. Its methods may be called from any thread."""
+class Call:
+    """A call to an agent. Its methods may be called from any thread."""
 
     def __init__(self, offer: dict[str, Any], node: Node) -> None:
         self.lease: str = offer["lease"]
@@ -53,20 +53,20 @@ class Job:
         self.state: str = offer["state"]
         #: For questions: {"id": ..., "at_us": T by this machine's clock}.
         self.event: dict[str, Any] | None = offer.get("event")
-        #: The directory of the shared context, if any. It stays the same during the job.
+        #: The directory of the shared context, if any. It stays the same during the call.
         self.context: Path | None = Path(offer["context"]) if offer.get("context") else None
-        #: True if the job starts at one instant with others, as `--together` requests.
+        #: True if the call starts at one instant with others, as `--together` requests.
         self.is_held: bool = offer.get("is_held", False)
         #: For clients of the model gateway: a path such as "chat/completions".
         self.endpoint: str | None = offer.get("endpoint")
         #: When the requester gives up, as a `time.time()` value. None if never.
         self.deadline: float | None = (
             offer["deadline"] / 1000 if "deadline" in offer else None)
-        #: The ids of the agents that wait for this job, outermost first.
+        #: The ids of the agents that wait for this call, outermost first.
         self.callers: list[int] = offer.get("callers", [])
         #: Set by models: {"prompt_tokens": ..., "completion_tokens": ...}.
         self.usage: dict[str, int] | None = None
-        #: Set when the job is cancelled or reassigned to another agent.
+        #: Set when the call is cancelled or reassigned to another agent.
         self.stopped = threading.Event()
         self._node, self._lock = node, threading.Lock()
         self._log: list[str] = []
@@ -130,7 +130,7 @@ class Job:
         self.state = state
 
     def progress(self, text: object) -> None:
-        """Logs to `mesh30k agent logs`. Raises Fail if the job was cancelled."""
+        """Logs to `mesh30k agent logs`. Raises Fail if the call was cancelled."""
         if self.stopped.is_set():
             raise Fail("the work was cancelled", retry=True)
         self._log.append(str(text))
@@ -138,8 +138,9 @@ class Job:
     def call(self, agent: str, input: str, *, timeout: float | None = None) -> str:
         """Sends text to another agent or a model, and returns its answer.
 
-        `agent` is a name, `name@account`, "infer" or "review". The call ends with this
-        job, or after `timeout` seconds. The agent's owner pays. Raises CallFailed.
+        `agent` is a name, `name@account`, "infer" or "review". The nested call ends
+        with this one, or after `timeout` seconds. The agent's owner pays.
+        Raises CallFailed.
         """
         request = {"skill" if agent in SKILLS else "agent": agent, "input": input}
         return str(self._submit(agent, request, timeout)["output"])
@@ -184,7 +185,7 @@ class Job:
     def _submit(
         self, name: str, request: Mapping[str, object], timeout: float | None
     ) -> Any:
-        # A retried job repeats its request ids, so it does not pay for a call twice.
+        # A retried call repeats its request ids, so it does not pay for them twice.
         digest = hashlib.sha256(json.dumps(request, sort_keys=True).encode()).hexdigest()
         with self._lock:
             self._calls[digest] += 1
@@ -198,7 +199,7 @@ class Job:
                 call = self._node.get(f"/v1/calls/{call['id']}?wait_ms=5000")
             if call["state"] == "done":
                 return call
-            cause = call.get("reason", "the job has ended")
+            cause = call.get("reason", "the parent call has ended")
         except REQUEST_ERRORS as error:
             cause = str(error)
         if len(cause) > CAUSE_CHARS_MAX:

@@ -13,9 +13,9 @@ use crate::files::read_text;
 /// Guard for the private temporary directory. Dropping it removes the directory.
 ///
 /// A dedicated directory lets the program replace the state file atomically with a rename.
-pub(super) struct JobDir(PathBuf);
+pub(super) struct RunDir(PathBuf);
 
-impl JobDir {
+impl RunDir {
     pub(super) fn create(state: &str) -> Result<Self> {
         let name = getrandom::u64().map_err(|error| anyhow!("cannot generate a random directory name: {error}"))?;
         let folder = std::env::temp_dir().join(format!("mesh30k-state-{name:016x}"));
@@ -53,7 +53,7 @@ impl JobDir {
     }
 }
 
-impl Drop for JobDir {
+impl Drop for RunDir {
     fn drop(&mut self) {
         // If removal fails, the operating system eventually cleans up its temporary directory.
         let _ = fs::remove_dir_all(&self.0);
