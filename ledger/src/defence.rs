@@ -18,7 +18,7 @@ pub(crate) enum Defence {
     KeyBeforePayment,
     /// A revealed key must open the receipt's hash lock.
     HashLock,
-    /// A proof of a false receipt refunds its held payment.
+    /// A proof of a false receipt refunds its locked payment.
     RefundOnProof,
     /// A proof of a false receipt needs a quorum of the validators.
     ProofQuorum,

@@ -3,7 +3,7 @@
 use crate::features::awards::Award;
 use crate::features::carbon::{CreditRecord, CreditTotals};
 use crate::features::dividends::DividendRecord;
-use crate::features::escrow::{Escrow, EscrowStatus, HeldPayment};
+use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment};
 use crate::features::governance::{Proposal, ProposalStatus};
 use crate::features::grants::GrantRecord;
 use crate::features::payments::ScheduleRecord;
@@ -185,7 +185,7 @@ fn difference(was: u128, is: u128) -> i128 {
 const HOLDERS: &[&[u8]] = &[
     &[keyspace::ACCOUNTS],
     &[keyspace::ESCROWS],
-    HeldPayment::PREFIX,
+    LockedPayment::PREFIX,
     Proposal::PREFIX,
     ScheduleRecord::PREFIX,
     Award::PREFIX,
@@ -205,8 +205,8 @@ fn held(key: &[u8], value: &[u8]) -> Result<Amounts, StateError> {
         let open = proposal.status == ProposalStatus::Active;
         return Ok([0, 0, 0, if open { u128::from(proposal.deposit.0) } else { 0 }, 0]);
     }
-    if key.starts_with(HeldPayment::PREFIX) {
-        return Ok(locked(decode_record::<HeldPayment>(key, value)?.locked().0));
+    if key.starts_with(LockedPayment::PREFIX) {
+        return Ok(locked(decode_record::<LockedPayment>(key, value)?.locked().0));
     }
     if key.starts_with(ScheduleRecord::PREFIX) {
         let schedule: ScheduleRecord = decode_record(key, value)?;

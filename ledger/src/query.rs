@@ -27,8 +27,8 @@ pub use members::{invitations, member, members, membership_digest, network_kind,
 pub use safety::{freeze, freeze_bars, freezes, policy};
 pub use simulation::{Simulation, simulate_proposal};
 pub use tasks::{
-    held_earnings, held_payment, host_bond, is_jailed, is_slashable_receipt, locked_for_work, locked_payments,
-    needed_reserve, purpose_counts, scheduling_priority,
+    host_bond, is_jailed, is_slashable_receipt, locked_earnings, locked_for_work, locked_payment, needed_reserve,
+    purpose_counts, scheduling_priority, unrevealed_payments,
 };
 pub use upgrades::{pending_upgrade, protocol};
 

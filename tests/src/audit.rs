@@ -63,7 +63,7 @@ impl Audit {
         Self { locked_before: locked(&api), api, before }
     }
 
-    /// Waits until the node's tasks are settled and nothing new is locked but held payments, and returns what happened.
+    /// Waits until the node's tasks are settled and nothing new is locked but payments, and returns what happened.
     ///
     /// # Panics
     /// Panics if money stays locked, a job was paid twice in one task, or the payer lost anything but prices and fees.
@@ -75,11 +75,11 @@ impl Audit {
             unsettled.map_or(Ok(()), |task| Err(format!("{task:?}")))
         });
         wait_until("all locked money is paid or refunded", OUTCOME_TIMEOUT, || {
-            let held_uftns = self.so_far().held_uftns();
+            let locked_payments_uftns = self.so_far().locked_payments_uftns();
             match locked(&self.api) {
-                now if now.0 <= self.locked_before.0 + held_uftns => Ok(()),
+                now if now.0 <= self.locked_before.0 + locked_payments_uftns => Ok(()),
                 now => Err(format!(
-                    "{now} is locked, {held_uftns} uFTNS of it held, and {} was before",
+                    "{now} is locked, {locked_payments_uftns} uFTNS of it in payments, and {} was before",
                     self.locked_before
                 )),
             }
@@ -144,8 +144,8 @@ impl Statement {
         self.payments.iter().map(|payment| payment.price.total.0).sum()
     }
 
-    /// Returns the sum of the held payments. No test runs until a hold ends.
-    fn held_uftns(&self) -> u64 {
+    /// Returns the sum of the locked payments. No test runs until a lock ends.
+    fn locked_payments_uftns(&self) -> u64 {
         let sealed = self.payments.iter().filter(|payment| payment.receipt.report.seal.is_some());
         sealed.map(|payment| payment.price.total.0).sum()
     }

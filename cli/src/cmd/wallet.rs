@@ -175,8 +175,8 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     if !row.grant_uftns.is_zero() {
         out.line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
     }
-    if !row.held_uftns.is_zero() {
-        out.line(format!("and earnings of {}, which the ledger holds for about an hour", row.held_uftns));
+    if !row.locked_earnings_uftns.is_zero() {
+        out.line(format!("and earnings of {}, which the ledger locks for about an hour", row.locked_earnings_uftns));
     }
     Ok(out)
 }

@@ -232,8 +232,8 @@ impl Summary<'_> {
         };
         let (balance, grant) =
             self.state.account.as_ref().map(|row| (row.balance_uftns, row.grant_uftns)).unwrap_or_default();
-        let held = self.state.account.as_ref().map_or(Uftns::ZERO, |row| row.held_uftns);
-        let more = [(grant, "granted for fees"), (held, "held")];
+        let locked = self.state.account.as_ref().map_or(Uftns::ZERO, |row| row.locked_earnings_uftns);
+        let more = [(grant, "granted for fees"), (locked, "locked")];
         let more: String = more
             .iter()
             .filter(|(amount, _)| !amount.is_zero())

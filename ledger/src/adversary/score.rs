@@ -72,7 +72,7 @@ impl Score {
     }
 }
 
-/// The figures of one world that the objectives compare, after its held payments are settled.
+/// The figures of one world that the objectives compare, after its locked payments are settled.
 pub(super) struct Books {
     /// The coalition's balances, stakes, credits and locked funds, and the outputs that it received less those that it
     /// delivered.

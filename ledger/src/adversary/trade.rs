@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::scenario::{CUSTOMER, HOUR_MS, Party, SCRIPT, Step, owner, party};
 use super::world::{Attempt, World, secret};
 use crate::features::escrow::{
-    Attestation, FUEL_PER_UNIT, HoldStatus, PROOF_WINDOW_MS, REVEAL_WINDOW_MS, Seal, TaskReceipt,
+    Attestation, FUEL_PER_UNIT, LockStatus, PROOF_WINDOW_MS, REVEAL_WINDOW_MS, Seal, TaskReceipt,
 };
 use crate::operation::{Buy, Effect, EscrowRelease, Operation, PaymentKey, ProveFalseReceipt, RevealKeys};
 use crate::outcome::Outcome;
@@ -148,7 +148,7 @@ impl World {
         Some(())
     }
 
-    /// Lets time pass until the ledger has paid or refunded every held payment.
+    /// Lets time pass until the ledger has paid or refunded every locked payment.
     pub(super) fn settle(&mut self) {
         if !self.trades.is_empty() {
             self.pass(REVEAL_WINDOW_MS.max(PROOF_WINDOW_MS));
@@ -168,7 +168,7 @@ impl World {
     /// Forgets the trades that the ledger has paid or refunded.
     pub(super) fn drop_settled_trades(&mut self) {
         let mut trades = std::mem::take(&mut self.trades);
-        trades.retain(|trade| !matches!(self.status(trade), None | Some(HoldStatus::Refunded)));
+        trades.retain(|trade| !matches!(self.status(trade), None | Some(LockStatus::Refunded)));
         self.trades = trades;
     }
 
@@ -188,7 +188,7 @@ impl World {
                 self.react(trade.host, &Operation::RevealKeys(RevealKeys { keys }));
             }
             // Validators check the bytes only with the key that the seal names.
-            let is_key_public = self.status(&trade) == Some(HoldStatus::Revealed(output_key(&payment)));
+            let is_key_public = self.status(&trade) == Some(LockStatus::Revealed(output_key(&payment)));
             if trade.requester.is_honest && trade.is_false && is_key_public {
                 self.react(trade.requester, &Operation::ProveFalseReceipt(self.accusation(&trade)));
             }
@@ -231,12 +231,12 @@ impl World {
         *self.off_ledger.entry(payer.name).or_default() += i128::from(outcome.fee().0 + market_fee.0);
     }
 
-    fn status(&self, trade: &Trade) -> Option<HoldStatus> {
-        query::held_payment(&self.state, &trade.payment).unwrap().map(|held| held.status)
+    fn status(&self, trade: &Trade) -> Option<LockStatus> {
+        query::locked_payment(&self.state, &trade.payment).unwrap().map(|held| held.status)
     }
 
     fn is_locked(&self, trade: &Trade) -> bool {
-        self.status(trade) == Some(HoldStatus::Locked)
+        self.status(trade) == Some(LockStatus::Unrevealed)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Scheduled actions. Before its transactions, each block runs the due actions, earliest first.
 
-use crate::features::escrow::{Escrow, close, hold, mandate_record};
+use crate::features::escrow::{Escrow, close, hash_lock, mandate_record};
 use crate::features::governance::canary;
 use crate::features::governance::{elections, lifecycle};
 use crate::features::payments::schedule;
@@ -65,7 +65,7 @@ fn run_action(working: &mut WorkingState<'_>, due: &Due, events: &mut Vec<DueEve
             working.remove(Escrow::key(escrow));
             Ok(())
         }
-        Due::HoldEnds(payment) => hold::expire(working, payment, events),
+        Due::LockEnds(payment) => hash_lock::expire(working, payment, events),
         Due::FreezeEnds(scope) => freeze::operations::expire(working, scope, events),
         Due::Payment(schedule) => schedule::pay_due(working, schedule, events),
         Due::QuarterEnds => dividends::end_quarter(working, events),

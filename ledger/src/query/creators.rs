@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Answer, State};
-use crate::features::escrow::{Escrow, HeldPayment};
+use crate::features::escrow::{Escrow, LockedPayment};
 use crate::features::governance::{Proposal, VoteRecord};
 use crate::features::market::{Listing, Purchase};
 use crate::features::payments::ScheduleRecord;
@@ -38,8 +38,8 @@ pub fn visit_created_records(state: State<'_>, mut each: impl FnMut(CreatedRecor
         let escrow: Escrow = decode_record(key, value)?;
         found(Some(escrow.manager), key, value, 0)
     })?;
-    visit(state, HeldPayment::PREFIX, |key, value| {
-        let payment: HeldPayment = decode_record(key, value)?;
+    visit(state, LockedPayment::PREFIX, |key, value| {
+        let payment: LockedPayment = decode_record(key, value)?;
         found(super::escrow(state, &payment.escrow)?.map(|escrow| escrow.manager), key, value, 0)
     })?;
     visit(state, ScheduleRecord::PREFIX, |key, value| {

@@ -5,7 +5,7 @@ use super::{
     tip,
 };
 use crate::defence::Defence;
-use crate::features::escrow::{Escrow, EscrowStatus, HeldPayment, TaskReceipt, false_receipt};
+use crate::features::escrow::{Escrow, EscrowStatus, LockedPayment, TaskReceipt, false_receipt};
 use crate::features::pricing::{ChargeTerms, Reserve};
 use crate::features::priority::SchedulingPriority;
 use crate::features::staking::StakeRole;
@@ -25,28 +25,28 @@ pub fn locked_for_work(state: State<'_>, limit: usize) -> Answer<Uftns> {
     Ok(Uftns(open.fold(0, |sum: u64, (_, escrow)| sum.saturating_add(escrow.locked.0))))
 }
 
-/// Returns a held payment, or `None` if it was never made, has reached its host, or was refunded over a week ago.
+/// Returns a locked payment, or `None` if it was never made, has reached its host, or was refunded over a week ago.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn held_payment(state: State<'_>, id: &Hash) -> Answer<Option<HeldPayment>> {
-    read(state, &HeldPayment::key(id))
+pub fn locked_payment(state: State<'_>, id: &Hash) -> Answer<Option<LockedPayment>> {
+    read(state, &LockedPayment::key(id))
 }
 
 /// Returns the sum of the base prices that the ledger holds for a host's account.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn held_earnings(state: State<'_>, worker: &AccountId) -> Answer<Uftns> {
-    Ok(read(state, &HeldPayment::total_key(worker))?.unwrap_or(Uftns::ZERO))
+pub fn locked_earnings(state: State<'_>, worker: &AccountId) -> Answer<Uftns> {
+    Ok(read(state, &LockedPayment::total_key(worker))?.unwrap_or(Uftns::ZERO))
 }
 
 /// Returns up to `limit` payments whose keys a host's account has not revealed yet, as `(id, hash lock)` pairs.
 ///
 /// # Errors
 /// Fails if the state cannot be read.
-pub fn locked_payments(state: State<'_>, worker: &AccountId, limit: usize) -> Answer<Vec<(Hash, Hash)>> {
-    let prefix = HeldPayment::locks_prefix(worker);
+pub fn unrevealed_payments(state: State<'_>, worker: &AccountId, limit: usize) -> Answer<Vec<(Hash, Hash)>> {
+    let prefix = LockedPayment::locks_prefix(worker);
     named(state, &prefix, &prefix, limit)
 }
 

@@ -34,8 +34,8 @@ pub enum Due {
     DecideCanary(ProposalId),
     /// Pay a queued award, or forget a proposed one.
     AwardDeadline(Hash),
-    /// Pay a held payment to its host, refund it, or forget its refund.
-    HoldEnds(Hash),
+    /// Pay a locked payment to its host, refund it, or forget its refund.
+    LockEnds(Hash),
     /// Delete the record of a closed escrow.
     DeleteEscrow(EscrowId),
     /// Delete the record of a mandate that has expired long ago.
@@ -51,7 +51,7 @@ pub(crate) enum Lane {
     Refunds,
     /// Unbonding stake and awards.
     Timelocks,
-    /// Scheduled and held payments.
+    /// Scheduled and locked payments.
     Payments,
     /// Vote counts, elections and the execution of proposals.
     Governance,
@@ -75,7 +75,7 @@ impl Due {
             FreezeEnds(_) | QuarterEnds => Lane::Control,
             EscrowDeadline(_) | MandateExpires(_) => Lane::Refunds,
             Unbonding(_) | AwardDeadline(_) => Lane::Timelocks,
-            Payment(_) | HoldEnds(_) => Lane::Payments,
+            Payment(_) | LockEnds(_) => Lane::Payments,
             DeleteEscrow(_) | DeleteMandate(_) => Lane::Cleanup,
         }
     }

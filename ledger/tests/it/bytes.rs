@@ -205,7 +205,7 @@ fn escrow_operations(world: &World) -> Vec<(&'static str, Operation)> {
     let mandate = tasks::mandate_terms(world).sign(&world.context, &[&alice()]);
     vec![
         ("escrow_open.mandate", tasks::open_with(world, &mandate, 2)),
-        ("reveal_keys", crate::held_payments::reveal(&[(Hash::of(b"payment"), Hash::of(b"key"))])),
+        ("reveal_keys", crate::locked_payments::reveal(&[(Hash::of(b"payment"), Hash::of(b"key"))])),
         ("escrow_cancel", Operation::EscrowCancel(EscrowCancel { escrow: Hash::of(b"e") })),
         ("prove_false_receipt", Operation::ProveFalseReceipt(tasks::false_receipt(world, task_receipt(world), &[2]))),
     ]

@@ -16,7 +16,7 @@ pub struct AccountRow {
     #[serde(default)]
     pub grant_uftns: Uftns,
     /// Earnings that the ledger still holds. They reach the balance an hour after the host has published their keys.
-    pub held_uftns: Uftns,
+    pub locked_earnings_uftns: Uftns,
     /// Nonce of the next transaction that the ledger will execute for the account.
     pub next_nonce: u64,
     /// Nonce to use for a new transaction: the lowest one that is neither used nor pending on this node.

@@ -25,7 +25,7 @@ export function show({ status, account, earnings }) {
   if (earnings) day(earnings, status.final_time);
   facts(at('node-facts'), [
     ['Balance', account && !isPrivate() ? tokens(account.balance_uftns) : null],
-    ['Held earnings', account?.held_uftns ? tokens(account.held_uftns) : null],
+    ['Locked earnings', account?.locked_earnings_uftns ? tokens(account.locked_earnings_uftns) : null],
     ['Grant for fees', account?.grant_uftns ? tokens(account.grant_uftns) : null],
     ['Estimated task energy', total?.energy_mj ? `${energy(total.energy_mj)}, ${TOTAL_METHOD}` : null],
     ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],

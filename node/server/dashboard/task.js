@@ -109,7 +109,7 @@ function show(task) {
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
     ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
-    ['Held in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
+    ['Locked in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],
     ...footprint(bill, Boolean(task.resources)),
     ['False receipts from', task.liars.map(nodeName).join(', ')],

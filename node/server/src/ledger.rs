@@ -191,17 +191,17 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         Ok::<_, mesh30k_ledger::state::StateError>((
             query::account(state, id)?,
             query::grant(state, id)?,
-            query::held_earnings(state, id)?,
+            query::locked_earnings(state, id)?,
             query::tip(state)?,
         ))
     });
-    let (account, grant_uftns, held_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
+    let (account, grant_uftns, locked_earnings_uftns, tip) = read.map_err(|error| ApiError::internal(&error))?;
     let account = account.ok_or_else(|| no_account(id, tip.height))?;
     Ok(AccountRow {
         account: *id,
         balance_uftns: account.balance,
         grant_uftns,
-        held_uftns,
+        locked_earnings_uftns,
         next_nonce: account.nonce,
         pending_nonce: state.ledger().transactions().pending_nonce(id, account.nonce),
         height: tip.height,

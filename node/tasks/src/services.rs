@@ -10,7 +10,7 @@ use mesh30k_grid::GridHandle;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::features::carbon::{Footprint, Intensity, IntensitySource, Location};
-use mesh30k_ledger::features::escrow::{HoldStatus, TaskReceipt, TaskReport};
+use mesh30k_ledger::features::escrow::{LockStatus, TaskReceipt, TaskReport};
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::parameters::Parameter;
 use mesh30k_ledger::query;
@@ -108,9 +108,9 @@ impl Services {
     }
 
     /// Returns the status of the payment for a sealed report, or `None` if it was never made or has reached its host.
-    pub(crate) fn hold_status(&self, report: &TaskReport) -> Result<Option<HoldStatus>, StateError> {
+    pub(crate) fn lock_status(&self, report: &TaskReport) -> Result<Option<LockStatus>, StateError> {
         let id = report.payment_id(&self.ledger.reader().context());
-        Ok(self.ledger.reader().read(|state| query::held_payment(state, &id))?.map(|payment| payment.status))
+        Ok(self.ledger.reader().read(|state| query::locked_payment(state, &id))?.map(|payment| payment.status))
     }
 
     /// Returns the price of 10^9 fuel that governance has set as the reference.

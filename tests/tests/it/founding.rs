@@ -149,7 +149,7 @@ fn trade(buyer: &Person, seller: &Person) {
     assert!(buyer.run_ok("run shout --text hello").contains("HELLO"));
     wait_until("the ledger holds the default price for the seller", TIMEOUT, || {
         let row: AccountRow = serde_json::from_str(&seller.run_ok("wallet balance node --json")).unwrap();
-        if (row.balance_uftns.0, row.held_uftns.0) == (0, 10_000) { Ok(()) } else { Err(format!("{row:?}")) }
+        if (row.balance_uftns.0, row.locked_earnings_uftns.0) == (0, 10_000) { Ok(()) } else { Err(format!("{row:?}")) }
     });
 }
 

@@ -69,7 +69,7 @@ fn tasks_pay_royalties_and_agents(mesh: &TestMesh, said: &str) {
     let tasks = mesh.api(1).as_owner().unwrap().tasks().unwrap();
     let royalty_uftns: u64 = tasks.iter().map(|task| task.bill.royalty_uftns.0).sum();
     assert!(runs == 1 && (5..20).contains(&royalty_uftns), "{runs} runs paid {royalty_uftns} uFTNS");
-    // The ledger's tests of held payments cover the end of the hold.
+    // The ledger's tests of locked payments cover the end of the lock.
     assert_eq!(earned, Uftns::ZERO, "the royalty is still held");
     assert!(said.contains("agent Converts text to upper case 0.050000 FTNS yes"));
     let agent = listing(mesh, "agent").record;

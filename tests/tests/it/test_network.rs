@@ -89,7 +89,7 @@ impl Person {
     fn sees_earnings(&self) {
         wait_until("the ledger holds the price for the host", OUTCOME_TIMEOUT, || {
             let row = self.account();
-            if row.held_uftns.is_zero() { Err(format!("{row:?}")) } else { Ok(()) }
+            if row.locked_earnings_uftns.is_zero() { Err(format!("{row:?}")) } else { Ok(()) }
         });
     }
 }

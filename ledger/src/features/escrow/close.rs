@@ -48,7 +48,7 @@ pub(super) fn close(
 /// Stores a changed escrow. If nothing can change it any more, schedules its deletion.
 pub(super) fn store(working: &mut WorkingState<'_>, id: &EscrowId, escrow: &Escrow) -> Result<(), ExecError> {
     working.write(Escrow::key(id), escrow);
-    if escrow.status != EscrowStatus::Open && escrow.held_parts == 0 {
+    if escrow.status != EscrowStatus::Open && escrow.locked_parts == 0 {
         let delete_at = working.steady_now()?.plus_ms(CLOSED_ESCROW_MS);
         working.schedule(delete_at, &Due::DeleteEscrow(*id));
     }

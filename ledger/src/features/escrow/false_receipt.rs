@@ -4,7 +4,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Attestation, TaskReceipt, TaskReport, hold};
+use super::{Attestation, TaskReceipt, TaskReport, hash_lock};
 use crate::defence::Defence;
 use crate::features::staking::StakeRole;
 use crate::features::staking::slash::{Slashed, penalize};
@@ -44,7 +44,7 @@ impl ProveFalseReceipt {
         let punished = punished_key(working, report);
         working.write(punished, &call.id);
         if Defence::RefundOnProof.is_on() {
-            hold::refund(working, &report.payment_id(&context))?;
+            hash_lock::refund(working, &report.payment_id(&context))?;
         }
         let (amount, reward) = penalize(working, &host, StakeRole::Host, WHOLE_BOND_PPM, &call.account)?;
         let jailed_until = working.jail(&host, &call.id)?;
@@ -67,14 +67,14 @@ impl ProveFalseReceipt {
 
 /// Returns the account that is liable for a receipt.
 ///
-/// The release has checked the signatures of a held payment's report. A host therefore stays liable during the hold, even
-/// if it is deregistered or replaces its key.
+/// The release has checked the signatures of a locked payment's report. A host therefore stays liable during the lock,
+/// even if it is deregistered or replaces its key.
 pub(crate) fn signer(working: &WorkingState<'_>, receipt: &TaskReceipt) -> Result<AccountId, ExecError> {
     let report = &receipt.report;
     let context = &working.chain.context;
     // The id covers everything but the seal.
-    let held = hold::read_held(working, &report.payment_id(context))?;
-    if let Some(payment) = held.filter(|payment| report.seal == Some(payment.seal)) {
+    let locked = hash_lock::read_locked(working, &report.payment_id(context))?;
+    if let Some(payment) = locked.filter(|payment| report.seal == Some(payment.seal)) {
         return Ok(payment.worker);
     }
     let host: NodeRecord = working.read(&NodeRecord::key(report.host))?.ok_or(Rejection::UnknownNode(report.host))?;

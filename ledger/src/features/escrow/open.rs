@@ -85,7 +85,7 @@ impl EscrowOpen {
             locked,
             released: vec![0; bytes],
             released_parts: 0,
-            held_parts: 0,
+            locked_parts: 0,
             deadline: working.set_deadline(self.release_deadline, &Due::EscrowDeadline(call.id)),
             status: EscrowStatus::Open,
         };

@@ -1,4 +1,4 @@
-//! Paying out a part: at its release if it has no seal, and otherwise at the end of its hold.
+//! Paying out a part: at its release if it has no seal, and otherwise at the end of its lock.
 
 use super::Escrow;
 use crate::features::carbon::credits;

@@ -50,7 +50,7 @@ pub struct Escrow {
     /// Number of released parts.
     pub released_parts: u32,
     /// Number of released parts whose payment the ledger still holds.
-    pub held_parts: u32,
+    pub locked_parts: u32,
     /// Time at which the remaining funds are refunded.
     pub deadline: Deadline,
     /// The current status.

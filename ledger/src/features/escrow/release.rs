@@ -9,7 +9,7 @@ use super::close::{close, refund, store};
 use super::false_receipt::must_be_unpunished;
 use super::own::managed_open_escrow;
 use super::payout::pay_out;
-use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, hold, mandate_record};
+use super::{Escrow, EscrowStatus, TaskReceipt, TaskReport, hash_lock, mandate_record};
 use crate::defence::Defence;
 use crate::features::carbon::report_intensity::MAX_INTENSITY_MG_PER_KWH;
 use crate::features::carbon::{Footprint, credits, estimated_energy_mj};
@@ -57,7 +57,7 @@ pub struct PartReleased {
     pub footprint: Footprint,
     /// The part of the footprint that the opener's retired credits offset, in micrograms.
     pub offset_ug: u64,
-    /// The carbon credits that the opener earned, in micrograms. A held payment brings them when it is paid out.
+    /// The carbon credits that the opener earned, in micrograms. A locked payment brings them when it is paid out.
     pub credits_ug: u64,
     /// The amount refunded to the opener.
     pub returned: Uftns,
@@ -139,8 +139,8 @@ fn pay(
             // A host could otherwise use up the only proof before it is paid.
             must_be_unpunished(working, report)?;
             let id = report.payment_id(&working.chain.context);
-            hold::begin(working, &id, seal, released)?;
-            escrow.held_parts = escrow.held_parts.saturating_add(1);
+            hash_lock::begin(working, &id, seal, released)?;
+            escrow.locked_parts = escrow.locked_parts.saturating_add(1);
         }
         _ => released.credits_ug = pay_out(working, escrow, &worker, &price, credits_ug)?,
     }

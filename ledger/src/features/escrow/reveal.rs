@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use super::{HeldPayment, HoldStatus, Seal, hold};
+use super::{LockStatus, LockedPayment, Seal, hash_lock};
 use crate::defence::Defence;
 use crate::rejection::{Field, Missing, Rejection, within};
 use crate::types::{AccountId, Hash};
@@ -26,7 +26,7 @@ pub struct RevealKeys {
     pub keys: Vec<PaymentKey>,
 }
 
-/// The key that unlocks a held payment.
+/// The key that unlocks a locked payment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 pub struct PaymentKey {
     /// The id of the payment.
@@ -48,7 +48,7 @@ impl RevealKeys {
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<KeysRevealed, ExecError> {
         self.check(working, &call.account)?;
         for revealed in &self.keys {
-            hold::reveal(working, &revealed.payment, revealed.output_key)?;
+            hash_lock::reveal(working, &revealed.payment, revealed.output_key)?;
         }
         Ok(KeysRevealed { count: self.keys.len() as u64 })
     }
@@ -58,9 +58,9 @@ impl RevealKeys {
         within(Field::Keys, self.keys.len() as u64, 1, MAX_REVEALED_KEYS as u64)?;
         let mut seen = BTreeSet::new();
         for revealed in &self.keys {
-            let payment: Option<HeldPayment> = working.read(&HeldPayment::key(&revealed.payment))?;
+            let payment: Option<LockedPayment> = working.read(&LockedPayment::key(&revealed.payment))?;
             let is_unlocked = payment.is_some_and(|payment| {
-                payment.status == HoldStatus::Locked
+                payment.status == LockStatus::Unrevealed
                     && payment.worker == *sender
                     && (payment.seal.lock == Seal::lock_of(&revealed.output_key) || !Defence::HashLock.is_on())
             });

@@ -139,8 +139,8 @@ impl TaskReport {
         signing_hash(Domain::TaskReceipt, context, &encode(self))
     }
 
-    /// Returns the id of the [`HeldPayment`](super::HeldPayment) for this report. It covers everything but the seal, so
-    /// the host can derive the output's key from it.
+    /// Returns the id of the [`LockedPayment`](super::LockedPayment) for this report. It covers everything but the
+    /// seal, so the host can derive the output's key from it.
     #[must_use]
     pub fn payment_id(&self, context: &ChainContext) -> Hash {
         Self { seal: None, ..*self }.signing_hash(context)

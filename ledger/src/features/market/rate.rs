@@ -45,7 +45,7 @@ impl Rate {
     }
 }
 
-/// Updates the weight of a buyer's rating after a held payment, because buyers usually rate before the hold ends.
+/// Updates the weight of a buyer's rating after a locked payment, because buyers usually rate before the lock ends.
 pub(crate) fn reweigh(working: &mut WorkingState<'_>, id: &Hash, buyer: &AccountId) -> Result<(), ExecError> {
     let key = Purchase::key(buyer, id);
     let Some(purchase) = working.read::<Purchase>(&key)? else { return Ok(()) };

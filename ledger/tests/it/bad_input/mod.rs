@@ -14,7 +14,7 @@ mod scene;
 mod table;
 
 use crate::common::{World, key, mesh};
-use crate::{held_payments, update_agents};
+use crate::{locked_payments, update_agents};
 use mesh30k_ledger::codec::{decode, encode};
 use mesh30k_ledger::invariants;
 use mesh30k_ledger::keys::SecretKey;
@@ -39,7 +39,7 @@ pub fn for_examples(mut each: impl FnMut(&World, SecretKey, Operation)) {
         each(&private, key(1), op);
     }
     each(&update_agents::world(), key(1), update_agents::update(&[1], true));
-    let (holding, reveal) = held_payments::example();
+    let (holding, reveal) = locked_payments::example();
     each(&holding, key(1), reveal);
     let (world, operations) = crate::governance::examples::valid();
     for (who, op) in operations {

@@ -20,7 +20,7 @@ use crate::common::economy::HOUR_MS;
 use crate::common::recording::{BlockResult, Entry, record};
 use crate::common::{World, genesis};
 use crate::sequence::{Driver, Trusting};
-use crate::{bad_input, held_payments};
+use crate::{bad_input, locked_payments};
 
 const RANDOM_STEPS: u64 = 1_500;
 
@@ -33,7 +33,7 @@ fn scenarios() {
         let_deadlines_pass(world);
     });
     // This host withholds its key.
-    let_deadlines_pass(held_payments::example().0);
+    let_deadlines_pass(locked_payments::example().0);
     Driver::new(1).run(RANDOM_STEPS, RANDOM_STEPS, |_| {});
 }
 

@@ -25,7 +25,7 @@ struct Facts {
     unpaid: Vec<UnpaidPart>,
     jailed_until: Option<TimeMs>,
     /// The earnings that the ledger holds.
-    held: Uftns,
+    locked: Uftns,
 }
 
 struct UnpaidPart {
@@ -52,7 +52,7 @@ pub(super) async fn answer(State(state): State<ApiState>) -> Result<Json<Diagnos
         } else {
             explain(&mut why, &facts);
         }
-        explain_held(&mut why, facts.held);
+        explain_locked(&mut why, facts.locked);
     }
     Ok(Json(why.build()))
 }
@@ -69,14 +69,14 @@ fn gather(state: &dyn StateRead, account: &AccountId, done: &[HostedPart]) -> Re
         unpaid.push(UnpaidPart { escrow, price: hosted.price, open_until });
     }
     let jailed_until = query::jail(state, account)?.map(|jail| jail.until);
-    let held = query::held_earnings(state, account)?;
-    Ok(Facts { now, done: done.len(), unpaid, jailed_until, held })
+    let locked = query::locked_earnings(state, account)?;
+    Ok(Facts { now, done: done.len(), unpaid, jailed_until, locked })
 }
 
-fn explain_held(why: &mut DiagnosisBuilder, held: Uftns) {
-    if !held.is_zero() {
+fn explain_locked(why: &mut DiagnosisBuilder, locked: Uftns) {
+    if !locked.is_zero() {
         let text = format!(
-            "The ledger holds {held} of this node's earnings. Each payment reaches the balance an hour after this node \
+            "The ledger holds {locked} of this node's earnings. Each payment reaches the balance an hour after this node \
              has published the key of its output."
         );
         why.note(text, Some("mesh30k wallet balance node"));
@@ -94,7 +94,7 @@ fn explain_private(why: &mut DiagnosisBuilder, unpaid: &[UnpaidPart]) {
     );
 }
 
-fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, held }: &Facts) {
+fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, locked }: &Facts) {
     if let Some(until) = jailed_until.filter(|until| until > now) {
         why.cause(
             format!("Requesters do not use this node until {until}, because of a proven offence."),
@@ -104,8 +104,8 @@ fn explain(why: &mut DiagnosisBuilder, Facts { now, done, unpaid, jailed_until, 
     for part in unpaid.iter().take(LISTED_MAX) {
         owed(why, part);
     }
-    // A restart forgets the completed parts, but not their held payments.
-    if *done == 0 && held.is_zero() {
+    // A restart forgets the completed parts, but not their locked payments.
+    if *done == 0 && locked.is_zero() {
         why.cause(
             "This node has completed no task with a price recently. Native jobs and its own tasks are free, and \
              uptime alone earns nothing.",
@@ -142,7 +142,7 @@ mod tests {
     fn distinguishes_pending_lost_and_no_work() {
         let output = |done, unpaid| {
             let now = TimeMs(5);
-            causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now), held: Uftns::ZERO }))
+            causes(|why| explain(why, &Facts { now, done, unpaid, jailed_until: Some(now), locked: Uftns::ZERO }))
         };
         let part = |open_until| vec![UnpaidPart { escrow: EscrowId::ZERO, price: Uftns(7), open_until }];
         assert_eq!(output(1, Vec::new()), "");
@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn held_earnings_show_that_there_was_work() {
-        let facts = Facts { now: TimeMs(5), done: 0, unpaid: Vec::new(), jailed_until: None, held: Uftns(7) };
+    fn locked_earnings_show_that_there_was_work() {
+        let facts = Facts { now: TimeMs(5), done: 0, unpaid: Vec::new(), jailed_until: None, locked: Uftns(7) };
         assert_eq!(causes(|why| explain(why, &facts)), "");
     }
 }

@@ -87,7 +87,7 @@ mod tests {
             locked: Uftns(88),
             released: vec![0],
             released_parts: 0,
-            held_parts: 0,
+            locked_parts: 0,
             deadline: Deadline { planned: TimeMs(2_000), frozen_before_ms: 0 },
             status: EscrowStatus::Open,
         };

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mesh30k_api::harness::Fault;
-use mesh30k_ledger::features::escrow::{HoldStatus, Seal};
+use mesh30k_ledger::features::escrow::{LockStatus, Seal};
 use mesh30k_ledger::features::topology::NodeRecord;
 use mesh30k_ledger::operation::{MAX_REVEALED_KEYS, Operation, PaymentKey, RevealKeys};
 use mesh30k_ledger::query;
@@ -32,7 +32,7 @@ impl Host {
         let services = &self.services;
         let paid = self.payment(from.account, release).await?;
         let report = &paid.receipt.report;
-        if services.hold_status(report)? == Some(HoldStatus::Refunded) {
+        if services.lock_status(report)? == Some(LockStatus::Refunded) {
             return Err(Failure::declined(format!("the payment in transaction {release} was refunded")));
         }
         self.runs().on_paid(Slot { escrow: paid.escrow, index: report.part }, report.input);
@@ -77,7 +77,7 @@ impl Host {
         let services = &self.services;
         let account = services.account();
         let locked =
-            services.ledger.reader().read(|state| query::locked_payments(state, &account, MAX_REVEALED_KEYS))?;
+            services.ledger.reader().read(|state| query::unrevealed_payments(state, &account, MAX_REVEALED_KEYS))?;
         let mut keys = Vec::new();
         for (payment, lock) in locked {
             let output_key = output_key(&services.identity.transport_key(), &payment);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::carbon::estimated_energy_mj;
-use mesh30k_ledger::features::escrow::{HoldStatus, Seal};
+use mesh30k_ledger::features::escrow::{LockStatus, Seal};
 use mesh30k_ledger::types::{AgentId, Hash, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion};
 use mesh30k_runtime::clock::monotonic;
@@ -206,12 +206,12 @@ impl Payment {
         let started = monotonic();
         let wait_ms = if self.funding.task.submission.agents.is_some() { CALL_KEY_WAIT_MS } else { JOB_KEY_WAIT_MS };
         loop {
-            match context.services.hold_status(report)? {
-                Some(HoldStatus::Revealed(key)) => return Ok(key),
-                Some(HoldStatus::Refunded) => {
+            match context.services.lock_status(report)? {
+                Some(LockStatus::Revealed(key)) => return Ok(key),
+                Some(LockStatus::Refunded) => {
                     return Err(Failure::declined("it did not deliver, so the ledger has refunded the payment"));
                 }
-                Some(HoldStatus::Locked) | None => {}
+                Some(LockStatus::Unrevealed) | None => {}
             }
             let error = match context.call(report.host, &TaskCall::Key { release: tx }, KEY_TIMEOUT).await {
                 Ok(TaskAnswer::Key(key)) if lock == Some(Seal::lock_of(&key)) => return Ok(key),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::features::escrow::HoldStatus;
+use mesh30k_ledger::features::escrow::LockStatus;
 use mesh30k_ledger::types::{Hash, TxId};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::record::{Dispute, Event};
@@ -51,7 +51,7 @@ impl Funding {
     pub(super) fn resume_refund_claims(&self) {
         let disputes: Vec<_> = self.task.record().disputes().copied().collect();
         for dispute in disputes {
-            if matches!(self.context.services.hold_status(&dispute.receipt.report), Ok(None)) {
+            if matches!(self.context.services.lock_status(&dispute.receipt.report), Ok(None)) {
                 continue;
             }
             let funding = self.clone();
@@ -84,14 +84,14 @@ impl RefundClaim {
     /// Returns once the payment has reached its host or is refunded.
     async fn pursue(&mut self) -> Result<(), Failure> {
         loop {
-            let key = match self.funding.context.services.hold_status(&self.dispute.receipt.report)? {
+            let key = match self.funding.context.services.lock_status(&self.dispute.receipt.report)? {
                 None => return Ok(()),
-                Some(HoldStatus::Refunded) => {
+                Some(LockStatus::Refunded) => {
                     self.funding.task.log(Event::Refunded { tx: self.dispute.tx });
                     return Ok(());
                 }
-                Some(HoldStatus::Revealed(key)) => Some(key),
-                Some(HoldStatus::Locked) => self.key,
+                Some(LockStatus::Revealed(key)) => Some(key),
+                Some(LockStatus::Unrevealed) => self.key,
             };
             if let Some((key, sealed)) = key.zip(self.sealed.clone()) {
                 self.prove_if_wrong(key, sealed).await?;
@@ -108,7 +108,7 @@ impl RefundClaim {
         // Proofs take turns. Two at once could each occupy half of the validators, and both fail.
         let _turn = context.proof_turn.lock().await;
         let services = &context.services;
-        if matches!(services.hold_status(&receipt.report)?, None | Some(HoldStatus::Refunded)) {
+        if matches!(services.lock_status(&receipt.report)?, None | Some(LockStatus::Refunded)) {
             return Ok(());
         }
         let blobs = services.blobs.clone();

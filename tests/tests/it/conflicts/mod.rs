@@ -149,7 +149,7 @@ fn forged_output_needs_an_operator(mesh: &TestMesh, shell: &Shell, honest: Agent
     set_host_fault(mesh, 1, None);
     let host = mesh.api(2).nodes().unwrap().into_iter().find(|row| row.node == mesh.id(1)).unwrap().account;
     wait_until("the requester has proven the forgery, which refunds the payment", MINUTE, || {
-        let held = mesh.api(2).account(&host).unwrap().held_uftns;
+        let held = mesh.api(2).account(&host).unwrap().locked_earnings_uftns;
         if held.is_zero() { Ok(()) } else { Err(format!("{held} is held for the host")) }
     });
     Requester::at(mesh, 2).exits(MESH_FAILED, "run toolbox.wasm --host 1 -- true", "jail");

@@ -228,7 +228,7 @@ fn read_money(api: &ApiClient, tip: Height, earnings_uftns: &BTreeMap<AccountId,
     let CarbonTotals { height, time, totals, .. } = CarbonTotals::fetch(api)?;
     ensure!(height >= tip, "node {FOUNDER} is at block {height} of {tip}");
     let mut money = Money { totals, ..Money::default() };
-    // A clock fault can end a hold early. In a private mesh, block time can also go back afterwards.
+    // A clock fault can end a lock early. In a private mesh, block time can also go back afterwards.
     if !genesis.kind().is_private() && time.since_ms(genesis.time) < REVEAL_WINDOW_MS.min(PROOF_WINDOW_MS) {
         money.earned_uftns = earnings_uftns.values().sum();
     }
@@ -240,7 +240,7 @@ fn read_money(api: &ApiClient, tip: Height, earnings_uftns: &BTreeMap<AccountId,
         };
         ensure!(row.height == height, "the ledger keeps changing");
         money.balances_uftns += row.balance_uftns.0;
-        money.held_uftns += row.held_uftns.0;
+        money.locked_earnings_uftns += row.locked_earnings_uftns.0;
         if account == RECIPIENT {
             money.received_uftns = row.balance_uftns.0;
         }

@@ -222,7 +222,7 @@ fn requester_reads_a_withheld_key_from_the_ledger() {
     assert_eq!(user.ok("run shout --text hello --key alice"), "HELLO");
     let earner = mesh.api(1).account(&audit.finish().payments[0].worker).unwrap();
     // The host has published its key without any balance.
-    assert_eq!((earner.balance_uftns, earner.held_uftns), (Uftns::ZERO, Uftns(10_000)));
+    assert_eq!((earner.balance_uftns, earner.locked_earnings_uftns), (Uftns::ZERO, Uftns(10_000)));
 }
 
 /// Finding H3: `echo junk`, attached under an honest agent's name at half its price, got 10 of 10 tasks, with their

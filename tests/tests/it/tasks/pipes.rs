@@ -31,7 +31,11 @@ fn remote_program_behaves_like_a_local_one() {
     assert_eq!(billed.iter().map(|task| task.bill.paid_parts as usize).sum::<usize>(), paid.payments.len());
     let host = mesh.api(1).account(&paid.payments[0].worker).unwrap();
     let earned_uftns: u64 = paid.payments.iter().map(|payment| payment.price.base.0).sum();
-    assert_eq!((host.balance_uftns.0, host.held_uftns.0), (0, earned_uftns), "the ledger holds all that node 2 earned");
+    assert_eq!(
+        (host.balance_uftns.0, host.locked_earnings_uftns.0),
+        (0, earned_uftns),
+        "the ledger holds all that node 2 earned"
+    );
 }
 
 /// Node 2 has no money from the genesis, and has not earned any yet.

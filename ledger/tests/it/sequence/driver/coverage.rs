@@ -131,7 +131,7 @@ const fn private_only() -> ! {
 }
 
 const fn no_seals() -> ! {
-    panic!("the driver seals no outputs; see `held_payments`")
+    panic!("the driver seals no outputs; see `locked_payments`")
 }
 
 const fn of_effect(effect: &Effect) -> &'static str {
@@ -201,7 +201,7 @@ const fn of_event(event: &DueEvent) -> &'static str {
         DueEvent::DividendPaid { .. } => "due: dividend paid",
         DueEvent::DividendLapsed { .. } => "due: dividend lapsed",
         DueEvent::Unbonded { .. } => "due: unbonded",
-        DueEvent::HoldPaid { .. } | DueEvent::HoldRefunded { .. } => no_seals(),
+        DueEvent::LockedPaymentPaid { .. } | DueEvent::LockedPaymentRefunded { .. } => no_seals(),
         DueEvent::AwardPaid { .. } => "due: award paid",
         // This must never happen, so the label is deliberately missing from `ALL`.
         DueEvent::Failed { .. } => "due: failed",

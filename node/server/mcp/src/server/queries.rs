@@ -101,7 +101,9 @@ impl Tool for Balance {
     async fn call(self, Context { node, .. }: Context) -> Result<Value, ToolError> {
         let Some(account) = self.account else { return node.get("/v1/budget".to_owned()).await };
         let row: AccountRow = node.get(format!("/v1/accounts/{account}")).await?;
-        Ok(json!({ "account": account, "balance_uftns": row.balance_uftns, "held_earnings_uftns": row.held_uftns }))
+        Ok(
+            json!({ "account": account, "balance_uftns": row.balance_uftns, "locked_earnings_uftns": row.locked_earnings_uftns }),
+        )
     }
 }
 

@@ -18,7 +18,7 @@ pub const REFUND_RECORD_MS: u64 = 604_800_000;
 /// The price and the charges of a released part whose receipt has a [`Seal`]. Its id is
 /// [`TaskReport::payment_id`](super::TaskReport::payment_id).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct HeldPayment {
+pub struct LockedPayment {
     pub escrow: EscrowId,
     /// The host's account.
     pub worker: AccountId,
@@ -26,27 +26,27 @@ pub struct HeldPayment {
     pub price: Price,
     /// The opener's retired credits that the part has used, in micrograms. A refund returns them.
     pub offset_ug: u64,
-    /// The credits that the opener gets when the hold ends with a payment, in micrograms.
+    /// The credits that the opener gets when the lock ends with a payment, in micrograms.
     pub credits_ug: u64,
     /// The receipt's seal.
     pub seal: Seal,
-    pub status: HoldStatus,
+    pub status: LockStatus,
     /// The end of the window that belongs to the status.
     pub deadline: Deadline,
 }
 
-/// The status of a [`HeldPayment`].
+/// The status of a [`LockedPayment`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum HoldStatus {
+pub enum LockStatus {
     /// The host has not revealed the key yet.
-    Locked,
+    Unrevealed,
     /// The host has revealed this key.
     Revealed(Hash),
     /// The requester has its money back. The record stays for a week, so that the host knows that it owes no key.
     Refunded,
 }
 
-impl HeldPayment {
+impl LockedPayment {
     /// Key prefix of these records.
     pub(crate) const PREFIX: &'static [u8] = b"c1";
 
@@ -54,7 +54,7 @@ impl HeldPayment {
         key(Self::PREFIX, &[&id.0])
     }
 
-    /// Returns the prefix of the index from the ids of an account's [`HoldStatus::Locked`] payments to their locks.
+    /// Returns the prefix of the index from the ids of an account's [`LockStatus::Unrevealed`] payments to their locks.
     pub(crate) fn locks_prefix(worker: &AccountId) -> Vec<u8> {
         key(b"c2", &[&worker.0])
     }
@@ -66,7 +66,7 @@ impl HeldPayment {
 
     /// Returns the funds that this record holds.
     pub(crate) const fn locked(&self) -> Uftns {
-        if matches!(self.status, HoldStatus::Refunded) { Uftns::ZERO } else { self.price.total }
+        if matches!(self.status, LockStatus::Refunded) { Uftns::ZERO } else { self.price.total }
     }
 
     /// Returns this payment's key in that index.

@@ -7,7 +7,7 @@ use crate::common::mesh as private;
 use crate::common::tasks::{PART, false_receipt, mesh, receipt, report};
 use crate::common::{World, agent_key, agents, alice, bob, id_of, key, operator, register};
 use mesh30k_ledger::features::escrow::{
-    CLOSED_ESCROW_MS, HoldStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
+    CLOSED_ESCROW_MS, LockStatus, PROOF_WINDOW_MS, REFUND_RECORD_MS, REVEAL_WINDOW_MS, Seal, TaskReport,
 };
 use mesh30k_ledger::features::market::Item;
 use mesh30k_ledger::operation::*;
@@ -36,7 +36,7 @@ pub fn reveal(keys: &[(Hash, Hash)]) -> Operation {
 }
 
 /// Bob releases a sealed part. Returns the id of its payment.
-fn hold(world: &mut World) -> Hash {
+fn lock_payment(world: &mut World) -> Hash {
     let open = one_part(world, PART);
     settle(world, &bob(), open, sealed());
     sealed().payment_id(&world.context)
@@ -45,7 +45,7 @@ fn hold(world: &mut World) -> Hash {
 /// Returns a ledger with fees, and an operation with which node 1 unlocks a payment on it.
 pub fn example() -> (World, Operation) {
     let mut world = mesh(World::new());
-    let payment = hold(&mut world);
+    let payment = lock_payment(&mut world);
     (world, reveal(&[(payment, KEY)]))
 }
 
@@ -54,8 +54,8 @@ fn wait(world: &mut World, elapsed_ms: u64) -> [i64; 2] {
     gains(world, [key(1), bob()], |world| _ = world.run(elapsed_ms, Vec::new()))
 }
 
-fn status(world: &World, payment: &Hash) -> Option<HoldStatus> {
-    query::held_payment(&world.state, payment).unwrap().map(|held| held.status)
+fn status(world: &World, payment: &Hash) -> Option<LockStatus> {
+    query::locked_payment(&world.state, payment).unwrap().map(|held| held.status)
 }
 
 fn proof(world: &World, validators: &[u8]) -> Operation {
@@ -63,7 +63,7 @@ fn proof(world: &World, validators: &[u8]) -> Operation {
 }
 
 /// Bob releases a sealed part of node 4's program, which has a royalty of 10 %. Returns the listing and the payment.
-fn hold_with_royalty(world: &mut World) -> (Hash, Hash) {
+fn lock_with_royalty(world: &mut World) -> (Hash, Hash) {
     let program = publish(world, &key(4), offer(Item::Program(content("module")), 0, 0, 100_000));
     let open = EscrowOpen { listing: Some(program), ..one_part(world, PART) };
     settle(world, &bob(), open, sealed());
@@ -77,9 +77,9 @@ fn proceeds(world: &World) -> [u64; 4] {
 }
 
 #[test]
-fn charges_credits_and_rating_weight_wait_for_the_end_of_the_hold() {
+fn charges_credits_and_rating_weight_wait_for_the_end_of_the_lock() {
     let mut world = world();
-    let (program, payment) = hold_with_royalty(&mut world);
+    let (program, payment) = lock_with_royalty(&mut world);
     let [treasury, pool, seller, credits_ug] = proceeds(&world);
     world.must(&bob(), rate(program, 5));
     world.must(&key(1), reveal(&[(payment, KEY)]));
@@ -97,7 +97,7 @@ fn undelivered_part_costs_nothing_and_earns_nothing() {
     for is_proven in [false, true] {
         let mut world = world();
         let balance = world.balance(&id_of(&bob()));
-        let (program, payment) = hold_with_royalty(&mut world);
+        let (program, payment) = lock_with_royalty(&mut world);
         let before = proceeds(&world);
         world.must(&bob(), rate(program, 5));
         if is_proven {
@@ -111,9 +111,9 @@ fn undelivered_part_costs_nothing_and_earns_nothing() {
 }
 
 #[test]
-fn hold_is_paid_although_its_listing_is_closed() {
+fn lock_is_paid_although_its_listing_is_closed() {
     let mut world = world();
-    let (program, payment) = hold_with_royalty(&mut world);
+    let (program, payment) = lock_with_royalty(&mut world);
     world.must(&key(1), reveal(&[(payment, KEY)]));
     world.must(&key(4), Operation::Unlist(Unlist { listing: program }));
     assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [PRICE, 0]);
@@ -123,13 +123,13 @@ fn hold_is_paid_although_its_listing_is_closed() {
 #[test]
 fn failed_payout_is_refunded() {
     let mut world = world();
-    let (program, payment) = hold_with_royalty(&mut world);
+    let (program, payment) = lock_with_royalty(&mut world);
     world.must(&key(1), reveal(&[(payment, KEY)]));
     let before = proceeds(&world);
     let listing_key = [b"cL".as_slice(), program.0.as_slice()].concat();
     world.state.apply([(listing_key, None)].into());
     assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [0, TOTAL + 500]);
-    assert_eq!((status(&world, &payment), proceeds(&world)), (Some(HoldStatus::Refunded), before));
+    assert_eq!((status(&world, &payment), proceeds(&world)), (Some(LockStatus::Refunded), before));
 }
 
 #[test]
@@ -138,14 +138,14 @@ fn refund_returns_retired_credits() {
     task(&mut world, &bob(), PART, report(0));
     world.must(&bob(), Operation::RetireCredits(RetireCredits { amount_ug: 1_000 }));
     let used_ug = |world: &World| query::credits(&world.state, &id_of(&bob())).unwrap().unwrap().offset_ug;
-    hold(&mut world);
+    lock_payment(&mut world);
     assert_eq!(used_ug(&world), 1_000);
     world.run(REVEAL_WINDOW_MS, Vec::new());
     assert_eq!(used_ug(&world), 0);
 }
 
 #[test]
-fn carbon_pool_reconciles_during_and_after_a_hold() {
+fn carbon_pool_reconciles_during_and_after_a_lock() {
     for is_revealed in [false, true] {
         let mut world = world();
         let (escrow, _) = world.must(&bob(), Operation::EscrowOpen(one_part(&world, PART)));
@@ -168,25 +168,25 @@ fn host_is_paid_once_and_only_after_its_key_is_public() {
     let mut world = world();
     let host = id_of(&key(1));
     let payment = sealed().payment_id(&world.context);
-    assert_eq!(gains(&mut world, [key(1)], |world| _ = hold(world)), [0]);
-    assert_eq!(query::locked_payments(&world.state, &host, 9).unwrap(), [(payment, Seal::lock_of(&KEY))]);
-    assert_eq!(query::held_earnings(&world.state, &host).unwrap(), report(0).price);
+    assert_eq!(gains(&mut world, [key(1)], |world| _ = lock_payment(world)), [0]);
+    assert_eq!(query::unrevealed_payments(&world.state, &host, 9).unwrap(), [(payment, Seal::lock_of(&KEY))]);
+    assert_eq!(query::locked_earnings(&world.state, &host).unwrap(), report(0).price);
 
     assert_eq!(wait(&mut world, REVEAL_WINDOW_MS - 100), [0, 0]);
     world.must(&key(1), reveal(&[(payment, KEY)]));
-    assert_eq!(status(&world, &payment), Some(HoldStatus::Revealed(KEY)));
-    assert!(query::locked_payments(&world.state, &host, 9).unwrap().is_empty());
+    assert_eq!(status(&world, &payment), Some(LockStatus::Revealed(KEY)));
+    assert!(query::unrevealed_payments(&world.state, &host, 9).unwrap().is_empty());
     assert_eq!(wait(&mut world, PROOF_WINDOW_MS - 1), [0, 0], "a late key does not shorten the time for a proof");
     assert_eq!(wait(&mut world, 1), [PRICE, 0]);
     assert_eq!(world.refusal(&key(1), reveal(&[(payment, KEY)])), "unknown");
     assert_eq!(wait(&mut world, REVEAL_WINDOW_MS + PROOF_WINDOW_MS), [0, 0]);
-    assert_eq!(query::held_earnings(&world.state, &host).unwrap(), Uftns::ZERO);
+    assert_eq!(query::locked_earnings(&world.state, &host).unwrap(), Uftns::ZERO);
 }
 
 #[test]
 fn withheld_key_is_refunded_without_a_transaction() {
     let mut world = world();
-    let payment = hold(&mut world);
+    let payment = lock_payment(&mut world);
     for wrong in [&[(payment, Hash::ZERO)][..], &[(Hash::ZERO, KEY)], &[(payment, KEY), (payment, KEY)]] {
         assert_eq!(world.refusal(&key(1), reveal(wrong)), "unknown");
     }
@@ -194,13 +194,13 @@ fn withheld_key_is_refunded_without_a_transaction() {
     assert_eq!(world.refusal(&key(1), reveal(&[(payment, KEY)])), "unknown");
     world.must(&bob(), proof(&world, &[2, 3, 4]));
     assert_eq!(wait(&mut world, PROOF_WINDOW_MS), [0, 0]);
-    assert_eq!(status(&world, &payment), Some(HoldStatus::Refunded));
+    assert_eq!(status(&world, &payment), Some(LockStatus::Refunded));
 }
 
 #[test]
 fn refunded_payment_leaves_no_record_and_is_not_paid() {
     let mut world = world();
-    let payment = hold(&mut world);
+    let payment = lock_payment(&mut world);
     assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, TOTAL]);
     assert_eq!(wait(&mut world, REFUND_RECORD_MS), [0, 0]);
     assert_eq!(status(&world, &payment), None);
@@ -210,15 +210,15 @@ fn refunded_payment_leaves_no_record_and_is_not_paid() {
 fn escrow_outlives_its_holds_by_30_days() {
     for is_revealed in [true, false] {
         let mut world = mesh(World::new());
-        let payment = hold(&mut world);
-        let escrow = query::held_payment(&world.state, &payment).unwrap().unwrap().escrow;
+        let payment = lock_payment(&mut world);
+        let escrow = query::locked_payment(&world.state, &payment).unwrap().unwrap().escrow;
         if is_revealed {
             world.must(&key(1), reveal(&[(payment, KEY)]));
         }
-        // The hold ends late, because the network has stopped.
+        // The lock ends late, because the network has stopped.
         assert_eq!(wait(&mut world, 2 * CLOSED_ESCROW_MS), if is_revealed { [PRICE, 0] } else { [0, TOTAL] });
         wait(&mut world, CLOSED_ESCROW_MS - 1);
-        assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().held_parts, 0);
+        assert_eq!(query::escrow(&world.state, &escrow).unwrap().unwrap().locked_parts, 0);
         wait(&mut world, 1);
         assert_eq!(query::escrow(&world.state, &escrow).unwrap(), None);
     }
@@ -228,7 +228,7 @@ fn escrow_outlives_its_holds_by_30_days() {
 fn proven_receipt_is_refunded_before_and_after_its_key_is_public() {
     for is_revealed in [false, true] {
         let mut world = world();
-        let payment = hold(&mut world);
+        let payment = lock_payment(&mut world);
         if is_revealed {
             world.must(&key(1), reveal(&[(payment, KEY)]));
         }
@@ -300,7 +300,7 @@ fn only_a_successful_reveal_is_free() {
 #[test]
 fn global_freeze_postpones_the_deadline_for_the_key() {
     let mut world = world();
-    let payment = hold(&mut world);
+    let payment = lock_payment(&mut world);
     let until = world.now().plus_ms(REVEAL_WINDOW_MS);
     world.must(&operator(), Operation::Freeze(Freeze { scope: Scope::Global, reason: "drill".into(), until }));
     assert_eq!(wait(&mut world, REVEAL_WINDOW_MS), [0, 0]);
