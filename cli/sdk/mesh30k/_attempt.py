@@ -60,8 +60,8 @@ class Attempt:
 
     def _work(self, handler: Callable[[Call], object]) -> None:
         try:
-            if self._call.is_held:
-                self._hold()
+            if self._call.has_barrier:
+                self._await_start()
             output = self._finish(handler(self._call))
             verb, body = "done", {**pack_output(output), "usage": self._call.usage}
         except (Exception, SystemExit) as error:
@@ -134,11 +134,11 @@ class Attempt:
             is_lost = not isinstance(error, Refused)
             raise Fail(f"the node did not accept the output: {error}", is_lost) from None
 
-    def _hold(self) -> None:
+    def _await_start(self) -> None:
         """Says that the call is ready, and returns at T. Raises if it must not start."""
         window = None
         while window is None:
-            window = self._post_patiently("hold?wait_ms=5000", {})
+            window = self._post_patiently("ready?wait_ms=5000", {})
         start: queue.SimpleQueue[int | None] = queue.SimpleQueue()
         self._start_reporter = threading.Thread(
             target=self._report_start, args=(window["at_us"], start), daemon=True)

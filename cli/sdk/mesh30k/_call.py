@@ -56,7 +56,7 @@ class Call:
         #: The directory of the shared context, if any. It stays the same during the call.
         self.context: Path | None = Path(offer["context"]) if offer.get("context") else None
         #: True if the call starts at one instant with others, as `--together` requests.
-        self.is_held: bool = offer.get("is_held", False)
+        self.has_barrier: bool = offer.get("has_barrier", False)
         #: For clients of the model gateway: a path such as "chat/completions".
         self.endpoint: str | None = offer.get("endpoint")
         #: When the requester gives up, as a `time.time()` value. None if never.

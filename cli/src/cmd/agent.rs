@@ -107,7 +107,7 @@ pub(crate) enum Agent {
     Reaper {
         /// Read the start time from stdin, and give this file to the program as its stdin.
         #[arg(long, value_name = "FILE")]
-        held_input: Option<PathBuf>,
+        gated_input: Option<PathBuf>,
         /// The program to run.
         path: String,
         /// The program's arguments.
@@ -147,7 +147,7 @@ impl Agent {
             }
             Self::Sdk => Ok(Output::text_document(&sdk::single_file())),
             Self::Run { file } => runner::run_saved(session, &file),
-            Self::Reaper { held_input, path, arguments } => reaper::run(&path, &arguments, held_input.as_deref()),
+            Self::Reaper { gated_input, path, arguments } => reaper::run(&path, &arguments, gated_input.as_deref()),
         }
     }
 }

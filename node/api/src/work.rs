@@ -26,9 +26,9 @@ pub struct LeasedCall {
     /// The directory with the agent's shared context, on the node's machine. It does not change during the call.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<PathBuf>,
-    /// True if the program must prepare the call, and then get its start time from `POST /v1/work/{lease}/hold`.
+    /// True if the program must prepare the call, and then get its start time from `POST /v1/work/{lease}/ready`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_held: bool,
+    pub has_barrier: bool,
     #[serde(flatten)]
     pub offer: Offer,
 }

@@ -8,7 +8,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::HeaderMap;
 use mesh30k_api::event_log::ChangeKind;
-use mesh30k_api::holds::{StartReport, StartWindow};
+use mesh30k_api::start_barrier::{StartReport, StartWindow};
 use mesh30k_api::work::{
     Accepted, ChunkRequest, DoneRequest, FailRequest, HeartbeatRequest, LeasedCall, ModelOrders, ModelReport,
     ReserveAnswer, ReserveRequest, STATE_BYTES_MAX, STDERR_BYTES_MAX, StateRequest, SuperviseAnswer, SuperviseRequest,
@@ -29,8 +29,12 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .post("/v1/work/next", next, "Wait for an agent's next call")
         .post("/v1/work/{lease}/heartbeat", beat, "Renew a call's lease (heartbeat)")
-        .post("/v1/work/{lease}/hold", hold, "Report a held call as ready, and wait for its start time")
-        .post("/v1/work/{lease}/started", started, "Report when a held call started")
+        .post(
+            "/v1/work/{lease}/ready",
+            ready,
+            "Report a call as ready at its start barrier, and wait for its start time",
+        )
+        .post("/v1/work/{lease}/started", started, "Report when a call passed its start barrier")
         .post("/v1/work/{lease}/chunk", chunk, "Submit the next part of a result")
         .post("/v1/work/{lease}/done", done, "Submit a result")
         .post("/v1/work/{lease}/fail", fail, "Report a call as failed")
@@ -71,7 +75,7 @@ async fn beat(
 }
 
 /// Long-polls for the start time. Like [`next`], it reads the unused body.
-async fn hold(
+async fn ready(
     State(state): State<ApiState>,
     AgentAuth(agent): AgentAuth,
     Segment(lease): Segment<LeaseId>,

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::holds::StartWindow;
+use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_api::work::{Accepted, ChunkRequest, DoneRequest, FailRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::{SpanMs, TimeMs};
@@ -17,7 +17,7 @@ use mesh30k_tasks_core::attached::{LeaseId, Offer};
 use mesh30k_tasks_core::models::Head;
 use parking_lot::{Mutex, MutexGuard};
 
-use super::gate::{Gate, Hold, NoStart};
+use super::gate::{Gate, GateControl, NoStart};
 
 /// Polling interval for cancellation.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -36,7 +36,7 @@ pub(super) trait Backend: Send + Sync {
     fn answer(&self, offer: &Offer, attempt: &Attempt) -> Answer;
 
     /// Executes the call once `gate` opens.
-    fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
+    fn answer_gated(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
         gate.pass().map_err(|why| retryable_failure(why.to_string()))?;
         self.answer(offer, attempt)
     }
@@ -50,7 +50,7 @@ pub(super) trait Backend: Send + Sync {
 pub(super) struct Attempt {
     /// When the time limit began. It is not set while the work waits for T.
     begun: Arc<OnceLock<TimeMs>>,
-    hold: Arc<OnceLock<Arc<Hold>>>,
+    control: Arc<OnceLock<Arc<GateControl>>>,
     /// The directory of the agent's shared context.
     context: Option<PathBuf>,
     limit: SpanMs,
@@ -95,19 +95,23 @@ impl Attempt {
 
     /// Returns an attempt whose time limit begins in [`Self::release`].
     pub(super) fn paused(limit: SpanMs) -> Self {
-        let (begun, hold, is_over, has_sent, log, state) = Default::default();
-        Self { begun, hold, context: None, limit, is_over, has_sent, log, state, node: None }
+        let (begun, control, is_over, has_sent, log, state) = Default::default();
+        Self { begun, control, context: None, limit, is_over, has_sent, log, state, node: None }
     }
 
-    /// Makes [`Self::end`] cancel `hold`.
-    pub(super) fn hold_with(&self, hold: Hold) -> Arc<Hold> {
-        Arc::clone(self.hold.get_or_init(|| Arc::new(hold)))
+    /// Makes [`Self::end`] cancel `control`.
+    pub(super) fn set_control(&self, control: GateControl) -> Arc<GateControl> {
+        Arc::clone(self.control.get_or_init(|| Arc::new(control)))
     }
 
-    /// Calls [`Hold::release`], and ends the attempt if the work must not run. After a start, it waits until a report
-    /// no longer competes with other programs that start at T.
-    pub(super) fn release(&self, hold: &Hold, await_go: impl FnOnce() -> Option<StartWindow>) -> Result<i64, NoStart> {
-        let start = hold.release(await_go);
+    /// Calls [`GateControl::release`], and ends the attempt if the work must not run. After a start, it waits until a
+    /// report no longer competes with other programs that start at T.
+    pub(super) fn release(
+        &self,
+        control: &GateControl,
+        await_go: impl FnOnce() -> Option<StartWindow>,
+    ) -> Result<i64, NoStart> {
+        let start = control.release(await_go);
         self.begun.get_or_init(monotonic);
         match start {
             Ok(_) => thread::sleep(QUIET_TIME),
@@ -160,8 +164,8 @@ impl Attempt {
 
     pub(super) fn end(&self) {
         self.is_over.store(true, Ordering::Relaxed);
-        if let Some(hold) = self.hold.get() {
-            hold.cancel();
+        if let Some(control) = self.control.get() {
+            control.cancel();
         }
     }
 

@@ -1,11 +1,11 @@
 //! Start gate: keeps prepared work waiting until the target time T.
 //!
-//! The thread that talks to the node has a [`Hold`], and the work has its [`Gate`]. They are the ends of a socket, so
-//! the gate can be in a reaper process, and the death of this process cancels the start.
+//! The thread that talks to the node has a [`GateControl`], and the work has its [`Gate`]. They are the ends of a
+//! socket, so the gate can be in a reaper process, and the death of this process cancels the start.
 //!
 //! ```text
 //! gate:  ready ............. sleeps until T, starts the work, reports the instant
-//! hold:        the window    (closing the socket cancels)
+//! control:     the window    (closing the socket cancels)
 //! ```
 
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -15,7 +15,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::time::Duration;
 
-use mesh30k_api::holds::StartWindow;
+use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_platform::launch::{BootTimeUs, LaunchError, Launcher, Window};
 use mesh30k_runtime::clock::wall_us;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -51,18 +51,18 @@ impl From<LaunchError> for NoStart {
 }
 
 /// The end that decides when the work starts.
-pub(super) struct Hold(UnixStream);
+pub(super) struct GateControl(UnixStream);
 
 /// The end that starts the work.
 pub(super) struct Gate(UnixStream);
 
-pub(super) fn pair() -> io::Result<(Hold, Gate)> {
-    let (hold, gate) = UnixStream::pair()?;
-    hold.set_read_timeout(Some(SILENCE_MAX))?;
-    Ok((Hold(hold), Gate(gate)))
+pub(super) fn pair() -> io::Result<(GateControl, Gate)> {
+    let (control, gate) = UnixStream::pair()?;
+    control.set_read_timeout(Some(SILENCE_MAX))?;
+    Ok((GateControl(control), Gate(gate)))
 }
 
-impl Hold {
+impl GateControl {
     /// Waits until the work is ready, gets its window from `await_go`, and waits until it has started. Without a
     /// window, it cancels the start. Returns the start on the wall clock, in microseconds.
     pub(super) fn release(&self, await_go: impl FnOnce() -> Option<StartWindow>) -> Result<i64, NoStart> {
@@ -137,7 +137,7 @@ impl Gate {
 
     fn report(&self, started: Result<BootTimeUs, LaunchError>) -> Result<(), NoStart> {
         let started_us = started.map(|started| started.0).map_err(NoStart::from);
-        // This fails only if the hold is gone.
+        // This fails only if the control is gone.
         let _ = send(&self.0, &started_us);
         started_us.map(drop)
     }
@@ -164,11 +164,11 @@ mod tests {
 
     use super::*;
 
-    /// Returns the start that the hold reports, and the time at which the work ran.
-    fn run(await_go: impl FnOnce(&Hold) -> Option<StartWindow>) -> (Result<i64, NoStart>, Option<i64>) {
-        let (hold, gate) = pair().unwrap();
+    /// Returns the start that the control reports, and the time at which the work ran.
+    fn run(await_go: impl FnOnce(&GateControl) -> Option<StartWindow>) -> (Result<i64, NoStart>, Option<i64>) {
+        let (control, gate) = pair().unwrap();
         let work = thread::spawn(|| gate.pass().ok().map(|()| wall_us()));
-        (hold.release(|| await_go(&hold)), work.join().unwrap())
+        (control.release(|| await_go(&control)), work.join().unwrap())
     }
 
     fn open_from(at_us: i64) -> Option<StartWindow> {
@@ -186,8 +186,8 @@ mod tests {
     fn late_or_cancelled_work_does_not_start() {
         assert!(matches!(run(|_| Some(StartWindow { at_us: 1, not_after_us: 2 })), (Err(NoStart::Late { .. }), None)));
         assert_eq!(run(|_| None), (Err(NoStart::Cancelled), None));
-        let overtaken = run(|hold| {
-            hold.cancel();
+        let overtaken = run(|control| {
+            control.cancel();
             open_from(0)
         });
         assert_eq!(overtaken, (Err(NoStart::Cancelled), None));
@@ -195,8 +195,8 @@ mod tests {
 
     #[test]
     fn dropped_end_is_not_a_start() {
-        let (hold, _) = pair().unwrap();
-        assert_eq!(hold.release(|| open_from(0)), Err(NoStart::Ended));
+        let (control, _) = pair().unwrap();
+        assert_eq!(control.release(|| open_from(0)), Err(NoStart::Ended));
         let (_, gate) = pair().unwrap();
         assert_eq!(gate.pass(), Err(NoStart::Cancelled));
     }

@@ -107,7 +107,7 @@ impl Backend for Program {
     }
 
     /// A killed program gets no second try, because its start time has passed.
-    fn answer_held(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
+    fn answer_gated(&self, offer: &Offer, attempt: &Attempt, gate: Gate) -> Answer {
         self.run(Purpose::Call(offer.key), &offer.input, attempt, Some(gate))?.into_answer(offer, attempt)
     }
 }
@@ -235,13 +235,13 @@ impl Program {
         self.command_with(None)
     }
 
-    /// With `held_input`, the reaper expects a gate as its stdin, and gives that file to the program.
-    fn command_with(&self, held_input: Option<&Path>) -> Command {
+    /// With `gated_input`, the reaper expects a gate as its stdin, and gives that file to the program.
+    fn command_with(&self, gated_input: Option<&Path>) -> Command {
         let mut command = Command::new(self.reaper.as_deref().unwrap_or(Path::new(&self.path)));
         if self.reaper.is_some() {
             command.args(REAPER_ARGUMENTS);
-            if let Some(file) = held_input {
-                command.arg("--held-input").arg(file);
+            if let Some(file) = gated_input {
+                command.arg("--gated-input").arg(file);
             }
             command.arg("--").arg(&self.path);
         }
@@ -276,7 +276,7 @@ impl Program {
         let dir = dir.map_err(|error| {
             retryable_failure(format!("cannot write the agent's state to a temporary file: {error}"))
         })?;
-        let held_input = if gate.is_some() {
+        let gated_input = if gate.is_some() {
             let path = dir
                 .write_input(input)
                 .map_err(|error| retryable_failure(format!("cannot write the input to a temporary file: {error}")))?;
@@ -284,7 +284,7 @@ impl Program {
         } else {
             None
         };
-        let mut command = self.command_with(held_input.as_deref());
+        let mut command = self.command_with(gated_input.as_deref());
         match purpose {
             Purpose::Call(key) => command.env(KEY_VARIABLE, key.to_string()).env(STATE_VARIABLE, dir.state_file()),
             Purpose::Action(event) => {

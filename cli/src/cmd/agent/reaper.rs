@@ -7,7 +7,7 @@
 //! The reaper starts to clean up when the program exits, when it receives SIGTERM, or when its parent dies. It sends
 //! SIGTERM to all descendants and SIGKILL after a grace period. It then exits in the same way as the program did.
 //!
-//! The reaper of a held run forks at once, and lets its child execute the program when the [`Gate`] opens.
+//! The reaper of a gated run forks at once, and lets its child execute the program when the [`Gate`] opens.
 
 use std::fs::File;
 use std::io;
@@ -48,10 +48,10 @@ struct Reaper {
 /// Runs the program and ends this process with its exit code or signal.
 ///
 /// A failure of the reaper itself ends it with SIGKILL, so that it is never mistaken for the program's exit code.
-pub(super) fn run(path: &str, arguments: &[String], held_input: Option<&Path>) -> ! {
+pub(super) fn run(path: &str, arguments: &[String], gated_input: Option<&Path>) -> ! {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let status =
-        runtime.and_then(|runtime| runtime.block_on(supervise(path, arguments, held_input))).unwrap_or_else(|error| {
+        runtime.and_then(|runtime| runtime.block_on(supervise(path, arguments, gated_input))).unwrap_or_else(|error| {
             note(format_args!("cannot start {path}: {error}"));
             None
         });
@@ -65,13 +65,13 @@ pub(super) fn run(path: &str, arguments: &[String], held_input: Option<&Path>) -
     process::abort()
 }
 
-async fn supervise(path: &str, arguments: &[String], held_input: Option<&Path>) -> io::Result<Option<WaitStatus>> {
+async fn supervise(path: &str, arguments: &[String], gated_input: Option<&Path>) -> io::Result<Option<WaitStatus>> {
     // The program shares this process group, and may signal all of it.
     let _ignored = [SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()].map(unix::signal);
     let exits = unix::signal(SignalKind::child())?;
     become_subreaper()?;
     // Until SIGTERM has a handler, it kills this process, and with it a child that waits for T.
-    let launched = held_input.map(|input| launch(path, arguments, input)).transpose()?;
+    let launched = gated_input.map(|input| launch(path, arguments, input)).transpose()?;
     let mut terminate = unix::signal(SignalKind::terminate())?;
     let program = if let Some(program) = launched {
         sleep(QUIET_TIME).await;

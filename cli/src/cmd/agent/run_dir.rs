@@ -29,7 +29,7 @@ impl RunDir {
         self.0.join("state")
     }
 
-    /// Stores the input of a held run, and returns the file's path.
+    /// Stores the input of a gated run, and returns the file's path.
     pub(super) fn write_input(&self, input: &[u8]) -> io::Result<PathBuf> {
         let file = self.0.join("input");
         fs::write(&file, input)?;

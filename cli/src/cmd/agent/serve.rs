@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::holds::{StartReport, StartWindow};
+use mesh30k_api::start_barrier::{StartReport, StartWindow};
 use mesh30k_api::work::{Accepted, FailRequest, HeartbeatRequest, LeasedCall, StateRequest};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::SpanMs;
@@ -73,7 +73,7 @@ impl Server {
     }
 
     fn work(&self, client: &ApiClient, call: &LeasedCall) {
-        let attempt = if call.is_held { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
+        let attempt = if call.has_barrier { Attempt::paused(self.limit) } else { Attempt::begin(self.limit) };
         let attempt = &attempt.with_node(client.clone(), call.lease).with_context(call.context.clone());
         let begun_us = monotonic_us();
         let prints_result = self.prints_results.load(Ordering::Relaxed);
@@ -81,8 +81,8 @@ impl Server {
         let answer = thread::scope(|scope| {
             let (_working, ended) = sync_channel(0);
             scope.spawn(move || self.renew(client, call, attempt, &ended));
-            let done = if call.is_held {
-                self.answer_held(client, call, attempt)?
+            let done = if call.has_barrier {
+                self.answer_gated(client, call, attempt)?
             } else {
                 self.backend.answer(&call.offer, attempt)?
             };
@@ -110,14 +110,14 @@ impl Server {
     }
 
     /// Runs a call that starts at one instant with others. The node learns of the start before this returns.
-    fn answer_held(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt) -> Answer {
-        let (hold, gate) =
+    fn answer_gated(&self, client: &ApiClient, call: &LeasedCall, attempt: &Attempt) -> Answer {
+        let (control, gate) =
             gate::pair().map_err(|error| retryable_failure(format!("cannot create a socket: {error}")))?;
-        let hold = attempt.hold_with(hold);
+        let control = attempt.set_control(control);
         thread::scope(|scope| {
-            let work = scope.spawn(|| self.backend.answer_held(&call.offer, attempt, gate));
+            let work = scope.spawn(|| self.backend.answer_gated(&call.offer, attempt, gate));
             let is_waiting = || !attempt.is_over() && !work.is_finished();
-            let start = attempt.release(&hold, || await_window(client, call, is_waiting));
+            let start = attempt.release(&control, || await_window(client, call, is_waiting));
             if let Ok(started_us) = start {
                 let path = format!("/v1/work/{}/started", call.lease);
                 if let Err(error) = with_retries(|| client.post(&path, &StartReport { started_us })) {
@@ -162,9 +162,9 @@ impl Server {
     }
 }
 
-/// Says that a held call is ready, and polls for its start time. Returns `None` if the call must not start.
+/// Says that a call is ready, and polls for its start time. Returns `None` if the call must not start.
 fn await_window(client: &ApiClient, call: &LeasedCall, is_waiting: impl Fn() -> bool) -> Option<StartWindow> {
-    let path = format!("/v1/work/{}/hold?wait_ms=1000", call.lease);
+    let path = format!("/v1/work/{}/ready?wait_ms=1000", call.lease);
     while is_waiting() {
         match client.post::<_, Option<StartWindow>>(&path, &serde_json::Map::new()) {
             Ok(Some(window)) => return Some(window),
@@ -253,7 +253,7 @@ mod tests {
             lease_ms: 60_000,
             state: String::new(),
             context: None,
-            is_held: false,
+            has_barrier: false,
             offer,
         };
         respond(&mut connection, &serde_json::to_string(&call).unwrap());

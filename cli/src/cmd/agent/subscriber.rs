@@ -9,7 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use mesh30k_api::holds::StartWindow;
+use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_api::subscribers::{
     Notice, NoticeKind, NoticesAnswer, NoticesRequest, Report, ReportState, ReportsRequest,
 };
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 
 use super::action::{Actor, Step};
 use super::attempt::Attempt;
-use super::gate::{self, Gate, Hold, NoStart};
+use super::gate::{self, Gate, GateControl, NoStart};
 use super::serve::{REQUEST_TIMEOUT, RETRY_PAUSE, is_transient};
 use crate::output::note;
 
@@ -59,7 +59,7 @@ struct Known {
 #[derive(Clone)]
 struct Controls {
     attempt: Attempt,
-    hold: Arc<Hold>,
+    control: Arc<GateControl>,
     /// Takes the window, or `None` to cancel. Only the first value counts.
     cue: SyncSender<Option<StartWindow>>,
 }
@@ -75,7 +75,7 @@ struct Part {
 
 impl Controls {
     fn cancel(&self) {
-        self.hold.cancel();
+        self.control.cancel();
         let _ = self.cue.try_send(None);
     }
 }
@@ -184,11 +184,12 @@ impl Subscriber {
             let reason = format!("{OPEN_EVENTS_MAX} earlier events have not ended");
             return Err(Step::with_reason(ReportState::Refused, &reason));
         }
-        let (hold, gate) = gate::pair().map_err(|error| Step::failed(&format!("cannot create a socket: {error}")))?;
+        let (control, gate) =
+            gate::pair().map_err(|error| Step::failed(&format!("cannot create a socket: {error}")))?;
         let (cue, cues) = sync_channel(1);
         let attempt = Attempt::paused(self.limit).with_context(context);
-        let hold = attempt.hold_with(hold);
-        let controls = Controls { attempt, hold, cue };
+        let control = attempt.set_control(control);
+        let controls = Controls { attempt, control, cue };
         events.insert(event.id, Known { at_us: event.at_us, controls: Some(controls.clone()), is_ready: false });
         Ok(Some(Part { event, payload, controls, gate, cues }))
     }
@@ -235,7 +236,7 @@ impl Subscriber {
         cues: &Receiver<Option<StartWindow>>,
     ) -> Result<i64, NoStart> {
         let mut has_expired = false;
-        let start = controls.attempt.release(&controls.hold, || {
+        let start = controls.attempt.release(&controls.control, || {
             self.events.lock().entry(event.id).and_modify(|known| known.is_ready = true);
             self.report(event.id, Step::new(ReportState::Ready));
             let wait_us = event.at_us.saturating_add(REMEMBER_US).saturating_sub(wall_us());

@@ -238,7 +238,7 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /v1/work/{lease}/done",
             "POST /v1/work/{lease}/fail",
             "POST /v1/work/{lease}/heartbeat",
-            "POST /v1/work/{lease}/hold",
+            "POST /v1/work/{lease}/ready",
             "POST /v1/work/{lease}/started",
             "POST /v1/work/{lease}/state",
         ],

@@ -212,7 +212,7 @@ impl Attached {
                 lease_ms: it.registration.declared.lease_ms,
                 state,
                 context,
-                is_held: it.hold(lease).is_some(),
+                has_barrier: it.hold(lease).is_some(),
                 offer,
             })
         };

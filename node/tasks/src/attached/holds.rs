@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mesh30k_api::holds::StartWindow;
+use mesh30k_api::start_barrier::StartWindow;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_platform::launch::{BootTimeUs, LATE_MAX_US, LaunchError, Progress};
 use mesh30k_runtime::clock::{monotonic_us, system_offset_us};

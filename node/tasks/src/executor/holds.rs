@@ -247,7 +247,7 @@ impl Drop for Registration<'_> {
 }
 
 fn lost() -> Failure {
-    Failure::unavailable("the host does not have the held job; it may have restarted")
+    Failure::unavailable("the host does not have the prepared job; it may have restarted")
 }
 
 fn frozen() -> Failure {

@@ -71,7 +71,7 @@ fn measure_baselines(sites: &[Machine], runs: usize) {
     let hosts = sites.iter().map(Machine::ip).collect::<Vec<_>>().join(" ");
     let on_all = |command: &str| format!("for host in {hosts}; do {command} & done; wait");
 
-    // The shells wait for the end of one pipe, so that only `exec` is left, as for a held job.
+    // The shells wait for the end of one pipe, so that only `exec` is left, as for a job at a start barrier.
     let released = on_all(&format!("{{ read -r line <&3 || exec {JOB}; }}"));
     measure(&user, "local start", runs, &format!("sleep 0.05 | {{ {released}; }} 3<&0"));
     measure(&user, "ssh", SSH_RUNS, &on_all(&format!("{SSH} $host {JOB}")));

@@ -1,4 +1,4 @@
-"""The Python SDK's side of events and held calls, against a scripted node.
+"""The Python SDK's side of events and start barriers, against a scripted node.
 
 It imports the single file of `mesh30k agent sdk`, which also exposes the internals.
 """
@@ -173,16 +173,16 @@ class Events(unittest.TestCase):
 
 class StartBarrier(unittest.TestCase):
     def run_call(self, *answers):
-        """Runs a call whose requests to hold get these answers. Returns what happened."""
+        """Runs a call whose `ready` requests get these answers. Returns what happened."""
         self.answers = list(answers)
         self.steps = {}
         offer = {"lease": "l", "key": "k", "kind": "task", "input": "", "state": ""}
-        call = Call({**offer, "is_held": True}, self)
+        call = Call({**offer, "has_barrier": True}, self)
         Attempt(call, self, LOOP).run(lambda _: self.steps.update(ran=wall_us()))
         return [step for step in self.steps if step != "heartbeat"]
 
     def post(self, path, body, _timeout):
-        if "hold" not in path:
+        if "ready" not in path:
             return self.steps.update({path.split("/")[-1]: body})
         if isinstance(answer := self.answers.pop(0), Exception):
             raise answer
