@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mesh30k_chain_core::POLL_HOLD_MS;
+use mesh30k_chain_core::LONG_POLL_MS;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::types::Height;
 use mesh30k_p2p::{AddressPrefix, PeerId};
@@ -29,7 +29,7 @@ const FAIR_BYTES_MAX: u32 = 24 << 20;
 const PREFIX_BYTES_MAX: u32 = 2 << 20;
 /// An answer of up to this many bytes is sent at once, so that slow readers of a large block cannot delay it.
 const SMALL_ANSWER_BYTES: usize = 16 << 10;
-/// Maximum wait of a large answer for its turn. Together with [`POLL_HOLD_MS`], it is below the requester's timeout.
+/// Maximum wait of a large answer for its turn. Together with [`LONG_POLL_MS`], it is below the requester's timeout.
 const TURN_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Returns a body that holds `permit` until the network has sent or dropped it.
@@ -108,7 +108,7 @@ impl PollServer {
         }
     }
 
-    /// Answers with the blocks after `after` once there are any, or with the tip after [`POLL_HOLD_MS`]. `read` answers
+    /// Answers with the blocks after `after` once there are any, or with the tip after [`LONG_POLL_MS`]. `read` answers
     /// a request for a range from the store, or returns `None` on a storage error.
     pub(super) async fn serve(
         &self,
@@ -117,7 +117,7 @@ impl PollServer {
         read: impl FnOnce(SyncRequest) -> Option<SyncAnswer> + Send + 'static,
     ) {
         let mut finals = self.ledger.reader().finals();
-        let hold = Duration::from_millis(POLL_HOLD_MS);
+        let hold = Duration::from_millis(LONG_POLL_MS);
         // The tip below shows whether this timed out.
         let _ = tokio::time::timeout(hold, finals.wait_for(|tip| tip.height > after)).await;
         // The other requests wait here while the first one reads.

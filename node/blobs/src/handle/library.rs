@@ -141,7 +141,7 @@ impl Blobs {
             let adopt = |lease: Lease| if lease.owner() == store.me { Ok(lease) } else { store.adopt(lease) };
             let own = leases.into_iter().map(adopt).collect::<Result<Vec<_>, _>>()?;
             for lease in &own {
-                store.hold_upload(lease);
+                store.protect_upload(lease);
             }
             let root = own.first().ok_or(BlobError::Missing(hash))?;
             let info = blobs.describe(store.me, root.blob());

@@ -44,7 +44,7 @@ impl Blobs {
     pub async fn prepare_upload(&self, mut blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, BlobError> {
         let store = Arc::clone(&self.store);
         on_pool(move || {
-            blobs.retain(|blob| store.get(store.me, blob).inspect(|lease| store.hold_upload(lease)).is_none());
+            blobs.retain(|blob| store.get(store.me, blob).inspect(|lease| store.protect_upload(lease)).is_none());
             let bytes = blobs.iter().fold(0_u64, |sum, blob| sum.saturating_add(quota_bytes(blob.size)));
             store.make_room(bytes, bytes).map(|()| blobs)
         })
@@ -79,7 +79,7 @@ impl Blobs {
                     return store.make_room(size, 0).map(|()| None);
                 }
                 let lease = store.import(store.me, temp.path())?;
-                store.hold_upload(&lease);
+                store.protect_upload(&lease);
                 Ok(Some(lease.blob()))
             };
             if let Some(blob) = on_pool(write).await? {

@@ -32,7 +32,7 @@ struct Entry<T> {
     /// How much of the quota the entry uses.
     bytes: u64,
     last_use: u64,
-    held_until_ms: u64,
+    protected_until_ms: u64,
     kept_until_ms: u64,
 }
 
@@ -93,7 +93,13 @@ impl<T> Index<T> {
             self.uses += 1;
             self.entries.insert(
                 key,
-                Entry { value: Arc::clone(&value), bytes: 0, last_use: self.uses, held_until_ms: 0, kept_until_ms: 0 },
+                Entry {
+                    value: Arc::clone(&value),
+                    bytes: 0,
+                    last_use: self.uses,
+                    protected_until_ms: 0,
+                    kept_until_ms: 0,
+                },
             );
             self.by_use.insert(self.uses, key);
             value
@@ -142,10 +148,10 @@ impl<T> Index<T> {
         others.map(|other| self.uncounted_bytes(other)).fold(self.uncounted_bytes(key), u64::saturating_add)
     }
 
-    /// Protects an entry from eviction until the given time, replacing any earlier hold.
-    pub(super) fn hold(&mut self, key: &Key, until_ms: u64) {
+    /// Protects an entry from eviction until the given time, replacing any earlier grace period.
+    pub(super) fn protect(&mut self, key: &Key, until_ms: u64) {
         if let Some(entry) = self.entries.get_mut(key) {
-            entry.held_until_ms = until_ms;
+            entry.protected_until_ms = until_ms;
         }
     }
 
@@ -156,9 +162,9 @@ impl<T> Index<T> {
         }
     }
 
-    /// Returns the end of an entry's hold, or `None` if there is no such entry.
-    pub(super) fn held_until_ms(&self, key: &Key) -> Option<u64> {
-        self.entries.get(key).map(|entry| entry.held_until_ms)
+    /// Returns the end of an entry's grace period, or `None` if there is no such entry.
+    pub(super) fn protected_until_ms(&self, key: &Key) -> Option<u64> {
+        self.entries.get(key).map(|entry| entry.protected_until_ms)
     }
 
     pub(super) fn is_leased(&self, key: &Key) -> bool {
@@ -216,7 +222,7 @@ impl<T> Index<T> {
             {
                 if self.is_leased(key) {
                     skipped.push(*key);
-                } else if let Some(entry) = self.entries.get(key).filter(|entry| entry.held_until_ms <= now_ms) {
+                } else if let Some(entry) = self.entries.get(key).filter(|entry| entry.protected_until_ms <= now_ms) {
                     if entry.kept_until_ms > now_ms {
                         kept.push(*key);
                     } else if victims.insert(*key) {
@@ -270,13 +276,13 @@ mod tests {
     }
 
     #[test]
-    fn evicts_the_least_recently_used_entry_that_is_not_held() {
+    fn evicts_the_least_recently_used_entry_that_is_not_protected() {
         let mut index = Index::new(ME);
         for name in 0..8 {
             let _ = add(&mut index, 0, key(1, name, 1));
         }
         index.touch(&key(1, 0, 1));
-        index.hold(&key(1, 1, 1), 10);
+        index.protect(&key(1, 1, 1), 10);
         for (now_ms, name, evicted) in [(9, 8, 2), (10, 9, 1)] {
             add(&mut index, now_ms, key(1, name, 1)).unwrap();
             assert!(index.newest().count() == 8 && index.touch(&key(1, evicted, 1)).is_none());

@@ -51,9 +51,9 @@ use crate::error::BlobError;
 const TEMP_DIR: &str = "tmp";
 /// The blobs found at startup are not evicted for this long, so that resumed tasks can lease them again. Meanwhile the
 /// store may exceed its quota by a quarter.
-const STARTUP_HOLD_MS: u64 = 60_000;
+const STARTUP_GRACE_MS: u64 = 60_000;
 /// An uploaded blob is not evicted for this long, or until it is first used.
-const UPLOAD_HOLD_MS: u64 = 3_600_000;
+const UPLOAD_GRACE_MS: u64 = 3_600_000;
 
 /// The space that the store may use.
 #[derive(Clone, Copy, Debug)]
@@ -95,7 +95,7 @@ impl Store {
             capacity,
             metrics,
             dir: dir.to_owned(),
-            startup_ends_ms: clock::monotonic().0 + STARTUP_HOLD_MS,
+            startup_ends_ms: clock::monotonic().0 + STARTUP_GRACE_MS,
             temp_files: AtomicU64::default(),
             index: Mutex::new(Index::new(me)),
         };
@@ -105,7 +105,7 @@ impl Store {
             let is_complete = path.exists();
             index.insert(key, Stored::new(key.0, key.1, path, is_complete));
             index.count(&key, if is_complete { key.1.size } else { written_bytes });
-            index.hold(&key, store.startup_ends_ms);
+            index.protect(&key, store.startup_ends_ms);
         }
         store.report(&index);
         drop(index);
@@ -129,23 +129,24 @@ impl Store {
     pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
         let lease = self.peek(owner, blob)?;
         if clock::monotonic().0 >= self.startup_ends_ms {
-            self.index.lock().hold(&(owner, *blob), 0);
+            self.index.lock().protect(&(owner, *blob), 0);
         }
         self.check(&lease).then_some(lease)
     }
 
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
-    pub(crate) fn hold_upload(&self, lease: &Lease) {
-        self.index.lock().hold(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_HOLD_MS);
+    pub(crate) fn protect_upload(&self, lease: &Lease) {
+        self.index.lock().protect(&(lease.owner(), lease.blob()), clock::monotonic().0 + UPLOAD_GRACE_MS);
     }
 
-    /// Returns the retention of one of this node's blobs. The hold that every blob has after a start does not count.
+    /// Returns the retention of one of this node's blobs. The grace period that every blob has after a start does not
+    /// count.
     pub(crate) fn retention(&self, blob: &BlobRef) -> Retention {
         let key = (self.me, *blob);
         let index = self.index.lock();
-        let Some(held_until_ms) = index.held_until_ms(&key) else { return Retention::Absent };
-        let is_held = held_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
-        if is_held || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
+        let Some(protected_until_ms) = index.protected_until_ms(&key) else { return Retention::Absent };
+        let is_protected = protected_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
+        if is_protected || index.is_leased(&key) { Retention::Protected } else { Retention::Evictable }
     }
 
     /// Leases the entry of a blob whose content is on the disk already. Adds an incomplete one if necessary.

@@ -8,7 +8,7 @@ use mesh30k_backoff::Backoff;
 use mesh30k_ledger::types::{Height, NodeId, TimeMs};
 
 /// Time for which a hub holds a poll if it has no block, in ms. An idle chain produces a block every 5 s.
-pub const POLL_HOLD_MS: u64 = 6_000;
+pub const LONG_POLL_MS: u64 = 6_000;
 /// Timeout of a poll, in ms. Also the age of the last block at which probing starts.
 pub const POLL_TIMEOUT_MS: u64 = 8_000;
 /// Age at which a block must have reached every honest hub, in ms.
@@ -81,7 +81,7 @@ impl HubPoller {
         let is_served = match outcome {
             PollOutcome::Blocks => tip > after,
             // A hub that answers early would make the node poll in a tight loop.
-            PollOutcome::NoNews => tip == after && now.since_ms(since) >= POLL_HOLD_MS / 2,
+            PollOutcome::NoNews => tip == after && now.since_ms(since) >= LONG_POLL_MS / 2,
             PollOutcome::Busy if busy < BUSY_MAX => {
                 self.busy = busy;
                 self.retry_at = now.plus_ms(RETRY_BACKOFF.delay_ms(0));
@@ -177,7 +177,7 @@ mod tests {
                     Conduct::Silent => (ms >= since + POLL_TIMEOUT_MS).then_some(PollOutcome::Failed),
                     Conduct::AnswersEarly => Some(PollOutcome::NoNews),
                     _ if height_at(hub) > after => Some(PollOutcome::Blocks),
-                    _ => (ms >= since + POLL_HOLD_MS).then_some(PollOutcome::NoNews),
+                    _ => (ms >= since + LONG_POLL_MS).then_some(PollOutcome::NoNews),
                 };
                 if let Some(outcome) = outcome {
                     tip = tip.max(height_at(hub));

@@ -78,7 +78,7 @@ pub use chunk_plan::{
 pub use core::{AgreementMessage, Applied, Core, Finalized, StorageFailed};
 pub use fence::{Fence, FenceExit, FenceSurvey, FenceWatch};
 pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
-pub use hub_poller::{HubPoller, POLL_HOLD_MS, POLL_TIMEOUT_MS, PollOutcome};
+pub use hub_poller::{HubPoller, LONG_POLL_MS, POLL_TIMEOUT_MS, PollOutcome};
 pub use member_list_acks::MemberListAcks;
 pub use member_rates::MemberRates;
 pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};

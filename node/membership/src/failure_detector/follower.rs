@@ -14,7 +14,7 @@ use mesh30k_runtime::shared_tick;
 use tokio::time::{Instant, sleep};
 
 use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
-use crate::health::BULLETIN_HOLD;
+use crate::health::BULLETIN_LONG_POLL;
 use crate::sectors::SectorHandle;
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -94,7 +94,7 @@ async fn fetch(
     waits: bool,
 ) -> Option<HealthBulletin> {
     let request = ControlRequest::Health { known: known.as_ref().map(HealthBulletin::hash), waits };
-    let timeout = if waits && known.is_some() { BULLETIN_HOLD + ASK_TIMEOUT } else { ASK_TIMEOUT };
+    let timeout = if waits && known.is_some() { BULLETIN_LONG_POLL + ASK_TIMEOUT } else { ASK_TIMEOUT };
     match post.ask(hub, request, timeout).await {
         Ok(ControlAnswer::Health(changed)) => changed.map(|it| *it).or(known).filter(HealthBulletin::is_bounded),
         _ => None,

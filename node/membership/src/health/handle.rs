@@ -17,7 +17,7 @@ use super::commands::{ApplyBreakerError, BreakerCommandStore};
 /// Maximum time to wait for a breaker command to take effect before responding.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum time for which a hub holds a poll of its bulletin.
-pub(crate) const BULLETIN_HOLD: Duration = Duration::from_secs(15);
+pub(crate) const BULLETIN_LONG_POLL: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub(crate) struct HealthState {
@@ -110,12 +110,13 @@ impl HealthHandle {
         self.0.orders.get()?.book().digest()
     }
 
-    /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to [`BULLETIN_HOLD`] for a change.
+    /// Returns this node's bulletin unless its hash is `known`. With `waits`, waits up to [`BULLETIN_LONG_POLL`] for a
+    /// change.
     pub(crate) async fn bulletin(&self, known: Option<Hash>, waits: bool) -> Option<Box<HealthBulletin>> {
         let mut bulletins = self.0.bulletins.subscribe();
         let is_new = |it: &Option<(Hash, HealthBulletin)>| it.as_ref().is_some_and(|(hash, _)| Some(*hash) != known);
-        let hold = if waits { BULLETIN_HOLD } else { Duration::ZERO };
-        let newest = tokio::time::timeout(hold, bulletins.wait_for(is_new)).await.ok()?.ok()?;
+        let wait = if waits { BULLETIN_LONG_POLL } else { Duration::ZERO };
+        let newest = tokio::time::timeout(wait, bulletins.wait_for(is_new)).await.ok()?.ok()?;
         newest.as_ref().map(|(_, bulletin)| Box::new(bulletin.clone()))
     }
 

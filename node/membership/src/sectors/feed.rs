@@ -19,7 +19,7 @@ use super::registry::LocalRegistry;
 use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
 
 /// Maximum time for which a hub holds a poll. It is a little longer than the interval between lease renewals.
-const HOLD: Duration = Duration::from_millis(3_500);
+const LONG_POLL: Duration = Duration::from_millis(3_500);
 /// Timeout of a poll. A hub that stalls is replaced before the node's lease ends.
 const POLL_TIMEOUT: Duration = Duration::from_millis(4_750);
 /// Timeout of the first poll of a hub, which the hub answers at once.
@@ -214,7 +214,7 @@ impl Feeds {
         voters
     }
 
-    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the hold time has passed.
+    /// Answers a poll of `host`, which knows the coordinator of `term`, once there is news or the long poll times out.
     pub(crate) async fn answer(
         &self,
         host: NodeId,
@@ -223,7 +223,7 @@ impl Feeds {
         cursor: Option<FeedCursor>,
     ) -> ControlAnswer {
         let mut changes = self.changes.subscribe_to_feeds();
-        let deadline = Instant::now() + HOLD;
+        let deadline = Instant::now() + LONG_POLL;
         let mut is_due = false;
         loop {
             let Some(news) = self.news(host, sector, cursor) else {

@@ -15,9 +15,9 @@ use crate::queue::Turn;
 /// Maximum number of one requester's unclaimed reservations on a host. Each keeps a request of the task lane open.
 pub const RESERVATIONS_MAX: usize = 64;
 /// How long a host holds a poll for a reservation before it answers that the reservation still waits.
-pub const POLL_HOLD_MS: u64 = 30_000;
+pub const LONG_POLL_MS: u64 = 30_000;
 /// A reservation expires this long after its latest poll began. It survives one lost poll.
-const UNPOLLED_MS: u64 = 3 * POLL_HOLD_MS;
+const UNPOLLED_MS: u64 = 3 * LONG_POLL_MS;
 /// How long a grant waits for a run to claim it.
 pub const GRANT_MS: u64 = 5_000;
 /// The resources wait for a run's inputs and environment for a tenth of the time that the reservation has waited,

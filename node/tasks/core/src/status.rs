@@ -123,7 +123,7 @@ pub struct Bill {
     pub baseline_ug: u64,
     /// The least accurate source of a grid intensity among the parts. `None` until a part has run.
     pub intensity_source: Option<IntensitySource>,
-    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a locked payment arrive when its hold
+    /// The carbon credits that the payer earned, in micrograms of CO2e. Those of a locked payment arrive when its lock
     /// ends.
     pub credits_ug: u64,
     /// The energy of the runs that gave results, in millijoules, as their hosts reported it. It moves no money.

@@ -9,7 +9,7 @@ use mesh30k_runtime::shared_tick;
 use mesh30k_sandbox::{Pool, Reserved};
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::{Claim, Ticket};
-use mesh30k_tasks_core::reservations::{POLL_HOLD_MS, Reservations};
+use mesh30k_tasks_core::reservations::{LONG_POLL_MS, Reservations};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use parking_lot::MutexGuard;
@@ -33,7 +33,7 @@ pub(crate) struct Claimed<'a> {
 }
 
 impl Executor {
-    /// Creates or renews a reservation, and waits up to [`POLL_HOLD_MS`] for its turn. Returns whether it is granted.
+    /// Creates or renews a reservation, and waits up to [`LONG_POLL_MS`] for its turn. Returns whether it is granted.
     ///
     /// A refusal also removes the reservation. It is `Declined` if this host can never run such work.
     pub(crate) async fn reserve(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
@@ -83,7 +83,7 @@ impl Executor {
         };
         let key = (requester, reservation.id);
         let granted = self.reservations().poll(key, total_max, monotonic(), || pool.reserve(claim))?.granted();
-        Ok(timeout(Duration::from_millis(POLL_HOLD_MS), granted).await == Ok(true))
+        Ok(timeout(Duration::from_millis(LONG_POLL_MS), granted).await == Ok(true))
     }
 
     /// Checks a reservation as its run will be checked, and returns what that run will ask of which pool.

@@ -17,8 +17,8 @@ use crate::private::Member;
 const COUNT_COLLECTORS: &str = r#"grep -las "$HOME/.*[c]ollectors.d" /proc/[0-9]*/cmdline | wc -l"#;
 /// The smallest limit of the queue: one token's tasks with `--within`.
 const DEFERRED_MAX: usize = 256;
-/// A node evicts no blob for this long after its start (`STARTUP_HOLD_MS`).
-const STARTUP_HOLD: Duration = Duration::from_secs(60);
+/// A node evicts no blob for this long after its start (`STARTUP_GRACE_MS`).
+const STARTUP_GRACE: Duration = Duration::from_secs(60);
 
 #[test]
 fn one_collector_saves_all_detached_tasks() {
@@ -106,7 +106,7 @@ fn full_disk_keeps_the_inputs_of_failed_tasks() {
     let before_restart = run_with_piped_input(&ana, 100_001, 3);
     run_with_piped_input(&ana, 100_003, 0);
     restart(&mut ana);
-    // The first eviction shows that the hold after the start has ended.
+    // The first eviction shows that the grace period after the start has ended.
     fill_until_evicted(&ana, &disk, &dir, 100_003);
     let after_restart = run_with_piped_input(&ana, 100_002, 3);
 
@@ -124,7 +124,7 @@ fn fill_until_evicted(user: &Member, disk: &SmallDisk, dir: &Path, bytes: usize)
     let count_copies = format!("find '{}/blobs' -name '{hash}*' | wc -l", dir.display());
     assert_ne!(ok(user, &count_copies), "0");
     disk.fill();
-    wait_until("the blob is evicted", STARTUP_HOLD + OUTCOME_TIMEOUT, || {
+    wait_until("the blob is evicted", STARTUP_GRACE + OUTCOME_TIMEOUT, || {
         let copies = ok(user, &count_copies);
         if copies == "0" { Ok(()) } else { Err(copies) }
     });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
-use mesh30k_tasks_core::reservations::POLL_HOLD_MS;
+use mesh30k_tasks_core::reservations::LONG_POLL_MS;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
@@ -17,7 +17,7 @@ use crate::requester::funding::Funding;
 use crate::requester::remote_run::CALL_TIMEOUT;
 use crate::wire::{OfferFor, Reservation, ReservationId, TaskAnswer, TaskCall};
 
-const POLL_TIMEOUT: Duration = Duration::from_millis(POLL_HOLD_MS).saturating_add(CALL_TIMEOUT);
+const POLL_TIMEOUT: Duration = Duration::from_millis(LONG_POLL_MS).saturating_add(CALL_TIMEOUT);
 /// The shortest interval between two polls, for a host that does not hold them.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
