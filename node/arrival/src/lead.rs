@@ -102,7 +102,8 @@ impl Lead {
             led.machine_mut().set_params(context.rules.params_in(cluster.sector));
             led.machine_mut().set_anchor(context.rules.anchor);
         }
-        let report = |(cluster, led): (_, &LedCluster)| (cluster, Box::new(led.machine().lead_time_report(now.mesh)));
+        let report =
+            |(cluster, led): (_, &LedCluster)| (cluster, Box::new(led.machine().model().lead_time_report(now.mesh)));
         let reports: Vec<_> = self.held().map(report).collect();
         for (cluster, report) in reports {
             self.act(context, cluster, vec![LeadAction::ToParent(UpMessage::LeadTimes(report))]);
@@ -172,7 +173,7 @@ impl Lead {
             if let Bundled::Probe { probe, .. } = item
                 && let Some(led) = self.clusters.get_mut(&probe.cluster)
             {
-                led.machine_mut().on_probe_sent(probe.seq, now);
+                led.machine_mut().prober_mut().set_sent(probe.seq, now);
             }
         }
     }
@@ -315,7 +316,7 @@ impl Lead {
 
     /// Returns the agents in this node's clusters whose calibration is locked.
     pub(super) fn locked_agents(&self) -> Vec<AgentId> {
-        self.held().flat_map(|(_, led)| led.machine().locked_agents()).collect()
+        self.held().flat_map(|(_, led)| led.machine().model().locked_agents()).collect()
     }
 
     /// Returns the fault counters of the clusters' state machines, by kind.

@@ -48,7 +48,7 @@ impl LedCluster {
     pub(super) fn estimates(&self, now: TimeUs, agents: &[AgentLink]) -> BTreeMap<NodeId, Vec<Estimate>> {
         let hosts: BTreeMap<_, NodeId> = agents.iter().map(|link| (link.agent, link.host)).collect();
         let mut by_host: BTreeMap<NodeId, Vec<Estimate>> = BTreeMap::new();
-        for view in self.machine.agents(now).into_iter().filter(|view| view.warm) {
+        for view in self.machine.model().agents(now).into_iter().filter(|view| view.warm) {
             let median_us = view.median_us.max(0.0) as u32;
             let spread_us = view.spread_us.max(0.0) as u32;
             if let Some(host) = hosts.get(&view.agent) {

@@ -160,7 +160,7 @@ impl World<'_> {
             }
             let host = self.layout.host_of(position(entry.agent)) as usize;
             let offset_us = self.hosts.get(host).and_then(|h| h.true_offset_us(entry.agent, target_us));
-            let clock = self.leads[lead as usize].clock_of(entry.agent, mesh_now);
+            let clock = self.leads[lead as usize].model().clock_of(entry.agent, mesh_now);
             let bound_us = clock.map_or(0, |clock| clock.bound_us as i64) + error_us;
             let Some(slot) = wave.slot_mut(entry.slot) else { continue };
             if stands_by {

@@ -66,7 +66,9 @@ pub use direct::{Decision, DirectOrder, MAX_DIRECT_HOSTS};
 pub use hedge::{HedgeBudget, HedgeInputs, HedgePlan, hedge_plan};
 pub use id::{EventId, EventIdError};
 pub use kind::{EventKind, EventKindError, SUMMARY_AFTER};
-pub use lead::{AgentLink, AgentView, AnswerFault, LeadAction, LeadCounters, LeadMachine, MAX_AGENTS};
+pub use lead::{
+    AgentLink, AgentView, AnswerFault, ClusterModel, LeadAction, LeadCounters, LeadMachine, MAX_AGENTS, Prober,
+};
 pub use lead_time_report::{ClassLeadTime, HIT_GRID_MS, LeadTimeReport};
 pub use message::{
     ARMED_ROUND_US, AgentAnswer, AnswerBody, ConflictKind, DownMessage, HostMessage, HostPrepare, HostReply, MAX_BATCH,

@@ -25,13 +25,21 @@ fn run_events(cluster: &mut TestCluster, nonces: RangeInclusive<u8>) -> usize {
 }
 
 fn locked(cluster: &TestCluster) -> Vec<u64> {
-    let agents: Vec<u64> = cluster.lead.locked_agents().map(|agent| agent.0).collect();
-    assert_eq!(cluster.lead.lead_time_report(MeshTimeUs(cluster.now)).locked as usize, agents.len());
+    let agents: Vec<u64> = cluster.lead.model().locked_agents().map(|agent| agent.0).collect();
+    assert_eq!(cluster.lead.model().lead_time_report(MeshTimeUs(cluster.now)).locked as usize, agents.len());
     agents
 }
 
 fn lead_time_us(cluster: &TestCluster) -> i64 {
-    cluster.lead.lead_time_report(MeshTimeUs(cluster.now)).classes.iter().map(|class| class.hold_us).max().unwrap()
+    cluster
+        .lead
+        .model()
+        .lead_time_report(MeshTimeUs(cluster.now))
+        .classes
+        .iter()
+        .map(|class| class.hold_us)
+        .max()
+        .unwrap()
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn worst_error_us(lead_error_us: i64, hosts: &[Host]) -> i64 {
     let lead = measured(lead_error_us, hosts);
     let now = MeshTimeUs(END_US + lead_error_us);
     let target = MeshTimeUs(END_US + round_us(lead.own_error_us()));
-    let error_us = |index| lead.clock_of(link(index).agent, now).unwrap().to_local(target).0 - WALL_US - END_US;
+    let error_us = |index| lead.model().clock_of(link(index).agent, now).unwrap().to_local(target).0 - WALL_US - END_US;
     (0..hosts.len()).map(error_us).map(i64::abs).max().unwrap()
 }
 

@@ -172,7 +172,7 @@ fn asymmetry_distribution_matches_measurements() {
 fn lead_estimates_thirty_clocks_within_six_seconds() {
     let mut pair = Pair::new(AgentClass::B);
     pair.run_until(START + 6_500_000);
-    for view in pair.lead.agents(MeshTimeUs(pair.now)) {
+    for view in pair.lead.model().agents(MeshTimeUs(pair.now)) {
         let truth = pair.host.true_offset_us(view.agent, pair.now).unwrap() as f64;
         let clock = view.clock.unwrap();
         assert!(view.warm);

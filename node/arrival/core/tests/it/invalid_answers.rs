@@ -62,6 +62,6 @@ fn invalid_answers_are_rejected_and_attributed() {
     let other = EventId::new(MeshTimeUs(5), &[7; 32]);
     answer(lead, target.0 + 21_000, 2, 2, AnswerBody::GaveUp { event: other });
     assert_eq!(lead.counters().unknown, 1);
-    let faults: Vec<u32> = lead.agents(target).iter().map(|view| view.faults).collect();
+    let faults: Vec<u32> = lead.model().agents(target).iter().map(|view| view.faults).collect();
     assert_eq!(faults, [9, 0, 0, 0]);
 }

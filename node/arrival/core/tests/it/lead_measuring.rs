@@ -126,11 +126,11 @@ impl Bench {
     }
 
     fn offsets_us(&self) -> Vec<f64> {
-        self.machine.agents(self.now).iter().map(|agent| agent.clock.unwrap().offset_us).collect()
+        self.machine.model().agents(self.now).iter().map(|agent| agent.clock.unwrap().offset_us).collect()
     }
 
     fn warm(&self) -> usize {
-        self.machine.agents(self.now).iter().filter(|agent| agent.warm).count()
+        self.machine.model().agents(self.now).iter().filter(|agent| agent.warm).count()
     }
 }
 
@@ -151,7 +151,7 @@ fn silent_agents_are_down_within_twenty_seconds() {
     let mut bench = Bench::new(&[AgentClass::A, AgentClass::D, AgentClass::F]);
     bench.run(5_000_000, false);
     let counts = |bench: &Bench| {
-        let report = bench.machine.lead_time_report(bench.now);
+        let report = bench.machine.model().lead_time_report(bench.now);
         (report.machines_up(), report.warm, report.down)
     };
     assert_eq!(counts(&bench), (2, 0, 0), "they may still come");

@@ -14,8 +14,10 @@ use std::collections::BTreeMap;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_types::time::{MeshTimeUs, round_us};
 
-use super::super::id::EventId;
-use super::{LeadCounters, LeadMachine};
+use super::LeadCounters;
+use super::dispatch::SlotDispatch;
+use super::model::Member;
+use crate::clock::ClockSet;
 
 /// A report may exceed the elapsed time by this much, plus the error bound of the agent's clock.
 const TOLERANCE_US: i64 = 50_000;
@@ -33,7 +35,7 @@ pub(super) struct CalibrationLock {
     /// Maps each agent to its number of false reports and the time of the last one.
     reports: BTreeMap<AgentId, (u8, MeshTimeUs)>,
     /// Number of agents whose calibration is locked. Zero if there are too few suspects.
-    pub(super) locked: u32,
+    locked: u32,
 }
 
 impl CalibrationLock {
@@ -41,56 +43,57 @@ impl CalibrationLock {
     pub(super) fn holds(&self, agent: AgentId) -> bool {
         self.locked > 0 && self.reports.get(&agent).is_some_and(|(count, _)| *count >= SUSPECT_REPORTS)
     }
-}
 
-impl LeadMachine {
-    /// Returns the agents whose calibration is locked because of a suspected timing attack.
-    pub fn locked_agents(&self) -> impl Iterator<Item = AgentId> {
-        self.lock.reports.keys().copied().filter(|agent| self.lock.holds(*agent))
+    /// Returns the number of agents whose calibration is locked.
+    pub(super) const fn locked(&self) -> u32 {
+        self.locked
     }
 
-    /// Compares the processing time in an ARMED answer with the time that has passed. Returns `true`, and counts the
-    /// report against the agent, if it is false.
-    pub(super) fn audit_report(&mut self, now: MeshTimeUs, agent: AgentId, event: EventId, work_us: i64) -> bool {
-        let is_false = self.is_false_report(now, agent, event, work_us) == Some(true);
-        if is_false {
-            LeadCounters::bump(&mut self.counters.false_reports);
-            let (count, last) = self.lock.reports.entry(agent).or_insert((0, now));
-            *count = count.saturating_add(1);
-            *last = now;
-            self.update_lock(now);
-        }
-        is_false
+    /// Returns the agents with recent false reports.
+    pub(super) fn reporters(&self) -> impl Iterator<Item = AgentId> {
+        self.reports.keys().copied()
     }
 
-    /// Returns `None` if the answer cannot be checked.
-    fn is_false_report(&self, now: MeshTimeUs, agent: AgentId, event: EventId, work_us: i64) -> Option<bool> {
-        let dispatch = self.runs.get(&event)?.agents.get(&agent)?;
-        // A report within the prediction cannot count as a miss. This also spares an agent that started early because
-        // it distrusts this cluster lead's clock.
-        if dispatch.primary.armed.is_some() || work_us as f64 <= dispatch.start_us {
-            return Some(false);
-        }
-        let clock = self.members.get(&agent)?.clock.estimate(now)?;
-        let earliest_start = dispatch.primary.start.max(clock.to_local(dispatch.primary.sent_at?));
-        let elapsed_us = clock.to_local(now).since_us(earliest_start);
-        Some(work_us > elapsed_us.saturating_add(round_us(clock.bound_us)).saturating_add(TOLERANCE_US))
+    /// Counts a false report against `agent`. Call [`Self::update`] afterwards.
+    pub(super) fn record(&mut self, now: MeshTimeUs, agent: AgentId) {
+        let (count, last) = self.reports.entry(agent).or_insert((0, now));
+        *count = count.saturating_add(1);
+        *last = now;
     }
 
-    /// Forgets old reports, then locks or unlocks the calibration.
-    pub(super) fn update_lock(&mut self, now: MeshTimeUs) {
-        let members = &self.members;
-        self.lock.reports.retain(|agent, (_, last)| members.contains_key(agent) && now.since_us(*last) < MEMORY_US);
-        let suspects = self.lock.reports.values().filter(|(count, _)| *count >= SUSPECT_REPORTS).count();
+    /// Forgets old reports, then locks or unlocks the calibration. Returns whether the number of locked agents
+    /// changed.
+    pub(super) fn update(
+        &mut self,
+        now: MeshTimeUs,
+        members: &BTreeMap<AgentId, Member>,
+        counters: &mut LeadCounters,
+    ) -> bool {
+        self.reports.retain(|agent, (_, last)| members.contains_key(agent) && now.since_us(*last) < MEMORY_US);
+        let suspects = self.reports.values().filter(|(count, _)| *count >= SUSPECT_REPORTS).count();
         let are_many = suspects >= MIN_SUSPECTS && suspects.saturating_mul(SUSPECT_ONE_IN) > members.len();
         let locked = if are_many { u32::try_from(suspects).unwrap_or(u32::MAX) } else { 0 };
-        if locked == self.lock.locked {
-            return;
+        if locked == self.locked {
+            return false;
         }
-        if self.lock.locked == 0 {
-            LeadCounters::bump(&mut self.counters.calibration_locks);
+        if self.locked == 0 {
+            LeadCounters::bump(&mut counters.calibration_locks);
         }
-        self.lock.locked = locked;
-        self.last_report = None;
+        self.locked = locked;
+        true
     }
+}
+
+/// Returns whether the processing time in an ARMED answer exceeds the time that has passed. Returns `false` if the
+/// answer cannot be checked.
+pub(super) fn is_false_report(now: MeshTimeUs, dispatch: &SlotDispatch, clock: &ClockSet, work_us: i64) -> bool {
+    // A report within the prediction cannot count as a miss. This also spares an agent that started early because
+    // it distrusts this cluster lead's clock.
+    if dispatch.primary.armed.is_some() || work_us as f64 <= dispatch.start_us {
+        return false;
+    }
+    let (Some(clock), Some(sent_at)) = (clock.estimate(now), dispatch.primary.sent_at) else { return false };
+    let earliest_start = dispatch.primary.start.max(clock.to_local(sent_at));
+    let elapsed_us = clock.to_local(now).since_us(earliest_start);
+    work_us > elapsed_us.saturating_add(round_us(clock.bound_us)).saturating_add(TOLERANCE_US)
 }

@@ -4,9 +4,10 @@ use mesh30k_ledger::types::{AgentClass, AgentId, NodeId};
 
 use super::super::agent_progress::AgentProgress;
 use super::super::aggregate::ConflictReport;
+use super::super::message::{RightCommand, SlotRight};
 use super::super::outcome::{MissReason, Stage};
-use super::Member;
 use super::lead_time::AgentTimings;
+use super::model::Member;
 use crate::delay::DelaySummary;
 
 /// A standby and its progress on another agent's work.
@@ -117,5 +118,31 @@ impl SlotDispatch {
             return Some(&mut self.primary);
         }
         self.standby.as_mut().filter(|s| s.agent == agent).map(|s| &mut s.party)
+    }
+
+    /// Returns the next command for the primary or its standby, if any, and marks it as sent.
+    pub(super) fn next_command(&mut self, effects: bool, slot: AgentId) -> Option<RightCommand> {
+        let primary = &mut self.primary;
+        let standby = self.standby.as_mut().filter(|s| s.party.is_awaited())?;
+        let order = |agent, right| Some(RightCommand { agent, slot, right });
+        let served = primary.has_started() || primary.miss.is_some() || primary.holds() && !primary.dismissed;
+        if served && !standby.party.dismissed {
+            standby.party.dismissed = true;
+            return order(standby.agent, SlotRight::GiveUp);
+        }
+        if !effects || served || standby.granted {
+            return None;
+        }
+        // The standby may release only if the primary cannot: either the primary has given up, or it was never sent a
+        // prepare message.
+        if primary.ended || primary.sent_at.is_none() {
+            standby.granted = true;
+            return order(standby.agent, SlotRight::Grant);
+        }
+        if standby.party.holds() && !primary.dismissed {
+            primary.dismissed = true;
+            return order(slot, SlotRight::GiveUp);
+        }
+        None
     }
 }

@@ -4,15 +4,12 @@
 //! is derived from the measured processing times of the agent and its class. `docs/concepts/arrival-synchronisation.md`
 //! derives the formula.
 
-use super::super::spec::class_index;
-use super::survey::TailReadings;
-use super::{LeadMachine, Member};
+use mesh30k_types::time::round_us;
+
 use crate::clock::ClockEstimate;
 #[cfg(doc)]
 use crate::delay::DelayModel;
-use mesh30k_types::time::{MeshTimeUs, round_us};
-
-use crate::delay::{ClassPrior, DelaySummary};
+use crate::delay::DelaySummary;
 
 /// Allowance for a timer firing late.
 pub(super) const TICK_US: i64 = 1_000;
@@ -22,10 +19,6 @@ pub(super) const BUCKET_US: i64 = 1_000;
 /// nothing, and the extra time covers a lost message or a stalled cluster lead. A much longer wait would let the
 /// agent's clock drift.
 const EARLY_US: i64 = 5_000_000;
-/// Latency quantiles used for hedging. The first sets the timeout for the primary's ARMED message. The second sets the
-/// time allowed for the standby.
-const PRIMARY_QUANTILE: f64 = 0.985;
-const STANDBY_QUANTILE: f64 = 0.99;
 
 /// The send time and start time for one agent in an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,31 +68,5 @@ impl AgentTimings {
     /// maximum.
     pub(super) fn lead_us(&self, start_us: f64) -> f64 {
         (self.summary.delivery_us + start_us).min(self.summary.lead_max_us)
-    }
-}
-
-impl LeadMachine {
-    /// Computes one agent's timing estimates. The measured processing time is multiplied by `kappa`.
-    pub(super) fn reading(
-        &self,
-        member: &Member,
-        now: MeshTimeUs,
-        kappa: f64,
-        hedged: bool,
-        tails: &TailReadings,
-    ) -> AgentTimings {
-        let clock = member.clock.estimate(now);
-        let summary = member.delay.summary(clock.as_ref(), &ClassPrior::of(member.link.class), kappa);
-        let index = class_index(member.link.class);
-        let work = |p| match tails.works.get(index) {
-            Some(tail) => member.delay.start_us(&summary, tail, p),
-            None => summary.work_us,
-        };
-        let standby_us = match tails.delays.get(index) {
-            Some(tail) => member.delay.lead_us(&summary, tail, STANDBY_QUANTILE),
-            None => summary.median_us,
-        };
-        let start_us = work(self.params.lead_probability(hedged));
-        AgentTimings { clock, summary, start_us, work_us: work(PRIMARY_QUANTILE), standby_us }
     }
 }

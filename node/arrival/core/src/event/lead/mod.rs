@@ -1,40 +1,46 @@
 //! The cluster lead's state machine. It measures the cluster's agents, sends each agent its prepare message early
 //! enough (`lead_time.rs`), and aggregates the answers.
+//!
+//! [`LeadMachine`] routes each input to the part that owns the state:
+//!
+//! - [`ClusterModel`] has the agents' clocks and latencies, and predicts their lead times.
+//! - [`Prober`] sends the probes that train the model.
+//! - `OwnClock` estimates the error of the cluster lead's own clock.
+//! - `EventRun` sends the prepare messages of one event, dispatches its standbys and checks its answers.
+//! - `Reporter` sends lead-time reports to the sector coordinator.
 
 mod aggregating;
-mod answering;
-mod attached;
 mod calibration_lock;
-mod confirming;
 mod dispatch;
-mod hedging;
 mod lead_time;
+mod model;
 mod own_time;
 mod probing;
 mod reporting;
 mod run;
-mod survey;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, NodeId, Scope};
-
-pub use self::answering::AnswerFault;
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, NodeId};
 use mesh30k_types::time::MeshTimeUs;
 
-use self::calibration_lock::CalibrationLock;
-use self::probing::Outstanding;
+pub use self::model::ClusterModel;
+use self::model::Member;
+use self::own_time::OwnClock;
+pub use self::probing::Prober;
+use self::reporting::{IDLE_AFTER_US, Reporter};
+pub use self::run::AnswerFault;
 use self::run::EventRun;
 use super::hedge::HedgeBudget;
 use super::id::EventId;
-use super::lead_time_report::LeadTimeReport;
-use super::message::{AnswerBody, HostMessage, HostReply, UpMessage};
-use super::outcome::MissReason;
-use super::params::ArrivalParams;
-use super::spec::{CLASSES, ClassSet};
-use crate::clock::{ClockEstimate, ClockSet, ParentClockCheck};
-use crate::delay::{ClassPrior, ClassTail, DelayModel, LeadTimeLimiter};
+use super::message::{AgentAnswer, AnswerBody, HostMessage, HostReply, Prepare, UpMessage};
+use super::params::{ArrivalParams, MAX_RUNS};
+use super::schedule::DueReport;
+use super::spec::Reach;
+use crate::clock::{ClockEstimate, Exchange};
 
+/// Number of finished event ids kept for duplicate detection.
+const MAX_ENDED: usize = 256;
 /// Maximum number of agents per cluster lead. A typical cluster has about 30.
 pub const MAX_AGENTS: usize = 256;
 
@@ -146,47 +152,19 @@ pub struct AgentView {
     pub faults: u32,
 }
 
-#[derive(Debug)]
-struct Member {
-    link: AgentLink,
-    clock: ClockSet,
-    delay: DelayModel,
-    burst_left: u16,
-    next_probe: MeshTimeUs,
-    /// Number of consecutive unanswered probes, excluding burst probes.
-    unanswered_probes: u8,
-    answers: usize,
-    faults: u32,
-    growth: LeadTimeLimiter,
-}
-
 /// Sans-IO state machine of a cluster lead. The caller supplies the time and sends the returned messages.
 #[derive(Debug)]
 pub struct LeadMachine {
-    cluster: ClusterId,
     anchor: NodeId,
-    params: ArrivalParams,
-    members: BTreeMap<AgentId, Member>,
-    frozen: BTreeSet<AgentId>,
-    /// The agents in `frozen` that are there because of a quarantine.
-    quarantined: BTreeSet<AgentId>,
-    /// Per-class distributions of the total latency (network delay plus processing time).
-    tails: [ClassTail; 6],
-    /// Per-class tail distributions of the processing time alone.
-    work_tails: [ClassTail; 6],
-    lock: CalibrationLock,
+    model: ClusterModel,
+    prober: Prober,
+    own_clock: OwnClock,
+    reporter: Reporter,
     runs: BTreeMap<EventId, EventRun>,
     ended: VecDeque<EventId>,
     budget: HedgeBudget,
-    /// This cluster lead's own clock error, according to its hosts' reports.
-    own_clock_check: ParentClockCheck,
-    next_anchor_check: MeshTimeUs,
-    outstanding: Outstanding,
-    next_report: MeshTimeUs,
     /// Last time an event or an initial measurement was in progress.
     busy_at: MeshTimeUs,
-    /// Cached lead-time report, cleared by any significant new measurement.
-    last_report: Option<(MeshTimeUs, LeadTimeReport)>,
     counters: LeadCounters,
 }
 
@@ -195,24 +173,15 @@ impl LeadMachine {
     #[must_use]
     pub fn new(cluster: ClusterId, anchor: NodeId, params: ArrivalParams) -> Self {
         Self {
-            cluster,
             anchor,
-            params,
-            members: BTreeMap::new(),
-            frozen: BTreeSet::new(),
-            quarantined: BTreeSet::new(),
-            tails: CLASSES.map(ClassPrior::tail),
-            work_tails: CLASSES.map(|_| ClassPrior::work_tail()),
-            lock: CalibrationLock::default(),
+            model: ClusterModel::new(cluster, params),
+            prober: Prober::default(),
+            own_clock: OwnClock::new(),
+            reporter: Reporter::new(),
             runs: BTreeMap::new(),
             ended: VecDeque::new(),
             budget: HedgeBudget::default(),
-            own_clock_check: ParentClockCheck::default(),
-            next_anchor_check: MeshTimeUs(i64::MIN),
-            outstanding: Outstanding::default(),
-            next_report: MeshTimeUs(i64::MIN),
             busy_at: MeshTimeUs(i64::MIN),
-            last_report: None,
             counters: LeadCounters::default(),
         }
     }
@@ -222,42 +191,28 @@ impl LeadMachine {
     /// New agents are probed immediately, and agents that moved to another host are measured from scratch. Removed
     /// agents are forgotten, but events in progress still count them.
     pub fn set_agents(&mut self, now: MeshTimeUs, agents: &[AgentLink]) {
-        self.last_report = None;
+        self.reporter.invalidate();
         let wanted: BTreeMap<AgentId, AgentLink> = agents.iter().take(MAX_AGENTS).map(|a| (a.agent, *a)).collect();
         let over = agents.len().saturating_sub(MAX_AGENTS) as u64;
         self.counters.overflow = self.counters.overflow.saturating_add(over);
-        self.members.retain(|id, member| {
-            let Some(link) = wanted.get(id) else { return false };
-            // An attached agent's class follows its response times. Its clock and its path stay the same.
-            let is_same_kind = link.is_attached() == member.link.is_attached();
-            link.host == member.link.host && is_same_kind && (link.is_attached() || link.class == member.link.class)
-        });
-        for (id, link) in wanted {
-            self.members.entry(id).and_modify(|m| m.link = link).or_insert_with(|| Member::new(link, now));
-        }
+        self.model.replace_agents(now, wanted);
     }
 
     /// Sets the frozen agents. They get no prepare messages, except for programs in an action, which their hosts stop.
     pub fn set_frozen(&mut self, frozen: BTreeSet<AgentId>) {
-        self.last_report = None;
-        self.frozen = frozen;
+        self.reporter.invalidate();
+        self.model.frozen = frozen;
     }
 
     /// Says which of the agents given to [`Self::set_frozen`] are in quarantine, so that their outcomes say so.
     pub fn set_quarantined(&mut self, quarantined: BTreeSet<AgentId>) {
-        self.quarantined = quarantined;
-    }
-
-    /// Returns the reason why an agent gets no prepare message, if there is one.
-    fn exclusion(&self, agent: AgentId) -> Option<MissReason> {
-        let reason = if self.quarantined.contains(&agent) { MissReason::Quarantined } else { MissReason::Frozen };
-        self.frozen.contains(&agent).then_some(reason)
+        self.model.quarantined = quarantined;
     }
 
     /// Applies new parameters after a governance vote.
     pub fn set_params(&mut self, params: ArrivalParams) {
-        self.last_report = None;
-        self.params = params;
+        self.reporter.invalidate();
+        self.model.params = params;
     }
 
     /// Sets the node that is this cluster lead's time source.
@@ -265,22 +220,72 @@ impl LeadMachine {
         self.anchor = anchor;
     }
 
+    /// Shifts all measurements after this node's mesh time was corrected by `by_us`.
+    ///
+    /// Without the shift, earlier clock exchanges would contradict new ones. On a high-latency path, the estimate would
+    /// then stay wrong for minutes.
+    pub fn correct_time(&mut self, by_us: i64) {
+        self.own_clock.correct(by_us, &mut self.model);
+        self.prober.correct(by_us);
+    }
+
+    /// Handles an event from the sector coordinator. Sends the event to the hosts immediately and schedules each
+    /// agent's prepare message.
+    pub fn on_prepare(&mut self, now: MeshTimeUs, prepare: &Prepare) -> Vec<LeadAction> {
+        let event = &prepare.event.event;
+        if self.runs.contains_key(&event.id) || self.ended.contains(&event.id) {
+            LeadCounters::bump(&mut self.counters.repeated);
+            return match self.runs.get_mut(&event.id) {
+                Some(run) if event.is_action() => run.enrol_late(now, &self.model),
+                _ => Vec::new(),
+            };
+        }
+        if event.reach != Reach::Agents {
+            self.end(event.id);
+            let confirmation = aggregating::confirm(&self.model, now, prepare);
+            return vec![LeadAction::ToParent(UpMessage::Aggregate(Box::new(confirmation)))];
+        }
+        self.mark_busy(now);
+        let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
+        let target = self.own_clock.own_target(event.target);
+        let mut run = EventRun::enrol(now, prepare, target, &mut self.model, &mut self.counters);
+        if refused || run.agents.is_empty() {
+            if refused {
+                LeadCounters::bump(&mut self.counters.refused);
+            }
+            // An action may come again, when this node's ledger has its agents.
+            if refused || !event.is_action() {
+                self.end(event.id);
+            }
+            let tally = aggregating::tally(&self.model, now, &run);
+            let summary = run.schedule.message(now, DueReport::Summary { revision: 0 }, true, tally);
+            return vec![LeadAction::ToParent(summary)];
+        }
+        let mut actions = run.start(now, &self.model, &mut self.budget);
+        self.runs.insert(event.id, run);
+        actions.extend(self.dispatch_due(now));
+        actions
+    }
+
+    /// Cancels an event. Drops the unsent prepare messages and tells the hosts to stop their agents, unless the target
+    /// time has passed.
+    pub fn on_cancel(&mut self, event: EventId) -> Vec<LeadAction> {
+        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+        run.cancel(self.model.cluster)
+    }
+
     /// Handles answers from a host's agents, received at `now`.
     pub fn on_reply(&mut self, now: MeshTimeUs, reply: &HostReply) -> Vec<LeadAction> {
         let mut touched = BTreeSet::new();
         let mut actions = Vec::new();
         for answer in &reply.answers {
-            if self.host_of(answer) != Some(reply.host) || reply.cluster != self.cluster {
+            if self.host_of(answer) != Some(reply.host) || reply.cluster != self.model.cluster {
                 LeadCounters::bump(&mut self.counters.foreign);
                 continue;
             }
-            if let Some(member) = self.members.get_mut(&answer.agent) {
-                member.unanswered_probes = 0;
-                if member.is_unmeasured() {
-                    // The agent is reachable again, so finish measuring it without waiting for the regular probe
-                    // interval.
-                    member.next_probe = member.next_probe.min(now.plus_us(probing::CATCH_UP_PERIOD_US));
-                }
+            if let Some(member) = self.model.members.get_mut(&answer.agent) {
+                let is_unmeasured = member.is_unmeasured();
+                member.probes.on_answer(now, is_unmeasured);
             }
             let event = match answer.body {
                 AnswerBody::Probe { seq, received, answered, work_us, host_clock, waited_us } => {
@@ -288,9 +293,19 @@ impl LeadMachine {
                         LeadCounters::bump(&mut self.counters.absurd);
                         continue;
                     }
-                    let came = now.minus_us(i64::from(waited_us));
-                    self.on_probe_answer(came, answer.agent, seq, (received, answered), work_us);
-                    self.on_host_clock(now, answer.agent, host_clock);
+                    if let Some(t1) = self.prober.sent_at(seq) {
+                        let t4 = now.minus_us(i64::from(waited_us));
+                        let exchange = Exchange { t1, t2: received, t3: answered, t4 };
+                        if self.model.learn_from_probe(answer.agent, self.anchor, exchange, work_us, &mut self.counters)
+                        {
+                            self.reporter.invalidate();
+                        }
+                    } else {
+                        LeadCounters::bump(&mut self.counters.unknown);
+                    }
+                    if let Some(member) = self.model.members.get_mut(&answer.agent) {
+                        member.on_host_clock(now, host_clock);
+                    }
                     continue;
                 }
                 AnswerBody::Armed { event, .. }
@@ -301,9 +316,13 @@ impl LeadMachine {
                 | AnswerBody::Missed { event, .. }
                 | AnswerBody::GaveUp { event } => event,
             };
-            self.last_report = None;
-            match self.on_event_answer(now, (answer.agent, answer.slot), event, &answer.body) {
-                Ok(orders) => actions.extend(orders),
+            self.reporter.invalidate();
+            let outcome = match self.runs.get_mut(&event) {
+                Some(run) => run.on_answer(now, answer, &mut self.model, &mut self.counters),
+                None => Err(AnswerFault::UnknownEvent { event }),
+            };
+            match outcome {
+                Ok(order) => actions.extend(order),
                 Err(fault) => self.refuse_answer(answer.agent, fault),
             }
             touched.insert(event);
@@ -314,16 +333,27 @@ impl LeadMachine {
 
     /// Returns the messages that are due: prepare messages, probes, summaries and the lead-time report.
     pub fn poll(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
-        self.check_own_time(now);
-        self.update_lock(now);
+        self.own_clock.check(now, &mut self.model, &mut self.counters);
+        if self.model.lock.update(now, &self.model.members, &mut self.counters) {
+            self.reporter.invalidate();
+        }
         let mut actions = self.dispatch_due(now);
-        actions.extend(self.resend_due(now));
-        actions.extend(self.probe_due(now));
+        for run in self.runs.values_mut() {
+            actions.extend(run.resend_due(now, self.model.cluster));
+        }
+        let is_idle = self.is_idle(now);
+        actions.extend(self.prober.probe_due(now, &mut self.model, is_idle));
         let ids: Vec<EventId> = self.runs.keys().copied().collect();
         actions.extend(ids.into_iter().filter_map(|id| self.settle(now, id)));
-        if now >= self.next_report {
-            self.next_report = self.next_report_after(now);
-            actions.push(LeadAction::ToParent(UpMessage::LeadTimes(Box::new(self.report_again(now)))));
+        if now >= self.reporter.due() {
+            // A change in an agent's network path triggers a probe burst but does not count as activity. With 30
+            // agents, some path is always changing, so the cluster would never become idle.
+            let measures = |m: &Member| m.is_unmeasured() && !m.is_down();
+            if !self.runs.is_empty() || self.model.members.values().any(measures) {
+                self.busy_at = now;
+            }
+            let report = self.reporter.report(now, self.busy_at, &self.model);
+            actions.push(LeadAction::ToParent(UpMessage::LeadTimes(Box::new(report))));
         }
         actions
     }
@@ -331,28 +361,43 @@ impl LeadMachine {
     /// Returns the time at which to call [`Self::poll`] next.
     #[must_use]
     pub fn next_wakeup(&self) -> Option<MeshTimeUs> {
-        let probes = self.members.values().map(|m| m.next_probe);
+        let probes = self.model.members.values().map(|m| m.probes.due());
         let runs = self.runs.values().filter_map(EventRun::next_wakeup);
-        probes.chain(runs).chain([self.next_report]).min()
+        probes.chain(runs).chain([self.reporter.due()]).min()
     }
 
-    /// Returns the measurements of each agent.
+    /// Returns the measurements of the cluster's agents.
     #[must_use]
-    pub fn agents(&self, now: MeshTimeUs) -> Vec<AgentView> {
-        let tails = self.tail_readings();
-        self.members.values().map(|m| self.view(m, now, &tails)).collect()
+    pub const fn model(&self) -> &ClusterModel {
+        &self.model
     }
 
-    /// Returns an agent's clock estimate.
-    #[must_use]
-    pub fn clock_of(&self, agent: AgentId, now: MeshTimeUs) -> Option<ClockEstimate> {
-        self.members.get(&agent)?.clock.estimate(now)
+    /// Returns the prober, so that the caller can record when it actually sent a probe.
+    pub const fn prober_mut(&mut self) -> &mut Prober {
+        &mut self.prober
     }
 
     /// Returns whether `event` is in progress at this cluster lead.
     #[must_use]
     pub fn is_in_progress(&self, event: EventId) -> bool {
         self.runs.contains_key(&event)
+    }
+
+    /// Returns whether the cluster has had no events or initial measurements for a minute.
+    #[must_use]
+    pub fn is_idle(&self, now: MeshTimeUs) -> bool {
+        now.since_us(self.busy_at) >= IDLE_AFTER_US
+    }
+
+    /// Returns the predicted upper bound on an agent's processing time in a running event. The bound holds with the
+    /// target probability.
+    ///
+    /// Returns `None` if the agent is down, because the prediction does not apply then.
+    #[must_use]
+    pub fn promised_work_us(&self, event: EventId, agent: AgentId) -> Option<f64> {
+        let dispatch = self.runs.get(&event)?.agents.get(&agent)?;
+        let down = self.model.members.get(&agent).is_none_or(Member::is_down);
+        (!down).then_some(dispatch.start_us)
     }
 
     /// Returns the fault counters.
@@ -364,48 +409,95 @@ impl LeadMachine {
     /// Returns the cluster's id.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
-        self.cluster
+        self.model.cluster
     }
 
     /// Returns this cluster lead's clock error according to its hosts' reports, in microseconds.
     #[must_use]
     pub fn own_error_us(&self) -> f64 {
-        self.own_clock_check.error_us
+        self.own_clock.verdict.error_us
     }
 
-    fn scope(&self) -> Scope {
-        Scope::Cluster(self.cluster)
-    }
-}
-
-/// Number of unanswered probes after which an agent is considered down. Burst probes do not count. Regular probes are
-/// five seconds apart, and the last one may still be in flight.
-const MAX_UNANSWERED_PROBES: u8 = 4;
-
-impl Member {
-    /// Returns whether this is a non-human agent with too few latency samples. Human agents are excluded because
-    /// measuring them takes hours.
-    fn is_unmeasured(&self) -> bool {
-        ClassSet::MACHINES.contains(self.link.class) && !self.delay.is_measured()
-    }
-
-    /// Returns whether the agent has failed to answer too many events or probes. Event plans then ignore the agent, and
-    /// a substitute does its work.
-    fn is_down(&self) -> bool {
-        self.delay.is_down() || self.unanswered_probes >= MAX_UNANSWERED_PROBES
-    }
-
-    fn new(link: AgentLink, now: MeshTimeUs) -> Self {
-        Self {
-            link,
-            clock: ClockSet::new(),
-            delay: DelayModel::new(),
-            burst_left: probing::JOIN_BURST,
-            next_probe: now,
-            unanswered_probes: 0,
-            answers: 0,
-            faults: 0,
-            growth: LeadTimeLimiter::default(),
+    /// Marks the cluster as busy when an event arrives.
+    fn mark_busy(&mut self, now: MeshTimeUs) {
+        let sector = self.model.cluster.sector;
+        if self.is_idle(now) {
+            for member in self.model.members.values_mut() {
+                member.probes.wake(now, sector);
+            }
         }
+        self.busy_at = now;
+        self.reporter.wake(now, sector);
+    }
+
+    /// Returns the prepare messages that are due for agents and standbys, higher-priority events first.
+    fn dispatch_due(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
+        let mut order: Vec<(std::cmp::Reverse<u8>, EventId)> = self
+            .runs
+            .iter()
+            .filter(|(_, run)| run.is_due(now))
+            .map(|(id, run)| (std::cmp::Reverse(run.signed.event.priority), *id))
+            .collect();
+        order.sort_unstable();
+        let mut actions = Vec::new();
+        for (_, id) in order {
+            let Some(run) = self.runs.get_mut(&id) else { continue };
+            actions.extend(run.dispatch_due(now, &self.model));
+            actions.extend(run.hedge_due(now, &self.model, &mut self.budget));
+        }
+        actions
+    }
+
+    /// Returns the only node that may send this answer. A program may detach before its last report arrives.
+    fn host_of(&self, answer: &AgentAnswer) -> Option<NodeId> {
+        match answer.body.event().and_then(|event| self.runs.get(&event)?.agents.get(&answer.agent)) {
+            Some(dispatch) if dispatch.is_attached => Some(dispatch.host),
+            _ => self.model.members.get(&answer.agent).map(|member| member.link.host),
+        }
+    }
+
+    /// Records a rejected answer in the cluster lead's counters and in the agent's fault count.
+    fn refuse_answer(&mut self, agent: AgentId, fault: AnswerFault) {
+        let counter = match fault {
+            AnswerFault::UnknownEvent { .. } => &mut self.counters.unknown,
+            AnswerFault::NotAsked { .. } => &mut self.counters.not_asked,
+            AnswerFault::Twice { .. } => &mut self.counters.twice,
+            AnswerFault::Impossible { .. } => &mut self.counters.impossible,
+        };
+        LeadCounters::bump(counter);
+        // The agent is not at fault if this cluster lead has already forgotten the event.
+        if let Some(member) = self.model.members.get_mut(&agent)
+            && !matches!(fault, AnswerFault::UnknownEvent { .. })
+        {
+            member.faults = member.faults.saturating_add(1);
+        }
+    }
+
+    /// Emits the report that is due, and forgets the event if it is over.
+    fn settle(&mut self, now: MeshTimeUs, id: EventId) -> Option<LeadAction> {
+        let run = self.runs.get_mut(&id)?;
+        let status = run.status(now);
+        let is_over = run.schedule.is_over(now, &status);
+        let report = run.schedule.admit(now, &status);
+        let run = self.runs.get(&id)?;
+        let is_final = is_over || status.is_complete && !run.has_open_programs();
+        let message =
+            report.map(|report| run.schedule.message(now, report, is_final, aggregating::tally(&self.model, now, run)));
+        if is_over && let Some(run) = self.runs.remove(&id) {
+            self.reporter.invalidate();
+            if !run.cancelled {
+                self.model.learn_from_silence(&run.agents);
+            }
+            self.model.decay();
+            self.end(id);
+        }
+        message.map(LeadAction::ToParent)
+    }
+
+    fn end(&mut self, id: EventId) {
+        if self.ended.len() >= MAX_ENDED {
+            self.ended.pop_front();
+        }
+        self.ended.push_back(id);
     }
 }

@@ -3,17 +3,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use mesh30k_ledger::types::{AgentId, NodeId, SectorId};
-use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, next_multiple};
+use mesh30k_types::time::{MeshTimeUs, next_multiple};
 
 use super::super::message::{HostMessage, MAX_BATCH, Probe};
-use super::super::spec::class_index;
-use super::{LeadAction, LeadCounters, LeadMachine};
-use crate::clock::Exchange;
-use crate::delay::ClassPrior;
+use super::LeadAction;
+use super::model::ClusterModel;
 
 /// Number and spacing of the probes sent to a new agent. A handful of probes could miss the minimum delay of a jittery
 /// link. A burst of this size finds it within six seconds.
-pub(super) const JOIN_BURST: u16 = 40;
+const JOIN_BURST: u16 = 40;
 const BURST_PERIOD_US: i64 = 150_000;
 /// Number of probes sent after a sudden change in the network delay.
 const CHANGE_BURST: u16 = 8;
@@ -24,7 +22,7 @@ const WORK_EVERY: u16 = 2;
 /// Interval between catch-up probes. They finish measuring an agent that missed too much of its initial probe burst,
 /// for example because the mesh was still starting or its host did not yet know the cluster lead. Regular probes cannot
 /// do this, because they do not measure processing time.
-pub(super) const CATCH_UP_PERIOD_US: i64 = 1_000_000;
+const CATCH_UP_PERIOD_US: i64 = 1_000_000;
 /// After this many consecutive unanswered catch-up probes, the cluster lead uses the regular interval until the agent
 /// answers. This limits the traffic to dead agents. It also avoids marking a slow agent as down while its answer is
 /// still in flight.
@@ -40,16 +38,113 @@ const BURST_GRID_US: i64 = 50_000;
 pub(super) const MAX_WAITED_US: u32 = 1_000_000;
 /// Maximum number of probe rounds awaiting answers.
 const MAX_OUTSTANDING: usize = 256;
+/// Number of unanswered probes after which an agent is considered down. Burst probes do not count. Regular probes are
+/// five seconds apart, and the last one may still be in flight.
+const MAX_UNANSWERED_PROBES: u8 = 4;
 
-/// Send times of the probe rounds. The cluster lead stores them locally so that an answer cannot forge them.
+/// Decides when one agent is probed next, and counts its unanswered probes.
+#[derive(Debug)]
+pub(super) struct ProbeTimer {
+    burst_left: u16,
+    next_probe: MeshTimeUs,
+    /// Number of consecutive unanswered probes, excluding burst probes.
+    unanswered_probes: u8,
+}
+
+impl ProbeTimer {
+    /// Starts the burst for a new agent.
+    pub(super) const fn new(now: MeshTimeUs) -> Self {
+        Self { burst_left: JOIN_BURST, next_probe: now, unanswered_probes: 0 }
+    }
+
+    pub(super) const fn due(&self) -> MeshTimeUs {
+        self.next_probe
+    }
+
+    pub(super) const fn is_in_burst(&self) -> bool {
+        self.burst_left > 0
+    }
+
+    pub(super) const fn is_unanswered(&self) -> bool {
+        self.unanswered_probes >= MAX_UNANSWERED_PROBES
+    }
+
+    /// Records any answer from the agent.
+    pub(super) fn on_answer(&mut self, now: MeshTimeUs, is_unmeasured: bool) {
+        self.unanswered_probes = 0;
+        if is_unmeasured {
+            // The agent is reachable again, so finish measuring it without waiting for the regular probe interval.
+            self.next_probe = self.next_probe.min(now.plus_us(CATCH_UP_PERIOD_US));
+        }
+    }
+
+    pub(super) fn on_path_change(&mut self, now: MeshTimeUs) {
+        self.burst_left = CHANGE_BURST;
+        self.next_probe = now;
+    }
+
+    pub(super) fn on_suspected_clock_step(&mut self, now: MeshTimeUs) {
+        self.burst_left = CLOCK_STEP_BURST;
+        self.next_probe = now.plus_us(BURST_PERIOD_US);
+    }
+
+    /// Reschedules the pending probe at the shorter interval when an idle cluster becomes active.
+    pub(super) fn wake(&mut self, now: MeshTimeUs, sector: SectorId) {
+        self.next_probe = self.next_probe.min(on_grid(now, PERIOD_US, sector));
+    }
+
+    /// Records a probe as sent and schedules the next. Returns whether this probe asks for calibration work.
+    fn fire(&mut self, now: MeshTimeUs, is_unmeasured: bool, period_us: i64, sector: SectorId) -> bool {
+        let burst = self.burst_left > 0;
+        let catches_up = !burst && is_unmeasured;
+        let work = catches_up || burst && self.burst_left.checked_rem(WORK_EVERY) == Some(0);
+        self.burst_left = self.burst_left.saturating_sub(1);
+        let (earliest_us, grid_us) = match (burst, catches_up) {
+            (true, _) => (BURST_PERIOD_US, BURST_GRID_US),
+            (false, true) if self.unanswered_probes < CATCH_UP_UNANSWERED => (CATCH_UP_PERIOD_US, CATCH_UP_GRID_US),
+            (false, true) => (PERIOD_US, CATCH_UP_GRID_US),
+            // Pick the tick nearest to one period from now.
+            (false, false) => (period_us / 2, period_us),
+        };
+        self.unanswered_probes = self.unanswered_probes.saturating_add(u8::from(!burst));
+        // Schedule from `now`, so that a stalled caller does not cause a burst of overdue probes.
+        self.next_probe = on_grid(now.plus_us(earliest_us), grid_us, sector);
+        work
+    }
+}
+
+/// Sends probes in rounds. It stores their send times locally so that an answer cannot forge them.
 #[derive(Debug, Default)]
-pub(super) struct Outstanding {
+pub struct Prober {
     /// Send times of recent rounds, oldest first. The last entry is round `next - 1`.
     rounds: VecDeque<MeshTimeUs>,
     next: u32,
 }
 
-impl Outstanding {
+impl Prober {
+    /// Returns the due probes, one message per host and probe kind.
+    pub(super) fn probe_due(&mut self, now: MeshTimeUs, model: &mut ClusterModel, is_idle: bool) -> Vec<LeadAction> {
+        let period_us = if is_idle { IDLE_PERIOD_US } else { PERIOD_US };
+        let mut batches: BTreeMap<(bool, NodeId), Vec<AgentId>> = BTreeMap::new();
+        for (id, member) in model.members.iter_mut().filter(|(_, m)| m.probes.due() <= now) {
+            let is_unmeasured = member.is_unmeasured();
+            let work = member.probes.fire(now, is_unmeasured, period_us, model.cluster.sector);
+            batches.entry((work, member.link.host)).or_default().push(*id);
+        }
+        if batches.is_empty() {
+            return Vec::new();
+        }
+        let seq = self.open(now);
+        let mut actions = Vec::new();
+        for ((work, host), agents) in batches {
+            for part in agents.chunks(MAX_BATCH) {
+                let probe = Probe { cluster: model.cluster, seq, work, agents: part.to_vec() };
+                actions.push(LeadAction::ToHost { host, message: HostMessage::Probe(probe) });
+            }
+        }
+        actions
+    }
+
     fn open(&mut self, now: MeshTimeUs) -> u32 {
         if self.rounds.len() >= MAX_OUTSTANDING {
             self.rounds.pop_front();
@@ -61,18 +156,20 @@ impl Outstanding {
     }
 
     pub(super) fn correct(&mut self, by_us: i64) {
-        for sent in self.rounds.iter_mut() {
+        for sent in &mut self.rounds {
             *sent = sent.plus_us(by_us);
         }
     }
 
-    fn set_sent(&mut self, seq: u32, now: MeshTimeUs) {
+    /// Records the actual send time of probe round `seq`. Probes of several clusters are batched, so they may be sent
+    /// some time after [`super::LeadMachine::poll`] returns.
+    pub fn set_sent(&mut self, seq: u32, now: MeshTimeUs) {
         if let Some(sent) = self.index_of(seq).and_then(|index| self.rounds.get_mut(index)) {
             *sent = now;
         }
     }
 
-    fn sent_at(&self, seq: u32) -> Option<MeshTimeUs> {
+    pub(super) fn sent_at(&self, seq: u32) -> Option<MeshTimeUs> {
         self.rounds.get(self.index_of(seq)?).copied()
     }
 
@@ -88,123 +185,6 @@ pub(super) fn on_grid(at: MeshTimeUs, grid_us: i64, sector: SectorId) -> MeshTim
     let place = i64::from(sector.0.wrapping_mul(0x9E37_79B9) >> 16);
     let shift_us = place.saturating_mul(grid_us) >> 16;
     MeshTimeUs(next_multiple(at.0.saturating_sub(shift_us), grid_us).saturating_add(shift_us))
-}
-
-impl LeadMachine {
-    /// Returns the due probes, one message per host and probe kind.
-    pub(super) fn probe_due(&mut self, now: MeshTimeUs) -> Vec<LeadAction> {
-        let period_us = if self.is_idle(now) { IDLE_PERIOD_US } else { PERIOD_US };
-        let mut batches: BTreeMap<(bool, NodeId), Vec<AgentId>> = BTreeMap::new();
-        for (id, member) in self.members.iter_mut().filter(|(_, m)| m.next_probe <= now) {
-            let burst = member.burst_left > 0;
-            let catches_up = !burst && member.is_unmeasured();
-            let work = catches_up || burst && member.burst_left.checked_rem(WORK_EVERY) == Some(0);
-            member.burst_left = member.burst_left.saturating_sub(1);
-            let (earliest_us, grid_us) = match (burst, catches_up) {
-                (true, _) => (BURST_PERIOD_US, BURST_GRID_US),
-                (false, true) if member.unanswered_probes < CATCH_UP_UNANSWERED => {
-                    (CATCH_UP_PERIOD_US, CATCH_UP_GRID_US)
-                }
-                (false, true) => (PERIOD_US, CATCH_UP_GRID_US),
-                // Pick the tick nearest to one period from now.
-                (false, false) => (period_us / 2, period_us),
-            };
-            member.unanswered_probes = member.unanswered_probes.saturating_add(u8::from(!burst));
-            // Schedule from `now`, so that a stalled caller does not cause a burst of overdue probes.
-            member.next_probe = on_grid(now.plus_us(earliest_us), grid_us, self.cluster.sector);
-            batches.entry((work, member.link.host)).or_default().push(*id);
-        }
-        if batches.is_empty() {
-            return Vec::new();
-        }
-        let seq = self.outstanding.open(now);
-        let mut actions = Vec::new();
-        for ((work, host), agents) in batches {
-            for part in agents.chunks(MAX_BATCH) {
-                let probe = Probe { cluster: self.cluster, seq, work, agents: part.to_vec() };
-                actions.push(LeadAction::ToHost { host, message: HostMessage::Probe(probe) });
-            }
-        }
-        actions
-    }
-
-    /// Reschedules the pending probes at the shorter interval when an idle cluster becomes active.
-    pub(super) fn wake_probes(&mut self, now: MeshTimeUs) {
-        let next = on_grid(now, PERIOD_US, self.cluster.sector);
-        for member in self.members.values_mut() {
-            member.next_probe = member.next_probe.min(next);
-        }
-    }
-
-    /// Records the actual send time of probe round `seq`. Probes of several clusters are batched, so they may be sent
-    /// some time after [`Self::poll`] returns.
-    pub fn on_probe_sent(&mut self, seq: u32, now: MeshTimeUs) {
-        self.outstanding.set_sent(seq, now);
-    }
-
-    /// Starts a probe burst if the agent's clock may have been stepped.
-    pub(super) fn probe_suspected_step(&mut self, now: MeshTimeUs, agent: AgentId) {
-        if let Some(member) = self.members.get_mut(&agent)
-            && member.clock.is_in_doubt()
-            && member.burst_left == 0
-        {
-            member.burst_left = CLOCK_STEP_BURST;
-            member.next_probe = now.plus_us(BURST_PERIOD_US);
-        }
-    }
-
-    /// Handles a probe answer. Records a clock exchange, a delay sample and an optional processing-time sample for the
-    /// agent, and adds the normalised latency to the distribution of its class.
-    pub(super) fn on_probe_answer(
-        &mut self,
-        now: MeshTimeUs,
-        agent: AgentId,
-        seq: u32,
-        (received, answered): (LocalTimeUs, LocalTimeUs),
-        work_us: Option<u32>,
-    ) {
-        let (Some(t1), Some(member)) = (self.outstanding.sent_at(seq), self.members.get_mut(&agent)) else {
-            LeadCounters::bump(&mut self.counters.unknown);
-            return;
-        };
-        let prior = ClassPrior::of(member.link.class);
-        let before = member.clock.estimate(now).map(|c| member.delay.summary(Some(&c), &prior, 1.0));
-        let exchange = Exchange { t1, t2: received, t3: answered, t4: now };
-        if member.clock.record(self.anchor, exchange).is_err() {
-            LeadCounters::bump(&mut self.counters.absurd);
-            return;
-        }
-        let Some(clock) = member.clock.estimate(now) else { return };
-        member.delay.record_delay(t1, received, Some(&clock));
-        member.answers = member.answers.saturating_add(1);
-        if self.lock.holds(agent) {
-            return;
-        }
-        if let Some(work_us) = work_us.filter(|w| i64::from(*w) <= answered.since_us(received)) {
-            let work_us = f64::from(work_us);
-            if let (Some(before), Some(works)) =
-                (before.filter(|b| b.warm), self.work_tails.get_mut(class_index(member.link.class)))
-            {
-                works.record((work_us - before.work_us) / before.work_spread_us);
-            }
-            member.delay.record_work(work_us, 1.0);
-        }
-        let sample = member.delay.paired_sample_us(&clock, member.answers);
-        if let (Some(before), Some(d)) = (before.filter(|b| b.warm), sample)
-            && let Some(tail) = self.tails.get_mut(class_index(member.link.class))
-        {
-            tail.record((d - before.median_us) / before.spread_us);
-        }
-        let changed = member.burst_left == 0 && member.delay.detect_change(&clock);
-        if changed {
-            member.burst_left = CHANGE_BURST;
-            member.next_probe = now;
-        }
-        let is_settled = before.is_some_and(|b| b.warm) && member.burst_left == 0;
-        if !is_settled {
-            self.last_report = None;
-        }
-    }
 }
 
 #[cfg(test)]
@@ -235,7 +215,7 @@ mod tests {
 
     #[test]
     fn delayed_round_uses_actual_send_time() {
-        let mut rounds = Outstanding::default();
+        let mut rounds = Prober::default();
         let seqs: Vec<u32> = (0..3).map(|at| rounds.open(MeshTimeUs(at))).collect();
         rounds.set_sent(seqs[1], MeshTimeUs(70));
         rounds.set_sent(9, MeshTimeUs(80));
