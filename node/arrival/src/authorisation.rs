@@ -7,6 +7,7 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::PublicKey;
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
+use tracing::debug;
 
 use super::context::Context;
 use super::fifo_cache::{EVENTS_MAX, FifoCache};
@@ -24,7 +25,7 @@ impl Context {
     }
 
     pub(super) fn refuse(&self, from: NodeId, refusal: &Refusal) {
-        tracing::debug!(%from, %refusal, "refused message");
+        debug!(%from, %refusal, "refused message");
         self.shared.count(refusal.name());
     }
 
@@ -50,7 +51,10 @@ impl Context {
     /// sector or cluster count as missing. Cancellations are never blocked.
     pub(super) fn is_blocked_by_breaker(&self, child: Scope, message: &DownMessage) -> bool {
         let DownMessage::Prepare(prepare) = message else { return false };
-        self.view.health().route(child, prepare.event.event.id.random_bits()).is_err()
+        let Err(reason) = self.view.health().route(child, prepare.event.event.id.random_bits()) else { return false };
+        let _span = prepare.event.event.id.span().entered();
+        debug!(%child, %reason, "event not forwarded: a circuit breaker is open");
+        true
     }
 
     /// Checks that `from` holds the cluster's lease. If `tenure` is newer than the known lease, that lease must name

@@ -14,6 +14,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_membership_core::health::{Demand, Restricted};
 use mesh30k_types::time::TimeUs;
 use tokio::sync::{oneshot, watch};
+use tracing::debug;
 
 use self::liveness_poll::LivenessPoll;
 use super::context::Context;
@@ -113,7 +114,11 @@ impl Convener {
             }
             ToConvener::Reveal { event, reveal } => self.open.get_mut(&event).is_some_and(|council| {
                 let heard = council.on_reveal(&context.chain, from, context.topology.host_key(from), *reveal);
-                heard.inspect_err(|forgery| tracing::debug!(%from, %event, %forgery, "rejected council answer")).is_ok()
+                if let Err(forgery) = &heard {
+                    let _span = event.span().entered();
+                    debug!(%from, %forgery, "rejected council answer");
+                }
+                heard.is_ok()
             }),
         };
         if !counts {

@@ -10,6 +10,7 @@ use mesh30k_ledger::types::{ClusterId, NodeId, Scope, SectorId};
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_membership_core::sli::DispatchedEvent;
 use mesh30k_types::time::TimeUs;
+use tracing::debug;
 
 use super::answers::AnswerStore;
 use super::authorisation::Origins;
@@ -197,11 +198,13 @@ impl Coordinator {
                     context.shared.count("breaker")
                 }
                 ParentAction::ToChild { child: Scope::Cluster(cluster), message } => {
-                    match context.view.lead(cluster, now.mesh) {
-                        Some((lead, _)) => {
-                            context.transport.send(lead, Message::Down { child: Scope::Cluster(cluster), message });
-                        }
-                        None => context.shared.count("no_lead"),
+                    let message = Message::Down { child: Scope::Cluster(cluster), message };
+                    if let Some((lead, _)) = context.view.lead(cluster, now.mesh) {
+                        context.transport.send(lead, message);
+                    } else {
+                        let _span = message.span().entered();
+                        debug!(%cluster, "event not forwarded: the cluster has no lead");
+                        context.shared.count("no_lead");
                     }
                 }
                 ParentAction::ToChild { .. } => context.shared.count("no_child"),

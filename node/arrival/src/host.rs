@@ -21,6 +21,7 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId, Hash, NodeId, Scope};
 use mesh30k_membership_core::lead::Tenure;
 use mesh30k_types::time::TimeUs;
+use tracing::debug;
 
 use self::actions::Actions;
 pub(super) use self::actions::SubscriberInput;
@@ -322,7 +323,10 @@ impl Host {
         match self.lead_of(context, reply.cluster) {
             Some(lead) if said.is_empty() => bundles.push(lead, Bundled::Answers(reply)),
             Some(lead) => context.transport.send(lead, Message::Reply { reply, said }),
-            None => context.shared.count("no_lead"),
+            None => {
+                debug!(cluster = %reply.cluster, "answers not sent: the cluster has no lead");
+                context.shared.count("no_lead");
+            }
         }
     }
 

@@ -16,6 +16,7 @@ use mesh30k_arrival_core::event::{
 use mesh30k_ledger::types::{NodeId, Scope, SectorId};
 use mesh30k_membership_core::health::{Demand, Restricted};
 use mesh30k_types::time::TimeUs;
+use tracing::debug;
 
 pub use self::request::Admission;
 pub(super) use self::request::{OrchestratorRequest, PlanParams};
@@ -26,7 +27,6 @@ use super::fifo_cache::{EVENTS_MAX, FifoCache};
 use super::question::Question;
 use super::refusal::{EventError, Refusal};
 use super::report::{REPORTS_MAX, ReportEntry};
-use super::span::event_span;
 use super::topology::{Level, link_of, total};
 use super::view::Now;
 use super::warm_up::WarmUp;
@@ -103,6 +103,7 @@ impl Orchestrator {
     /// runs with the reports that are available.
     pub(super) fn ask(&mut self, context: &mut Context, ask: OrchestratorRequest) {
         if self.waiting.len() >= WAITING_MAX {
+            debug!(limit = WAITING_MAX, "event refused: too many requests are waiting");
             return ask.refuse(EventError::Busy);
         }
         self.waiting.push((context.clock.now().wall_us, ask));
@@ -117,16 +118,25 @@ impl Orchestrator {
         let now = context.clock.now();
         for (since_us, ask) in std::mem::take(&mut self.waiting) {
             if self.wait_ends_us(context, since_us, &ask) <= now.wall_us {
+                debug!(waited_us = now.wall_us.saturating_sub(since_us), "stopped waiting for lead-time reports");
                 self.subscriptions.give_up(now.wall_us);
             } else if !self.has_reports_for(context, &ask, &now) {
                 self.waiting.push((since_us, ask));
                 continue;
             }
             match ask {
-                OrchestratorRequest::Plan(ask, answer) => drop(answer.send(self.plan(context, &ask))),
+                OrchestratorRequest::Plan(ask, answer) => {
+                    let planned = self.plan(context, &ask);
+                    if let Err(refusal) = &planned {
+                        debug!(reason = refusal.to_string(), "event plan refused");
+                    }
+                    drop(answer.send(planned));
+                }
                 OrchestratorRequest::Start(event, admission, answer) => {
+                    let _span = event.event.id.span().entered();
                     let started = self.start(context, *event, admission);
                     if let Err(refusal) = &started {
+                        debug!(reason = refusal.to_string(), "event refused");
                         context.shared.count(refusal.name());
                     }
                     drop(answer.send(started));
@@ -159,7 +169,6 @@ impl Orchestrator {
     ) -> Result<EventId, EventError> {
         let now = context.clock.now();
         let id = event.event.id;
-        let _span = event_span(id).entered();
         event.verify(&context.chain, &context.rules.operators)?;
         Question::parse(&event.event)?;
         check_times(&event, &now)?;
@@ -192,7 +201,7 @@ impl Orchestrator {
         let programs = direct_programs(context, &event.event)?;
         let target = event.event.target;
         let entry = ReportEntry::new(&event.event, &enrolled, context.topology.selected(&event.event));
-        tracing::debug!(agents, at = %target, "event started");
+        debug!(agents, at = %target, lead_us = target.since_us(now.mesh), "event started");
         context.shared.open_report(id, entry, now.mesh);
         context.shared.metrics.cascades.inc();
         let prepare = Prepare { deadline: event.event.deadline, event, sent_at: now.mesh };
@@ -225,6 +234,8 @@ impl Orchestrator {
             entry.cancelled |= stopped;
         });
         if stopped {
+            let _span = event.span().entered();
+            debug!("event cancelled on request");
             context.shared.forget(event);
             let actions = self.mesh.on_cancel(event);
             self.act(context, actions);
@@ -356,6 +367,7 @@ impl Orchestrator {
 
     /// Updates the event's report and wakes any waiting API requests.
     fn publish(&self, context: &Context, counts: AggregatedAck, is_provisional: bool) {
+        let _span = counts.event.span().entered();
         let answers = self.answers.sum(counts.event, Scope::Global).ranked();
         context.shared.update_report(counts.event, |entry| {
             entry.answers = answers;
@@ -374,6 +386,8 @@ impl Orchestrator {
         // one.
         let went = self.routes.get(&(event, sector)).copied();
         let Some(coordinator) = went.or_else(|| context.view.coordinator(sector)) else {
+            let _span = event.span().entered();
+            debug!(%sector, "event not forwarded: the sector has no coordinator");
             context.shared.count("no_coordinator");
             return;
         };

@@ -13,6 +13,7 @@ use super::host::Host;
 use super::lead::{Lead, REPORTS_MAX};
 use super::orchestrator::Orchestrator;
 use super::refusal::Refusal;
+use super::span::peer_span;
 use super::thread::Input;
 use super::view::Now;
 use super::warm_up::WarmUp;
@@ -215,6 +216,7 @@ impl Router {
         let arrived = self.context.clock.at(arrived_us);
         let outcome = self.context.open(from, &arrived, frame);
         let _span = outcome.as_ref().ok().map(|opened| opened.message.span().entered());
+        let _peer = peer_span(from).entered();
         let outcome = outcome.and_then(|opened| self.accept(from, opened.message, opened.signer, &arrived));
         if let Err(refusal) = outcome {
             self.context.refuse(from, &refusal);

@@ -1,20 +1,20 @@
-//! The tracing span of an event.
+//! The tracing spans of messages and peers.
 
-use mesh30k_arrival_core::event::{DownMessage, EventId, HostMessage, UpMessage};
+use mesh30k_arrival_core::event::{DownMessage, HostMessage, UpMessage};
+use mesh30k_ledger::types::NodeId;
 use tracing::Span;
 
 use super::wire::Message;
 
-/// Returns a span that adds `event_id` to log lines. The arrival thread logs only at debug level, so the span uses that
-/// level too. If debug logging is off, the span costs one atomic load.
-pub(super) fn event_span(event: EventId) -> Span {
-    tracing::debug_span!("event", event_id = %event)
+/// Returns the debug span that names another node in log lines. Create it inside the event's span, if there is one.
+pub(super) fn peer_span(peer: NodeId) -> Span {
+    tracing::debug_span!("peer", peer = %peer)
 }
 
 impl Message {
     /// Returns the tracing span of this message's event. A batch has no span, because it may cover several events.
     pub(super) fn span(&self) -> Span {
-        event_span(match self {
+        let event = match self {
             Self::Down { message: DownMessage::Prepare(prepare), .. } => prepare.event.event.id,
             Self::Down { message: DownMessage::Cancel(event) | DownMessage::BelowMinimum(event), .. }
             | Self::Host { message: HostMessage::Cancel { event, .. }, .. } => *event,
@@ -24,7 +24,8 @@ impl Message {
             Self::Host { message: HostMessage::Rights(rights), .. } => rights.event,
             Self::Direct(order) => order.event.event.id,
             _ => return Span::none(),
-        })
+        };
+        event.span()
     }
 }
 
@@ -33,6 +34,7 @@ mod tests {
     use std::io;
     use std::sync::Arc;
 
+    use mesh30k_arrival_core::event::EventId;
     use mesh30k_ledger::types::Scope;
     use mesh30k_runtime::telemetry::subscriber;
     use mesh30k_types::time::TimeUs;
@@ -57,7 +59,7 @@ mod tests {
     fn log_lines_carry_the_event_id_in_text_and_json() {
         let event = EventId::new(TimeUs(1_000), &[7; 32]);
         let message = Message::Down { child: Scope::Global, message: DownMessage::Cancel(event) };
-        for (is_json, field) in [(false, format!("event_id={event}")), (true, format!(r#""event_id":"{event}""#))] {
+        for (is_json, field) in [(false, format!("event{{id={event}}}")), (true, format!(r#""id":"{event}""#))] {
             let log = Captured::default();
             let logger = subscriber("debug", is_json, false, log.clone()).unwrap();
             tracing::dispatcher::with_default(&logger, || message.span().in_scope(|| tracing::debug!("inside")));

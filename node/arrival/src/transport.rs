@@ -7,9 +7,11 @@ use std::sync::Arc;
 
 use mesh30k_ledger::keys::SecretKey;
 use mesh30k_ledger::types::NodeId;
+use tracing::debug;
 
 use super::refusal::Refusal;
 use super::shared::Shared;
+use super::span::peer_span;
 use super::view::KeySource;
 use super::view::{Link, Now};
 use super::wire::{DecodedMessage, Message, MessageCodec};
@@ -51,6 +53,8 @@ impl Transport {
     pub(super) fn send(&mut self, to: NodeId, message: Message) {
         if to == self.me {
             if self.local.len() >= LOCAL_MAX {
+                let _span = message.span().entered();
+                debug!(limit = LOCAL_MAX, "message dropped: the local queue is full");
                 self.shared.count("local_full");
                 return;
             }
@@ -62,11 +66,16 @@ impl Transport {
         match self.codec.seal(&now, &message) {
             Ok(frame) => {
                 if !self.link.send(to, frame) {
+                    let _span = message.span().entered();
+                    let _peer = peer_span(to).entered();
+                    debug!("message not sent: the peer is unknown or the network did not accept the frame");
                     self.shared.count("not_sent");
                 }
             }
             Err(error) => {
-                tracing::debug!(%error, %to, "failed to encode message");
+                let _span = message.span().entered();
+                let _peer = peer_span(to).entered();
+                debug!(%error, "failed to encode message");
                 self.shared.count("not_sealed");
             }
         }
@@ -76,7 +85,11 @@ impl Transport {
     pub(super) fn send_up(&mut self, parent: Option<NodeId>, message: Message) {
         match parent {
             Some(parent) => self.send(parent, message),
-            None => self.shared.count("no_parent"),
+            None => {
+                let _span = message.span().entered();
+                debug!("report not sent: the parent node is unknown");
+                self.shared.count("no_parent");
+            }
         }
     }
 

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesh30k_api::events::ON_TIME_US;
 use mesh30k_arrival_core::event::{EventId, HostMessage, HostPrepare, Miss, MissReason, SignedEvent};
 use mesh30k_arrival_core::hosted::{
     AttachedAgents, Handler, HostTime, Progress, Report, SessionId, SessionNotice, Subscribers, TooManySessions,
@@ -14,6 +15,7 @@ use mesh30k_runtime::clock::monotonic_us;
 use mesh30k_types::time::TimeUs;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tracing::debug;
 
 use super::super::context::Context;
 use super::super::programs::{DeliveredNotice, StagedContext};
@@ -264,7 +266,7 @@ impl Host {
         self.actions.answer_polls(&now);
         for (event, agent, progress) in self.actions.subscribers.take_progress() {
             if let Some(action) = self.actions.events.get_mut(&event) {
-                record(&context.shared, action, agent, &progress);
+                record(&context.shared, &now, action, agent, &progress);
                 action.unreported.push((agent, progress));
             }
         }
@@ -276,8 +278,8 @@ impl Host {
     }
 }
 
-/// Updates the metrics, the participation record and the agent's reliability.
-fn record(shared: &Shared, action: &Action, agent: AgentId, progress: &Progress) {
+/// Updates the metrics, the participation record and the agent's reliability, and logs a miss.
+fn record(shared: &Shared, now: &Now, action: &Action, agent: AgentId, progress: &Progress) {
     let event = &action.signed.event;
     let note_action = |is_success: bool| {
         if let Some(programs) = shared.programs.get() {
@@ -293,6 +295,16 @@ fn record(shared: &Shared, action: &Action, agent: AgentId, progress: &Progress)
         }
         Progress::Started(at) => {
             let error_us = at.since_us(event.target);
+            if error_us.saturating_abs() > ON_TIME_US {
+                let _span = event.id.span().entered();
+                debug!(
+                    %agent,
+                    start_error_us = error_us,
+                    window_us = ON_TIME_US,
+                    clock_bound_us = now.bound_us,
+                    "program started outside the window around T"
+                );
+            }
             shared.metrics.observe_release(error_us);
             shared.participation().on_started(event.id, error_us);
         }
@@ -300,6 +312,14 @@ fn record(shared: &Shared, action: &Action, agent: AgentId, progress: &Progress)
         Progress::Finished if event.context.is_some() => {}
         Progress::Finished => note_action(true),
         Progress::Missed(miss) => {
+            let _span = event.id.span().entered();
+            debug!(
+                %agent,
+                reason = miss.to_string(),
+                since_t_us = now.mesh.since_us(event.target),
+                clock_bound_us = now.bound_us,
+                "program dropped out of the event"
+            );
             shared.participation().on_missed(event.id, miss.reason);
             if let Some(staged) = action.context()
                 && matches!(miss.reason, MissReason::Refused | MissReason::Conflict | MissReason::Failed)

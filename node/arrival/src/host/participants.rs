@@ -11,6 +11,7 @@ use mesh30k_arrival_core::hosted::HostedAgent;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Scope};
 use tokio::sync::oneshot;
+use tracing::debug;
 
 use super::super::context::Context;
 use super::super::programs::CouncilWork;
@@ -85,6 +86,8 @@ impl Host {
             if self.list.contains_key(&agent)
                 && let Err(why) = self.register(context, signed, agent, from, &motion.question)
             {
+                let _span = event.id.span().entered();
+                debug!(%agent, reason = %why, "agent cannot take part in the council");
                 context.transport.send(from, Message::ToConvener(ToConvener::Absent { event: event.id, agent, why }));
             }
         }

@@ -10,6 +10,7 @@ use mesh30k_arrival_core::event::{
 use mesh30k_ledger::features::topology::AgentRecord;
 use mesh30k_ledger::types::{AgentClass, Capabilities, SectorId};
 use mesh30k_types::time::TimeUs;
+use tracing::debug;
 
 use super::super::context::Context;
 use super::super::refusal::{EventError, ppm};
@@ -52,6 +53,19 @@ impl Orchestrator {
         let earliest = now.plus_us(needs_us);
         let requested = request.at_us.map(TimeUs).or(request.in_us.map(|us| now.plus_us(us)));
         let target = requested.filter(|target| *target >= earliest || !request.at_best).unwrap_or(now.plus_us(best_us));
+        // The event has no id yet. The field `at` links this line to "event started".
+        debug!(
+            at = %target,
+            lead_us = target.since_us(now),
+            requested_lead_us = requested.map(|at| at.since_us(now)),
+            least_lead_us = needs_us,
+            probed_agents_need_us = probed_us,
+            programs_need_us = preparation.ample_us,
+            minimum_check_us = counting_us,
+            agents = total,
+            feasible = target >= earliest,
+            "chose T"
+        );
 
         let hit_ppm = |lead_us| ppm(inputs.predicted_hit(&report, lead_us));
         let point = |lead_ms: u32| CurvePoint { lead_ms, hit_ppm: hit_ppm(i64::from(lead_ms) * 1_000) };

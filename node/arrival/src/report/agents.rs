@@ -3,6 +3,7 @@
 use mesh30k_api::events::{EventAgentRow, ON_TIME_US};
 use mesh30k_arrival_core::event::{AgentOutcome, Miss, MissReason, Stage, Tally};
 use mesh30k_ledger::features::topology::AgentRecord;
+use tracing::debug;
 
 /// Number of misses that a report itself names.
 const MISSES_MAX: usize = 10;
@@ -77,13 +78,30 @@ pub(super) fn apply(rows: &mut [EventAgentRow], outcomes: Vec<AgentOutcome>) {
     for outcome in outcomes {
         let index = rows.binary_search_by_key(&outcome.agent, |row| row.agent);
         if let Some(row) = index.ok().and_then(|index| rows.get_mut(index)) {
+            let is_news = row.miss != outcome.miss || row.stage < Stage::Started && outcome.has_started();
             row.stage = outcome.stage;
             row.start_error_us = outcome.start_error_us;
             row.miss = outcome.miss;
             row.by_standby = outcome.by_standby;
+            if is_news && (row.miss.is_some() || !row.is_on_time()) {
+                log_miss(row);
+            }
         }
     }
     for row in rows.iter_mut().filter(|row| !row.has_acted() && row.miss.is_none()) {
         row.miss = Some(Miss::from(MissReason::NoAnswer));
+        debug!(agent = %row.agent, host = %row.host, "no cluster lead or host reported on the agent");
     }
+}
+
+fn log_miss(row: &EventAgentRow) {
+    debug!(
+        agent = %row.agent,
+        name = row.name.as_ref().map(ToString::to_string),
+        host = %row.host,
+        stage = %row.stage,
+        reason = row.miss.as_ref().map(ToString::to_string),
+        start_error_us = row.start_error_us,
+        "report lists a miss"
+    );
 }

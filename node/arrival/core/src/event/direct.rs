@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::{AgentClass, AgentId, NodeId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
+use tracing::debug;
 
 use super::agent_progress::AgentProgress;
 use super::aggregate::Tally;
@@ -135,6 +136,10 @@ impl DirectLines {
         for (host, line) in self.hosts.iter_mut().filter(|(_, line)| line.is_open()) {
             let is_confirmed = line.has_confirmed(self.decision);
             if line.resend.admit(now, is_confirmed) {
+                if !line.is_present {
+                    let _span = event.event.id.span().entered();
+                    debug!(%host, "host has not answered the roll call; sending again");
+                }
                 orders.push((*host, line.order(event, self.decision, up_to)));
             }
         }

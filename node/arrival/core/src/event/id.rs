@@ -8,6 +8,7 @@ use mesh30k_types::time::MeshTimeUs;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+use tracing::Span;
 
 /// An event id, shown in hex: 6 bytes of Unix time in milliseconds, then 10 bytes of a hash of the creator's nonce.
 #[derive(
@@ -54,6 +55,14 @@ impl EventId {
     #[must_use]
     pub const fn random_bits(self) -> u64 {
         u128::from_be_bytes(self.0) as u64
+    }
+
+    /// Returns the debug span that names this event in log lines.
+    ///
+    /// The span has no parent, because a message about one event also runs the timers of other events.
+    #[must_use]
+    pub fn span(self) -> Span {
+        tracing::debug_span!(parent: None, "event", id = %self)
     }
 }
 

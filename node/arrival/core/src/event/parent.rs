@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::types::{NodeId, Scope};
 use mesh30k_types::time::MeshTimeUs;
+use tracing::debug;
 
 use self::run::{ChildRun, EventRun};
 use super::aggregate::{AggregatedAck, Tally};
@@ -186,6 +187,18 @@ impl ParentMachine {
         }
         let refused = self.runs.len() >= MAX_RUNS || now > event.expires();
         if refused || run.children.is_empty() {
+            let _span = event.id.span().entered();
+            if refused {
+                debug!(
+                    scope = %self.scope,
+                    in_progress = self.runs.len(),
+                    limit = MAX_RUNS,
+                    expires_in_us = event.expires().since_us(now),
+                    "event refused: it has expired or too many are in progress"
+                );
+            } else {
+                debug!(scope = %self.scope, "event selects no known agent");
+            }
             self.counters.refused = self.counters.refused.saturating_add(u64::from(refused));
             // An action may come again, when this node's ledger has its agents.
             if refused || !event.is_action() {
@@ -286,6 +299,8 @@ impl ParentMachine {
             return None;
         };
         if !report.tally.is_consistent() {
+            let _span = report.event.span().entered();
+            debug!(child = %report.from, "report dropped: its counts are inconsistent");
             self.counters.inconsistent = self.counters.inconsistent.saturating_add(1);
             return None;
         }
@@ -393,6 +408,9 @@ impl ParentMachine {
         let is_over = run.schedule.is_over(now, &status);
         let mut actions = run.check_minimum(now, &status);
         if let Some(report) = run.schedule.admit(now, &status) {
+            if matches!(report, DueReport::Summary { revision: 0 }) {
+                run.log_missing_summaries();
+            }
             actions.push(run.report(now, report, is_over));
         }
         if is_over {

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, next_multiple};
+use tracing::debug;
 
 use self::slots::Slot;
 use super::counters::HostedCounters;
@@ -325,6 +326,8 @@ impl<H: Environment> HostedAgents<H> {
             return;
         }
         if self.staged.len() >= MAX_STAGED {
+            let _span = event.id.span().entered();
+            debug!(limit = MAX_STAGED, "event dropped: the host has too many events");
             bump(&mut self.counters.overflow);
             return;
         }

@@ -1,13 +1,14 @@
 //! Aggregation at the cluster lead: turns the agents' answers into counts and, for an action, one outcome per agent.
 
 use mesh30k_ledger::types::{AgentId, Scope};
-use mesh30k_types::time::{LocalTimeUs, MeshTimeUs};
+use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
+use tracing::debug;
 
 use super::super::agent_progress::AgentProgress;
 use super::super::aggregate::{AggregatedAck, MAX_CONFLICTS, Slowest, Tally};
 use super::super::message::Prepare;
 use super::super::outcome::{AgentOutcome, Miss, MissReason};
-use super::super::spec::class_index;
+use super::super::spec::{Strategy, class_index};
 use super::dispatch::SlotDispatch;
 use super::model::{ClusterModel, Member};
 use super::run::EventRun;
@@ -21,6 +22,18 @@ struct Timing {
     clock_bound_us: Option<f64>,
 }
 
+impl Timing {
+    fn why_outside_window(self, strategy: Strategy) -> &'static str {
+        match (self.released_us, self.armed_us) {
+            (None, _) => "start time unknown: its clock is unmeasured or wrong",
+            _ if strategy == Strategy::Throw => "its latency differed from the prediction",
+            (Some(_), Some(1..)) => "ready after T",
+            (Some(..0), _) => "started early",
+            (Some(_), _) => "woke late, or its clock was off",
+        }
+    }
+}
+
 /// Computes the current counts. Release errors use the latest clock estimates, so they benefit from measurements
 /// made after the target time.
 pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) -> Tally {
@@ -32,6 +45,51 @@ pub(super) fn tally(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) -> Ta
         }
     }
     tally
+}
+
+/// Logs each agent that did not start within the window, with what the cluster lead tried. Times are relative to T.
+pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) {
+    if !tracing::enabled!(tracing::Level::DEBUG) {
+        return;
+    }
+    let event = &run.signed.event;
+    let _span = event.id.span().entered();
+    let window_us = model.params.omega_us;
+    for (agent, dispatch) in &run.agents {
+        let primary = &dispatch.primary;
+        let times = timing(model, now, run, *agent, primary);
+        let is_in_window = times.released_us.is_some_and(|us| us.saturating_abs() <= window_us);
+        if primary.has_started() && (is_in_window || event.strategy == Strategy::AtOnce) {
+            continue;
+        }
+        let reason = if !primary.has_started() {
+            match missed(model, now, run, *agent, dispatch).miss {
+                Some(miss) if miss.reason == MissReason::Cancelled => continue,
+                _ if primary.miss.is_none() && times.armed_us.is_some_and(|us| us > 0) => "ready after T".to_owned(),
+                _ if primary.miss.is_none() && primary.dismissed => "replaced by its standby".to_owned(),
+                Some(miss) => miss.to_string(),
+                None => continue,
+            }
+        } else {
+            times.why_outside_window(event.strategy).to_owned()
+        };
+        let standby = dispatch.standby.as_ref();
+        debug!(
+            %agent,
+            host = %dispatch.host,
+            reason = reason.as_str(),
+            stage = %primary.stage,
+            start_error_us = times.released_us,
+            window_us,
+            clock_bound_us = times.clock_bound_us.map(round_us),
+            prepare_sent_us = primary.sent_at.map(|at| at.since_us(run.target)),
+            resends = dispatch.resends,
+            ready_us = times.armed_us,
+            standby = standby.map(|s| s.agent.0),
+            standby_error_us = standby.and_then(|s| timing(model, now, run, s.agent, &s.party).released_us),
+            "agent missed T"
+        );
+    }
 }
 
 /// Returns the outcome of an agent that is not known to have started.

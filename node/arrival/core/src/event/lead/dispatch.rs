@@ -24,6 +24,8 @@ pub(super) struct SlotDispatch {
     pub(super) class: AgentClass,
     pub(super) host: NodeId,
     pub(super) is_attached: bool,
+    /// Number of times that the prepare message was repeated for an attached agent.
+    pub(super) resends: u32,
     /// The reason why the cluster lead has sent no prepare message.
     pub(super) withheld: Option<MissReason>,
     pub(super) summary: DelaySummary,
@@ -53,6 +55,7 @@ impl SlotDispatch {
             class: member.link.class,
             host: member.link.host,
             is_attached: member.link.is_attached(),
+            resends: 0,
             withheld,
             summary: reading.summary,
             start_us: reading.start_us,

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, ClusterId, NodeId};
 use mesh30k_types::time::MeshTimeUs;
+use tracing::debug;
 
 pub use self::model::ClusterModel;
 use self::model::Member;
@@ -250,8 +251,19 @@ impl LeadMachine {
         let target = self.own_clock.own_target(event.target);
         let mut run = EventRun::enrol(now, prepare, target, &mut self.model, &mut self.counters);
         if refused || run.agents.is_empty() {
+            let _span = event.id.span().entered();
+
             if refused {
+                debug!(
+                    cluster = %self.model.cluster,
+                    in_progress = self.runs.len(),
+                    limit = MAX_RUNS,
+                    expires_in_us = event.expires().since_us(now),
+                    "event refused: it has expired or too many are in progress"
+                );
                 LeadCounters::bump(&mut self.counters.refused);
+            } else {
+                debug!(cluster = %self.model.cluster, "event selects no known agent");
             }
             // An action may come again, when this node's ledger has its agents.
             if refused || !event.is_action() {
@@ -323,7 +335,11 @@ impl LeadMachine {
             };
             match outcome {
                 Ok(order) => actions.extend(order),
-                Err(fault) => self.refuse_answer(answer.agent, fault),
+                Err(fault) => {
+                    let _span = event.span().entered();
+                    debug!(agent = %answer.agent, host = %reply.host, reason = %fault, "answer rejected");
+                    self.refuse_answer(answer.agent, fault);
+                }
             }
             touched.insert(event);
         }
@@ -484,6 +500,7 @@ impl LeadMachine {
         let message =
             report.map(|report| run.schedule.message(now, report, is_final, aggregating::tally(&self.model, now, run)));
         if is_over && let Some(run) = self.runs.remove(&id) {
+            aggregating::log_misses(&self.model, now, &run);
             self.reporter.invalidate();
             if !run.cancelled {
                 self.model.learn_from_silence(&run.agents);

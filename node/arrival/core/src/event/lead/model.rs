@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::{AgentClass, AgentId, ClusterId, NodeId, Scope};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
+use tracing::debug;
 
 use super::super::hedge::{HedgeInputs, HedgePlan, hedge_plan};
 use super::super::lead_time_report::{HIT_GRID_MS, LeadTimeReport};
@@ -76,6 +77,7 @@ impl Member {
             None => {}
         }
         if self.clock.is_in_doubt() && !self.probes.is_in_burst() {
+            debug!(agent = %self.link.agent, "suspected a clock step; probing the agent");
             self.probes.on_suspected_clock_step(now);
         }
     }

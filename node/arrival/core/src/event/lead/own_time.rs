@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::time::{MeshTimeUs, round_us};
+use tracing::debug;
 
 use super::LeadCounters;
 use super::model::ClusterModel;
@@ -35,6 +36,11 @@ impl OwnClock {
         self.next_check = now.plus_us(CHECK_PERIOD_US);
         let verdict = estimate_own_error(now, model);
         if verdict.alarm && !self.verdict.alarm {
+            debug!(
+                cluster = %model.cluster,
+                error_us = verdict.error_us,
+                "time services disagree with the cluster lead's clock"
+            );
             LeadCounters::bump(&mut counters.anchor_alarms);
         }
         self.verdict = verdict;

@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use mesh30k_ledger::types::{AgentId, ClusterId, NodeId, Scope};
 use mesh30k_types::time::{LocalTimeUs, MeshTimeUs, round_us};
 use thiserror::Error;
+use tracing::debug;
 
 use super::super::agent_progress::AgentProgress;
 use super::super::aggregate::ConflictReport;
@@ -205,11 +206,20 @@ impl EventRun {
                 continue;
             }
             if hedged && (reading.clock.is_none() || member.is_down()) {
+                let _span = event.id.span().entered();
+                debug!(
+                    agent = %id,
+                    down = member.is_down(),
+                    clock_known = reading.clock.is_some(),
+                    "agent is unavailable and needs a substitute"
+                );
                 run.substitute(now, *id);
                 continue;
             }
             let hedged_start_us = run.plan_hedge(now, &survey, &member.link);
             if reading.clock.is_none() {
+                let _span = event.id.span().entered();
+                debug!(agent = %id, "agent skipped: its clock offset is unknown");
                 continue;
             }
             let lead_time = match event.strategy {
@@ -335,6 +345,9 @@ impl EventRun {
             if dispatch.host != host || !dispatch.is_open_program() || dispatch.withheld.is_some() {
                 continue;
             }
+            if dispatch.primary.sent_at.is_some() {
+                dispatch.resends = dispatch.resends.saturating_add(1);
+            }
             dispatch.primary.sent_at.get_or_insert(now);
             dispatch.primary.target = target;
             entries.push(PrepareEntry { agent: *agent, slot: *agent, target, start: LocalTimeUs(i64::MIN) });
@@ -419,7 +432,11 @@ impl EventRun {
         if served || model.frozen.contains(&slot) || dispatch.primary.miss.is_some() {
             return None;
         }
-        let (agent, host) = self.choose_standby(now, slot, model)?;
+        let _span = self.signed.event.id.span().entered();
+        let Some((agent, host)) = self.choose_standby(now, slot, model) else {
+            debug!(agent = %slot, "agent is not ready, and no standby is available");
+            return None;
+        };
         let target = model.members.get(&agent)?.clock.estimate(now)?.to_local(self.target);
         // A substitute replaces the primary instead of duplicating its work. It adds no load, so it consumes no hedge
         // budget.
@@ -436,9 +453,20 @@ impl EventRun {
         };
         let dispatch = self.agents.get_mut(&slot)?;
         if !has_budget {
+            debug!(
+                agent = %slot,
+                budget_ppm = model.params.hedge_budget_ppm,
+                "agent is not ready, and the standby budget is used up"
+            );
             dispatch.unhedged = true;
             return None;
         }
+        debug!(
+            agent = %slot,
+            standby = %agent,
+            until_t_us = self.target.since_us(now),
+            "agent is not ready; sent its work to a standby"
+        );
         let party = AgentProgress { sent_at: Some(now), target, ..AgentProgress::default() };
         dispatch.standby = Some(StandbyProgress { agent, party, granted: false });
         Some((host, PrepareEntry { agent, slot, target, start }))
@@ -524,6 +552,8 @@ impl EventRun {
         let (Some(dispatch), Some(member)) = (self.agents.get(&agent), model.members.get(&agent)) else { return false };
         let is_false = is_false_report(now, dispatch, &member.clock, work_us);
         if is_false {
+            let _span = self.signed.event.id.span().entered();
+            debug!(%agent, work_us, "agent reported more processing time than has passed");
             LeadCounters::bump(&mut counters.false_reports);
             model.lock.record(now, agent);
             model.lock.update(now, &model.members, counters);
@@ -577,6 +607,19 @@ impl EventRun {
         let Some(dispatch) = self.agents.get_mut(&slot) else { return };
         let Some(party) = dispatch.party_mut(agent, slot) else { return };
         if party.record(now, body) {
+            if let AnswerBody::Armed { received, started, armed, .. } = *body
+                && armed > party.target
+                && self.signed.event.strategy == Strategy::Hold
+            {
+                let _span = self.signed.event.id.span().entered();
+                debug!(
+                    %agent,
+                    late_us = armed.since_us(party.target),
+                    had_us = party.target.since_us(received),
+                    work_us = armed.since_us(started),
+                    "agent became ready after T"
+                );
+            }
             // After T, a release or a miss follows ARMED at once. A correction now would only delay that news.
             if now >= self.target && matches!(body, AnswerBody::Armed { .. }) {
                 self.schedule.note_minor_change();
@@ -597,6 +640,8 @@ impl EventRun {
         let event = &self.signed.event;
         let order = self.agents.get_mut(&slot)?.next_command(event.effects, slot)?;
         let host = model.members.get(&order.agent)?.link.host;
+        let _span = event.id.span().entered();
+        debug!(agent = %order.agent, primary = %slot, command = ?order.right, "decided who may release the result");
         let rights = SlotRights { cluster: model.cluster, event: event.id, orders: vec![order] };
         Some(LeadAction::ToHost { host, message: HostMessage::Rights(rights) })
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{NodeId, Scope};
 use mesh30k_types::time::MeshTimeUs;
+use tracing::debug;
 
 use super::super::aggregate::{AggregatedAck, Tally};
 use super::super::direct::{Decision, DirectLines, DirectOrder};
@@ -140,9 +141,12 @@ impl EventRun {
         if !is_due || now >= event.target {
             return Vec::new();
         }
+        let _span = event.id.span().entered();
         if status.ready >= event.minimum {
+            debug!(ready = status.ready, minimum = event.minimum, "minimum met");
             return self.decide(Decision::Go);
         }
+        debug!(ready = status.ready, minimum = event.minimum, "event cancelled: too few agents are ready");
         let shortfall = Shortfall { ready: status.ready, minimum: event.minimum };
         let mut actions = vec![ParentAction::BelowMinimum { event: event.id, shortfall }];
         self.is_below_minimum = true;
@@ -158,6 +162,10 @@ impl EventRun {
             let is_confirmed = child.has_confirmed() && !self.is_cancelled;
             if !child.resend.as_mut().is_some_and(|timer| timer.admit(now, is_confirmed)) {
                 continue;
+            }
+            if !child.has_confirmed() {
+                let _span = self.signed.event.id.span().entered();
+                debug!(child = %scope, "no confirmation from the subtree; sending again");
             }
             let message = if self.is_cancelled {
                 cancellation.clone()
@@ -196,6 +204,15 @@ impl EventRun {
         let resends = open.filter_map(|child| child.resend?.due(child.has_confirmed() && !self.is_cancelled));
         let timers = resends.chain(self.minimum_check).chain(self.direct.next_wakeup());
         timers.fold(self.schedule.next_wakeup(&self.status()), Ord::min)
+    }
+
+    pub(super) fn log_missing_summaries(&self) {
+        let _span = self.signed.event.id.span().entered();
+        for (scope, child) in &self.children {
+            if child.summary.is_none() {
+                debug!(child = %scope, confirmed = child.has_confirmed(), "no summary by the deadline");
+            }
+        }
     }
 
     /// Merges the children's latest counts into a report.

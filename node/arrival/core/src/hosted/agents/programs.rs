@@ -2,6 +2,7 @@
 
 use mesh30k_ledger::types::{AgentId, Capabilities, ClusterId};
 use mesh30k_types::time::LocalTimeUs;
+use tracing::debug;
 
 use super::super::due::SlotKey;
 use super::super::environment::Environment;
@@ -56,6 +57,8 @@ impl<H: Environment> HostedAgents<H> {
             return answers.into_iter().flatten().for_each(|body| self.send(now_us, key, body));
         }
         if self.slots.len() >= MAX_SLOTS {
+            let _span = key.event.span().entered();
+            debug!(agent = %key.agent, limit = MAX_SLOTS, "prepare message dropped: too many slots");
             // Stay silent: the prepare message is repeated, so the agent may still act.
             return bump(&mut self.counters.overflow);
         }

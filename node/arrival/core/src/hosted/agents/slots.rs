@@ -6,6 +6,7 @@
 
 use mesh30k_ledger::types::{AgentId, ClusterId, Hash};
 use mesh30k_types::time::{LocalTimeUs, next_multiple};
+use tracing::debug;
 
 use super::super::ack_spread::leaves_us;
 use super::super::due::{HarnessRecord, HostedAction, Item, SlotKey, Step, slots_of};
@@ -74,6 +75,8 @@ impl<H: Environment> HostedAgents<H> {
         }
         let hosted = self.agents.get_mut(&key.agent)?;
         let Some(staged) = self.staged.get(&key.event).copied() else {
+            let _span = key.event.span().entered();
+            debug!(agent = %key.agent, "prepare message dropped: the host does not have the event");
             bump(&mut self.counters.unstaged);
             return None;
         };
@@ -82,6 +85,8 @@ impl<H: Environment> HostedAgents<H> {
             return None;
         }
         if self.slots.len() >= MAX_SLOTS {
+            let _span = key.event.span().entered();
+            debug!(agent = %key.agent, limit = MAX_SLOTS, "prepare message dropped: too many slots");
             bump(&mut self.counters.overflow);
             return None;
         }
@@ -90,6 +95,12 @@ impl<H: Environment> HostedAgents<H> {
         let from_lead = target;
         let target = guarded_target(staged.target, from_lead, hosted.agent_env.host_clock(now_us));
         if target != from_lead {
+            let _span = key.event.span().entered();
+            debug!(
+                agent = %key.agent,
+                by_us = target.since_us(from_lead),
+                "time service overrode the cluster lead's T"
+            );
             bump(&mut self.counters.target_refused);
         }
         let machine = if key.stands_by() {
@@ -147,6 +158,8 @@ impl<H: Environment> HostedAgents<H> {
     fn on_frozen(&mut self, now_us: i64, key: SlotKey) {
         bump(&mut self.counters.frozen);
         if self.slots.get_mut(&key).is_some_and(|slot| slot.machine.conflict()) {
+            let _span = key.event.span().entered();
+            debug!(agent = %key.agent, "a freeze stopped the agent");
             self.send_miss(now_us, key, MissReason::Frozen);
         }
     }

@@ -152,7 +152,9 @@ impl Delivery {
             if self.has_context {
                 self.switch(now, agents, outbox);
             }
-            self.update_all(outbox, |_, participant| participant.on_target());
+            let _span = self.event.span().entered();
+            let target = self.target;
+            self.update_all(outbox, |agent, participant| participant.on_target(agent, target));
         }
         if self.expires <= now {
             self.update_all(outbox, |_, participant| participant.on_expiry());

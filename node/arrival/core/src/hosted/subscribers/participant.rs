@@ -1,6 +1,8 @@
 //! The phases of one attached agent in one action.
 
+use mesh30k_ledger::types::AgentId;
 use mesh30k_types::time::MeshTimeUs;
+use tracing::debug;
 
 use super::super::report::{Report, ReportState};
 use super::sessions::{Instruction, SessionId};
@@ -100,6 +102,10 @@ impl Participant {
         session: SessionId,
         report: &Report,
     ) -> Vec<Effect> {
+        if self.session == Some(session) && report.state == ReportState::Ready && now >= target {
+            let _span = report.event.span().entered();
+            debug!(agent = %report.agent, late_us = now.since_us(target), "program reported ready after T");
+        }
         if self.session != Some(session) || self.is_over() {
             return Vec::new();
         }
@@ -182,11 +188,12 @@ impl Participant {
     }
 
     /// Ends the participation at T, unless the program was told to go.
-    pub(super) fn on_target(&mut self) -> Vec<Effect> {
+    pub(super) fn on_target(&mut self, agent: AgentId, target: MeshTimeUs) -> Vec<Effect> {
         match self.phase {
             Phase::Offered => self.stop(no_program()),
             // The program may be slow, or it may have died between two polls, which breaks no connection.
-            Phase::Preparing { .. } => {
+            Phase::Preparing { since } => {
+                debug!(%agent, had_us = target.since_us(since), "program is still preparing at T");
                 self.stop(Miss::new(MissReason::NotReady, "its program did not report that it was ready"))
             }
             Phase::Ready => self.stop(Miss::new(MissReason::NoProgram, "its program could not be told to go in time")),
