@@ -204,7 +204,7 @@ impl Layout {
     /// # Errors
     /// Fails if the directory is not writable.
     pub fn set_hubs(&mut self, numbers: &[u32]) -> Result<()> {
-        for node in self.nodes.iter_mut() {
+        for node in &mut self.nodes {
             node.is_volunteer = numbers.contains(&node.number);
         }
         for (founder, node) in self.genesis.nodes.iter_mut().zip(&self.nodes) {
@@ -258,7 +258,7 @@ impl Layout {
         let mut network = NetworkFile::new(NetworkDescription::of(self.genesis.clone(), bootstrap))?;
         network.sign(&self.unlock(OPERATOR)?)?;
         write(&self.network_file(), network.to_json().as_bytes())?;
-        for node in self.nodes.iter() {
+        for node in &self.nodes {
             write(&node.config, self.config_of(node)?.as_bytes())?;
         }
         let kept = LayoutFile { dir: self.dir.clone(), size: self.size, nodes: self.nodes.clone() };

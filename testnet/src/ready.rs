@@ -62,10 +62,15 @@ pub fn wait(fleet: &mut Fleet, layout: &Layout, console: &Console, stop: &StopFl
         let is_each_ready = statuses.iter().all(is_ready);
         // It is enough to fetch the topology from the first node. If it does not replicate a sector, it queries that
         // sector's voters.
-        let tree = clients.first().filter(|_| is_each_ready).and_then(|first| first.mesh_tree().ok());
+        let tree = match clients.first() {
+            Some(first) if is_each_ready => first.mesh_tree().ok(),
+            _ => None,
+        };
         let missing = missing(&statuses, tree.as_ref(), layout.size.agents);
         let elapsed_us = monotonic_us().saturating_sub(started_us);
-        if let Some(tree) = tree.filter(|_| missing.is_empty()) {
+        if let Some(tree) = tree
+            && missing.is_empty()
+        {
             progress.finish();
             return Ok(Ready {
                 ready_ms: elapsed_us / 1_000,

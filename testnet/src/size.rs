@@ -42,8 +42,9 @@ impl Size {
     /// # Errors
     /// Returns a [`SizeError`] that names the option, its value and its limits.
     pub fn new(nodes: usize, validators: usize, agents: u32) -> Result<Self, SizeError> {
-        let Some(checked) = u32::try_from(nodes).ok().filter(|_| (1..=NODES_MAX).contains(&nodes)) else {
-            return Err(SizeError::Nodes { nodes });
+        let checked = match u32::try_from(nodes) {
+            Ok(checked) if (1..=NODES_MAX).contains(&nodes) => checked,
+            _ => return Err(SizeError::Nodes { nodes }),
         };
         let Some(validators) = u32::try_from(validators).ok().filter(|count| (1..=checked).contains(count)) else {
             return Err(SizeError::Validators { validators, nodes });

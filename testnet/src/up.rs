@@ -66,7 +66,10 @@ impl UpOptions {
 
     /// Returns the voting times that the demo's vote sets, or `None` if the testnet stops after the demo.
     fn voting_times(&self) -> Option<VotingTimes> {
-        (!self.once).then(|| VotingTimes {
+        if self.once {
+            return None;
+        }
+        Some(VotingTimes {
             voting_ms: self.voting_ms.unwrap_or(VOTING_TIMES.voting_ms),
             timelock_ms: self.timelock_ms.unwrap_or(VOTING_TIMES.timelock_ms),
         })
@@ -88,7 +91,10 @@ impl UpOptions {
 pub fn run(options: &UpOptions) -> Result<()> {
     let size = options.size()?;
     let other = running::find()?;
-    if let Some(other) = other.as_ref().filter(|_| options.dir.is_none() && !options.once) {
+    if let Some(other) = other.as_ref()
+        && options.dir.is_none()
+        && !options.once
+    {
         let pid = other.pid;
         let dir = other.dir.display();
         bail!(
@@ -98,12 +104,18 @@ pub fn run(options: &UpOptions) -> Result<()> {
     }
     let stop = StopFlag::install().context("cannot install the Ctrl-C handler")?;
     let console = options.console.clone();
-    let dir = options.dir.clone().map_or_else(fresh_dir, Ok)?;
+    let dir = match &options.dir {
+        Some(dir) => dir.clone(),
+        None => fresh_dir()?,
+    };
     // Use an absolute path. The nodes read it from their configuration and may have a different working directory.
     let dir = std::path::absolute(&dir).with_context(|| format!("cannot resolve the path {}", dir.display()))?;
     let resumed = Layout::resume(&dir)?;
     let is_resumed = resumed.is_some();
-    let layout = resumed.map_or_else(|| Layout::create_interactive(&dir, size), Ok)?;
+    let layout = match resumed {
+        Some(layout) => layout,
+        None => Layout::create_interactive(&dir, size)?,
+    };
     if is_resumed && !options.agrees(layout.size) {
         let Size { nodes, validators, agents } = layout.size;
         bail!(
@@ -124,7 +136,7 @@ pub fn run(options: &UpOptions) -> Result<()> {
     let started_us = monotonic_us();
     let mut fleet = Fleet::start(&layout, &program)?;
     console.text(&format!("Follow the demo in a browser: {}", page(&layout)));
-    let announced = other.is_none().then(|| announce(&console, &about(&layout, &fleet))).flatten();
+    let announced = if other.is_none() { announce(&console, &about(&layout, &fleet)) } else { None };
     let startup = Startup { options, is_resumed, started_us, announced: announced.as_ref() };
     let result = drive(&startup, &layout, &mut fleet, &console, &stop);
     drop(announced);
@@ -237,7 +249,7 @@ fn drive(
     console.report(&serde_json::to_string(&report)?);
     if !report.failures.is_empty() {
         console.heading("Failed checks");
-        for failure in report.failures.iter() {
+        for failure in &report.failures {
             console.text(failure);
         }
     }
@@ -359,7 +371,7 @@ fn print_next_steps(console: &Console, layout: &Layout, is_found: bool, dashboar
     if layout.dir.join(grid_task::INPUT_FILE).is_file() {
         let command = grid_task::command(&format!("{program}{named}"), &layout.dir, layout.size.nodes);
         console.note("To run the demo's task yourself:");
-        for line in command.iter() {
+        for line in &command {
             console.line(&format!("  {line}"));
         }
     }

@@ -29,7 +29,7 @@ impl Groups {
     }
 
     fn merge(&mut self, other: &Self) {
-        for (answer, count) in other.0.iter() {
+        for (answer, count) in &other.0 {
             self.add(answer, *count);
         }
     }

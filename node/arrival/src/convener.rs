@@ -137,7 +137,9 @@ impl Convener {
             if let Some(close) = &close {
                 send_to_hosts(context, council, close);
             }
-            if let Some(shown) = self.shown.get(id).filter(|_| close.is_some() || council.is_complete()) {
+            if let Some(shown) = self.shown.get(id)
+                && (close.is_some() || council.is_complete())
+            {
                 shown.send_replace(council.clone());
             }
         }
@@ -161,5 +163,8 @@ fn send_to_hosts(context: &mut Context, council: &Council, message: &ToHost) {
 fn check_health(context: &Context, event: &Event) -> Result<(), Restricted> {
     let health = context.view.health();
     health.admit(&Demand::of_work(event.agents.len() as u64))?;
-    event.agents.iter().find_map(|agent| health.isolation(context.topology.cluster_of(*agent)?)).map_or(Ok(()), Err)
+    match event.agents.iter().find_map(|agent| health.isolation(context.topology.cluster_of(*agent)?)) {
+        Some(isolation) => Err(isolation),
+        None => Ok(()),
+    }
 }

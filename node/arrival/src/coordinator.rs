@@ -65,7 +65,7 @@ impl Coordinator {
     }
 
     pub(super) fn on_rules(&mut self, context: &Context) {
-        for (sector, own) in self.sectors.iter_mut() {
+        for (sector, own) in &mut self.sectors {
             own.machine.set_params(context.rules.params_in(*sector));
         }
     }
@@ -120,10 +120,10 @@ impl Coordinator {
                 let actions = own.machine.on_prepare(now.mesh, prepare, &enrolments);
                 let canary = context.rules.measured_canary(sector, now.mesh);
                 // A repeated prepare message causes no second summary.
-                let dispatched = DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
-                    .filter(|_| !actions.is_empty())
-                    .map(|dispatched| dispatched.during(canary));
-                if let Some(dispatched) = dispatched {
+                if !actions.is_empty()
+                    && let Some(dispatched) = DispatchedEvent::new(&prepare.event.event, prepare.sent_at)
+                {
+                    let dispatched = dispatched.during(canary);
                     let emulated = context.topology.emulated_in(&prepare.event.event, sector);
                     own.uncounted.entry(prepare.event.event.id).or_insert(dispatched.with_emulated(emulated));
                 }

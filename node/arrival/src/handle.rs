@@ -275,7 +275,8 @@ pub async fn serve(handle: &ArrivalHandle, inbox: &mut Inbox, roster: &SharedRos
         // This version has only notices on this lane. The arrival thread drops those that it does not know.
         let is_notice = inbound.reply.is_none();
         // The body may share a much larger read buffer, which the frame budget would not count.
-        let frame = inbound.decode(|body| is_notice.then(|| Bytes::copy_from_slice(body)).ok_or(Undecodable::Unknown));
+        let frame =
+            inbound.decode(|body| if is_notice { Ok(Bytes::copy_from_slice(body)) } else { Err(Undecodable::Unknown) });
         let Some(frame) = frame else { continue };
         match roster.load().node_of(&inbound.peer) {
             Some(from) => handle.deliver(from, arrived_us, frame),

@@ -111,7 +111,9 @@ impl Harness {
     pub fn set_fault(&self, agent: AgentId, fault: Option<Fault>) {
         let Some(mut records) = self.lock() else { return };
         records.faults.remove(&agent);
-        if let Some(fault) = fault.filter(|_| records.faults.len() < AGENTS_MAX) {
+        if let Some(fault) = fault
+            && records.faults.len() < AGENTS_MAX
+        {
             records.faults.insert(agent, fault);
         }
     }

@@ -175,7 +175,9 @@ impl Host {
                 pace = pace.woken(due_us, now_us);
                 let next_us = self.agents.next_around_target_us(pace.together_us()).unwrap_or(end_us);
                 due_us = next_us.max(now_us.saturating_add(pace.apart_us())).min(end_us);
-                due_us = self.next_program_wakeup_us(context).map_or(due_us, |program_us| program_us.min(due_us));
+                if let Some(program_us) = self.next_program_wakeup_us(context) {
+                    due_us = due_us.min(program_us);
+                }
                 thread::sleep(time_between(context.clock.now().wall_us, due_us).min(length));
             }
         }
@@ -190,7 +192,9 @@ impl Host {
                 HostedAction::Record(record) => {
                     let target_us = context.clock.now().wall_at(record.target);
                     let is_action = self.staged.get(&record.event).is_some_and(|staged| staged.is_action);
-                    if let Some(released_us) = record.released_us.filter(|_| is_action) {
+                    if let Some(released_us) = record.released_us
+                        && is_action
+                    {
                         context.shared.metrics.observe_release(released_us.saturating_sub(target_us));
                     }
                     context.shared.participation().on_record(&record, target_us);
@@ -302,7 +306,7 @@ impl Host {
     ) -> Result<(), Refusal> {
         context.check_lead(from, cluster, tenure, now)?;
         context.check_agents(cluster, estimates.iter().map(|estimate| estimate.agent))?;
-        for estimate in estimates.iter() {
+        for estimate in estimates {
             self.latencies.on_estimate(estimate);
         }
         Ok(())

@@ -71,7 +71,7 @@ impl Orchestrator {
 
     pub(super) fn on_rules(&mut self, context: &Context) {
         self.mesh.set_params(context.rules.planning_params(None));
-        for (sector, planner) in self.planners.iter_mut() {
+        for (sector, planner) in &mut self.planners {
             planner.set_params(context.rules.params_in(*sector));
         }
     }

@@ -157,7 +157,10 @@ impl ReportEntry {
     /// attached after the start.
     pub(super) fn add_latecomers<'a>(&mut self, involved: impl Iterator<Item = &'a AgentRecord>) {
         let is_open_to_all = self.is_action && !self.lists_agents;
-        let Some(rows) = self.rows.as_mut().filter(|_| is_open_to_all) else { return };
+        if !is_open_to_all {
+            return;
+        }
+        let Some(rows) = &mut self.rows else { return };
         for agent in involved {
             if let Err(index) = rows.binary_search_by_key(&agent.id, |row| row.agent) {
                 rows.insert(index, agents::selected(agent));
@@ -195,7 +198,7 @@ impl ReportEntry {
         let rows = self.rows.as_ref()?;
         let rest = rows.get(rows.partition_point(|row| Some(row.agent) <= after)..)?;
         let agents: Vec<_> = rest.iter().take(limit).cloned().collect();
-        let next = agents.last().map(|row| row.agent).filter(|_| rest.len() > limit);
+        let next = if rest.len() > limit { agents.last().map(|row| row.agent) } else { None };
         Some(EventAgentsPage { agents, next })
     }
 

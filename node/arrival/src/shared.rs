@@ -180,7 +180,9 @@ impl Shared {
     pub(super) fn update_report(&self, event: EventId, update: impl FnOnce(&mut ReportEntry)) -> bool {
         let known = self.reports.lock().get_mut(event).map(update).is_some();
         let is_cancelled_switch = self.reports.lock().get(event).is_some_and(|it| it.cancelled && it.switches_context);
-        if let Some(programs) = self.programs.get().filter(|_| is_cancelled_switch) {
+        if let Some(programs) = self.programs.get()
+            && is_cancelled_switch
+        {
             programs.cancel_context(event);
         }
         self.bump();

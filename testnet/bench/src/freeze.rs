@@ -48,10 +48,9 @@ impl FreezeCase {
         let hubs = if self.is_withheld { "a third of the hubs withhold" } else { "all hubs are honest" };
         let senders = if self.ordinary_nodes_forward { "all nodes forward" } else { "only the backbone forwards" };
         let describe = |index: usize| {
-            self.runs.get(index).map_or_else(String::new, |run| {
-                let p99 = run.p99_us.map_or_else(|| "never".to_owned(), |us| format!("{} ms", us / 1_000));
-                format!("{:.2} % within 1 s (p99: {p99})", run.within_1s * 100.0)
-            })
+            let Some(run) = self.runs.get(index) else { return String::new() };
+            let p99 = run.p99_us.map_or_else(|| "never".to_owned(), |us| format!("{} ms", us / 1_000));
+            format!("{:.2} % within 1 s (p99: {p99})", run.within_1s * 100.0)
         };
         format!("{hubs}, {senders}: median run {}, worst run {}", describe(self.runs.len() / 2), describe(0))
     }

@@ -311,7 +311,10 @@ fn tell(json: bool, text: &str) {
 
 /// Fails if any earlier write to stdout failed.
 fn check_output() -> Result<()> {
-    mesh30k_terminal::failure().map_or(Ok(()), |error| bail!("the output could not be written: {error}"))
+    if let Some(error) = mesh30k_terminal::failure() {
+        bail!("the output could not be written: {error}");
+    }
+    Ok(())
 }
 
 fn main() -> ExitCode {

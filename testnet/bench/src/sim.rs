@@ -111,8 +111,8 @@ fn show(console: &Console, report: &SimReport, explain: bool) {
         after_change(console, report);
     }
     causes(console, report);
-    for (kind, strategy) in report.strategies.iter().filter(|_| explain) {
-        if !strategy.examples.is_empty() {
+    for (kind, strategy) in &report.strategies {
+        if explain && !strategy.examples.is_empty() {
             console.heading(&format!("Sample misses with {kind}"));
             let rows = strategy.examples.iter().take(MISSES_SHOWN).map(miss_row).collect();
             console.table(

@@ -10,8 +10,13 @@ use mesh30k_sim::{SimConfig, SimError};
 fn config() -> Result<SimConfig, SimError> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let number = |index: usize| arguments.get(index).and_then(|text| text.parse::<u32>().ok());
-    let mut config = number(1).map_or_else(SimConfig::default, SimConfig::of_size);
-    config.seed = number(0).map_or(config.seed, u64::from);
+    let mut config = match number(1) {
+        Some(size) => SimConfig::of_size(size),
+        None => SimConfig::default(),
+    };
+    if let Some(seed) = number(0) {
+        config.seed = u64::from(seed);
+    }
     config.waves = number(2).unwrap_or(config.waves);
     if let Some(name) = arguments.get(3) {
         config.scenario = name.parse()?;

@@ -36,7 +36,7 @@ impl Churn {
             nodes.entry(node).or_default().push((from, to.min(TRACE_H)));
         }
         let mut nodes: Vec<_> = nodes.into_values().collect();
-        for sessions in nodes.iter_mut() {
+        for sessions in &mut nodes {
             sessions.sort_unstable();
         }
         Ok(TRACE.get_or_init(|| Self { nodes }))

@@ -57,8 +57,10 @@ pub(crate) fn run(config: &SimConfig) -> Result<StrategyReport, SimError> {
             capabilities: link.capabilities,
             cluster: layout.cluster(lead),
         };
-        let sessions =
-            churn.map_or_else(|| vec![(i64::MIN, i64::MAX)], |churn| churn.sessions_us(config.seed, agent, span_us));
+        let sessions = match churn {
+            Some(churn) => churn.sessions_us(config.seed, agent, span_us),
+            None => vec![(i64::MIN, i64::MAX)],
+        };
         let mut thrown = Thrown {
             agent_env: environment.agent_env(START_US, &spec),
             class: link.class,

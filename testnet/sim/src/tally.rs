@@ -90,7 +90,7 @@ impl Tally {
     pub(crate) fn add(&mut self, slot: &SlotResult) {
         self.counts.add(slot);
         self.classes.entry(slot.class).or_default().add(slot);
-        for error_us in slot.error_us {
+        if let Some(error_us) = slot.error_us {
             self.histogram.record(error_us);
         }
         self.errors_us

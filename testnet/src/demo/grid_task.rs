@@ -48,9 +48,10 @@ pub fn input() -> Result<Vec<u8>> {
 /// # Errors
 /// Fails if the directory is not writable.
 pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
-    [(MODULE_FILE, COLSTATS), (INPUT_FILE, csv)].into_iter().try_for_each(|(name, bytes)| {
-        fs::write(dir.join(name), bytes).with_context(|| format!("cannot write {name} to {}", dir.display()))
-    })
+    for (name, bytes) in [(MODULE_FILE, COLSTATS), (INPUT_FILE, csv)] {
+        fs::write(dir.join(name), bytes).with_context(|| format!("cannot write {name} to {}", dir.display()))?;
+    }
+    Ok(())
 }
 
 /// Returns the arguments of `mesh30k run` that follow the input, for a testnet of `nodes` nodes.

@@ -78,8 +78,10 @@ fn choose<'a>(stage: &'a DemoContext<'_>, earlier: &[TaskStatus]) -> Result<Opti
     let statuses: Vec<Status> = stage.ask_all("/v1/status")?;
     let hosts = statuses.iter().zip(&stage.clients).skip(1).filter_map(|(status, api)| Some((status.node?, api)));
     let mut trusted: Vec<_> = hosts.filter(|(host, _)| !earlier.iter().any(|task| task.liars.contains(host))).collect();
-    let last = trusted.pop();
-    Ok(last.filter(|_| !trusted.is_empty()))
+    if trusted.len() < 2 {
+        return Ok(None);
+    }
+    Ok(trusted.pop())
 }
 
 /// Submits a task to `host`, and waits until it has ended or the host has been caught.

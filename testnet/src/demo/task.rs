@@ -104,7 +104,7 @@ fn show(stage: &DemoContext<'_>, run: &TaskRun, totals: &GridTotals, bill: &Bill
         count(run.hosts.len(), "node")
     ));
     let command = grid_task::command("mesh30k", Path::new(""), stage.layout.size.nodes);
-    for line in command.iter() {
+    for line in &command {
         console.line(&format!("    {line}"));
     }
     let rows = totals

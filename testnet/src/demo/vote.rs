@@ -142,7 +142,9 @@ pub fn close(stage: &DemoContext<'_>, vote: &OpenVote) -> Result<VoteRun> {
         percent(run.yes_uftns, run.total_uftns),
         vote.premium_before
     ));
-    if let Some(VotingTimes { voting_ms, timelock_ms }) = vote.times.filter(|_| run.executed) {
+    if let Some(VotingTimes { voting_ms, timelock_ms }) = vote.times
+        && run.executed
+    {
         let voting = SpanMs(voting_ms);
         let timelock = SpanMs(timelock_ms);
         console.text(&format!("The proposal also set the voting period to {voting} and the timelock to {timelock}."));

@@ -236,7 +236,7 @@ impl Host {
                 }
             }
             SubscriberInput::Reports { session, reports, applied } => {
-                for report in reports.iter() {
+                for report in &reports {
                     subscribers.on_report(host_time(&now), session, report);
                 }
                 let _ = applied.send(());

@@ -91,11 +91,17 @@ impl Measured {
         let at = |ppm: usize| work.get(work.len().saturating_mul(ppm) / 1_000_000).map_or(0, |us| *us as u64);
         let processing_p50_us = at(500_000);
         let processing_p95_us = at(950_000);
-        let (one_way_p50_us, one_way_p95_us) = self.seen.map_or((0, 0), |(median_us, spread_us)| {
-            let p50 = median_us.saturating_sub(processing_p50_us);
-            let spread95_us = spread_us.saturating_mul(Q95_OF_Q90_MILLI) / 1_000;
-            (p50, p50.saturating_add(spread95_us.saturating_sub(processing_p95_us.saturating_sub(processing_p50_us))))
-        });
+        let (one_way_p50_us, one_way_p95_us) = match self.seen {
+            Some((median_us, spread_us)) => {
+                let p50 = median_us.saturating_sub(processing_p50_us);
+                let spread95_us = spread_us.saturating_mul(Q95_OF_Q90_MILLI) / 1_000;
+                (
+                    p50,
+                    p50.saturating_add(spread95_us.saturating_sub(processing_p95_us.saturating_sub(processing_p50_us))),
+                )
+            }
+            None => (0, 0),
+        };
         Impedance { one_way_p50_us, one_way_p95_us, processing_p50_us, processing_p95_us, ..Impedance::default() }
     }
 }

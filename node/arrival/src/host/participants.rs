@@ -143,9 +143,11 @@ impl Host {
     ) {
         let mut salt = [0; 32];
         let barrier = &mut self.participants.barrier;
-        let actions = match answer.filter(|_| getrandom::fill(&mut salt).is_ok()) {
-            Some(answer) => barrier.on_ready(context.clock.now().mesh, participant, answer, Hash(salt)),
-            None => Ok(barrier.mark_absent(MissReason::Failed, |other| other == participant)),
+        let actions = match answer {
+            Some(answer) if getrandom::fill(&mut salt).is_ok() => {
+                barrier.on_ready(context.clock.now().mesh, participant, answer, Hash(salt))
+            }
+            _ => Ok(barrier.mark_absent(MissReason::Failed, |other| other == participant)),
         };
         match actions {
             Ok(actions) => self.run_barrier_actions(context, actions),

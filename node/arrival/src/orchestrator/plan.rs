@@ -35,7 +35,10 @@ impl Orchestrator {
         let (programs, probed): (Vec<&AgentRecord>, Vec<&AgentRecord>) =
             selected.iter().copied().partition(|agent| is_action && is_attached(agent));
         let total = u32::try_from(selected.len()).unwrap_or(u32::MAX);
-        let minimum = request.minimum.filter(|_| is_action).map_or(0, |minimum| minimum.of(total));
+        let minimum = match request.minimum {
+            Some(minimum) if is_action => minimum.of(total),
+            _ => 0,
+        };
         if minimum > total {
             return Err(EventError::MinimumTooHigh { minimum, selected: total });
         }
@@ -69,7 +72,7 @@ impl Orchestrator {
 
         let hit_ppm = |lead_us| ppm(inputs.predicted_hit(&report, lead_us));
         let point = |lead_ms: u32| CurvePoint { lead_ms, hit_ppm: hit_ppm(i64::from(lead_ms) * 1_000) };
-        let listed = selected.iter().filter(|_| request.list_selected);
+        let listed: &[&AgentRecord] = if request.list_selected { &selected } else { &[] };
         Ok(PlanAnswer {
             now_us: now.0,
             earliest_us: earliest.0,
@@ -80,7 +83,7 @@ impl Orchestrator {
             feasible: target >= earliest,
             needs_us,
             curve: if probed.is_empty() { Vec::new() } else { HIT_GRID_MS.map(point).to_vec() },
-            selected: listed.map(|agent| SelectedAgent { agent: agent.id, class: agent.class }).collect(),
+            selected: listed.iter().map(|agent| SelectedAgent { agent: agent.id, class: agent.class }).collect(),
             agents: selection.agents.clone(),
             names: names(params, &selected),
             classes: selection.classes,

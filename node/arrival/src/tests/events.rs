@@ -158,7 +158,7 @@ async fn frozen_agents_skip_events_until_thawed() {
         FreezeView::new(board, Some(order), version)
     };
     let all = freeze(&[Scope::Global], 1);
-    for node in trio.nodes.iter() {
+    for node in &trio.nodes {
         node.set_freezes(&all);
     }
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 3_000_000, b"");
@@ -169,7 +169,7 @@ async fn frozen_agents_skip_events_until_thawed() {
     assert!(trio.nodes[0].reports().iter().all(|report| report.state == AgentState::Frozen));
 
     let one = freeze(&[Scope::Cluster(super::fixture::cluster_of(3))], 2);
-    for node in trio.nodes.iter() {
+    for node in &trio.nodes {
         node.set_freezes(&one);
     }
     let event = signed(EventKind::Cascade, Strategy::Hold, mesh30k_runtime::clock::wall_us() + 3_000_000, b"");

@@ -128,11 +128,14 @@ impl ProgressPrinter {
             }
             Progress::Over { case, report } => {
                 self.over += 1;
-                let share = report.map_or_else(String::new, |report| {
-                    let hit = report.counts.within_10ms;
-                    let of = report.counts.enrolled.max(1);
-                    format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
-                });
+                let share = match report {
+                    Some(report) => {
+                        let hit = report.counts.within_10ms;
+                        let of = report.counts.enrolled.max(1);
+                        format!(": {:.3} % within ±10 ms", (hit * 100_000 / of) as f64 / 1_000.0)
+                    }
+                    None => String::new(),
+                };
                 let line = format!("  run {} of {}, {case}{share}{}", self.over, self.runs, self.left());
                 // Print above the progress bar, if one is shown.
                 self.bar.suspend(|| console.line(&line));

@@ -164,7 +164,7 @@ impl Row {
     #[must_use]
     pub fn errors(&self) -> ErrorHistogram {
         let mut errors = ErrorHistogram::new();
-        for run in self.runs.iter() {
+        for run in &self.runs {
             errors.merge(&run.report.errors);
         }
         errors

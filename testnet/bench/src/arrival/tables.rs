@@ -115,14 +115,15 @@ fn calibration(report: &ArrivalReport) -> Option<Table> {
         vec![point.scenario.clone(), format!("{}", tidy(point.wanted * 100.0)), kept, off, promised.to_string()]
     };
     let rows: Vec<Vec<String>> = report.calibration.iter().map(row).collect();
-    (!rows.is_empty()).then(|| {
-        table(
-            "Calibration: % of agents that finished in the time allowed for target probability p".to_owned(),
-            ["scenario", "target", "observed", "error (points)", "slots"],
-            1,
-            rows,
-        )
-    })
+    if rows.is_empty() {
+        return None;
+    }
+    Some(table(
+        "Calibration: % of agents that finished in the time allowed for target probability p".to_owned(),
+        ["scenario", "target", "observed", "error (points)", "slots"],
+        1,
+        rows,
+    ))
 }
 
 fn cascades(report: &ArrivalReport) -> Option<Table> {

@@ -118,7 +118,7 @@ fn parse_head(read: &[u8]) -> Result<Option<Head>> {
     let status = lines.next().and_then(|line| line.split(' ').nth(1)).and_then(|code| code.parse().ok());
     let length = lines.find_map(|line| {
         let (name, value) = line.split_once(':')?;
-        name.eq_ignore_ascii_case("content-length").then(|| value.trim().parse().ok())?
+        if name.eq_ignore_ascii_case("content-length") { value.trim().parse().ok() } else { None }
     });
     match (status, length) {
         (Some(status), Some(length)) => Ok(Some(Head { status, body_at: end + 4, length })),

@@ -108,9 +108,11 @@ pub fn run(options: &LedgerOptions) -> Result<LedgerReport> {
     let bench_context = BenchContext { program, console: Console::new(options.json), stop };
     let mut report = LedgerReport { limit: CpuLimit::measure()?, ..LedgerReport::default() };
     let repeats = options.parts.iter().any(|part| matches!(part, Part::Writes | Part::Transfers));
-    for run in (1..=options.runs).filter(|_| repeats) {
-        bench_context.console.text(&format!("run {run} of {}", options.runs));
-        measure_once(options, &mut report, &bench_context)?;
+    if repeats {
+        for run in 1..=options.runs {
+            bench_context.console.text(&format!("run {run} of {}", options.runs));
+            measure_once(options, &mut report, &bench_context)?;
+        }
     }
     if options.parts.contains(&Part::FailoverTimes) {
         let folder = Folder::new()?;

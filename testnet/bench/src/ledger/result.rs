@@ -309,7 +309,7 @@ mod tests {
     #[test]
     fn reports_missing_etcd() {
         let mut report = example();
-        for run in report.writes.iter_mut() {
+        for run in &mut report.writes {
             run.etcd.clear();
         }
         let lines = report.lines().join("\n");

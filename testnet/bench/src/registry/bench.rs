@@ -190,11 +190,15 @@ fn read(
         match question {
             ReadRequest::Read(agent) => {
                 let is_there = shown.read(|view| view.get(*agent).is_some_and(|record| record.agent == *agent));
-                taken.reads.extend(is_there.then(|| now().saturating_duration_since(due)));
+                if is_there {
+                    taken.reads.push(now().saturating_duration_since(due));
+                }
             }
             ReadRequest::Best(capability) => {
                 let found = shown.load().find(&best(*capability), NOW);
-                taken.queries.extend((!found.is_empty()).then(|| now().saturating_duration_since(due)));
+                if !found.is_empty() {
+                    taken.queries.push(now().saturating_duration_since(due));
+                }
             }
         }
         next = read_requests.next();

@@ -110,7 +110,10 @@ impl Trace {
             let deferred: u64 = arrivals.iter().map(|hour| self.mg_per_kwh(start(*hour))).sum();
             100.0 * (1.0 - deferred as f64 / at_once as f64)
         };
-        (at_once > 0).then(|| Savings {
+        if at_once == 0 {
+            return None;
+        }
+        Some(Savings {
             zone,
             period,
             perfect_percent: saving_percent(&|arrival| self.cleanest_hour(arrival)),

@@ -103,7 +103,9 @@ async fn poll_feed(node: Arc<GeneratedNode>, hub: NodeId, agent: AgentRecord, fe
         let answer = node.ask(hub, ControlRequest::Feed { sector, term, cursor }, Work::FeedPoll).await;
         if let Some(ControlAnswer::Feed { news, claim }) = answer {
             feed.send_modify(|feed| feed.apply(mesh_now(), *news, u32::MAX, |cluster| cluster.sector == sector));
-            term = claim.map_or(term, |claim| claim.coordinator.term);
+            if let Some(claim) = claim {
+                term = claim.coordinator.term;
+            }
             cursor = Some(feed.borrow().cursor());
         } else {
             sleep(RETRY_PAUSE).await;

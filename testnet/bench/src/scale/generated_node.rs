@@ -64,7 +64,9 @@ impl GeneratedNode {
         let key = key_of(id);
         let roster = world.roster.load();
         let mut config = Config::new(network_name(&world.context), keypair_from_seed(key.to_seed())?, id.0);
-        if let Some(entry) = roster.nodes.get(&id).filter(|_| !plan.is_ordinary) {
+        if let Some(entry) = roster.nodes.get(&id)
+            && !plan.is_ordinary
+        {
             config.listen.extend(entry.addresses());
         }
         config.classifier = world.roster.classifier();

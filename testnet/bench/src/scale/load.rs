@@ -65,7 +65,9 @@ impl Load {
             let hubs = self.hubs_of(id);
             if !population.generated_hubs().contains(&id.0) && hubs.iter().copied().any(is_real) {
                 let host = self.runtime.block_on(paced(generated_host::start(&self.world, id, hubs, Some(tip))))?;
-                self.hosts.extend(population.real_sector_ordinary().contains(&id.0).then_some(host));
+                if population.real_sector_ordinary().contains(&id.0) {
+                    self.hosts.push(host);
+                }
             }
         }
         Ok(())
@@ -106,7 +108,10 @@ impl Load {
             (Work::HealthPoll, 1.0),
             (Work::DialBack, hubs.min(1.0)),
         ];
-        expected.into_iter().try_for_each(|(work, expected)| served.check(work, expected))
+        for (work, expected) in expected {
+            served.check(work, expected)?;
+        }
+        Ok(())
     }
 }
 

@@ -157,7 +157,7 @@ impl ScaleArgs {
         let surge = self.surge.map(|nodes| Surge { nodes, real: &real, load: &load, stop }.run(population));
         let surges = surge.transpose()?.unwrap_or_default();
         real.check_running()?;
-        let hub_failover_s = self.kill_hub.then(|| hub_failover_s(&mut real)).transpose()?;
+        let hub_failover_s = if self.kill_hub { Some(hub_failover_s(&mut real)?) } else { None };
         Ok(SizeReport {
             nodes,
             sectors,

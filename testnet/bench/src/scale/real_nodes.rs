@@ -67,7 +67,9 @@ impl RealNodes {
         // A surge of joining nodes must meet the limit of a public network.
         layout.genesis.parameters.set(Parameter::SponsoredPerMinute, Parameter::SponsoredPerMinute.default_value());
         layout.genesis.nodes = layout.nodes.iter().map(genesis_node).collect::<Result<_>>()?;
-        layout.nodes.iter().try_for_each(configure)?;
+        for node in &layout.nodes {
+            configure(node)?;
+        }
         let mut ports = Ports::default();
         for id in population.generated() {
             let is_hub = population.generated_hubs().contains(&id);
@@ -194,7 +196,10 @@ impl RealNodes {
     /// Executes one operation for each node's account, and waits until all have succeeded.
     fn execute(&self, ids: Range<u64>, nonce: u64, operation: impl Fn(u64) -> Result<Operation>) -> Result<()> {
         let sign = |id: &u64| -> Result<String> {
-            let key = self.node(*id).map_or_else(|_| Ok(population::key_of(NodeId(*id))), NodeLayout::account_key)?;
+            let key = match self.node(*id) {
+                Ok(node) => node.account_key()?,
+                Err(_) => population::key_of(NodeId(*id)),
+            };
             let account = KeyPolicy::single(key.public()).account();
             let until = TimeMs(wall_ms() + VALIDITY_MS);
             let transaction = Transaction::new(&self.context, account, nonce, until, FEE_LIMIT, operation(*id)?);

@@ -193,7 +193,9 @@ async fn download(node: &Arc<GeneratedNode>, servers: Range<u64>) -> Result<Heig
             (None, _) => {}
             (Some((_, height, plan)), _) if plan.is_complete() => return Ok(*height),
             (Some((content, height, plan)), _) => {
-                offers.sources(*content).into_iter().for_each(|peer| _ = plan.add_source(peer));
+                for peer in offers.sources(*content) {
+                    let _ = plan.add_source(peer);
+                }
                 for ask in plan.due(monotonic()).asks {
                     requests.spawn(chunk_of(Arc::clone(node), *content, *height, ask));
                 }

@@ -64,7 +64,7 @@ fn store(bed: &Testbed, seed: &str, megabytes: u64) -> Result<(BlobRef, f64)> {
 fn send(bed: &Testbed, blob: BlobRef, hosts: &[NodeId], verify: Verify) -> Result<f64> {
     let task = |host: &NodeId| {
         let mut spec = bed.toolbox(&["true"], 1, &[*host], verify)?;
-        for part in spec.parts.iter_mut() {
+        for part in &mut spec.parts {
             part.stdin = blob;
         }
         Ok(spec)

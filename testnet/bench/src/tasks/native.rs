@@ -72,10 +72,10 @@ fn empty(bed: &Testbed, report: &mut TaskReport, parts: u32, cores: u32) -> Resu
     };
     let plain_s = each_line("xargs", "true")?;
     let can_confine = succeeds("bwrap", &Vec::from_iter(CONFINED.split(' ')));
-    let confined_s = can_confine.then(|| each_line("xargs", &format!("bwrap {CONFINED}"))).transpose()?;
-    let parallel_s = succeeds("parallel", &["--version"]).then(|| each_line("parallel", "true")).transpose()?;
+    let confined_s = if can_confine { Some(each_line("xargs", &format!("bwrap {CONFINED}"))?) } else { None };
+    let parallel_s = if succeeds("parallel", &["--version"]) { Some(each_line("parallel", "true")?) } else { None };
     let has_venv = succeeds("python3", &["-c", "import ensurepip"]);
-    let hyperqueue_s = has_venv.then(|| hyperqueue(bed, parts, cores)).transpose()?;
+    let hyperqueue_s = if has_venv { Some(hyperqueue(bed, parts, cores)?) } else { None };
     let ours_s = run_parts(bed, parts, "true")?;
     report.add(format!("{parts} empty programs, xargs"), plain_s, "s");
     for (name, baseline_s) in

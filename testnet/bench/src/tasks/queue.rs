@@ -64,14 +64,16 @@ impl QueueArgs {
 
         let released_us = monotonic_us();
         mesh.requester.api.cancel_task(&blocker)?;
-        for id in ids.iter() {
+        for id in &ids {
             wait_for_success(&mesh, id)?;
         }
         report.add("run all tasks", seconds_since(released_us), "s");
         report.add("  peak memory of the requester", peak_memory_mib(&mesh)?, "MiB");
         let starts = ids.iter().map(|id| first_placement(&mesh, id)).collect::<Result<Vec<_>>>()?;
         report.add("  most tasks that overtook one task", most_overtakers(&starts) as f64, "");
-        ids.iter().try_for_each(|id| mesh.requester.api.part_stdout(id, 0).map(drop)).context("an output was lost")?;
+        for id in &ids {
+            mesh.requester.api.part_stdout(id, 0).context("an output was lost")?;
+        }
         Ok(report)
     }
 }

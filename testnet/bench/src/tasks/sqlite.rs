@@ -44,7 +44,7 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
     bed.write("query.sql", sql(rows))?;
     bed.warm_up(&builds.module, &[], b"select 1;")?;
     let run_native = || Timed::run(bed.command(&builds.native, "").stdin(File::open(bed.dir().join("query.sql"))?));
-    let native = builds.native.is_file().then(|| repeat(run_native)).transpose()?;
+    let native = if builds.native.is_file() { Some(repeat(run_native)?) } else { None };
     let native_s = native.as_ref().map(|(seconds, _)| *seconds);
     report.add_baseline("native SQLite", native_s, "Build the native SQLite with .tools/wasi-programs.sh.");
     for (_, verify) in VERIFY_MODES {

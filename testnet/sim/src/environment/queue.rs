@@ -42,10 +42,12 @@ impl Queue {
         let sample = self.draws.unit(Label::Congestion, spell);
         // Reuse the sample as a second random number: rescaled, it is uniform in [0, 1). Values of at least 0.5 select
         // the forward direction.
-        (sample < self.congested_share).then(|| {
+        if sample < self.congested_share {
             let place = sample / self.congested_share;
-            (place >= 0.5, 2_000.0 + 18_000.0 * (2.0 * place).fract())
-        })
+            Some((place >= 0.5, 2_000.0 + 18_000.0 * (2.0 * place).fract()))
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_congested(&self, at_us: i64) -> bool {

@@ -71,12 +71,14 @@ impl Acks {
 }
 
 fn lost(event: EventId, known: &Known) -> Option<String> {
-    known.answered.iter().find_map(|(lead, agents)| {
+    for (lead, agents) in &known.answered {
         let reported = known.reported.get(lead).copied().unwrap_or(0);
         let answered = agents.len() as u32;
-        (reported < answered)
-            .then(|| format!("{lead:?} received {answered} answers for {event} but reported {reported}"))
-    })
+        if reported < answered {
+            return Some(format!("{lead:?} received {answered} answers for {event} but reported {reported}"));
+        }
+    }
+    None
 }
 
 fn results(fold: &AggregatedAck) -> u32 {

@@ -60,11 +60,12 @@ impl Invariant for Budget {
                 let of_event = account.events.entry(event).or_default();
                 *of_event += PPM;
                 let over = *of_event > account.most || account.spent > account.earned + account.most;
-                over.then(|| {
-                    let now = *of_event / PPM;
-                    let all = account.spent / PPM;
-                    format!("{lead:?} sent {now} standbys for {event}, {all} in total")
-                })
+                if !over {
+                    return None;
+                }
+                let now = *of_event / PPM;
+                let all = account.spent / PPM;
+                Some(format!("{lead:?} sent {now} standbys for {event}, {all} in total"))
             }
             Fact::Closed { event, .. } => {
                 for account in self.leads.values_mut() {

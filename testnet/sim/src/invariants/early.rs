@@ -15,7 +15,9 @@ impl Invariant for NoEarlyRelease {
 
     fn see(&mut self, fact: &Fact<'_>) -> Option<String> {
         let Fact::Released { event, agent, error_us, bound_us: Some(bound_us), .. } = fact else { return None };
-        (*error_us < -(bound_us + DRIFT_US))
-            .then(|| format!("agent {agent} released {} us before T of {event}; the bound is {bound_us} us", -error_us))
+        if *error_us >= -(bound_us + DRIFT_US) {
+            return None;
+        }
+        Some(format!("agent {agent} released {} us before T of {event}; the bound is {bound_us} us", -error_us))
     }
 }

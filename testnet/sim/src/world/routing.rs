@@ -31,9 +31,12 @@ impl World<'_> {
     /// Returns the end of the stall if the cluster lead is stalled at `at_us`.
     pub(super) fn stalled_until_us(&self, lead: u32, at_us: i64) -> Option<i64> {
         let draws = self.node_draws(Machine::Lead(lead));
-        let by_event =
-            (self.config.scenario == Scenario::LeadStalled).then(|| self.event_stall_us(lead, at_us)).flatten();
-        by_event.or_else(|| lead_stall::end_us(draws, self.stall_share, at_us))
+        if self.config.scenario == Scenario::LeadStalled
+            && let Some(end_us) = self.event_stall_us(lead, at_us)
+        {
+            return Some(end_us);
+        }
+        lead_stall::end_us(draws, self.stall_share, at_us)
     }
 
     pub(super) fn on_down(&mut self, machine: Machine, message: DownMessage) {
@@ -134,7 +137,9 @@ impl World<'_> {
             has_results = true;
             // A cluster lead may reject answers from agents that have left its roster.
             let counts = self.knows(answer.agent) && self.knows(answer.slot);
-            if let Some(wave) = self.waves.get(&event).filter(|_| counts) {
+            if let Some(wave) = self.waves.get(&event)
+                && counts
+            {
                 let after_us = now.0 - wave.plan.target_us;
                 self.watch.see(&Fact::Answered { event, lead: scope, agent: answer.slot, after_us });
             }

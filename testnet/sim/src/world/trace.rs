@@ -38,7 +38,7 @@ impl Trace {
     }
 
     fn note(&mut self, facts: &[u64]) {
-        for fact in facts.iter() {
+        for fact in facts {
             self.buffer.extend_from_slice(&fact.to_le_bytes());
         }
         if self.buffer.len() >= CHUNK {

@@ -208,9 +208,9 @@ impl World<'_> {
     /// Scores an event and discards its state.
     pub(super) fn close(&mut self, event: EventId) {
         let Some(wave) = self.waves.remove(&event) else { return };
-        self.backup_events
-            .values_mut()
-            .for_each(|events| events.retain(|(prepare, _)| prepare.event.event.id != event));
+        for events in self.backup_events.values_mut() {
+            events.retain(|(prepare, _)| prepare.event.event.id != event);
+        }
         self.watch.see(&Fact::Closed { event, enrolled: wave.enrolled });
         let mut counts = Counts::default();
         for (agent, mut result) in wave.results(self.kind) {

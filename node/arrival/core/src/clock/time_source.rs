@@ -211,7 +211,12 @@ impl TimeSources {
         let mut outliers = Vec::new();
         let estimate = match clocks[..] {
             [] => return None,
-            [(only, estimate)] => self.are_all_down_except(&[only], now).then_some(estimate)?,
+            [(only, estimate)] => {
+                if !self.are_all_down_except(&[only], now) {
+                    return None;
+                }
+                estimate
+            }
             [(_, first), (_, second)] if agree(&first, &second) => first,
             [(one, first), (other, second)] => match self.last_block {
                 None => nearer(self.voted_offset_us, first, second),
@@ -244,7 +249,10 @@ impl TimeSources {
             return Some(ClockEstimate { offset_us, skew_ppm, at, sigma_us, bound_us, delay_min_us, samples: 0 });
         }
         let source = self.sources.get(&node).filter(|source| !source.is_expired(now))?;
-        let measured = source.link.estimate(at).filter(|_| source.exchanges >= BURST)?;
+        if source.exchanges < BURST {
+            return None;
+        }
+        let measured = source.link.estimate(at)?;
         let HubCorrection { offset_us, skew_ppm, bound_us } = source.correction;
         let drift_us = skew_ppm * now.since_ms(source.answered_at) as f64 / 1e3;
         Some(ClockEstimate {

@@ -254,11 +254,12 @@ impl Participant {
 
     fn mark_absent(&mut self, id: ParticipantId, why: MissReason) -> Vec<BarrierAction> {
         let message = ToConvener::Absent { event: id.event, agent: id.agent, why };
-        let convener = matches!(self.state, State::Working).then_some(self.convener);
-        self.stop(id)
-            .into_iter()
-            .chain(convener.map(|convener| BarrierAction::SendToConvener { convener, message }))
-            .collect()
+        let was_working = matches!(self.state, State::Working);
+        let mut actions = Vec::from_iter(self.stop(id));
+        if was_working {
+            actions.push(BarrierAction::SendToConvener { convener: self.convener, message });
+        }
+        actions
     }
 
     fn stop(&mut self, id: ParticipantId) -> Option<BarrierAction> {

@@ -151,10 +151,10 @@ impl Council {
         if self.phase == Phase::Revealing && !self.waits_for(now, MemberState::Committed) {
             self.phase = Phase::Complete;
         }
-        closes.then(|| ToHost::Close {
-            event: self.transcript.event.id,
-            commitments: self.transcript.commitments.clone(),
-        })
+        if !closes {
+            return None;
+        }
+        Some(ToHost::Close { event: self.transcript.event.id, commitments: self.transcript.commitments.clone() })
     }
 
     #[must_use]

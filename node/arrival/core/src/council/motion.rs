@@ -69,8 +69,10 @@ impl CouncilQuestion {
     /// # Errors
     /// Fails if the event is not a council request or exceeds a limit.
     pub fn of(event: &Event) -> Result<Self, InvalidCouncil> {
-        let motion = decode::<Self>(&event.payload, MAX_PAYLOAD_LEN).ok().filter(|_| event.kind == Verb::Decide);
-        let motion = motion.ok_or(InvalidCouncil::NoCouncil)?;
+        if event.kind != Verb::Decide {
+            return Err(InvalidCouncil::NoCouncil);
+        }
+        let motion = decode::<Self>(&event.payload, MAX_PAYLOAD_LEN).map_err(|_| InvalidCouncil::NoCouncil)?;
         if !(1..=MAX_QUESTION_BYTES).contains(&motion.question.len()) {
             return Err(InvalidCouncil::Question(motion.question.len()));
         }

@@ -115,7 +115,10 @@ impl Transcript {
         // With two commitments, an agent could choose which answer to reveal.
         once_each(self.commitments.iter().map(|commitment| commitment.agent))?;
         once_each(self.reveals.iter().map(|reveal| reveal.statement.agent))?;
-        self.reveals.iter().try_for_each(|reveal| self.check(chain, reveal, host_key(reveal.statement.agent)))
+        for reveal in &self.reveals {
+            self.check(chain, reveal, host_key(reveal.statement.agent))?;
+        }
+        Ok(())
     }
 
     pub(super) fn check(
@@ -127,8 +130,10 @@ impl Transcript {
         let said = &reveal.statement;
         let agent = reveal.statement.agent;
         let committed = self.commitments.iter().find(|commitment| commitment.agent == agent);
-        let committed =
-            committed.filter(|_| self.event.agents.contains(&agent)).ok_or(RevealError::NotCommitted(agent))?;
+        let committed = committed.ok_or(RevealError::NotCommitted(agent))?;
+        if !self.event.agents.contains(&agent) {
+            return Err(RevealError::NotCommitted(agent));
+        }
         if said.answer.len() > MAX_ANSWER_BYTES || said.name.len() > MAX_NAME_BYTES {
             return Err(RevealError::TooLong(agent));
         }
@@ -164,7 +169,12 @@ impl Transcript {
     }
 }
 
-fn once_each(mut agents: impl Iterator<Item = AgentId>) -> Result<(), RevealError> {
+fn once_each(agents: impl Iterator<Item = AgentId>) -> Result<(), RevealError> {
     let mut seen = BTreeSet::new();
-    agents.find(|agent| !seen.insert(*agent)).map_or(Ok(()), |agent| Err(RevealError::Twice(agent)))
+    for agent in agents {
+        if !seen.insert(agent) {
+            return Err(RevealError::Twice(agent));
+        }
+    }
+    Ok(())
 }

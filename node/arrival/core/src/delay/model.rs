@@ -141,7 +141,10 @@ impl DelayModel {
     /// values from `prior` are used instead, with the spread doubled.
     #[must_use]
     pub fn summary(&self, clock: Option<&ClockEstimate>, prior: &ClassPrior, kappa: f64) -> DelaySummary {
-        let u = clock.filter(|_| self.path.len() >= MIN_SAMPLES).and_then(|clock| self.delays(clock));
+        let u = match clock {
+            Some(clock) if self.path.len() >= MIN_SAMPLES => self.delays(clock),
+            _ => None,
+        };
         let own_work = self.work.len() >= MIN_SAMPLES;
         let b = if own_work { self.works() } else { None };
         let (u_mid, u_spread) = u.unwrap_or((prior.delay_us, 2.0 * prior.delay_spread_us));

@@ -212,7 +212,8 @@ impl ParentMachine {
 
     /// Also sends an action straight to the hosts of `programs`. The orchestrator calls it after [`Self::on_prepare`].
     pub fn open_direct(&mut self, now: MeshTimeUs, event: EventId, programs: &[AgentLink]) -> Vec<ParentAction> {
-        self.runs.get_mut(&event).map_or_else(Vec::new, |run| run.open_direct(now, programs))
+        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+        run.open_direct(now, programs)
     }
 
     /// Handles a host's copy of its answers. The caller must have authenticated `reply.host`.
@@ -252,7 +253,8 @@ impl ParentMachine {
     /// Forwards a cancellation to the event's clusters or sectors. The summary still follows, because the cancellation
     /// may reach some agents too late.
     pub fn on_cancel(&mut self, event: EventId) -> Vec<ParentAction> {
-        self.runs.get_mut(&event).map_or_else(Vec::new, EventRun::cancel)
+        let Some(run) = self.runs.get_mut(&event) else { return Vec::new() };
+        run.cancel()
     }
 
     /// Handles the first or a corrected summary of a cluster or sector.
@@ -335,9 +337,12 @@ impl ParentMachine {
     }
 
     fn next_report(&self) -> Option<MeshTimeUs> {
+        if self.scope == Scope::Global {
+            return None;
+        }
         let period_us = if self.has_updates { REPORT_PERIOD_US } else { REPORT_AGAIN_US };
         let due = self.last_report.map_or(MeshTimeUs(i64::MIN), |last| last.plus_us(period_us));
-        (self.scope != Scope::Global).then_some(due)
+        Some(due)
     }
 
     /// Computes the subtree's lead-time report from the children's reports and hop delays.
@@ -386,7 +391,10 @@ impl ParentMachine {
 
     /// Returns the time to allow for one hop to `child`.
     fn hop_us(&self, child: Scope) -> i64 {
-        self.children.get(&child).map_or_else(|| HopDelays::default().hop(), |child| child.delays.hop()).long_us
+        match self.children.get(&child) {
+            Some(child) => child.delays.hop().long_us,
+            None => HopDelays::default().hop().long_us,
+        }
     }
 
     /// Counts the available agents. An agent counts as available if its cluster has reported recently.

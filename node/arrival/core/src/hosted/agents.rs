@@ -369,8 +369,10 @@ impl<H: Environment> HostedAgents<H> {
     /// Returns the agent's release time in true time, or `i64::MIN` if the event does not use the hold strategy.
     fn hold_us(&self, event: EventId, agent: AgentId, target: LocalTimeUs) -> i64 {
         let holds = self.staged.get(&event).is_some_and(|staged| staged.strategy == Strategy::Hold);
-        let hosted = self.agents.get(&agent).filter(|_| holds);
-        hosted.map_or(i64::MIN, |hosted| hosted.true_time_of(target, self.clock))
+        match self.agents.get(&agent) {
+            Some(hosted) if holds => hosted.true_time_of(target, self.clock),
+            _ => i64::MIN,
+        }
     }
 
     /// Schedules a step for `at_us`. If the environment is `PREDICTABLE`, the step may run later in a batch, but it is

@@ -205,7 +205,7 @@ impl Subscribers {
     pub fn poll(&mut self, now: MeshTimeUs, agents: &impl AttachedAgents) -> Vec<SessionId> {
         let ended = self.outbox.sessions.take_ended(now);
         for delivery in self.deliveries.values_mut() {
-            for session in ended.iter() {
+            for session in &ended {
                 delivery.on_session_end(*session, &mut self.outbox);
             }
             delivery.poll(now, agents, &mut self.limits, &mut self.outbox);

@@ -162,7 +162,7 @@ impl Tree {
                     let answered = local(done_ms);
                     let work_us = probe.work.then_some(30_000);
                     let body = AnswerBody::Probe { seq, received, answered, work_us, host_clock: None, waited_us: 0 };
-                    for agent in probe.agents.iter() {
+                    for agent in &probe.agents {
                         self.answer(done_ms, probe.cluster, *agent, body.clone());
                     }
                 }

@@ -287,7 +287,7 @@ impl Tree {
     /// Runs to the end and checks every summary. Returns the reasons in the last one.
     fn finish(&mut self) -> Vec<Option<MissReason>> {
         self.run_until(END_MS);
-        for summary in self.summaries.iter() {
+        for summary in &self.summaries {
             self.check(summary);
         }
         assert!(self.parents.values().all(|parent| parent.counters().inconsistent == 0));

@@ -157,6 +157,6 @@ async fn put(State(gateway): State<Gateway>, Json(body): Json<PutBody>) -> Resul
 async fn status(State(gateway): State<Gateway>) -> Json<Value> {
     // A new leader accepts writes only after a majority has its first entry on disk.
     let is_only_elected = gateway.group.is_leader() && !gateway.group.is_ready_leader();
-    let leader = gateway.group.leader().filter(|_| !is_only_elected).unwrap_or(0);
+    let leader = if is_only_elected { 0 } else { gateway.group.leader().unwrap_or(0) };
     Json(json!({ "header": { "member_id": gateway.number.to_string() }, "leader": leader.to_string() }))
 }

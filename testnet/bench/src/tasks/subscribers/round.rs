@@ -154,8 +154,10 @@ pub(super) fn summarise(rounds: &[Round], report: &mut TaskReport) {
     report.add("  reported on time but logged late, all events", unnamed as f64, "");
     let differences = LatencyStats::of(rounds.iter().flat_map(|round| &round.differences).copied().collect());
     let ranks = [("median", differences.p50_us), ("p99", differences.p99_us), ("largest", differences.max_us)];
-    for (rank, difference_us) in ranks.into_iter().filter(|_| differences.count > 0) {
-        report.add(format!("  difference between report and log, {rank}"), difference_us / 1e3, "ms");
+    if differences.count > 0 {
+        for (rank, difference_us) in ranks {
+            report.add(format!("  difference between report and log, {rank}"), difference_us / 1e3, "ms");
+        }
     }
 }
 

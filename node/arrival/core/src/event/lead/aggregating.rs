@@ -101,14 +101,13 @@ fn missed(
     dispatch: &SlotDispatch,
 ) -> AgentOutcome {
     let stage = dispatch.primary.stage;
-    let withheld = dispatch.withheld.filter(|_| now >= run.target);
     let is_down = model.members.get(&agent).is_some_and(Member::is_down);
-    let miss = match (&dispatch.primary.miss, withheld) {
+    let miss = match (&dispatch.primary.miss, dispatch.withheld) {
         (Some(reported), _) => reported.clone(),
-        (None, Some(reason)) => reason.into(),
-        (None, None) if model.frozen.contains(&agent) => Miss::new(MissReason::NoAnswer, "it appears to be frozen"),
-        (None, None) if is_down => Miss::new(MissReason::NoAnswer, "it appears to be offline"),
-        (None, None) => MissReason::NoAnswer.into(),
+        (None, Some(reason)) if now >= run.target => reason.into(),
+        (None, _) if model.frozen.contains(&agent) => Miss::new(MissReason::NoAnswer, "it appears to be frozen"),
+        (None, _) if is_down => Miss::new(MissReason::NoAnswer, "it appears to be offline"),
+        (None, _) => MissReason::NoAnswer.into(),
     };
     AgentOutcome { agent, stage, start_error_us: None, miss: Some(miss), by_standby: false }
 }

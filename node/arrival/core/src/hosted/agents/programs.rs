@@ -50,11 +50,17 @@ impl<H: Environment> HostedAgents<H> {
     /// Opens a slot for the signed target time, whatever the cluster lead sent. A repeated prepare message gets the
     /// earlier answers again, because it may come from a new cluster lead.
     pub(super) fn prepare_program(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId) {
-        let Some(staged) = self.staged.get(&key.event).filter(|_| !key.stands_by()) else { return };
+        if key.stands_by() {
+            return;
+        }
+        let Some(staged) = self.staged.get(&key.event) else { return };
         if let Some(slot) = self.slots.get_mut(&key) {
             slot.cluster = cluster;
             let answers = slot.program_answers.as_mut().map(std::mem::take);
-            return answers.into_iter().flatten().for_each(|body| self.send(now_us, key, body));
+            for body in answers.unwrap_or_default() {
+                self.send(now_us, key, body);
+            }
+            return;
         }
         if self.slots.len() >= MAX_SLOTS {
             let _span = key.event.span().entered();

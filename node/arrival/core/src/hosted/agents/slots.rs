@@ -115,10 +115,12 @@ impl<H: Environment> HostedAgents<H> {
             && staged.classes.contains(spec.class);
         // If the agent's time service overrode the target time, shift the start time by the same amount.
         let start = start.plus_us(target.since_us(from_lead));
-        let start_us = (start > now).then(|| {
+        let start_us = if start > now {
             let due_us = hosted.true_time_of(start, self.clock);
-            due_us.saturating_add(hosted.agent_env.timer_late_us(due_us))
-        });
+            Some(due_us.saturating_add(hosted.agent_env.timer_late_us(due_us)))
+        } else {
+            None
+        };
         let hold_us = self.hold_us(key.event, key.agent, target);
         self.slots.insert(key, Slot { start: start.max(now), hold_us, ..Slot::new(machine, cluster, now_us) });
         if is_frozen {
@@ -174,8 +176,10 @@ impl<H: Environment> HostedAgents<H> {
     /// Applies a command that grants the right to release or makes the agent give up. An agent confirms giving up
     /// even if its prepare message has not arrived yet.
     pub(super) fn on_right(&mut self, now_us: i64, key: SlotKey, cluster: ClusterId, right: SlotRight) {
-        let applies = self.staged.contains_key(&key.event) && !self.is_for_program(key);
-        let Some(hosted) = self.agents.get_mut(&key.agent).filter(|_| applies) else { return };
+        if !self.staged.contains_key(&key.event) || self.is_for_program(key) {
+            return;
+        }
+        let Some(hosted) = self.agents.get_mut(&key.agent) else { return };
         let now = hosted.read(now_us, self.clock);
         if right == SlotRight::GiveUp && !self.slots.contains_key(&key) && self.slots.len() < MAX_SLOTS {
             let machine = AgentSlot::stand_by(true, now, now);
@@ -300,7 +304,7 @@ impl<H: Environment> HostedAgents<H> {
 
     fn released(&mut self, now_us: i64, key: SlotKey, released: LocalTimeUs, late: bool) -> Option<HostedAction> {
         let is_running = self.slots.get(&key)?.is_program();
-        let clock_bound_us = self.clock.bound_us.filter(|_| is_running);
+        let clock_bound_us = if is_running { self.clock.bound_us } else { None };
         let body = AnswerBody::Released { event: key.event, released, late, is_running, clock_bound_us };
         let back_us = self.send_over_link(now_us, key, body);
         self.record(key, Some(now_us), back_us)

@@ -95,7 +95,10 @@ impl Delivery {
     }
 
     pub(super) fn stop(&mut self, outbox: &mut Outbox, why: impl Fn(AgentId) -> Option<Miss>) {
-        self.update_all(outbox, |agent, participant| why(agent).map_or_else(Vec::new, |miss| participant.stop(miss)));
+        self.update_all(outbox, |agent, participant| match why(agent) {
+            Some(miss) => participant.stop(miss),
+            None => Vec::new(),
+        });
     }
 
     pub(super) fn on_minimum_met(&mut self, outbox: &mut Outbox) {

@@ -117,7 +117,10 @@ impl Participant {
                 self.enter(Phase::Ready, Progress::Ready { took_us })
             }
             (Phase::Running, ReportState::Done) => {
-                let end = self.switch_failure.take().map_or(Progress::Finished, Progress::Missed);
+                let end = match self.switch_failure.take() {
+                    Some(miss) => Progress::Missed(miss),
+                    None => Progress::Finished,
+                };
                 self.enter(Phase::Over, end)
             }
             (Phase::Over, _) | (_, ReportState::Ready | ReportState::Started | ReportState::Done) => Vec::new(),
