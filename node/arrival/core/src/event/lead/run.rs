@@ -236,14 +236,14 @@ impl EventRun {
         run
     }
 
-    /// Sets the hedge timer for one agent. Returns the start time that lets the agent finish before the timer fires, as an
-    /// interval before the target time.
+    /// Sets the hedge timer for one agent. Returns the start time that lets the agent finish before the timer fires,
+    /// as an interval before the target time.
     fn plan_hedge(&mut self, now: MeshTimeUs, survey: &ClusterSnapshot, link: &AgentLink) -> Option<f64> {
         let plan = survey.hedge(link.agent, link.host, link.class, self.signed.event.effects)?;
         let reading = survey.readings.get(&link.agent)?;
         let at = floor(self.target.minus_us(round_us(plan.ahead_us)), HEDGE_BUCKET_US);
-        // Skip the hedge if the timer would fire before the agent can normally answer. The standby would almost certainly
-        // be wasted.
+        // Skip the hedge if the timer would fire before the agent can normally answer. The standby would almost
+        // certainly be wasted.
         let usual_us = round_us(reading.summary.median_us + reading.summary.way_us);
         if at.since_us(now) >= usual_us {
             self.hedges.entry(at).or_default().push(link.agent);
