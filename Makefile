@@ -15,7 +15,6 @@ CARGO := .tools/with-rocksdb.sh cargo
 CARGO_STATIC := .tools/with-rocksdb.sh --static cargo
 BUILD_BINARY := .tools/build-binary.sh
 STAGE := .tools/stage.sh
-CPUS = $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 # The environment that `cargo clippy -- --deny warnings` sets. With it, `cargo doc` reuses the crates that clippy has checked.
 AS_CLIPPY = RUSTC_WORKSPACE_WRAPPER="$$(rustc --print sysroot)/bin/clippy-driver" \
 	CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__
@@ -47,10 +46,9 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, then run the demo once
 	@# Flush the build output now, so that it does not delay the first nodes' writes.
 	@$(STAGE) sync sync
-	@# --tests skips building the examples, which clippy checks. .config/nextest.toml explains the thread count.
-	@.tools/with-idle-checks.sh \
-		$(STAGE) tests $(CARGO) nextest run --locked --workspace --tests --profile full --test-threads $$((3 * $(CPUS)))
+	@.tools/with-idle-checks.sh $(STAGE) tests .tools/with-rocksdb.sh .tools/run-tests.sh
 	@$(STAGE) demo $(MESH30K) testnet up --once --json $(ARGS)
+	@cat $(TARGET)/test-summary.txt
 
 .PHONY: soak
 soak: ## run the tests that are too slow for `make test` (needs root; ARGS=FILTER runs some, one at a time)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# `make soak`: prepares and runs the ignored tests, and fails if one of them reports that it has skipped a check.
+# `make soak`: prepares and runs the ignored tests. It skips none, so a test that lacks a requirement fails.
 #
 #   .tools/soak.sh             runs all of them, several at a time (.config/nextest.toml)
 #   .tools/soak.sh FILTER...   runs the matching ones, one at a time and with live output
@@ -26,7 +26,7 @@ prepare_all() {
     sync
 }
 
-# The selected tests may need none of these tools. A test that lacks one fails, or says so.
+# The selected tests may need none of these tools. A test that lacks one fails.
 prepare_some() {
     SOAK=1 .tools/setup.sh --tests || true
     .tools/checkers.sh || true
@@ -44,12 +44,5 @@ if uv_folder=$(.tools/uv.sh); then
     export PATH=$uv_folder:$PATH
 fi
 
-code=0
 .tools/with-rocksdb.sh cargo nextest run --locked --workspace --tests --profile soak --run-ignored only --color never \
-    "${options[@]}" 2>&1 | tee "$log" || code=$?
-
-# A test's output follows a status line that ends with its name.
-skipped=$(awk '/^ *(START|PASS|LEAK|FAIL|TIMEOUT) +\[/ { test = $NF }
-    match($0, /(NOT TESTED|TIMING NOT JUDGED).*/) { print "  " test ": " substr($0, RSTART) }' "$log" | sort -u)
-[ -z "$skipped" ] || die "these tests have skipped checks, so they have not passed:"$'\n'"$skipped"
-exit "$code"
+    "${options[@]}" 2>&1 | tee "$log"

@@ -1,68 +1,16 @@
-// node console.test.js PROGRAM: creates a private mesh of one machine, and uses it directly and behind nginx.
+// node console.test.js PROGRAM: creates a private mesh of one machine, and uses it through the dashboard.
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
-import { ROOT, eventually, isAccessible, launch, newWindow, shows } from './browser.js';
-import { freePort, machine } from './machine.js';
-import { NGINX, proxy } from './nginx.js';
+import { ROOT, eventually, isAccessible, newWindow, shows } from './browser.js';
+import { call, click, start, visit, work } from './console.js';
 
-const [program] = process.argv.slice(2);
-const port = await freePort();
-const outside = `http://mesh.test:${port}`;
-const settings = { MESH30K_API_ALLOWED_HOSTS: 'mesh.test' };
-const [browser, ana] = await Promise.all([launch(), machine(program, 'ana', ['init', 'lab'], settings)]);
-const stopProxy = NGINX && (await proxy(ana.home, port, ana.api));
-after(() => browser.close().finally(() => [stopProxy?.(), ana.end()]));
-if (!NGINX) console.error('NOT TESTED: the dashboard behind a reverse proxy; nginx is not installed (apt-get install nginx-light)');
-
-ana.start('agent', 'attach', 'shout', '--no-trial', '--', 'tr', 'a-z', 'A-Z');
-ana.start('agent', 'attach', '--person', 'judge', '--no-trial');
+const [browser, ana] = await start(process.argv[2]);
+after(() => browser.close().finally(() => ana.end()));
 
 const token = async () => (await ana.login()).split('token=')[1];
 const assistant = ana.run('node', 'token', 'add', 'assistant', '--spend', '1');
-const click = (page, name, role = 'button') => page.getByRole(role, { name, exact: true }).click();
-const visit = (page, name) => page.getByRole('navigation').getByRole('link', { name }).click();
-
-/** Finds an agent by name, and submits a task from its page. */
-async function call(page, name, text) {
-  await visit(page, 'Agents');
-  await page.getByLabel('Search agents').fill(name.slice(1, 4));
-  await shows(page, '#agent-list tbody', new RegExp(`^${name}(up|slow)`));
-  await click(page, name, 'link');
-  await click(page, 'New task…');
-  await page.getByLabel('Input').fill(text);
-  await click(page, 'Submit');
-  await page.waitForURL(/#\/tasks\/\w{64}$/);
-}
-
-/** Calls a program, answers a review, and cancels a task. */
-async function work(page, word) {
-  await call(page, 'shout', `<b>${word}</b>\nline 2`);
-  await shows(page, '#result .block', new RegExp(`^<B>${word.toUpperCase()}</B>\nLINE 2$`));
-  await shows(page, '#task-facts', /Costfree/);
-  await page.reload();
-  await shows(page, '#timeline', /^[\d:]+queuedsubmitted by ana.*on ana.*done/);
-  assert.match(await page.title(), /^shout · /);
-
-  await call(page, 'judge', `Is <i>${word}</i> fine?`);
-  await shows(page, '#review-count', /^1/);
-  await visit(page, 'Tasks');
-  await shows(page, '.review .block', new RegExp(`Is <i>${word}</i> fine`));
-  await page.getByLabel('Your answer').fill('Yes');
-  await page.waitForResponse(/v1\/reviews$/);
-  await page.keyboard.type(', ship it');
-  await click(page, 'Send answer');
-  await page.locator('#reviews').waitFor({ state: 'hidden' });
-  await page.goBack();
-  await shows(page, '#result .block', /^Yes, ship it/);
-
-  await call(page, 'judge', 'Never mind');
-  await click(page, 'Cancel task');
-  await shows(page, '#task-badge', /cancelled/);
-  await page.locator('#review-count').waitFor({ state: 'hidden' });
-}
-
 const direct = await newWindow(browser);
 
 test('tasks are submitted, read, reviewed and cancelled', async () => {
@@ -90,24 +38,6 @@ test('a WebAssembly program returns binary output unchanged', async () => {
   await shows(page, '#result', /stdout256 B, binary/);
   const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download stdout')]);
   assert.deepEqual(readFileSync(await download.path()), buffer);
-});
-
-test('behind nginx under a path, everything requires a login and works', { skip: !NGINX }, async () => {
-  const screen = await newWindow(browser);
-  const page = await screen.open(`${outside}/mesh/#/nodes`);
-  await page.getByLabel('Or paste the URL or its token').fill('wrong');
-  await click(page, 'Log in');
-  await shows(page, '#login-said', /does not accept/);
-  await isAccessible(page);
-  await page.getByLabel('Or paste the URL or its token').fill(await ana.login('--url', `${outside}/mesh/`));
-  await click(page, 'Log in');
-  await shows(page, '#member-list', /ana/);
-  await work(page, 'proxied');
-  await click(page, 'Log out');
-  await page.locator('body[data-locked] #login').waitFor();
-  assert.deepEqual(screen.requests.filter((url) => !url.startsWith(`${outside}/mesh/`)), []);
-  assert.deepEqual(screen.complaints.filter((text) => !text.includes('status of 401')), []);
-  await page.close();
 });
 
 test('a member votes, freezes and thaws after logging in', async () => {

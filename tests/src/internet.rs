@@ -82,14 +82,15 @@ pub struct Internet {
 }
 
 impl Internet {
-    /// Creates an empty network. Prints a notice and returns `None` if the tools or privileges are missing.
+    /// Creates an empty network.
+    ///
+    /// # Panics
+    /// Panics if the tools or privileges are missing.
     #[must_use]
-    pub fn new() -> Option<Self> {
-        let backbone = Command::new("nft").arg("--version").output().ok().and_then(|_| Namespace::new("backbone"));
-        if backbone.is_none() {
-            eprintln!("NOT TESTED: separate machines, which need root, iproute2 and nftables");
-        }
-        Some(Self { backbone: backbone?, sites: 0 })
+    pub fn create() -> Self {
+        let backbone = Namespace::new("backbone").expect("this test needs root and iproute2, for network namespaces");
+        Command::new("nft").arg("--version").output().expect("this test needs nftables");
+        Self { backbone, sites: 0 }
     }
 
     /// Adds `N` machines that share one Ethernet segment, so that multicast reaches all of them.
@@ -188,14 +189,13 @@ impl Machine {
         move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
     }
 
-    /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may be mapped. Prints a
-    /// notice and returns `None` if miniupnpd is not installed.
+    /// Starts miniupnpd on the router, with its files in `dir`. Only the external port `port` may be mapped.
+    ///
+    /// # Panics
+    /// Panics if miniupnpd is not installed.
     #[must_use]
-    pub fn grant_port(&self, port: u16, dir: &Path) -> Option<Daemon> {
-        if Command::new("miniupnpd").arg("--version").output().is_err() {
-            eprintln!("NOT TESTED: port mapping, which needs miniupnpd (Debian: miniupnpd-nftables)");
-            return None;
-        }
+    pub fn grant_port(&self, port: u16, dir: &Path) -> Daemon {
+        Command::new("miniupnpd").arg("--version").output().expect("this test needs miniupnpd-nftables");
         // miniupnpd requires a public external address, so configure a dummy one.
         self.edge.sh(&format!(
             "nft 'table inet filter {{
@@ -209,7 +209,7 @@ impl Machine {
             dir.display()
         ));
         let words = ["netns", "exec", &self.edge.0, "miniupnpd", "-d", "-f", "miniupnpd.conf", "-P", "miniupnpd.pid"];
-        Some(Daemon(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap()))
+        Daemon(Command::new("ip").args(words).current_dir(dir).stderr(Stdio::null()).spawn().unwrap())
     }
 
     /// Returns the number of bytes that the machine's link has received, according to the kernel.

@@ -1,7 +1,7 @@
 //! Harness for whole-system tests, which run the real `mesh30k` binary.
 //!
 //! - [`mesh`] starts a small mesh of node processes, and kills or restarts them.
-//! - [`cli`] runs commands in an isolated home directory. [`program`] locates the binary.
+//! - [`cli`] runs commands in an isolated home directory. [`program`] locates the binary, and [`tools`] other programs.
 //! - [`guide`] runs the commands of a documentation page.
 //! - [`load`] sends payments continuously and records each acknowledgement.
 //! - [`chain`] fetches the final blocks, and [`history`] checks the acknowledgements against them.
@@ -27,4 +27,5 @@ pub mod mesh;
 pub mod program;
 pub mod speed;
 pub mod tasks;
+pub mod tools;
 pub mod wait;

@@ -17,7 +17,7 @@ use std::thread;
 use std::time::Duration;
 
 use mesh30k_runtime::clock::wall_us;
-use mesh30k_testnet::witness::{REPEATS_MAX, Witness, is_ci, is_stall};
+use mesh30k_testnet::witness::{REPEATS_MAX, Witness, is_stall};
 
 use crate::program::program;
 use crate::wait::Stopwatch;
@@ -98,7 +98,7 @@ impl SpeedBound {
     /// Runs `action` once and checks the duration that it returns against the limit.
     ///
     /// # Panics
-    /// Panics if the duration exceeds the limit and the machine did not stall. In CI, also panics if the machine
+    /// Panics if the duration exceeds the limit and the machine did not stall. Also panics if the machine
     /// stalled and no repeats are left.
     #[track_caller]
     pub fn judge(&mut self, action: impl FnOnce() -> Duration) {
@@ -114,10 +114,7 @@ impl SpeedBound {
                 self.voids += 1;
                 eprintln!("TIMING VOID, repeating: {facts}");
             }
-            Attempt::NotJudged => {
-                assert!(!is_ci(), "timing was not judged, the machine stalled in every attempt: {facts}");
-                eprintln!("TIMING NOT JUDGED, the machine stalled in every attempt: {facts}");
-            }
+            Attempt::NotJudged => panic!("the machine stalled in every attempt; retry when it is idle: {facts}"),
         }
     }
 }

@@ -187,13 +187,20 @@ fn wildcard(host: &Host) -> IpAddr {
 mod tests {
     use super::*;
 
-    #[test]
-    fn server_with_a_name_accepts_each_address_family_of_the_machine() {
+    fn assert_server_with_a_name_accepts(client: IpAddr) {
         let listener = TcpListener::bind((wildcard(&Host::Name("example.org".into())), 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        for client in [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)] {
-            let has_family = TcpListener::bind((client, 0)).is_ok();
-            assert_eq!(TcpStream::connect((client, port)).is_ok(), has_family, "{client}");
-        }
+        TcpStream::connect((client, port)).unwrap();
+    }
+
+    #[test]
+    fn server_with_a_name_accepts_ipv4() {
+        assert_server_with_a_name_accepts(Ipv4Addr::LOCALHOST.into());
+    }
+
+    #[test]
+    fn server_with_a_name_accepts_ipv6() {
+        TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).expect("this test needs IPv6");
+        assert_server_with_a_name_accepts(Ipv6Addr::LOCALHOST.into());
     }
 }

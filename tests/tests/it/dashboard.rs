@@ -1,6 +1,6 @@
 //! Browser tests of the dashboard against meshes of real processes. The browser scripts are in `tests/page`.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use std::{env, fs, thread};
@@ -12,31 +12,38 @@ use mesh30k_testnet::layout::OPERATOR;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
 use mesh30k_tests::program::program;
+use mesh30k_tests::tools::installed;
 
 /// The interval over which an idle node's CPU time is measured.
 const WINDOW: Duration = Duration::from_secs(10);
 
 #[test]
 fn api_change_fails_dashboard_type_check() {
-    let Some(mut script) = script("types.test.js") else { return };
+    let mut script = script("types.test.js");
     assert!(script.status().unwrap().success());
 }
 
 #[test]
 fn dashboard_works_and_survives_node_restart() {
-    let Some(script) = script("live.test.js") else { return };
+    let script = script("live.test.js");
     drive(script, TestMesh::start_with_open_votes(2, 1, 24));
 }
 
 #[test]
-fn console_runs_tasks_and_reviews_directly_and_behind_nginx() {
-    let Some(mut script) = script("console.test.js") else { return };
+fn console_runs_tasks_and_reviews() {
+    let mut script = script("console.test.js");
+    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
+}
+
+#[test]
+fn console_works_behind_nginx() {
+    let mut script = script("proxy.test.js");
     assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
 }
 
 #[test]
 fn two_operators_cosign_through_dashboard() {
-    let Some(script) = script("operators.test.js") else { return };
+    let script = script("operators.test.js");
     let mesh = TestMesh::start_with(1, 1, 5, |layout| {
         let second = layout.unlock("alice").unwrap().public();
         layout.genesis.operators.keys.push(second);
@@ -96,19 +103,15 @@ fn centiseconds(pid: u32) -> f64 {
 
 /// Checks that the dashboard of node 1, whose API is at `url`, says that one party runs the network.
 pub(crate) fn shows_one_party(url: &str) {
-    let Some(mut script) = script("one-party.test.js") else { return };
+    let mut script = script("one-party.test.js");
     assert!(script.arg(url).status().unwrap().success(), "{script:?} failed; its report is above");
 }
 
-fn script(name: &str) -> Option<Command> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")));
-    if !cache.is_some_and(|cache| cache.join("mesh30k/browser/complete").is_file()) {
-        eprintln!("NOT TESTED: the dashboard; Chromium or Playwright is not installed (run .tools/browser.sh)");
-        return None;
-    }
+fn script(name: &str) -> Command {
+    let _browser = installed("browser");
     let mut command = Command::new("node");
     command.arg("--test-reporter=spec").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("page").join(name));
-    Some(command)
+    command
 }
 
 fn drive(mut script: Command, mut mesh: TestMesh) {

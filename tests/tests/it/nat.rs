@@ -87,8 +87,9 @@ struct Network {
 }
 
 impl Network {
-    fn found() -> Option<Self> {
-        let mut network = Self { servers: Vec::new(), internet: Internet::new()?, root: tempfile::tempdir().unwrap() };
+    fn found() -> Self {
+        let mut network =
+            Self { servers: Vec::new(), internet: Internet::create(), root: tempfile::tempdir().unwrap() };
         let mut servers: Vec<Site> = (0..6).map(|_| network.site(None)).collect();
         servers[0].run_ok("network init harbour-1 --out ../network.json");
         for (n, site) in servers.iter().enumerate() {
@@ -113,7 +114,7 @@ impl Network {
         for site in &servers {
             site.node().wait_for("Joined in");
         }
-        Some(Self { servers, ..network })
+        Self { servers, ..network }
     }
 
     fn site(&mut self, router: Option<Router>) -> Site {
@@ -188,7 +189,7 @@ impl Network {
 
 #[test]
 fn nodes_behind_nat_join_work_and_reconnect() {
-    let Some(mut network) = Network::found() else { return };
+    let mut network = Network::found();
     let [mut restricted, mut symmetric, open] =
         [Router::PortRestricted, Router::Symmetric, Router::FullCone].map(|router| network.home(router).0);
     for (home, nat) in [(&restricted, NatKind::Cone), (&symmetric, NatKind::Symmetric)] {
@@ -221,7 +222,7 @@ fn nodes_behind_nat_join_work_and_reconnect() {
 #[test]
 #[ignore = "checks timings and sleeps for ten minutes: make soak"]
 fn join_and_reconnect_times_meet_slo() {
-    let mut network = Network::found().expect("a laboratory");
+    let mut network = Network::found();
     let median = |mut times: Vec<Duration>| *times.select_nth_unstable(2).1;
     let mut homes = Vec::new();
     for router in [Router::PortRestricted, Router::Symmetric] {
@@ -237,11 +238,11 @@ fn join_and_reconnect_times_meet_slo() {
 #[test]
 #[ignore = "needs miniupnpd and network namespaces: make soak"]
 fn port_is_mapped_unless_disabled() {
-    let mut network = Network::found().expect("a laboratory");
+    let mut network = Network::found();
     for (flags, reached) in [("", Reachability::Direct), ("--set p2p.port_mapping=false", Reachability::Relayed)] {
         let mut home = network.site(Some(Router::PortRestricted));
         // Grant a different port from the one that the node requests.
-        let Some(_daemon) = home.machine.grant_port(7431, home.shell.home()) else { return };
+        let _daemon = home.machine.grant_port(7431, home.shell.home());
         home.join(&format!("--agents 2 {flags}"));
         home.wait_for(&format!("it is reached: {reached:?}"), |status| status.reachability == reached);
         network.useful(&home, Stopwatch::start(), "the dial back");

@@ -38,32 +38,36 @@ fn balance(shell: &Shell, name: &str) -> u64 {
 }
 
 #[test]
-fn dry_runs_files_and_agent_keys_work_end_to_end() {
+fn dry_runs_and_files_work_end_to_end() {
     let home = tempfile::tempdir().unwrap();
-    let ssh_keygen = |kind: &str| {
-        let mut command = Command::new("ssh-keygen");
-        command.args(["-q", "-N", "", "-t", kind, "-f"]).arg(home.path().join(kind));
-        command.status().is_ok_and(|status| status.success())
-    };
-    let has_ssh = ssh_keygen("ed25519") && ssh_keygen("rsa");
-    // Any two operators can freeze.
-    let mesh = TestMesh::start_with(1, 1, 5, |layout| {
-        let alice = layout.unlock("alice").unwrap().public();
-        let text = fs::read_to_string(home.path().join("ed25519.pub"));
-        layout.genesis.operators.keys.push(alice);
-        layout.genesis.operators.keys.extend(text.ok().map(|text| parse_public_key(&text).unwrap()));
-        layout.genesis.operators.threshold = 2;
-        layout.use_defaults(&[]).unwrap();
-    });
+    let mesh = start_mesh(None);
     let shell = Shell::of(home.path(), &mesh);
     dry_run_changes_nothing(home.path(), &mesh);
     offline_and_multisig_signing(&shell, &mesh);
     g4_files_that_share_a_nonce(&shell, &mesh);
-    if has_ssh {
-        agent_key_signs(home.path(), &mesh);
-    } else {
-        eprintln!("NOT TESTED: keys in ssh-agent; OpenSSH is not installed (apt-get install openssh-client)");
+}
+
+#[test]
+fn keys_in_ssh_agent_work_end_to_end() {
+    let home = tempfile::tempdir().unwrap();
+    for kind in ["ed25519", "rsa"] {
+        let mut command = Command::new("ssh-keygen");
+        command.args(["-q", "-N", "", "-t", kind, "-f"]).arg(home.path().join(kind));
+        assert!(command.status().expect("this test needs OpenSSH").success());
     }
+    let ssh_key = fs::read_to_string(home.path().join("ed25519.pub")).unwrap();
+    agent_key_signs(home.path(), &start_mesh(Some(&ssh_key)));
+}
+
+/// Starts a mesh in which alice and the owner of `ssh_key` are operators too. Any two operators can freeze.
+fn start_mesh(ssh_key: Option<&str>) -> TestMesh {
+    TestMesh::start_with(1, 1, 5, |layout| {
+        let alice = layout.unlock("alice").unwrap().public();
+        layout.genesis.operators.keys.push(alice);
+        layout.genesis.operators.keys.extend(ssh_key.map(|text| parse_public_key(text).unwrap()));
+        layout.genesis.operators.threshold = 2;
+        layout.use_defaults(&[]).unwrap();
+    })
 }
 
 fn dry_run_changes_nothing(home: &Path, mesh: &TestMesh) {

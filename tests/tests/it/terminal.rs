@@ -9,9 +9,9 @@ use mesh30k_tests::program::program;
 use mesh30k_tests::wait::wait_until;
 
 #[test]
-fn status_why_and_top_explain_problems() {
+fn status_and_doctor_explain_problems() {
     let home = tempfile::tempdir().unwrap();
-    let mut mesh = TestMesh::start(2, 1, 24);
+    let mesh = TestMesh::start(2, 1, 24);
     let shell = Shell::of(home.path(), &mesh).with_wasi_programs();
     says(&shell, "doctor not-ready", "This node is ready.");
     work_and_pay(&shell, &mesh.node(2).api_url());
@@ -20,10 +20,6 @@ fn status_why_and_top_explain_problems() {
     says(&shell, "doctor no-work", "Everything is frozen: “drill”");
     says(&shell, "status", "$ mesh30k thaw --scope global --reason WHY");
     assert_eq!(shell.run(&["status", "--watch"]).code, Some(2), "a file is no terminal");
-    match Tmux::start(home.path().join("tmux"), &mesh.node(1).api_url()) {
-        Some(tmux) => top(&tmux, &mut mesh),
-        None => eprintln!("tmux is not installed, so `status --watch` was not tried"),
-    }
 }
 
 /// Waits until the command's output contains `words`. Asserts that the output fits 80 columns, except for commands
@@ -67,7 +63,15 @@ fn a_vote(shell: &Shell) {
     says(shell, "doctor vote 1 --account newcomer", "The account's last vote was rejected in block");
 }
 
-fn top(tmux: &Tmux, mesh: &mut TestMesh) {
+#[test]
+fn watch_and_tables_work_in_a_terminal() {
+    let home = tempfile::tempdir().unwrap();
+    let mut mesh = TestMesh::start(2, 1, 24);
+    let tmux = Tmux::start(home.path().join("tmux"), &mesh.node(1).api_url());
+    let shell = Shell::of(home.path(), &mesh);
+    says(&shell, "doctor not-ready", "This node is ready.");
+    says(&shell, "doctor no-work", "as active");
+    shell.run_ok("freeze --reason drill --duration 10m");
     tmux.press(&[
         r#"before=$(stty -g); "$M" status --watch; echo "code $?"; [ $(stty -g) = $before ] && echo sa""ne"#,
         "Enter",
@@ -93,13 +97,13 @@ fn top(tmux: &Tmux, mesh: &mut TestMesh) {
 struct Tmux(PathBuf);
 
 impl Tmux {
-    fn start(socket: PathBuf, api: &str) -> Option<Self> {
-        Command::new("tmux").arg("-V").output().ok()?;
+    fn start(socket: PathBuf, api: &str) -> Self {
+        Command::new("tmux").arg("-V").output().expect("this test needs tmux");
         let tmux = Self(socket);
         let program = format!("M={}", program().display());
         let api = format!("MESH30K_API={api}");
         tmux.run(&["-f", "/dev/null", "new", "-d", "-x", "80", "-y", "24", "env", &program, &api, "sh"]);
-        Some(tmux)
+        tmux
     }
 
     fn run(&self, words: &[&str]) -> String {

@@ -197,6 +197,18 @@ fn operate(founder: &Shell, mut commands: Commands<'_>) {
 }
 
 #[test]
+fn dashboard_says_that_one_party_runs_the_network() {
+    let root = tempfile::tempdir().unwrap();
+    let mut ports = Ports::default();
+    let founder = Person::new(&root.path().join("ana"), &mut ports);
+    let mut commands = Commands::of(readme::section(readme::TEST_NETWORK));
+    let launch = commands.take("network launch").replace("testnet.example.org", "127.0.0.1");
+    let server = founder.starts(&format!("{launch} --set network.publish=127.0.0.1:{}", ports.free().unwrap()));
+    server.wait_for(READY);
+    dashboard::shows_one_party(founder.client.base());
+}
+
+#[test]
 fn one_person_launches_a_test_network_and_hands_it_over() {
     let root = tempfile::tempdir().unwrap();
     let mut ports = Ports::default();
@@ -214,7 +226,6 @@ fn one_person_launches_a_test_network_and_hands_it_over() {
     let [join, join_as_validator, _, _] = printed[..] else { panic!("{said}") };
     founder.sees_powers(&[SolePower::Operator, SolePower::Votes, SolePower::Validator]);
     check_public_port(&public, join);
-    dashboard::shows_one_party(founder.client.base());
     let metrics = founder.client.text("/metrics").unwrap();
     for name in ["mesh30k_public_requests_total", "mesh30k_public_file_expiry_timestamp_seconds"] {
         let value = metrics.lines().find_map(|line| line.strip_prefix(name));

@@ -3,37 +3,21 @@
 
 use mesh30k_ledger::records::Totals;
 use std::collections::BTreeMap;
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::process::{Command, Stdio};
 
 use super::driver::Driver;
 
-/// Set this environment variable to 1 to skip these tests when hledger is not installed.
-const WITHOUT: &str = "MESH30K_WITHOUT_HLEDGER";
-
-/// Runs hledger on a journal and returns its output. Returns `None` if hledger is missing and skipping is allowed.
-fn hledger(journal: &str, arguments: &[&str]) -> Option<String> {
+/// Runs hledger on a journal and returns its output.
+fn hledger(journal: &str, arguments: &[&str]) -> String {
     let mut command = Command::new("hledger");
     command.args(["-f", "-"]).args(arguments).env("LC_ALL", "C.UTF-8");
     let spawned = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
-    let mut child = match spawned {
-        Ok(child) => child,
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            let agreed = std::env::var(WITHOUT).is_ok_and(|value| value == "1");
-            assert!(
-                agreed,
-                "hledger is not installed, so the journal export cannot be checked; run .tools/setup.sh --tests \
-                 (or apt-get install hledger), or set {WITHOUT}=1 to skip this test"
-            );
-            eprintln!("NOT TESTED: the journal export, because hledger is not installed and {WITHOUT}=1");
-            return None;
-        }
-        Err(error) => panic!("hledger cannot be started: {error}"),
-    };
+    let mut child = spawned.expect("this test needs hledger");
     child.stdin.take().unwrap().write_all(journal.as_bytes()).unwrap();
     let output = child.wait_with_output().unwrap();
     assert!(output.status.success(), "hledger {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Some(String::from_utf8(output.stdout).unwrap())
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Parses a row such as `"assets:free:ftns1..","-12.500000 FTNS"` into the account name and the amount in uFTNS.
@@ -63,8 +47,8 @@ fn hledger_balances_match_ledger() {
     let mut driver = Driver::new(6);
     driver.keep_journal();
     driver.run(2_000, 2_000, |_| {});
-    let Some(_) = hledger(driver.journal(), &["check"]) else { return };
-    let printed = hledger(driver.journal(), &["balance", "--flat", "--no-total", "--empty", "-O", "csv"]).unwrap();
+    hledger(driver.journal(), &["check"]);
+    let printed = hledger(driver.journal(), &["balance", "--flat", "--no-total", "--empty", "-O", "csv"]);
     let mut found: BTreeMap<&str, i128> = printed.lines().skip(1).map(row).collect();
     assert!(found.len() > super::driver::PEOPLE, "{} accounts", found.len());
     assert_eq!(found.values().sum::<i128>(), 0, "what there is was minted");
@@ -91,9 +75,7 @@ fn hledger_rejects_unbalanced_journal() {
     let entry = |minted: &str| {
         format!("2027-01-15 opening  ; 1 ms\n    assets:free:a  1.000000 FTNS\n    equity:minted  -{minted} FTNS\n\n")
     };
-    if hledger(&entry("1.000000"), &["check"]).is_none() {
-        return;
-    }
+    hledger(&entry("1.000000"), &["check"]);
     let refused = std::panic::catch_unwind(|| hledger(&entry("1.000001"), &["check"]));
     assert!(refused.is_err(), "an entry that does not balance was taken");
 }

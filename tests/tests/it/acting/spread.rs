@@ -29,7 +29,7 @@ const SSHD: &str = "exec /usr/sbin/sshd -D -e -f /dev/null -h $PWD/key -o Author
 #[ignore = "takes five minutes, and needs root, faketime and openssh-server"]
 fn eight_members_start_within_ten_milliseconds() {
     let runs = std::env::var("RUNS").map_or(RUNS, |runs| runs.parse().expect("RUNS is a number"));
-    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let mut internet = Internet::create();
     let sites = NAMES.map(|_| internet.machine(None));
     let _relay = internet.delay(&ROUND_TRIPS_MS);
     measure_baselines(&sites, runs);

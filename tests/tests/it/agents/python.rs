@@ -1,8 +1,8 @@
 //! The Python SDK, installed with pip: the examples of docs/guides/python.md, and agents that call each other.
 
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
 
 use mesh30k_api::agents::AttachedRow;
 use mesh30k_api::tasks::TaskPage;
@@ -10,6 +10,7 @@ use mesh30k_api::tokens::TokenRow;
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tests::cli::{Background, Shell, unwrapped};
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::wait_until;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -49,7 +50,6 @@ fn python_agents_stream_and_call_each_other_within_limits() {
     let mesh = TestMesh::start(2, 1, 4);
     succeeds(installing);
     let here = shell_at(home.path(), &mesh, 1).with_wasi_programs();
-    let checking = check_types(&here);
     let accounts: Vec<String> = mesh.api(1).nodes().unwrap().iter().map(|row| row.account.to_string()).collect();
     let callers = accounts.join(" ");
     let [_poet, back, _parrot, _editor, _front, thrifty] = AGENTS.map(|(name, node, command)| {
@@ -69,7 +69,6 @@ fn python_agents_stream_and_call_each_other_within_limits() {
     only_free_work_is_allowed_by_default(&here, &mesh);
     unfinished_calls_are_not_paid(&here, &mesh, &back);
     paid_calls_keep_to_deadline_and_limit(&here, &mesh);
-    checking.map(succeeds);
 }
 
 /// Writes the agents' programs to `home`, and starts to install the SDK there.
@@ -82,16 +81,14 @@ fn install(home: &Path) -> Background {
     Shell::new(home).paste("install", &format!("python3 -m venv venv\nvenv/bin/{}", block("pip install")))
 }
 
-/// Starts mypy on the SDK, and on a program that imports the installed package, which needs `py.typed`.
-fn check_types(here: &Shell) -> Option<Background> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
-    let mypy = cache.join("mesh30k/checkers/bin/mypy");
-    if !mypy.is_file() {
-        eprintln!("NOT TESTED: the Python SDK's types; mypy is not installed (run .tools/checkers.sh)");
-        return None;
-    }
+/// Runs mypy on the SDK, and on a program that imports the installed package, which needs `py.typed`.
+#[test]
+fn sdk_passes_mypy() {
+    let mypy = installed("checkers").join("bin/mypy");
+    let home = tempfile::tempdir().unwrap();
+    succeeds(install(home.path()));
     let mypy = format!("'{}' --strict --python-executable venv/bin/python", mypy.display());
-    Some(here.paste("mypy", &format!("{mypy} cli/sdk/mesh30k\n{mypy} nested.py")))
+    succeeds(Shell::new(home.path()).paste("mypy", &format!("{mypy} cli/sdk/mesh30k\n{mypy} nested.py")));
 }
 
 fn answers_stream_and_stop(here: &Shell, thrifty: &Background) {

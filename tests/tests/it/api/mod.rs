@@ -1,7 +1,6 @@
 //! Checks the API and the metrics against the documentation, using third-party tools.
 
 use std::env;
-use std::path::PathBuf;
 use std::process::Command;
 
 use mesh30k_ledger::operation::{EscrowOpen, Operation};
@@ -10,6 +9,7 @@ use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tests::cli::Shell;
 use mesh30k_tests::guide;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::OUTCOME_TIMEOUT;
 
 const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/api");
@@ -39,13 +39,11 @@ fn live_node_conforms_to_openapi_at_length() {
 
 #[test]
 fn alert_rules_and_grafana_dashboard_are_valid() {
-    if let Some(mut python) = python() {
-        succeeds(python.arg(format!("{HERE}/monitoring.py")).current_dir(format!("{DOCS}/guides/grafana")));
-    }
+    succeeds(python().arg(format!("{HERE}/monitoring.py")).current_dir(format!("{DOCS}/guides/grafana")));
 }
 
 fn ask_a_node(examples: &str, seed: &str) {
-    let Some(mut python) = python() else { return };
+    let mut python = python();
     let mut mesh = TestMesh::start(1, 1, 6);
     let home = tempfile::tempdir().unwrap();
     let made = guide::shell(home.path(), &mesh)
@@ -78,16 +76,11 @@ fn open_escrow(mesh: &TestMesh) -> EscrowId {
 }
 
 /// Returns a command for the Python installed by `.tools/checkers.sh`, with its tools on the `PATH`.
-fn python() -> Option<Command> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
-    let folder = cache.join("mesh30k/checkers");
-    if !folder.join("complete").is_file() {
-        eprintln!("NOT TESTED: schemathesis and promtool are not installed (run .tools/checkers.sh)");
-        return None;
-    }
+fn python() -> Command {
+    let folder = installed("checkers");
     let mut python = Command::new(folder.join("bin/python"));
     python.env("PATH", folder.join("bin")).env("no_proxy", "127.0.0.1").env("PYTHONDONTWRITEBYTECODE", "1");
-    Some(python)
+    python
 }
 
 fn succeeds(command: &mut Command) {

@@ -35,24 +35,20 @@ const IN_FLIGHT_BLOCKS: u64 = 4;
 pub(crate) struct SmallDisk(PathBuf);
 
 impl SmallDisk {
-    /// Restarts node `number` on a small disk, and waits until it has caught up with node `other`. Returns `None` if
-    /// mounting is not permitted.
-    pub(crate) fn install(mesh: &mut TestMesh, number: u32, other: u32) -> Option<Self> {
+    /// Restarts node `number` on a small disk, and waits until it has caught up with node `other`.
+    pub(crate) fn install(mesh: &mut TestMesh, number: u32, other: u32) -> Self {
         mesh.stop(number);
-        let Some(disk) = Self::over(&mesh.node(number).data_dir) else {
-            eprintln!("NOT TESTED: a small disk, which only root can mount");
-            return None;
-        };
+        let disk = Self::over(&mesh.node(number).data_dir);
         let config = mesh.node(number).config.clone();
         let lines = format!("[node]\ndisk_read_only_mib = {READ_ONLY_MIB}\ndisk_resume_mib = {RESUME_MIB}\n");
         fs::write(&config, fs::read_to_string(&config).unwrap().replacen("[node]\n", &lines, 1)).unwrap();
         mesh.restart(number);
         mesh.wait_caught_up(number, other);
-        Some(disk)
+        disk
     }
 
-    /// Mounts the tmpfs and copies the directory's contents onto it. Returns `None` if mounting is not permitted.
-    pub(crate) fn over(folder: &Path) -> Option<Self> {
+    /// Mounts the tmpfs and copies the directory's contents onto it.
+    pub(crate) fn over(folder: &Path) -> Self {
         let aside = folder.with_extension("aside");
         fs::rename(folder, &aside).unwrap();
         fs::create_dir(folder).unwrap();
@@ -61,14 +57,12 @@ impl SmallDisk {
         };
         let from = format!("{}/.", aside.display());
         let to = folder.display().to_string();
-        if !run("mount", &["-t", "tmpfs", "-o", &format!("size={DISK_MIB}m,mode=0700"), "mesh30k-test", &to]) {
-            fs::remove_dir(folder).unwrap();
-            fs::rename(&aside, folder).unwrap();
-            return None;
-        }
+        let is_mounted =
+            run("mount", &["-t", "tmpfs", "-o", &format!("size={DISK_MIB}m,mode=0700"), "mesh30k-test", &to]);
+        assert!(is_mounted, "this test needs root, to mount a small disk");
         let disk = Self(folder.to_owned());
         assert!(run("cp", &["-a", &from, &to]), "the data directory could not be moved");
-        Some(disk)
+        disk
     }
 
     pub(crate) fn free_bytes(&self) -> u64 {
@@ -100,7 +94,7 @@ fn full_disk_pauses_only_that_node_until_freed() {
     let other = (1..=4).find(|other| *other != leader).unwrap();
     // Test a validator and an observer, because they react differently.
     for number in [leader, 5] {
-        let Some(disk) = SmallDisk::install(&mut mesh, number, other) else { return };
+        let disk = SmallDisk::install(&mut mesh, number, other);
         survives_full_disk(&mut mesh, number, other, &disk);
         // The node's data directory disappears with the tmpfs.
         mesh.kill(number);

@@ -3,9 +3,10 @@
 use std::{env, fs};
 
 use mesh30k_tests::cli::Shell;
+use mesh30k_tests::tools::installed;
 use serde_json::{Value, json};
 
-use super::{installed, succeeds};
+use super::succeeds;
 
 /// Sends `lines` to a new stdio server after the handshake, and returns the replies. No node is running.
 fn replies(options: &str, lines: &[String]) -> Vec<Value> {
@@ -58,10 +59,7 @@ fn stdio_server_suits_strict_and_sloppy_clients() {
 
 #[test]
 fn official_clients_follow_the_node_run_programs_and_cancel() {
-    let Some(installed) = installed() else {
-        eprintln!("NOT TESTED: MCP; the official clients are not installed (run .tools/clients.sh)");
-        return;
-    };
+    let installed = installed("clients");
     let home = tempfile::tempdir().unwrap();
     std::os::unix::fs::symlink(installed.join("node_modules"), home.path().join("node_modules")).unwrap();
     fs::write(home.path().join("mcp_session.py"), include_str!("mcp_session.py")).unwrap();

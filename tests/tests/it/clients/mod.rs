@@ -10,6 +10,7 @@ use std::{env, fs};
 use mesh30k_api::mesh::FoundRow;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::wait_until;
 
 use crate::models::{StandIn, wait_for_servers};
@@ -24,10 +25,7 @@ const MODEL_SERVER: &str = "exec llama-server --model installed/smollm2.gguf --a
 
 #[test]
 fn official_clients_buy_inference_as_documented() {
-    let Some(installed) = installed() else {
-        eprintln!("NOT TESTED: MCP and /openai/v1; the official clients are not installed (run .tools/clients.sh)");
-        return;
-    };
+    let installed = installed("clients");
     let setup = Setup { mesh: TestMesh::start(2, 1, 4), home: tempfile::tempdir().unwrap(), installed };
     let (_agents, server_url) = setup.attach();
 
@@ -44,12 +42,6 @@ fn official_clients_buy_inference_as_documented() {
     fs::write(shell.home().join("promises.py"), include_str!("promises.py")).unwrap();
     succeeds(&shell, "exec python3 promises.py");
     setup.check_gateway(&server_url);
-}
-
-/// Returns the directory installed by `.tools/clients.sh`, if the installation is complete.
-fn installed() -> Option<PathBuf> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
-    Some(cache.join("mesh30k/clients")).filter(|folder| folder.join("complete").is_file())
 }
 
 struct Setup {

@@ -6,9 +6,10 @@ use std::time::Duration;
 use std::{env, fs};
 
 use mesh30k_tests::cli::{Background, Shell};
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::wait_until;
 
-use super::{START_MAX, installed};
+use super::START_MAX;
 use crate::models::wait_for_servers;
 use crate::private::Member;
 
@@ -51,21 +52,18 @@ const OPENCODE: Client =
     Client { settings: "opencode", command: "OPENCODE_DISABLE_MODELS_FETCH=1 opencode run", sessions: 1 };
 
 #[test]
-fn sdks_and_a_page_call_a_tool_through_another_member() {
-    let Some(installed) = installed() else {
-        eprintln!("NOT TESTED: sessions of the SDKs; they are not installed (run .tools/clients.sh)");
-        return;
-    };
-    let lab = Lab::start(&installed);
+fn page_calls_a_tool_through_another_member() {
+    let _browser = installed("browser");
+    let lab = Lab::start(&installed("clients"));
+    let _agent = lab.attach(&TOOL_CALL, &lab.scripted_url);
+    lab.complete(&TOOL_CALL, &[PAGE]);
+}
+
+#[test]
+fn sdks_call_a_tool_through_another_member() {
+    let lab = Lab::start(&installed("clients"));
     let _agent = lab.attach(&TOOL_CALL, &lab.scripted_url);
     lab.complete(&TOOL_CALL, &[OPENAI, ANTHROPIC]);
-    if installed.with_file_name("browser").join("complete").is_file() {
-        lab.complete(&TOOL_CALL, &[PAGE]);
-    } else {
-        eprintln!(
-            "NOT TESTED: a session in a browser; Chromium or Playwright is not installed (run .tools/browser.sh)"
-        );
-    }
 
     let settings = lab.user.shell.run_ok("model env openai");
     let owner = lab.user.shell.run_ok("node token owner");
@@ -189,7 +187,7 @@ fn install_everything() -> PathBuf {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../.tools").join(name);
         assert!(Command::new(script).status().unwrap().success(), ".tools/{name} failed");
     }
-    installed().unwrap()
+    installed("clients")
 }
 
 /// Waits until a server prints `words`, and returns the address after them.

@@ -62,7 +62,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(root: &Path, network: Network, fakes_clocks: bool) -> Self {
-        let mut internet = Internet::new().expect("root, iproute2 and nftables");
+        let mut internet = Internet::create();
         let sites = NODES.map(|number| Site::new(root, number, internet.machine(None), fakes_clocks));
         let spare = Site::new(root, NODES.len() + 1, internet.machine(None), false);
         let model_host = &sites[MODEL_HOST - 1];

@@ -23,7 +23,6 @@ use std::time::Duration;
 use std::{env, fs, thread};
 
 use mesh30k_client::in_parallel;
-use mesh30k_tests::internet::Internet;
 
 use self::client::Client;
 use self::cluster::{Cluster, Network};
@@ -82,9 +81,6 @@ fn selected<T: Copy, const N: usize>(variable: &str, choices: [T; N], name: fn(T
 /// Runs each seed on its network, `parallel` at a time. A failure does not stop the other runs.
 fn run_all(runs: &[(u64, Network)], parallel: usize, settings: &Settings) {
     assert!(!runs.is_empty() && parallel > 0, "there is nothing to run");
-    if Internet::new().is_none() {
-        return;
-    }
     let next = AtomicUsize::new(0);
     let failed = in_parallel(&vec![(); parallel], |()| {
         let share = std::iter::from_fn(|| runs.get(next.fetch_add(1, Ordering::Relaxed)).copied());

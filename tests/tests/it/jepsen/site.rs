@@ -88,7 +88,7 @@ impl Site {
         Self {
             number,
             shell,
-            disk: SmallDisk::over(&home.join("disk")).expect("permission to mount a tmpfs"),
+            disk: SmallDisk::over(&home.join("disk")),
             machine,
             clock: fakes_clock.then(|| FakeClock::new(home.join("clock"))),
             node: Mutex::default(),

@@ -22,7 +22,7 @@ pub(crate) struct Lan {
 impl Lan {
     /// Starts the mesh, and moves this thread to the founder's machine.
     pub(crate) fn start(founder: Member) -> Self {
-        let mut internet = Internet::new().expect("root, iproute2 and nftables");
+        let mut internet = Internet::create();
         let sites: [Machine; 3] = internet.lan();
         for site in &sites {
             start_proxy(site);

@@ -2,13 +2,14 @@
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::{env, fs, thread};
 
 use mesh30k_testnet::ports::Ports;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::guide::{block, section};
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 const PAGE: &str = include_str!("../../../../docs/guides/plans.md");
@@ -16,7 +17,7 @@ const FORM: &str = r#"<form method="post" action="/signup"><input name="email"><
 
 #[test]
 fn tools_run_only_as_approved_and_never_twice() {
-    let Some(installed) = installed("clients") else { return };
+    let installed = installed("clients");
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("notes_server.py"), include_str!("notes_server.py")).unwrap();
     fs::write(home.path().join("tools.py"), include_str!("tools.py")).unwrap();
@@ -27,7 +28,7 @@ fn tools_run_only_as_approved_and_never_twice() {
 
 #[test]
 fn plan_drives_a_browser_and_its_simulation_makes_no_request() {
-    let Some(installed) = installed("browser") else { return };
+    let installed = installed("browser");
     let home = tempfile::tempdir().unwrap();
     let (address, requests) = witness();
     let (shell, _node) = init(home.path());
@@ -63,16 +64,6 @@ fn plan_drives_a_browser_and_its_simulation_makes_no_request() {
         0 => Ok(()),
         left => Err(format!("{left} processes are left")),
     });
-}
-
-/// Returns the directory that the script of this name in `.tools` has installed.
-fn installed(name: &str) -> Option<PathBuf> {
-    let cache = env::var_os("XDG_CACHE_HOME").map(PathBuf::from).or_else(|| Some(env::home_dir()?.join(".cache")))?;
-    let folder = Some(cache.join("mesh30k").join(name)).filter(|folder| folder.join("complete").is_file());
-    if folder.is_none() {
-        eprintln!("NOT TESTED: MCP tools in plans; a server is not installed (run .tools/{name}.sh)");
-    }
-    folder
 }
 
 /// Starts a private mesh of one node.

@@ -1,4 +1,4 @@
-//! Several people on one node. As root, the test runs their commands as other Unix users.
+//! Several people on one node. One test needs root, to run their commands as other Unix users.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,19 +34,19 @@ const LIST_WITH_SDK: &str =
 /// A user who has no node.
 struct User {
     home: TempDir,
-    uid: Option<u32>,
+    uid: u32,
 }
 
 impl User {
     fn new(uid: u32) -> Self {
         let home = tempfile::tempdir_in("/tmp").unwrap();
-        let uid = rustix::process::geteuid().is_root().then_some(uid);
+        assert!(rustix::process::geteuid().is_root(), "this test needs root, to act as other users");
         assert!(
             Command::new("sh").args(["-ec", INSTALL]).arg(program()).current_dir(&home).status().unwrap().success()
         );
         fs::copy(wasi_program("toolbox.wasm"), home.path().join("toolbox.wasm")).unwrap();
         assert!(Command::new("cp").args(["-r", SDK_DIR]).arg(home.path()).status().unwrap().success());
-        chown(home.path(), uid, uid).unwrap();
+        chown(home.path(), Some(uid), Some(uid)).unwrap();
         Self { home, uid }
     }
 
@@ -66,9 +66,7 @@ impl User {
         let mut shell = Command::new("sh");
         shell.args(["-ec", script]).current_dir(home).env_clear().env("HOME", home);
         shell.env("PATH", format!("{}/bin:/usr/local/bin:/usr/bin:/bin", home.display()));
-        if let Some(uid) = self.uid {
-            shell.uid(uid).gid(uid);
-        }
+        shell.uid(self.uid).gid(self.uid);
         let output = shell.output().unwrap();
         let stderr = unwrapped(&String::from_utf8_lossy(&output.stderr));
         assert!(output.status.code() == Some(code) && stderr.contains(words), "{script}: {output:?}");
@@ -217,9 +215,6 @@ fn revocation_loses_no_task(ana: &mut Member, bob: &User, client: &ApiClient) {
 
 /// Another user listens on the port of the stopped node.
 fn squatter_gets_no_token(bob: &User, api: &str) {
-    if bob.uid.is_none() {
-        return;
-    }
     let (host, port) = api.trim_start_matches("http://").rsplit_once(':').unwrap();
     let mut server = Command::new("python3");
     server.args(["-um", "http.server", "--bind", host, port]).current_dir("/").uid(61_002);

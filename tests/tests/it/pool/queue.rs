@@ -96,18 +96,16 @@ fn queue_outlasts_unfit_hosts_and_a_restart() {
     broken_member_gets_few_tasks(&lab);
     host_that_excludes_the_caller_gets_no_orders(&lab);
     array_holds_its_class_after_a_kill(&mut lab);
-    task_waits_for_a_full_disk(lab);
 }
 
-fn task_waits_for_a_full_disk(lab: Lab) {
+#[test]
+fn task_waits_for_a_full_disk() {
+    let lab = Lab::start();
     let [ana, _, mut cleo] = lab.members;
     cleo.node = None;
     cleo.shell = cleo.shell.with("MESH30K_NODE_DISK_READ_ONLY_MIB", "96");
     cleo.shell = cleo.shell.with("MESH30K_NODE_DISK_RESUME_MIB", "128");
-    let Some(disk) = SmallDisk::over(&cleo.shell.home().join("data/mesh30k/lab")) else {
-        eprintln!("NOT TESTED: a small disk, which only root can mount");
-        return;
-    };
+    let disk = SmallDisk::over(&cleo.shell.home().join("data/mesh30k/lab"));
     cleo.resume();
     cleo.wait_ready();
     flood_leaves_the_reserve_free(&ana, &disk);

@@ -8,7 +8,7 @@ const READY: &str = "Ctrl-C stops the node";
 
 #[test]
 fn machines_with_one_home_each_become_a_member() {
-    let Some(mut internet) = Internet::new() else { return };
+    let mut internet = Internet::create();
     let [ana, ben, cleo] = internet.lan();
     let home = tempfile::tempdir().unwrap();
     let shell = Shell::new(home.path());

@@ -72,10 +72,7 @@ fn full_disk_refuses_a_task_and_keeps_the_others() {
     let mut ana = started("ana", "init", "lab --native-jobs none");
     ana.node = None;
     let journals = ana.shell.home().join("data/mesh30k/lab/tasks");
-    let Some(disk) = SmallDisk::over(&journals) else {
-        eprintln!("NOT TESTED: a small disk, which only root can mount");
-        return;
-    };
+    let disk = SmallDisk::over(&journals);
     restart(&mut ana);
     let blocker = occupy_all_cores(&ana);
     let queued = ok(&ana, "mesh30k run --detach -- echo kept");
@@ -98,10 +95,7 @@ fn full_disk_keeps_the_inputs_of_failed_tasks() {
     ana.shell = ana.shell.with("MESH30K_NODE_DISK_READ_ONLY_MIB", &READ_ONLY_MIB.to_string());
     ana.shell = ana.shell.with("MESH30K_NODE_DISK_RESUME_MIB", &RESUME_MIB.to_string());
     let dir = ana.shell.home().join("data/mesh30k/lab");
-    let Some(disk) = SmallDisk::over(&dir) else {
-        eprintln!("NOT TESTED: a small disk, which only root can mount");
-        return;
-    };
+    let disk = SmallDisk::over(&dir);
     restart(&mut ana);
     let before_restart = run_with_piped_input(&ana, 100_001, 3);
     run_with_piped_input(&ana, 100_003, 0);

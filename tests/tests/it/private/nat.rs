@@ -80,7 +80,7 @@ fn one_server_and_two_homes(internet: &mut Internet) -> [Machine; 3] {
 
 #[test]
 fn members_behind_nat_work_through_a_reachable_one() {
-    let Some(mut internet) = Internet::new() else { return };
+    let mut internet = Internet::create();
     let ([ana, ben, cleo], _) = set_up(one_server_and_two_homes(&mut internet));
     assert!(ana.member.node.as_ref().unwrap().said().contains("from the LAN"));
     cleo.enter().shell.run_ok("agent attach shout --save -- tr a-z A-Z");
@@ -100,7 +100,7 @@ fn members_behind_nat_work_through_a_reachable_one() {
 /// Moves a file between two members behind separate routers, as soon as they have met. Returns the receiver's paths and
 /// the share of the file's size that the relay's network interface received meanwhile.
 fn move_file_between_homes(router: Router, bytes: u64) -> (Paths, f64) {
-    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let mut internet = Internet::create();
     let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
     let ben = ana.add("ben", internet.machine(Some(router)));
     let hash = ben.script(&format!("head -c {bytes} /dev/urandom >file && mesh30k node blob put file --public"));
@@ -139,7 +139,7 @@ fn file_between_symmetric_nats_falls_back_to_the_relay() {
 #[test]
 #[ignore = "starts another mesh: make soak"]
 fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
-    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let mut internet = Internet::create();
     let machines: [Machine; 3] = internet.lan();
     for machine in &machines {
         machine.use_only_ipv6(1);
@@ -158,7 +158,7 @@ fn ipv6_only_members_join_and_find_each_other_at_new_addresses() {
 
 #[test]
 fn lan_survives_a_partition_and_new_addresses() {
-    let Some(mut internet) = Internet::new() else { return };
+    let mut internet = Internet::create();
     let (mut sites, _) = set_up(internet.lan());
     for site in &sites {
         site.enter().wait_validators(3);
@@ -182,7 +182,7 @@ fn lan_survives_a_partition_and_new_addresses() {
 #[test]
 #[ignore = "checks timings: make soak"]
 fn set_up_takes_less_than_thirty_seconds() {
-    let mut internet = Internet::new().expect("root, iproute2 and nftables");
+    let mut internet = Internet::create();
     let (_sites, took) = set_up(one_server_and_two_homes(&mut internet));
     assert!(took < Duration::from_secs(30), "{took:?}");
 }

@@ -106,10 +106,6 @@ fn median(values: impl Iterator<Item = f64>) -> f64 {
 #[test]
 #[ignore = "runs 60 nodes alone for two minutes: make soak"]
 fn ordinary_node_costs_the_same_among_20_and_60_nodes() {
-    if let Err(error) = TrafficMeter::start(BTreeMap::new()) {
-        eprintln!("NOT TESTED: the growth of a node's traffic: {error:#}");
-        return;
-    }
     // A failed test keeps the logs.
     let mut dir = tempfile::Builder::new().prefix("mesh30k-test-").disable_cleanup(true).tempdir().unwrap();
     let mut layout = Layout::create(dir.path(), Size::new(60, VALIDATORS as usize, 60).unwrap()).unwrap();

@@ -39,7 +39,7 @@ fn no_honest_host_is_accused_in_10000_parts() {
 #[ignore = "needs root, to mount a tmpfs: make soak"]
 fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
     let mut mesh = four_nodes();
-    let Some(_tmpfs) = SmallDisk::install(&mut mesh, 2, 1) else { return };
+    let _tmpfs = SmallDisk::install(&mut mesh, 2, 1);
     let user = Requester::at(&mesh, 1);
     for number in 0..50 {
         user.write(&format!("files/{}", number * 37 % 101), number.to_string());
@@ -63,8 +63,8 @@ fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
 fn full_disk_on_either_side_loses_no_money() {
     // The validator keeps its room, so that the ledger goes on.
     let mut mesh = TestMesh::start(3, 1, 30);
-    let Some(requester_disk) = SmallDisk::install(&mut mesh, 2, 1) else { return };
-    let Some(host_disk) = SmallDisk::install(&mut mesh, 3, 1) else { return };
+    let requester_disk = SmallDisk::install(&mut mesh, 2, 1);
+    let host_disk = SmallDisk::install(&mut mesh, 3, 1);
     let user = Requester::at(&mesh, 2);
     let audit = Audit::begin(&mesh, 1, "alice");
     let input = vec![b'x'; 4 << 20];

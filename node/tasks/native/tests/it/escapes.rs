@@ -11,7 +11,7 @@ use mesh30k_native::{Confinement, NativeRun, Runner};
 use mesh30k_types::output::Exit;
 use tokio::process::Command;
 
-use crate::host::{Host, eventually, is_root, stdout};
+use crate::host::{Host, eventually, is_root, stdout, test_as_each_user};
 
 /// `call` makes a system call with numbers and strings. `tcp` and `unix` connect to an address.
 /// `serve` listens at an address, and connects to the same port at 127.0.0.1.
@@ -141,9 +141,9 @@ async fn surprises(host: &Host, targets: &[(&str, String)], should_succeed: bool
     surprises
 }
 
-#[tokio::test]
-async fn every_escape_fails_in_confinement_and_works_without_it() {
-    for mut host in Host::each_mode_and_user().chain(std::iter::once_with(Host::with_old_landlock)) {
+test_as_each_user!(every_escape_fails_in_confinement_and_works_without_it);
+async fn every_escape_fails_in_confinement_and_works_without_it(user: Option<u32>) {
+    for mut host in Host::each_mode_and_old_landlock(user) {
         for name in ["home/secret", "opt/node/key", "opt/public", "opt/deleted", "opt/renamed"] {
             host.write(name, b"content");
         }
@@ -187,6 +187,7 @@ async fn every_escape_fails_in_confinement_and_works_without_it() {
 
 #[tokio::test]
 async fn nobody_can_impersonate_the_api_at_the_other_address_of_localhost() {
+    TcpListener::bind("[::1]:0").expect("this test needs IPv6");
     let host = Host::new(Confinement::Bubblewrap, None);
     let api = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = api.local_addr().unwrap().port();

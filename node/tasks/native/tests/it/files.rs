@@ -9,13 +9,13 @@ use mesh30k_types::failure::FailureCode;
 use mesh30k_types::job::Mount;
 use mesh30k_types::output::Exit;
 
-use crate::host::Host;
+use crate::host::{Host, test_as_each_user};
 
-#[tokio::test]
-async fn files_and_executable_bits_return_even_after_a_failure() {
+test_as_each_user!(files_and_executable_bits_return_even_after_a_failure);
+async fn files_and_executable_bits_return_even_after_a_failure(user: Option<u32>) {
     let script = b"#!/bin/sh\ncat /dev/stdin; echo a >&2; echo b >/dev/stderr
                    cp -r data/. run out; chmod 0 out/-* out .; exit 3";
-    for host in Host::each_mode_and_user() {
+    for host in Host::each_mode_as(user) {
         let mut run = host.command(&["./run"]);
         host.mount(&mut run, "/", "run", script);
         host.mount(&mut run, "/", "out/stale", b"from an earlier run");
@@ -31,10 +31,10 @@ async fn files_and_executable_bits_return_even_after_a_failure() {
     }
 }
 
-#[tokio::test]
-async fn job_cannot_change_the_blob_store() {
+test_as_each_user!(job_cannot_change_the_blob_store);
+async fn job_cannot_change_the_blob_store(user: Option<u32>) {
     let large = vec![1; 16 << 20];
-    for host in Host::each_mode_and_user() {
+    for host in Host::each_mode_as(user) {
         let mut run =
             host.shell("set +e; stat -c %i large; for f in small large /dev/stdin; do chmod 777 $f; echo >$f; done");
         let small_blob = host.mount(&mut run, "/", "small", b"small");
@@ -49,8 +49,8 @@ async fn job_cannot_change_the_blob_store() {
     }
 }
 
-#[tokio::test]
-async fn invalid_outputs_are_named_and_good_ones_return() {
+test_as_each_user!(invalid_outputs_are_named_and_good_ones_return);
+async fn invalid_outputs_are_named_and_good_ones_return(user: Option<u32>) {
     let cases = [
         ("ln -s /etc/passwd bad", "out/bad is a symbolic link"),
         ("ln -s /etc bad", "out/bad is a symbolic link"),
@@ -60,7 +60,7 @@ async fn invalid_outputs_are_named_and_good_ones_return() {
         ("truncate -s 100G bad", "out/bad is sparse"),
         ("perl -e 'for (1..100) { mkdir 1 x 99; chdir 1 x 99; chmod 0, q(..) }'", "too long"),
     ];
-    for host in Host::each_mode_and_user() {
+    for host in Host::each_mode_as(user) {
         for (script, expected) in cases {
             let outcome = host.run(host.shell(&format!("cd out; echo good >good; {script}"))).await;
             assert!(matches!(&outcome.index.exit, Exit::InvalidOutput(text) if text.contains(expected)), "{outcome:?}");

@@ -8,7 +8,7 @@ use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
-use crate::host::Host;
+use crate::host::{Host, test_as_each_user};
 
 fn hold(run: &mut NativeRun) -> watch::Sender<Progress> {
     run.hold.insert(watch::Sender::default()).clone()
@@ -21,9 +21,9 @@ async fn start_in(progress: &watch::Sender<Progress>, lead_us: i64) -> BootTimeU
     at
 }
 
-#[tokio::test]
-async fn held_part_starts_at_its_time_in_its_environment() {
-    for host in Host::each_mode_and_user().chain([Host::new(Confinement::Unconfined, None)]) {
+test_as_each_user!(held_part_starts_at_its_time_in_its_environment);
+async fn held_part_starts_at_its_time_in_its_environment(user: Option<u32>) {
+    for host in Host::each_mode_as(user).chain([Host::new(Confinement::Unconfined, None)]) {
         for dir in ["opt/env/conda-meta", "opt/env/etc/conda/activate.d"] {
             fs::create_dir_all(host.path(dir)).unwrap();
         }

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 
 pub(crate) const HELPER: &str = env!("CARGO_BIN_EXE_native-helper");
 const MODES: [Confinement; 2] = [Confinement::Bubblewrap, Confinement::Landlock];
-const NOBODY: u32 = 65_534;
+pub(crate) const NOBODY: u32 = 65_534;
 /// A library that reports Landlock's version 3, as Linux 6.2 does.
 const OLD_LANDLOCK: &str = r#"
 #define _GNU_SOURCE
@@ -52,19 +52,45 @@ pub(crate) fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
+/// Declares two tests that call a function with the node's user: one for root, and one for an ordinary user.
+macro_rules! test_as_each_user {
+    ($name:ident) => {
+        mod $name {
+            use $crate::host::{NOBODY, is_root};
+
+            #[tokio::test]
+            async fn as_root() {
+                assert!(is_root(), "this test needs root");
+                Box::pin(super::$name(None)).await;
+            }
+
+            #[tokio::test]
+            async fn as_ordinary_user() {
+                Box::pin(super::$name(is_root().then_some(NOBODY))).await;
+            }
+        }
+    };
+}
+pub(crate) use test_as_each_user;
+
 impl Host {
     /// Returns a host for each kind of confinement.
     pub(crate) fn each_mode() -> impl Iterator<Item = Self> {
-        MODES.into_iter().map(|mode| Self::new(mode, None))
+        Self::each_mode_as(None)
     }
 
-    /// If the test runs as root, this also returns the hosts of an ordinary user.
-    pub(crate) fn each_mode_and_user() -> impl Iterator<Item = Self> {
-        Self::each_mode().chain(MODES.into_iter().filter(|_| is_root()).map(|mode| Self::new(mode, Some(NOBODY))))
+    pub(crate) fn each_mode_as(user: Option<u32>) -> impl Iterator<Item = Self> {
+        MODES.into_iter().map(move |mode| Self::new(mode, user))
+    }
+
+    /// The old Landlock runs only as the test's own user.
+    pub(crate) fn each_mode_and_old_landlock(user: Option<u32>) -> impl Iterator<Item = Self> {
+        let old = std::iter::once_with(Self::with_old_landlock).take(usize::from(user.is_none()));
+        Self::each_mode_as(user).chain(old)
     }
 
     /// Returns a host that uses only the oldest version of Landlock that we accept.
-    pub(crate) fn with_old_landlock() -> Self {
+    fn with_old_landlock() -> Self {
         let mut host = Self::new(Confinement::Landlock, None);
         let library = host.path("old.so").display().to_string();
         let mut compiler = std::process::Command::new("cc");

@@ -8,7 +8,7 @@ use mesh30k_native::{Confinement, Runner, RunnerSettings};
 use mesh30k_types::failure::FailureCode;
 use tokio::process::Command;
 
-use crate::host::{HELPER, Host, eventually};
+use crate::host::{HELPER, Host, eventually, test_as_each_user};
 
 /// Starts three processes that hide from their parent, and waits for them to name themselves `$MARK`.
 const DAEMONS: &str = r#"
@@ -22,9 +22,9 @@ fn daemons(mark: &str) -> usize {
     lines.filter(|line| line.starts_with(mark.as_bytes())).count()
 }
 
-#[tokio::test]
-async fn no_process_survives_the_end_or_the_cancellation_of_its_part() {
-    for host in Host::each_mode_and_user() {
+test_as_each_user!(no_process_survives_the_end_or_the_cancellation_of_its_part);
+async fn no_process_survives_the_end_or_the_cancellation_of_its_part(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
         let mark = host.path("daemon").display().to_string();
         host.succeed(host.shell(&format!("export MARK={mark} {DAEMONS}"))).await;
         assert_eq!(daemons(&mark), 0);

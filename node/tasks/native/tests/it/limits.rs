@@ -7,7 +7,7 @@ use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
-use crate::host::{HELPER, Host, stdout};
+use crate::host::{HELPER, Host, stdout, test_as_each_user};
 
 const MEMORY_BYTES: u64 = 32 << 20;
 
@@ -31,9 +31,9 @@ async fn every_kind_of_memory_counts() {
     }
 }
 
-#[tokio::test]
-async fn pages_shared_after_a_fork_count_once() {
-    for host in Host::each_mode_and_user() {
+test_as_each_user!(pages_shared_after_a_fork_count_once);
+async fn pages_shared_after_a_fork_count_once(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
         let mut run = host.shell("perl -e 'vec($x, 16 << 20, 8) = 1; fork; fork; fork; select $a, $a, $a, 0.5'");
         run.grant.memory_bytes = MEMORY_BYTES;
         let peak_bytes = host.succeed(run).await.execution.peak_memory_bytes;
@@ -138,9 +138,9 @@ async fn cpu_time_includes_orphans() {
     }
 }
 
-#[tokio::test]
-async fn closed_directories_count() {
-    for host in Host::each_mode_and_user() {
+test_as_each_user!(closed_directories_count);
+async fn closed_directories_count(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
         let mut run =
             host.shell("mkdir -p a/b; exec >a/b/f; chmod 400 a/b; chmod 0 a .; head -c 2M /dev/zero; sleep 30");
         run.scratch_bytes = Some(1 << 20);

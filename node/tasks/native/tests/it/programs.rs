@@ -2,7 +2,7 @@
 
 use mesh30k_types::output::Exit;
 
-use crate::host::Host;
+use crate::host::{Host, test_as_each_user};
 
 const MULTIPROCESSING: &str = "
 import getpass, multiprocessing
@@ -23,16 +23,9 @@ const SCRIPTS: &[&str] = &[
     "python3 pool.py",
 ];
 
-/// A test for a program that need not be installed, and a script that uses it.
-const OPTIONAL_SCRIPTS: &[(&str, &str)] = &[
-    ("command -v ffmpeg", "ffmpeg -v error -f lavfi -i testsrc=d=0.1:s=32x32 a.mp4; test -s a.mp4"),
-    ("command -v java", r#"java -XshowSettings -version 2>&1 | grep "java.io.tmpdir = $TMPDIR$""#),
-    ("python3 -c 'import numpy'", "python3 -c 'import numpy; numpy.linalg.inv(numpy.eye(99))'"),
-];
-
-#[tokio::test]
-async fn common_programs_work() {
-    for host in Host::each_mode_and_user().chain(std::iter::once_with(Host::with_old_landlock)) {
+test_as_each_user!(common_programs_work);
+async fn common_programs_work(user: Option<u32>) {
+    for host in Host::each_mode_and_old_landlock(user) {
         for script in SCRIPTS {
             let mut run = host.shell(script);
             run.job.needs_network = host.user.is_some();
@@ -42,20 +35,30 @@ async fn common_programs_work() {
     }
 }
 
-#[tokio::test]
-async fn large_programs_work_where_they_are_installed() {
-    for (test, script) in OPTIONAL_SCRIPTS {
-        if std::process::Command::new("sh").args(["-c", test]).env_clear().output().unwrap().status.success() {
-            for host in Host::each_mode() {
-                host.succeed(host.shell(script)).await;
-            }
-        }
+async fn works_in_each_mode(script: &str) {
+    for host in Host::each_mode() {
+        host.succeed(host.shell(script)).await;
     }
 }
 
 #[tokio::test]
-async fn environment_comes_first_in_the_path_and_is_read_only() {
-    for host in Host::each_mode_and_user() {
+async fn ffmpeg_works() {
+    works_in_each_mode("ffmpeg -v error -f lavfi -i testsrc=d=0.1:s=32x32 a.mp4; test -s a.mp4").await;
+}
+
+#[tokio::test]
+async fn java_works() {
+    works_in_each_mode(r#"java -XshowSettings -version 2>&1 | grep "java.io.tmpdir = $TMPDIR$""#).await;
+}
+
+#[tokio::test]
+async fn numpy_works() {
+    works_in_each_mode("python3 -c 'import numpy; numpy.linalg.inv(numpy.eye(99))'").await;
+}
+
+test_as_each_user!(environment_comes_first_in_the_path_and_is_read_only);
+async fn environment_comes_first_in_the_path_and_is_read_only(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
         let prefix = host.path("opt/node/prefix");
         std::fs::create_dir_all(prefix.join("bin")).unwrap();
         std::os::unix::fs::symlink("/bin/sh", prefix.join("bin/awk")).unwrap();

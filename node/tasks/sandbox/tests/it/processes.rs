@@ -50,12 +50,46 @@ async fn worker_is_confined_and_dies_with_its_future() {
     }
     // Fields 19 and 41 are the nice value and the scheduling policy.
     assert_eq!((&*stat(pid)[16], &*stat(pid)[38]), ("19", "5"));
-    // Only root can list the descriptors of a process that is not dumpable.
-    for fd in fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten() {
-        assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
-    }
     drop(run);
     until(|| stat(pid).is_empty()).await;
+}
+
+/// Calls `check` with the process id of a worker that runs a program.
+async fn inspect_worker(is_foreign: bool, check: fn(i32)) {
+    let host = observed_host();
+    host.run(host.toolbox("true")).await;
+    host.sandbox.offer(1, true);
+    let meter = FuelMeter::unlimited();
+    let mut run = Box::pin(host.sandbox.run(Run { meter: meter.clone(), is_foreign, ..host.toolbox("loop") }));
+    tokio::select! {
+        result = &mut run => panic!("{result:?}"),
+        () = until(|| meter.used() > 0) => {}
+    }
+    let pid = last_worker(&host);
+    check(pid);
+    drop(run);
+    until(|| stat(pid).is_empty()).await;
+}
+
+#[tokio::test]
+async fn worker_closes_inherited_descriptors() {
+    inspect_worker(false, |pid| {
+        // Only root can list the descriptors of a process that is not dumpable.
+        for fd in fs::read_dir(format!("/proc/{pid}/fd")).expect("this test needs root") {
+            assert!(!fs::read_link(fd.unwrap().path()).unwrap().ends_with("leaked"));
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn foreign_worker_has_its_own_idle_autogroup() {
+    inspect_worker(true, |pid| {
+        let autogroup = fs::read_to_string(format!("/proc/{pid}/autogroup")).expect("this test needs autogroups");
+        // Field 6 is the session.
+        assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -69,10 +103,6 @@ async fn foreign_workers_yield_to_the_owner() {
     let checks = async {
         until(|| used(0) > 0 && used(1) > 0).await;
         let pid = last_worker(&host);
-        if let Ok(autogroup) = fs::read_to_string(format!("/proc/{pid}/autogroup")) {
-            // Field 6 is the session.
-            assert!(stat(pid)[3] == pid.to_string() && autogroup.contains("nice 19"), "{autogroup}");
-        }
         host.sandbox.offer(1, true);
         until(|| host.sandbox.foreign_load() == Load { slots: 1, running: 1, waiting: 1 }).await;
         assert_eq!(host.run(host.toolbox("echo own")).await.stdout, "own\n");

@@ -99,9 +99,9 @@ fn seccomp_denies_mappings_that_avoid_the_memory_limit() {
     assert_eq!(errors, [libc::EINVAL, libc::EPERM, libc::EPERM].map(Some));
 }
 
-/// The same actions succeed without confinement, and each layer alone stops them.
-#[test]
-fn each_layer_denies_real_access() {
+/// Tries five kinds of access on a thread that has called `restrict`. Returns that call's result, and which of them
+/// succeed. All succeed without it.
+fn real_access<T: Send>(restrict: fn() -> T) -> (T, [bool; 5]) {
     let dir = tempfile::tempdir().unwrap();
     let key = dir.path().join("node.key");
     fs::write(&key, "secret").unwrap();
@@ -117,11 +117,26 @@ fn each_layer_denies_real_access() {
         ]
     };
     assert_eq!(attempts(), [true; 5]);
-    assert_eq!(on_own_thread(|| seccomp(true).map(|()| attempts()).unwrap()), [false; 5]);
-    match on_own_thread(|| (landlock().unwrap(), attempts())) {
+    on_own_thread(|| (restrict(), attempts()))
+}
+
+#[test]
+fn seccomp_alone_denies_real_access() {
+    assert_eq!(real_access(|| seccomp(true).unwrap()).1, [false; 5]);
+}
+
+#[test]
+fn landlock_alone_denies_real_access() {
+    match real_access(|| landlock().unwrap()) {
         (RulesetStatus::FullyEnforced, allowed) => assert_eq!(allowed, [false; 5]),
         // Older kernels do not restrict TCP.
         (RulesetStatus::PartiallyEnforced, allowed) => assert_eq!(allowed[..4], [false; 4]),
-        (RulesetStatus::NotEnforced, _) => assert!(confinement().contains("no Landlock")),
+        (RulesetStatus::NotEnforced, _) => panic!("this test needs Landlock"),
     }
+}
+
+#[test]
+fn description_says_whether_landlock_is_missing() {
+    let is_missing = matches!(on_own_thread(|| landlock().unwrap()), RulesetStatus::NotEnforced);
+    assert_eq!(confinement().contains("no Landlock"), is_missing);
 }
