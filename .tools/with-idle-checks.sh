@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the tests, and `make verify doctests` in the CPU time that the whole-system tests leave idle:
 #
-#   .tools/with-idle-checks.sh cargo nextest run ...
+#   .tools/with-idle-checks.sh .tools/run-tests.sh
 #
-# The checks start when tests/tests/it/idle_checks.rs creates the file $START_CHECKS_FILE, or else after the tests. Their output
+# The checks start when tests/src/program.rs creates the file $START_CHECKS_FILE, or else after the tests. Their output
 # follows that of the tests. Fails if the tests or the checks fail.
 # shellcheck disable=SC2317 # The second shell calls the functions.
 set -uo pipefail

@@ -22,7 +22,6 @@ mod founding;
 mod governance;
 mod healing;
 mod health;
-mod idle_checks;
 mod jepsen;
 mod join;
 mod lead_times;
