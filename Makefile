@@ -8,8 +8,11 @@ SHELL := /bin/bash
 ARGS ?=
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 MESH30K := $(TARGET)/debug/mesh30k
-# rustup puts this directory on the PATH.
-BINDIR ?= $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+# rustup puts this directory on the PATH, but only in new shells, and .tools/setup.sh may install Rust during this run.
+CARGO_BIN := $(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+USER_PATH := $(PATH)
+export PATH := $(if $(findstring :$(CARGO_BIN):,:$(PATH):),,$(CARGO_BIN):)$(PATH)
+BINDIR ?= $(CARGO_BIN)
 DATA := $(or $(XDG_DATA_HOME),$(HOME)/.local/share)/mesh30k
 CARGO := .tools/with-rocksdb.sh cargo
 CARGO_STATIC := .tools/with-rocksdb.sh --static cargo
@@ -40,7 +43,7 @@ install: ## build an optimised binary and put it on the PATH (BINDIR=~/.cargo/bi
 	@.tools/setup.sh
 	@echo "Building an optimised mesh30k. The first build compiles RocksDB and all dependencies, and takes a while."
 	@$(STAGE) 'optimised build' $(BUILD_BINARY) --static --profile optimised
-	@.tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
+	@PATH="$(USER_PATH)" .tools/install-binary.sh $(TARGET)/optimised/mesh30k "$(BINDIR)"
 
 .PHONY: test
 test: build-tests ## run all tests, check format, lints and rustdoc meanwhile, then run the demo once

@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Lists the build tools that are missing on this machine, and installs them if the package manager is apt.
 #
-#   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and cargo
-#   .tools/setup.sh --tests   for testing, also: cargo-nextest, minisign, hledger, and on Linux bubblewrap, faketime, iproute2, nftables and xz
+#   .tools/setup.sh           for building: a C++ compiler, libclang with its headers, make and Rust
+#   .tools/setup.sh --tests   for testing, also: rustfmt, clippy, cargo-nextest and the small programs that the tests run
 #
 # With SOAK=1, it also checks the system packages that `make soak` needs.
 # Asks before installing, unless CI=true or YES=1. With another package manager it prints the command to run and exits.
 set -euo pipefail
 
-rust_wanted=1.95
+rust_wanted=1.95.0
+nextest_version=0.9.143
 say() { printf 'setup: %s\n' "$*" >&2; }
 die() { say "$*"; exit 1; }
 
@@ -33,6 +34,17 @@ has_libclang() {
     [ "$library" = yes ] && [ "$headers" = yes ]
 }
 
+has_rust() {
+    local found
+    # `rustc --version` prints "rustc 1.95.0 (...)".
+    has cargo && found=$(rustc --version 2>/dev/null | cut -d ' ' -f 2) &&
+        [ "$(printf '%s\n%s\n' "$rust_wanted" "$found" | sort -V | head -n 1)" = "$rust_wanted" ]
+}
+
+# The Makefile extends the PATH in the same way, so a new installation of Rust works without a new shell.
+cargo_bin=${CARGO_HOME:-$HOME/.cargo}/bin
+[[ :$PATH: == *":$cargo_bin:"* ]] || PATH=$cargo_bin:$PATH
+
 missing=()    # descriptions for the user
 packages=()   # apt package names
 lacks() { missing+=("$1"); packages+=("${@:2}"); }
@@ -40,20 +52,33 @@ has "${CXX:-c++}" || lacks "a C++ compiler (for RocksDB)" g++
 has cc || lacks "a C compiler (for lz4 and the linker)" gcc libc6-dev
 has_libclang || lacks "libclang with its headers (for the RocksDB bindings)" libclang-dev
 has make || lacks "make" make
-# Only Linux has network namespaces. Elsewhere, or without root, the tests that need them report that they are skipped.
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has ip; then lacks "ip (for tests in network namespaces)" iproute2; fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && [ "$(id -u)" -eq 0 ] && ! has nft; then lacks "nft (for tests with NAT routers)" nftables; fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has bwrap; then lacks "bwrap (to confine native jobs)" bubblewrap; fi
-if [ "$want_tests" = yes ] && ! has minisign; then lacks "minisign (for tests of signed updates)" minisign; fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has xz; then lacks "xz (for tests of updates)" xz-utils; fi
-if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ] && ! has faketime; then lacks "faketime (for tests with wrong clocks)" faketime; fi
+has_rust || has rustup || has curl || lacks "curl (to download rustup)" curl ca-certificates
+# Without these packages, .tools/run-tests.sh skips a few tests.
+optional=()
+if [ "$want_tests" = yes ]; then
+    # Native jobs run the system's Python, and the other tests run the first one on the PATH.
+    { [ -x /usr/bin/python3 ] && python3 -c 'import ensurepip' 2>/dev/null; } || lacks "Python with venv (for tests of the SDK)" python3 python3-venv
+    has curl || lacks "curl (for tests of the API)" curl ca-certificates
+    has git || lacks "git (for tests of upgrades)" git
+    has minisign || lacks "minisign (for tests of signed updates)" minisign
+    has hledger || optional+=(hledger)
+    has tmux || optional+=(tmux)
+    has ssh-agent || optional+=(openssh-client)
+fi
+if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ]; then
+    has ss || lacks "ip and ss (for tests of the network)" iproute2
+    [ "$(id -u)" -ne 0 ] || has nft || lacks "nft (for tests with NAT routers)" nftables
+    has bwrap || lacks "bwrap (to confine native jobs)" bubblewrap
+    has perl || lacks "Perl (to run as a native job)" perl
+    has ps || lacks "ps and kill (for tests that signal processes)" procps
+    has xz || lacks "xz (for tests of updates)" xz-utils
+    has faketime || lacks "faketime (for tests with wrong clocks)" faketime
+fi
 if [ "${SOAK:-}" = 1 ]; then
     [ -x /usr/sbin/sshd ] || lacks "sshd (to compare --together with ssh)" openssh-server
     has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
     has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
     has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg
-    has xz || lacks "xz (to run as a native job)" xz-utils
-    has curl || lacks "curl (to read streams from the API)" curl
     has npm || lacks "npm (to install model clients and Playwright)" npm
     has chromium chromium-browser google-chrome || lacks "Chromium (to call a model from a page)" chromium
     compgen -G '/usr/lib/python3.*/test/test_concurrent_futures*' >/dev/null ||
@@ -61,10 +86,6 @@ if [ "${SOAK:-}" = 1 ]; then
     { has clang-14 && has wasm-ld-14 && [ -d /usr/include/wasm32-wasi ]; } ||
         lacks "clang 14 for WASI (to build SQLite)" clang-14 lld-14 wasi-libc libclang-rt-14-dev-wasm32
 fi
-
-# One test checks the exported journal with hledger. Without hledger, only that test cannot run.
-want_hledger=no
-if [ "$want_tests" = yes ] && ! has hledger; then want_hledger=yes; fi
 
 as_root() {
     if [ "$(id -u)" -eq 0 ]; then
@@ -74,6 +95,11 @@ as_root() {
     else
         die "root is needed for: $* (there is no sudo; run it as root)"
     fi
+}
+
+apt_install() {
+    as_root apt-get update -q >&2 &&
+        as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "$@" >&2
 }
 
 agreed() {
@@ -90,11 +116,10 @@ if [ ${#missing[@]} -gt 0 ]; then
     if has apt-get; then
         say "packages to install with apt: ${packages[*]}"
         agreed || die "nothing was installed; run with YES=1, or run: apt-get install ${packages[*]}"
-        as_root apt-get update -q >&2
-        as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends "${packages[@]}" >&2
+        apt_install "${packages[@]}" || die "apt could not install ${packages[*]}"
         has_libclang || die "apt installed ${packages[*]}, but libclang is still not found; set LIBCLANG_PATH to its folder"
     elif has dnf; then
-        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make iproute minisign bubblewrap xz"
+        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make curl git python3 perl procps-ng iproute nftables minisign bubblewrap xz libfaketime"
     elif has brew; then
         die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else
@@ -102,33 +127,32 @@ if [ ${#missing[@]} -gt 0 ]; then
     fi
 fi
 
-if [ "$want_hledger" = yes ]; then
-    say "hledger is missing (a test uses it to check the exported journal)"
-    if ! has apt-get; then
-        say "install it with your package manager or from https://hledger.org; until then, set MESH30K_WITHOUT_HLEDGER=1 for tests"
-    elif ! agreed; then
-        say "hledger was not installed; run: apt-get install hledger, or set MESH30K_WITHOUT_HLEDGER=1 for tests"
-    else
-        { as_root apt-get update -q && as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends hledger; } >&2 ||
-            say "apt could not install hledger; set MESH30K_WITHOUT_HLEDGER=1 to run the tests without it"
-    fi
+if [ ${#optional[@]} -gt 0 ] && has apt-get; then
+    say "optional packages to install with apt: ${optional[*]}"
+    { agreed && (apt_install "${optional[@]}"); } || say "they were not installed, so the tests that need them are skipped"
 fi
 
-if ! has cargo && [ -x "$HOME/.cargo/bin/cargo" ]; then
-    die "cargo is in $HOME/.cargo/bin, which is not on the PATH; run: . \"$HOME/.cargo/env\""
-fi
-has cargo || die "cargo is missing (Rust $rust_wanted or later); distribution packages are usually too old, so install it from https://rustup.rs"
-# `rustc --version` prints "rustc 1.95.0 (...)".
-rust_found=$(rustc --version | cut -d ' ' -f 2)
-if [ "$(printf '%s\n%s\n' "$rust_wanted" "$rust_found" | sort -V | head -n 1)" != "$rust_wanted" ]; then
-    die "Rust $rust_wanted or later is required, but found $rust_found; run: rustup update stable"
+# Asks, and then runs a command. $1 says why.
+offer() {
+    say "$1; to install it: $2"
+    agreed || die "it was not installed; run that command, or run again with YES=1"
+    eval "$2" >&2
+}
+
+if ! has_rust; then
+    if has rustup; then
+        install_rust="rustup default $rust_wanted"
+    else
+        install_rust="curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --default-toolchain $rust_wanted"
+    fi
+    offer "Rust $rust_wanted or later is missing" "$install_rust"
+    hash -r
+    has_rust || die "an older Rust is still in use; put $cargo_bin first on the PATH, and check \`rustup show\`"
 fi
 if [ "$want_tests" = yes ]; then
-    cargo fmt --version >/dev/null 2>&1 || die "rustfmt is missing; run: rustup component add rustfmt"
-    cargo clippy --version >/dev/null 2>&1 || die "clippy is missing; run: rustup component add clippy"
-    if ! cargo nextest --version >/dev/null 2>&1; then
-        say "cargo-nextest (the test runner) is missing; 'cargo install cargo-nextest --locked' takes a few minutes"
-        agreed || die "nothing was installed; run with YES=1, or run: cargo install cargo-nextest --locked"
-        cargo install cargo-nextest --locked >&2
-    fi
+    cargo fmt --version &>/dev/null || offer "rustfmt is missing" "rustup component add rustfmt"
+    cargo clippy --version &>/dev/null || offer "clippy is missing" "rustup component add clippy"
+    # .tools/run-tests.sh needs this output format.
+    [[ $(cargo nextest list --help 2>/dev/null) == *oneline* ]] ||
+        offer "cargo-nextest (the test runner) is missing or too old" "cargo install cargo-nextest --locked --force --version $nextest_version"
 fi
