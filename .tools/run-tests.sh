@@ -18,7 +18,7 @@ requirements() {
     requires 'root, for network namespaces with iproute2 and nftables' 'unshare --net sh -c "ip link && nft list tables"' \
         '^mesh30k-tests::it nat::' private::nat:: pool::shared_home::machines_ jepsen::short_schedule_
     requires 'root, to mount a small disk' 'unshare --mount mount -t tmpfs probe /tmp' \
-        chaos::full_disk:: pool::storage::full_disk_ pool::queue::task_waits_for_a_full_disk jepsen::short_schedule_
+        chaos::full_disk::full_disk_ pool::storage::full_disk_ pool::queue::task_waits_for_a_full_disk jepsen::short_schedule_
     requires 'bubblewrap, with permission to create user namespaces' 'bwrap --unshare-all --ro-bind / / true' "$native_jobs"
     requires 'bubblewrap 0.8' 'bwrap --unshare-user --disable-userns --ro-bind / / true' lifecycle::blocked_user_namespaces_
     requires 'permission to mount in a user namespace' 'unshare -rm true' limits::full_disk_is_the_failure_of_the_host

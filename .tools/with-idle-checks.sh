@@ -5,7 +5,7 @@
 #
 # The checks start when tests/src/program.rs creates the file $START_CHECKS_FILE, or else after the tests. Their output
 # follows that of the tests. Fails if the tests or the checks fail.
-# shellcheck disable=SC2317 # The second shell calls the functions.
+# shellcheck disable=SC2317,SC2329 # The second shell calls the functions.
 set -uo pipefail
 
 checks() { make --no-print-directory --keep-going verify doctests; }
