@@ -18,7 +18,7 @@ pub const MAX_CHAIN_NAME_BYTES: usize = 64;
 /// The underlying transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TransportKind {
-    /// TCP with Noise encryption and Yamux multiplexing, plus QUIC if the `quic` feature is enabled.
+    /// TCP with Noise encryption and Yamux multiplexing.
     #[default]
     Net,
     /// An in-process transport for tests, with the same encryption and multiplexing.

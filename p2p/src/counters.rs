@@ -91,9 +91,9 @@ counters! {
     LiveNode,
     /// Node-wide counters that are not specific to a lane.
     NodeCounters {
-        /// Number of bytes read from sockets, for all protocols. TCP/IP headers and QUIC are not counted.
+        /// Number of bytes read from sockets, for all protocols. TCP/IP headers are not counted.
         wire_bytes_in,
-        /// Number of bytes written to sockets, for all protocols. TCP/IP headers and QUIC are not counted.
+        /// Number of bytes written to sockets, for all protocols. TCP/IP headers are not counted.
         wire_bytes_out,
         /// Number of peers disconnected because their connection was no longer needed.
         idle_closed,

@@ -43,7 +43,7 @@ pub(crate) fn build(
             let sockets = MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
             secured(keypair, timeout, sockets)?
         }
-        TransportKind::Net => with_quic(config, net(keypair, timeout, &counters)?),
+        TransportKind::Net => net(keypair, timeout, &counters)?,
     };
     Ok(secured(keypair, timeout, circuits)?.or_transport(direct).map(|either, _| either.into_inner()).boxed())
 }
@@ -82,23 +82,6 @@ fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
     socket.set_tcp_user_timeout(Some(PROBE_AFTER + PROBE_EVERY * PROBES))?;
     socket
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES))
-}
-
-#[cfg(not(feature = "quic"))]
-fn with_quic(_config: &Config, carrier: Carrier) -> Carrier {
-    carrier
-}
-
-#[cfg(feature = "quic")]
-fn with_quic(config: &Config, carrier: Carrier) -> Carrier {
-    use libp2p::quic;
-    let mut quic_config = quic::Config::new(&config.keypair);
-    quic_config.handshake_timeout = config.timing.handshake;
-    quic::tokio::Transport::new(quic_config)
-        .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)))
-        .or_transport(carrier)
-        .map(|either, _| either.into_inner())
-        .boxed()
 }
 
 pub(crate) fn secured<T>(keypair: &Keypair, timeout: Duration, sockets: T) -> Result<Carrier, SpawnError>
