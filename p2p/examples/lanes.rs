@@ -50,7 +50,10 @@ fn report(what: &str, mut taken: Vec<Duration>, time: Duration) {
 }
 
 fn main() -> Outcome<()> {
-    let seconds = std::env::args().nth(1).map_or(Ok(2), |s| s.parse())?;
+    let seconds = match std::env::args().nth(1) {
+        Some(text) => text.parse()?,
+        None => 2,
+    };
     let time = Duration::from_secs(seconds);
     let (left, a, _a_events) = node(1)?;
     let (right, b, mut b_events) = node(2)?;

@@ -54,7 +54,10 @@ pub(crate) enum ExchangeError {
 
 /// Returns the TCP endpoint of a multiaddress, unless it could only lead to this machine, its link or many hosts.
 pub(crate) fn remote_socket(address: &Multiaddr) -> Option<SocketAddr> {
-    let ip = ip_of(address).filter(|_| !is_relayed(address))?;
+    if is_relayed(address) {
+        return None;
+    }
+    let ip = ip_of(address)?;
     let is_special = match ip {
         IpAddr::V4(ip) => ip.is_link_local() || ip.is_broadcast(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),

@@ -91,7 +91,7 @@ impl Deadlines {
                 due.push((*id, Expiry::Silence));
             }
         }
-        for (id, _) in due.iter() {
+        for (id, _) in &due {
             self.closed(*id);
         }
         due

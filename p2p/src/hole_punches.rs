@@ -69,8 +69,11 @@ impl HolePunches {
     /// Schedules the next attempt with a peer that has a circuit, or cancels it. The first attempt is due at once.
     pub(crate) fn plan(&mut self, now: Instant, peer: PeerId, is_wanted: bool) {
         let plan = self.plans.entry(peer).or_default();
-        let delay = plan.attempts.checked_sub(1).map_or(Duration::ZERO, |earlier| RETRY.delay(earlier));
-        plan.due = is_wanted.then(|| plan.due.unwrap_or(now + delay));
+        let delay = match plan.attempts {
+            0 => Duration::ZERO,
+            attempts => RETRY.delay(attempts - 1),
+        };
+        plan.due = if is_wanted { Some(plan.due.unwrap_or(now + delay)) } else { None };
     }
 
     pub(crate) fn dialled(&mut self, peer: &PeerId) {

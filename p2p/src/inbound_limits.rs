@@ -222,7 +222,9 @@ impl InboundSlots {
             self.evicted.push(evicted.ok_or(NoSlot::Connections)?);
         }
         self.on_end(&id);
-        self.assigned.extend(is_ordinary.then_some((id, remote)));
+        if is_ordinary {
+            self.assigned.insert(id, remote);
+        }
         Ok(())
     }
 
@@ -309,7 +311,10 @@ impl NetworkBehaviour for Behaviour {
         _: &Multiaddr,
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
-        let class = || ip_of(remote).map_or(PeerClass::Unregistered, |host| self.hosts.class(host, &self.classifier));
+        let class = || match ip_of(remote) {
+            Some(host) => self.hosts.class(host, &self.classifier),
+            None => PeerClass::Unregistered,
+        };
         self.inbound_slots
             .on_handshake(clock::now(), id, AddressPrefix::of(remote), class)
             .map_err(ConnectionDenied::new)

@@ -103,20 +103,22 @@ impl<B: NetworkBehaviour> NetworkBehaviour for MembersOnly<B> {
 
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         let shown = match event {
-            FromSwarm::ConnectionEstablished(opened) => self.serves(opened.connection_id).then(|| {
+            FromSwarm::ConnectionEstablished(opened) => {
+                if !self.serves(opened.connection_id) {
+                    return;
+                }
                 let other_established = self.others(opened.peer_id, opened.connection_id);
                 FromSwarm::ConnectionEstablished(ConnectionEstablished { other_established, ..opened })
-            }),
-            FromSwarm::ConnectionClosed(closed) => self.served.remove(&closed.connection_id).map(|peer| {
+            }
+            FromSwarm::ConnectionClosed(closed) => {
+                let Some(peer) = self.served.remove(&closed.connection_id) else { return };
                 let remaining_established = self.others(peer, closed.connection_id);
                 FromSwarm::ConnectionClosed(ConnectionClosed { remaining_established, ..closed })
-            }),
-            FromSwarm::AddressChange(change) => self.serves(change.connection_id).then_some(event),
-            _ => Some(event),
+            }
+            FromSwarm::AddressChange(change) if !self.serves(change.connection_id) => return,
+            _ => event,
         };
-        if let Some(event) = shown {
-            self.inner.on_swarm_event(event);
-        }
+        self.inner.on_swarm_event(shown);
     }
 
     fn on_connection_handler_event(&mut self, peer: PeerId, id: ConnectionId, event: THandlerOutEvent<Self>) {

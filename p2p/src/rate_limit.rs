@@ -146,7 +146,10 @@ impl RateLimits {
             Undecodable::Unknown => UNSUPPORTED_LIMIT,
             Undecodable::Malformed => MALFORMED_LIMIT,
         };
-        (0..=bytes / UNDECODABLE_UNIT_BYTES).try_for_each(|_| self.admit(&limit, remote).map(drop))
+        for _ in 0..=bytes / UNDECODABLE_UNIT_BYTES {
+            drop(self.admit(&limit, remote)?);
+        }
+        Ok(())
     }
 }
 

@@ -147,7 +147,10 @@ impl Relays {
         for (circuit, reservation) in self.connected.values_mut() {
             if self.wants_reservations && matches!(*reservation, Reservation::DueAt(at) if at <= now) {
                 let later = Reservation::DueAt(now + RESERVE_AGAIN);
-                *reservation = listen(circuit.clone()).map_or(later, Reservation::Listening);
+                *reservation = match listen(circuit.clone()) {
+                    Some(listener) => Reservation::Listening(listener),
+                    None => later,
+                };
             }
         }
     }

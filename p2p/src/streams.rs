@@ -124,7 +124,7 @@ impl Streams {
     /// Opens a stream on the best path. Fails if the path changes first, because the connection may be gone.
     pub(crate) async fn open(&self, peer: PeerId, protocol: StreamProtocol) -> Result<PeerStream, OpenStreamError> {
         let is_relayed = self.relayed_peers.borrow().contains(&peer);
-        let circuit_use = is_relayed.then(|| self.on_circuits.begin(peer));
+        let circuit_use = if is_relayed { Some(self.on_circuits.begin(peer)) } else { None };
         let mut control = if is_relayed { self.relayed.clone() } else { self.direct.clone() };
         tokio::select! {
             biased;
@@ -158,7 +158,7 @@ impl Incoming {
             next = self.relayed.next() => (next, true),
         };
         let (peer, stream) = next?;
-        let circuit_use = is_relayed.then(|| self.on_circuits.begin(peer));
+        let circuit_use = if is_relayed { Some(self.on_circuits.begin(peer)) } else { None };
         Some((peer, PeerStream { stream, circuit_use }))
     }
 }

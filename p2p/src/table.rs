@@ -233,8 +233,10 @@ impl Entry {
 
     /// Returns the peer's identify deadline, if it is still pending.
     fn identify_by(&self, time_limit: Duration) -> Option<Instant> {
-        let waiting = !self.verified && !self.overdue;
-        let since = self.connections.first().filter(|_| waiting).map(|first| first.since)?;
+        if self.verified || self.overdue {
+            return None;
+        }
+        let since = self.connections.first()?.since;
         Some(self.restarted_at.map_or(since, |restarted_at| restarted_at.max(since)) + time_limit)
     }
 }

@@ -374,7 +374,9 @@ impl Task {
     pub(crate) fn dial_failed(&mut self, peer: Option<PeerId>, purpose: Purpose, error: &DialError) {
         tracing::debug!(?peer, %error, "dial failed");
         let now = clock::now();
-        if let Some(peer) = peer.filter(|_| purpose.hole_punch.is_some()) {
+        if let Some(peer) = peer
+            && purpose.hole_punch.is_some()
+        {
             self.count().hole_punches_failed.one();
             return self.choose_path(now, peer);
         }

@@ -90,7 +90,9 @@ impl Task {
         let duplicate = self.table.established(peer, connection);
         // Closing either of two crossed circuits could break a transfer that has just begun.
         let keeps_both = self.table.has_crossed_circuits(&peer) && self.hub.streams.uses_circuit(&peer);
-        if let Some(duplicate) = duplicate.filter(|_| !keeps_both) {
+        if let Some(duplicate) = duplicate
+            && !keeps_both
+        {
             self.count().duplicates_closed.one();
             self.swarm.close_connection(duplicate);
         }
@@ -240,7 +242,7 @@ impl Task {
         // Like a validator, a peer that this node chose has a share that no other peer can use.
         let class = if self.redial.is_reserved(&from) { PeerClass::Validator } else { self.hub.classifier.of(&from) };
         let remote = Remote { peer: from, prefix: self.hub.directory.prefix(&from), class };
-        let token = name.as_ref().filter(|_| room).and_then(|_| self.validations.add(clock::now(), id.clone(), remote));
+        let token = if name.is_some() && room { self.validations.add(clock::now(), id.clone(), remote) } else { None };
         let (Some(topic), Some(token)) = (name, token) else {
             self.message_ids.on_dropped(clock::now(), &message);
             self.count().gossip_dropped.one();

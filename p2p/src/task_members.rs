@@ -198,7 +198,9 @@ impl Task {
                 let mut peers = BTreeSet::new();
                 for (peer, address) in found {
                     self.members.on_lan.add(peer, split_peer(address).0);
-                    peers.extend(self.members.published.contains_key(&peer).then_some(peer));
+                    if self.members.published.contains_key(&peer) {
+                        peers.insert(peer);
+                    }
                 }
                 for peer in peers {
                     self.dial_new_addresses(peer, self.members.on_lan.of(&peer));

@@ -146,7 +146,7 @@ impl Task {
     pub(crate) fn close_drained_circuits(&mut self, now: Instant) {
         let users = self.hub.streams.take_circuit_users();
         let replaced = self.table.replaced_circuits();
-        self.next_drain_check = (!replaced.is_empty()).then(|| now + DRAIN_CHECK);
+        self.next_drain_check = if replaced.is_empty() { None } else { Some(now + DRAIN_CHECK) };
         for (peer, id, replaced_at) in replaced {
             if replaced_at + DRAIN_CHECK <= now && !users.contains(&peer) {
                 self.swarm.close_connection(id);

@@ -58,7 +58,11 @@ impl Planned {
     pub(crate) fn established(&mut self, id: ConnectionId, endpoint: &ConnectedPoint) {
         let (ConnectedPoint::Dialer { address, .. } | ConnectedPoint::Listener { local_addr: address, .. }) = endpoint;
         let first_peer = address.iter().find_map(|part| if let Protocol::P2p(peer) = part { Some(peer) } else { None });
-        self.circuits.extend(first_peer.filter(|_| is_relayed(address)).map(|relay| (id, relay)));
+        if let Some(relay) = first_peer
+            && is_relayed(address)
+        {
+            self.circuits.insert(id, relay);
+        }
     }
 
     /// Records a closed connection. Returns whether this node closed it because it was idle.
@@ -90,7 +94,9 @@ impl Task {
         }
         self.relays.follow(&plan);
         for peer in &plan.relays {
-            if let Some(address) = self.table.direct_address(peer).filter(|_| self.hub.directory.is_up(peer)) {
+            if let Some(address) = self.table.direct_address(peer)
+                && self.hub.directory.is_up(peer)
+            {
                 self.relays.identified(now, *peer, address.clone(), false);
             }
         }

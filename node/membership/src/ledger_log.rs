@@ -56,7 +56,10 @@ impl Participants {
     fn log_changes(&self, old: &Self, log: &EventLog) {
         let record = |kind, node: &NodeId, state: &str, what: &str| {
             let name = self.members.get(node).or_else(|| old.members.get(node));
-            let name = name.map_or_else(|| format!("node {node}"), ToString::to_string);
+            let name = match name {
+                Some(name) => name.to_string(),
+                None => format!("node {node}"),
+            };
             log.info(kind, format!("node:{node}"), state, format!("{name} {what}"));
         };
         for node in self.members.keys().filter(|node| !old.members.contains_key(node)) {

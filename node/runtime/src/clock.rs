@@ -113,7 +113,10 @@ pub fn system_offset_us() -> i64 {
 /// Returns [`wall_us`] minus the boot clock.
 #[must_use]
 pub fn wall_offset_us() -> i64 {
-    NODE.get().map_or_else(system_offset_us, |node| node.offset_us.load(Ordering::Relaxed))
+    match NODE.get() {
+        Some(node) => node.offset_us.load(Ordering::Relaxed),
+        None => system_offset_us(),
+    }
 }
 
 fn system_us() -> i64 {
@@ -133,7 +136,10 @@ pub fn system_ms() -> u64 {
 /// node, and the system clock in other processes.
 #[must_use]
 pub fn wall_us() -> i64 {
-    NODE.get().map_or_else(system_us, |node| BootTimeUs::now().plus_us(node.offset_us.load(Ordering::Relaxed)).0)
+    match NODE.get() {
+        Some(node) => BootTimeUs::now().plus_us(node.offset_us.load(Ordering::Relaxed)).0,
+        None => system_us(),
+    }
 }
 
 /// Returns the wall-clock time in milliseconds since the Unix epoch (the unit of block time), or 0 before 1970.

@@ -138,7 +138,7 @@ impl Decoder {
         let kind = Kind::from_u8(byte).ok_or(FrameError::UnknownKind { kind: byte })?;
         let id = self.buffer.get_u64();
         let body = if body_bytes <= COPIED_BODY_BYTES {
-            let body = self.buffer.get(..body_bytes).map_or_else(Bytes::new, Bytes::copy_from_slice);
+            let body = Bytes::copy_from_slice(self.buffer.get(..body_bytes).unwrap_or_default());
             self.buffer.advance(body_bytes);
             body
         } else {

@@ -391,7 +391,8 @@ impl Server {
             }
             match link.poll_frame(cx) {
                 Poll::Ready(Ok(_)) if self.feeder.is_closed() => Poll::Ready(Step::Closed),
-                Poll::Ready(frame) => Poll::Ready(frame.map_or_else(Step::Ended, Step::Frame)),
+                Poll::Ready(Ok(frame)) => Poll::Ready(Step::Frame(frame)),
+                Poll::Ready(Err(error)) => Poll::Ready(Step::Ended(error)),
                 Poll::Pending => Poll::Pending,
             }
         })
@@ -452,13 +453,17 @@ impl Server {
         }
         let source = Arc::clone(&self.source);
         hub.activity.touch(self.peer);
-        let reply = is_request.then(|| Reply {
-            id: frame.id,
-            remote,
-            source: Arc::clone(&source),
-            back: Some(back.clone()),
-            _in_flight: hub.activity.begin(self.peer),
-        });
+        let reply = if is_request {
+            Some(Reply {
+                id: frame.id,
+                remote,
+                source: Arc::clone(&source),
+                back: Some(back.clone()),
+                _in_flight: hub.activity.begin(self.peer),
+            })
+        } else {
+            None
+        };
         let inbound = Inbound { peer: self.peer, body: frame.body, reply, remote, source };
         let refused = if is_request && *in_flight >= MAX_IN_FLIGHT {
             Some(inbound)

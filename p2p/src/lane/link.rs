@@ -197,9 +197,10 @@ impl<S> Link<S> {
     /// Reserves buffer space for a large frame once its length is known. Returns `false` if the budget is exhausted.
     fn reserve_for_frame(&mut self) -> bool {
         let bytes = self.decoder.frame_bytes();
-        let Some((held, progress, remote)) =
-            self.room.as_ref().filter(|_| bytes > SMALL_FRAME_BYTES && self.hold.is_none())
-        else {
+        if bytes <= SMALL_FRAME_BYTES || self.hold.is_some() {
+            return true;
+        }
+        let Some((held, progress, remote)) = &self.room else {
             return true;
         };
         self.hold = held.hold(progress, remote, bytes);

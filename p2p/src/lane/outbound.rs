@@ -430,7 +430,10 @@ async fn poll_step(link: &mut Link<PeerStream>, queue: &mut QueueReceiver, batch
             return Poll::Ready(Step::Broken(error));
         }
         if let Poll::Ready(frame) = link.poll_frame(cx) {
-            return Poll::Ready(frame.map_or_else(Step::Broken, Step::Frame));
+            return Poll::Ready(match frame {
+                Ok(frame) => Step::Frame(frame),
+                Err(error) => Step::Broken(error),
+            });
         }
         if link.has_capacity()
             && let Poll::Ready(taken) = queue.poll_recv_many(cx, batch, BATCH_FRAMES)

@@ -29,7 +29,7 @@ impl LossWatch {
     pub(super) fn observe(&mut self, now: TimeMs, delay_ms: u64, missing: impl IntoIterator<Item = NodeId>) {
         let is_running = self.observed.replace(now).is_some_and(|last| now.since_ms(last) <= PAUSE_MAX_MS);
         let deadline = now.plus_ms(if is_running { delay_ms } else { delay_ms.saturating_mul(RESTART_FACTOR) });
-        let known = |node: NodeId| self.lost_from.get(&node).copied().filter(|_| is_running);
+        let known = |node: NodeId| if is_running { self.lost_from.get(&node).copied() } else { None };
         self.lost_from = missing.into_iter().map(|node| (node, known(node).unwrap_or(deadline))).collect();
         self.reported.retain(|_, (_, at)| now.since_ms(*at) < REPEAT_MS);
     }

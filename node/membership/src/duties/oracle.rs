@@ -124,7 +124,10 @@ impl OracleScheduler {
             };
             let last_done = self.view.reported_at.get(&zone).copied().filter(|_| duty == Duty::Intensity);
             let next_at = retry.and_then(RetryState::next_at);
-            let subject = kind.map_or_else(|| zone.to_string(), |kind| format!("{zone} {kind}"));
+            let subject = match kind {
+                Some(kind) => format!("{zone} {kind}"),
+                None => zone.to_string(),
+            };
             DutyRow { duty, subject, state, last_done, next_at, note: note.to_owned() }
         };
         zones.chain(signals).map(row).collect()

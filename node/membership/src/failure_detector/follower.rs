@@ -62,9 +62,11 @@ async fn poll(
     let mut agreed = current.updated(&[&first], if first.restricts_like(&current) { 1 } else { quorum });
     let mut seconds: Vec<(NodeId, HealthBulletin)> = Vec::new();
     let mut asked = FuturesUnordered::new();
-    for other in others.iter().copied().filter(|_| !agreed.restricts_like(&first)) {
-        let known = last.get(&other).cloned();
-        asked.push(async move { (other, fetch(sectors.post(), other, known, false).await) });
+    if !agreed.restricts_like(&first) {
+        for &other in others {
+            let known = last.get(&other).cloned();
+            asked.push(async move { (other, fetch(sectors.post(), other, known, false).await) });
+        }
     }
     while !agreed.restricts_like(&first)
         && let Some((other, answer)) = asked.next().await

@@ -65,7 +65,10 @@ impl BreakerCommandStore {
             Scope::Cluster(cluster) if !roster.clusters.contains_key(&cluster) => {
                 Err(ApplyBreakerError::Unknown(scope))
             }
-            _ => self.merge(vec![signed], now)?.then_some(()).ok_or(ApplyBreakerError::Replaced(scope)),
+            _ => {
+                let is_new = self.merge(vec![signed], now)?;
+                if is_new { Ok(()) } else { Err(ApplyBreakerError::Replaced(scope)) }
+            }
         }
     }
 
@@ -80,8 +83,16 @@ impl BreakerCommandStore {
         let operators = self.operators()?;
         let mut book = self.book();
         let mut has_news = false;
-        let take = |signed| book.merge(signed, &chain, &operators, now).map(|is_new| has_news |= is_new);
-        let taken = orders.into_iter().try_for_each(take);
+        let mut taken = Ok(());
+        for signed in orders {
+            match book.merge(signed, &chain, &operators, now) {
+                Ok(is_new) => has_news |= is_new,
+                Err(error) => {
+                    taken = Err(error);
+                    break;
+                }
+            }
+        }
         if has_news {
             let lines: Vec<String> = book.all().iter().map(|signed| hex::encode(encode(signed))).collect();
             tokio::task::block_in_place(|| private_file::save(&self.path, &lines))?;

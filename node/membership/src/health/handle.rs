@@ -130,7 +130,9 @@ impl HealthHandle {
     pub(crate) fn on_sector_health(&self, now: TimeUs, sector: SectorId, health: SectorHealth, compares_orders: bool) {
         let mut state = self.state();
         state.mesh.on_health(now, sector, health);
-        state.to_compare.extend(compares_orders.then_some(sector));
+        if compares_orders {
+            state.to_compare.insert(sector);
+        }
     }
 
     /// Returns this node's health report for a sector that it coordinates. Returns `None` before the first check.

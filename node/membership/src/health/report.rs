@@ -54,12 +54,17 @@ pub(crate) fn journal(journal: &EventLog, old: &HealthView, new: &HealthView, or
                 format!("operator command: {}", order.reason)
             }
             _ if was_by_hand => "the operator's command has expired".to_owned(),
-            _ => row(new, scope).map_or_else(|| "the coordinator reports no failures".to_owned(), |row| row.reason),
+            _ => match row(new, scope) {
+                Some(row) => row.reason,
+                None => "the coordinator reports no failures".to_owned(),
+            },
         };
         let note = if state == BreakerState::Open { EventLog::warn } else { EventLog::info };
         note(journal, Breaker, scope, state, reason);
     }
-    if let Some(mode) = new.mode.filter(|_| new.mode != old.mode) {
+    if let Some(mode) = new.mode
+        && new.mode != old.mode
+    {
         let note = if mode > old.mode.unwrap_or(Mode::Full) { EventLog::warn } else { EventLog::info };
         note(journal, ModeChange, Scope::Global, mode, format!("{} of {} agents are active", new.active, new.counted));
     }

@@ -299,7 +299,10 @@ impl Registrar {
             let mut attached = 0;
             for id in record.iter().flat_map(|record| &record.agents).flat_map(|range| range.iter()) {
                 // The roster is faster to query, but may be one block behind.
-                let agent = roster.agents.get(&id).map_or_else(|| query::agent(state, id), |agent| Ok(Some(*agent)))?;
+                let agent = match roster.agents.get(&id) {
+                    Some(agent) => Some(*agent),
+                    None => query::agent(state, id)?,
+                };
                 if agent.is_some_and(|agent| agent.capabilities.contains(Capabilities::ATTACHED)) {
                     attached += 1;
                 } else {
@@ -354,7 +357,7 @@ impl Registrar {
             found.await.map(drop).map_err(|_| RegistrationError::NoValidator)?;
         }
         let transport = self.identity.transport_key();
-        let node = registration.node.is_none().then(|| {
+        let node = if registration.node.is_none() {
             let node = NodeRegistration {
                 transport_key: transport.public().0.to_vec(),
                 host_key: self.identity.host_keys().newest().host().public(),
@@ -363,8 +366,10 @@ impl Registrar {
                 region: self.profile.region,
                 is_volunteer: self.profile.is_volunteer,
             };
-            node.sign(&self.ledger.reader().context(), &self.account(), &transport)
-        });
+            Some(node.sign(&self.ledger.reader().context(), &self.account(), &transport))
+        } else {
+            None
+        };
         let kinds = self.profile.agents.get(..self.wanted(registration.agents_max)).unwrap_or_default();
         let agents = self.batch.after(registration.agents, registration.attached, &self.identity, kinds);
         self.submit_operation(registration, Operation::RegisterHost(RegisterHost { node, agents })).await

@@ -159,7 +159,9 @@ impl FreezeHandle {
         }
         if order.until.is_some() {
             let bars = self.0.ledger.freeze_bars()?;
-            bars.iter().try_for_each(|bar| bar.check(order.scope, now.to_ms())).map_err(FreezeError::Barred)?;
+            for bar in &bars {
+                bar.check(order.scope, now.to_ms()).map_err(FreezeError::Barred)?;
+            }
         }
         Ok(self.merge(order, now))
     }

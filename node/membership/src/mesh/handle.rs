@@ -242,6 +242,9 @@ impl MeshHandle {
 const NAMED_MAX: usize = 4;
 
 fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Option<String> {
+    if gone.is_empty() {
+        return None;
+    }
     let word = |host: &GoneHost| {
         let ms = u64::try_from(now.since_us(host.last_heartbeat) / 1_000).unwrap_or(0);
         format!("node {} for {}", host.host, SpanMs(ms))
@@ -252,8 +255,7 @@ fn offline_hosts_message(sector: SectorId, gone: &[GoneHost], now: TimeUs) -> Op
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    let said = || format!("sector {sector}: {agents} agents are on offline hosts: {}{more}", named.join(", "));
-    (!gone.is_empty()).then(said)
+    Some(format!("sector {sector}: {agents} agents are on offline hosts: {}{more}", named.join(", ")))
 }
 
 #[cfg(test)]

@@ -73,7 +73,10 @@ impl MeshHandle {
                 && filter.class.is_none_or(|class| agent.class == class)
         });
         // The state is known only after fetching, so a filter on it needs every agent's sector.
-        let limit = filter.limit.filter(|_| filter.state.is_none()).unwrap_or(usize::MAX);
+        let limit = match filter.limit {
+            Some(limit) if filter.state.is_none() => limit,
+            _ => usize::MAX,
+        };
         // Any attached agent may turn out to be detached, so only the others are certain to fill a row.
         let certain = wanted.clone().enumerate().filter(|(_, it)| !it.capabilities.contains(Capabilities::ATTACHED));
         let needed = certain.map(|(place, _)| place).nth(limit).unwrap_or(usize::MAX);

@@ -29,9 +29,9 @@ enum Reach {
 /// Returns the only online member that can be dialled from outside its LAN, if this node sees that the others need it.
 #[must_use]
 pub fn only_relay(members: &[Candidate], roster: &Roster, control: &Control) -> Option<NodeId> {
-    let published = |member: &Candidate| {
-        let node = roster.nodes.get(&member.node).filter(|_| member.is_reachable);
-        node.map(|node| node.record.addresses.clone()).unwrap_or_default()
+    let published = |member: &Candidate| match roster.nodes.get(&member.node) {
+        Some(node) if member.is_reachable => node.record.addresses.clone(),
+        _ => Vec::new(),
     };
     let addresses: Vec<Vec<String>> = members.iter().map(published).collect();
     let all = members.iter().zip(reaches(&addresses));

@@ -98,7 +98,10 @@ impl Seating<'_> {
         // A set whose members cannot vote would stop the ledger, so probe before every change.
         let probed = self.probe().await?;
         let plan = self.plan()?.filter(|plan| plan.iter().all(|node| probed.contains(node)));
-        let Some(validators) = plan.filter(|_| self.ledger.health().chain_status().leader == me) else { return Ok(()) };
+        let Some(validators) = plan else { return Ok(()) };
+        if self.ledger.health().chain_status().leader != me {
+            return Ok(());
+        }
         let others: Vec<NodeId> = current.0.iter().map(|seat| seat.node).filter(|node| Some(*node) != me).collect();
         if others.is_empty() || self.ledger.reader().is_operator(&self.control.local_peer_id())? {
             self.submit(SeatValidators { validators, approval: None }).await;

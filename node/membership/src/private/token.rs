@@ -147,7 +147,10 @@ impl FromStr for InvitationToken {
     /// Ignores whitespace, because mail and chat programs wrap long lines.
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let text: String = text.split_whitespace().collect();
-        let body = text.strip_prefix(PREFIX).filter(|_| text.len() <= TEXT_BYTES_MAX).ok_or(TokenError::Damaged)?;
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(TokenError::Damaged);
+        }
+        let body = text.strip_prefix(PREFIX).ok_or(TokenError::Damaged)?;
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| TokenError::Damaged)?;
         let (bytes, _) =
             bytes.split_last_chunk().filter(|(it, sum)| checksum(it) == **sum).ok_or(TokenError::Damaged)?;

@@ -24,7 +24,10 @@ impl Reachability {
         let is_ipv6 = |answer: &&DialBackResponse| answer.observed.is_some_and(|seen| seen.is_ipv6());
         let reached = answers.iter().filter(|answer| answer.is_reached).min_by_key(is_ipv6);
         let addresses = reached.map(|answer| question.addresses(answer.observed)).unwrap_or_default();
-        (!answers.is_empty()).then(|| Self { addresses, nat: nat(answers, own) })
+        if answers.is_empty() {
+            return None;
+        }
+        Some(Self { addresses, nat: nat(answers, own) })
     }
 }
 
@@ -36,8 +39,8 @@ fn nat(answers: &[DialBackResponse], own: &[IpAddr]) -> Option<NatKind> {
     let observed = answers.iter().filter_map(|answer| answer.observed);
     let (plain, mapped): (Vec<_>, Vec<_>) = observed.partition(|seen| own.contains(&seen.ip()));
     match (mapped.len(), mapped.iter().collect::<BTreeSet<_>>().len()) {
-        (0, _) => (!plain.is_empty()).then_some(NatKind::None),
-        (1, _) => None,
+        (0, _) if !plain.is_empty() => Some(NatKind::None),
+        (0 | 1, _) => None,
         (_, 1) => Some(NatKind::Cone),
         _ => Some(NatKind::Symmetric),
     }

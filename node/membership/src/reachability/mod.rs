@@ -177,7 +177,9 @@ impl DialBackClient {
         let ports: BTreeSet<u16> = self.control.listen_addresses().iter().filter_map(port_of).collect();
         let finding = self.measure(first, DialBackRequest::Ports(ports.iter().copied().collect())).await?;
         let is_shut_in = finding.addresses.is_empty() && finding.nat != Some(NatKind::None);
-        if let Some(&port) = ports.first().filter(|_| self.may_map_ports && is_shut_in)
+        if let Some(&port) = ports.first()
+            && self.may_map_ports
+            && is_shut_in
             && let Some(mapping) = (PortMapping { internal: port, external: port }).ask().await
         {
             return self.measure_mapped(first, mapping, kept).await.or(Some(finding));

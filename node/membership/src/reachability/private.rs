@@ -87,7 +87,7 @@ impl DialBackClient {
         }
         let own = &self.control.listen_addresses().iter().filter_map(ip_of).collect::<Vec<_>>();
         let findings = join_all(witnesses.iter().map(|(&network, peers)| {
-            let mapped = forwarded.filter(|_| network == IPV4_INTERNET).map(|it| vec![it.mapping.external]);
+            let mapped = if network == IPV4_INTERNET { forwarded.map(|it| vec![it.mapping.external]) } else { None };
             let question = DialBackRequest::Ports(mapped.unwrap_or_else(|| ports.iter().copied().collect()));
             async move {
                 let answers = join_all(peers.iter().map(|peer| self.ask(*peer, &question))).await;
@@ -166,7 +166,7 @@ fn conclude(
 ) -> Reachability {
     let nat = findings.last_key_value().and_then(|(_, widest)| widest.nat);
     let is_reached = findings.is_empty() || findings.values().any(|finding| !finding.addresses.is_empty());
-    let unconfirmed = unconfirmed.filter(|_| !findings.contains_key(&IPV4_INTERNET));
+    let unconfirmed = if findings.contains_key(&IPV4_INTERNET) { None } else { unconfirmed };
     let others: Vec<String> = findings.into_values().flat_map(|finding| finding.addresses).chain(unconfirmed).collect();
     Reachability { addresses: if is_reached { publishable(&others, local) } else { Vec::new() }, nat }
 }

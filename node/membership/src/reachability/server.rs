@@ -24,9 +24,9 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, control: &Co
             let pass = inbound.admit(&access::DIAL_BACK.quota).map_err(|over| over.to_string())?;
             let roster = ledger.reader().roster();
             let is_hub = roster.node_of(&control.local_peer_id()).is_some_and(|me| roster.is_hub(me));
-            (control.is_private() || is_hub || ledger.health().chain_status().is_validator)
-                .then_some(())
-                .ok_or("this node is not a validator or a hub")?;
+            if !(control.is_private() || is_hub || ledger.health().chain_status().is_validator) {
+                return Err("this node is not a validator or a hub".to_owned());
+            }
             let peer = control
                 .peer(&inbound.peer)
                 .filter(|peer| !peer.is_relayed())

@@ -183,7 +183,9 @@ impl Replica {
             let is_change = before != FencingToken::NONE && committed.position > before;
             match verified {
                 Ok(batch) => {
-                    taken.sent.extend(is_change.then(|| batch.batch().sent.wall));
+                    if is_change {
+                        taken.sent.push(batch.batch().sent.wall);
+                    }
                     batches.push((committed.position, batch));
                 }
                 Err(_) => taken.unsigned = taken.unsigned.saturating_add(1),

@@ -33,7 +33,10 @@ impl Replicas {
 
     /// Returns the newest committed sequence number of `host`. A feed has only that of this node, `me`.
     pub(super) fn committed(&self, sector: SectorId, host: NodeId, me: NodeId) -> u64 {
-        let fed = self.feeds.get(&sector).filter(|_| host == me).map_or(0, |feed| feed.committed);
+        let fed = match self.feeds.get(&sector) {
+            Some(feed) if host == me => feed.committed,
+            _ => 0,
+        };
         self.replicas.get(&sector).map_or(0, |replica| replica.registry().batches().newest_sequence(host)).max(fed)
     }
 
@@ -92,13 +95,17 @@ impl Replicas {
         self.replicas.retain(|sector, replica| {
             let stays =
                 self.kept.contains(sector) || replica.refreshed().is_some_and(|at| now.since_us(at) < UNUSED_US);
-            dropped.extend((!stays).then_some(*sector));
+            if !stays {
+                dropped.push(*sector);
+            }
             stays
         });
         self.feeds.retain(|sector, feed| {
             let refreshed = self.replicas.get(sector).and_then(Replica::refreshed);
             let stays = self.own.contains(sector) && !(self.kept.contains(sector) && refreshed > Some(feed.heard));
-            dropped.extend((!stays).then_some(*sector));
+            if !stays {
+                dropped.push(*sector);
+            }
             stays
         });
         dropped

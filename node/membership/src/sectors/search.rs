@@ -71,7 +71,7 @@ impl HostSearch {
         // A search by name waits for all sectors, so that the fastest sector cannot decide which owner a name means.
         let is_hurried = breadth == Breadth::Narrow && search.name.is_none();
         let mut registry = RegistryView::new();
-        let mut deadline = None;
+        let mut deadline: Option<Instant> = None;
         loop {
             let next = match deadline {
                 Some(deadline) => timeout_at(deadline, views.next()).await.ok().flatten(),
@@ -80,7 +80,9 @@ impl HostSearch {
             let Some(view) = next else { return registry };
             if let Some(view) = view {
                 registry = registry.with_sector(view);
-                deadline = deadline.or_else(|| is_hurried.then(|| Instant::now() + STRAGGLER_WAIT));
+                if is_hurried && deadline.is_none() {
+                    deadline = Some(Instant::now() + STRAGGLER_WAIT);
+                }
             }
         }
     }
@@ -128,7 +130,8 @@ impl HostSearch {
             (None, Some(hosts)) => {
                 Some(hosts.iter().flat_map(|host| roster.hosted_by(*host)).map(|agent| agent.cluster.sector).collect())
             }
-            (None, None) => (roster.sectors.len() <= FEW_SECTORS).then(|| roster.sectors.keys().copied().collect()),
+            (None, None) if roster.sectors.len() <= FEW_SECTORS => Some(roster.sectors.keys().copied().collect()),
+            (None, None) => None,
         };
         if let Some(named) = named {
             let limit = (limit as usize).max(FEW_SECTORS);

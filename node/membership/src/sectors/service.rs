@@ -161,7 +161,9 @@ impl SectorService {
     /// Subscribes to the topics of the replicated sectors and, unless this node is ordinary, to the summaries.
     async fn follow_topics(&mut self, control: &Control) {
         let mut wanted: BTreeSet<String> = self.handle.registry().kept().into_iter().map(lanes::topic_sector).collect();
-        wanted.extend((!self.is_ordinary).then(|| lanes::TOPIC_SUMMARY.to_owned()));
+        if !self.is_ordinary {
+            wanted.insert(lanes::TOPIC_SUMMARY.to_owned());
+        }
         // If the command queue is full, the next iteration retries.
         self.subscribed.retain(|topic| wanted.contains(topic) || control.unsubscribe(topic).is_err());
         for topic in wanted {
@@ -201,7 +203,7 @@ impl SectorService {
             return;
         }
         // The hub service redials the voters of this sector, with backoff.
-        let served = roster.nodes.get(&me).and_then(|node| node.record.sector).filter(|_| is_ordinary);
+        let served = if is_ordinary { roster.nodes.get(&me).and_then(|node| node.record.sector) } else { None };
         let mut wanted = BTreeSet::new();
         for cluster in roster.hosted_by(me).map(|agent| agent.cluster).collect::<BTreeSet<_>>() {
             if served != Some(cluster.sector) {
@@ -295,9 +297,7 @@ impl SectorService {
 
 /// Returns the number of concurrent coordinator lookups per node in a mesh of `nodes` nodes.
 fn concurrent_lookups(nodes: usize) -> usize {
-    MESH_REQUESTS_MAX
-        .checked_div(nodes)
-        .map_or(CONCURRENT_REQUESTS_MAX, |share| share.clamp(1, CONCURRENT_REQUESTS_MAX))
+    (MESH_REQUESTS_MAX / nodes.max(1)).clamp(1, CONCURRENT_REQUESTS_MAX)
 }
 
 async fn subscribe(control: &Control, topic: &str) -> bool {

@@ -38,7 +38,11 @@ impl StallWatch {
         let ((_, since), leader) = self.heard.replace((heard, now)).zip(leader)?;
         let stalled_us = self.stalled_us.entry(leader).or_default();
         *stalled_us += now.since_us(since).clamp(0, STEP_MAX_US);
-        (*stalled_us >= STALL_US).then(|| self.stalled_us.remove_entry(&leader))?.map(|(leader, _)| leader)
+        if *stalled_us < STALL_US {
+            return None;
+        }
+        self.stalled_us.remove(&leader);
+        Some(leader)
     }
 }
 

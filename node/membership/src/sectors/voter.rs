@@ -272,8 +272,12 @@ impl Voter {
         let is_later =
             |known: Coordinator| known.term > own.term && generation_of(known.term) == self.group.id().generation;
         let is_superseded = own.is_leader && self.sectors.coordinators().get(self.sector).is_some_and(is_later);
-        self.superseded_since = is_superseded.then_some(self.superseded_since.unwrap_or(now));
-        self.superseded_since.is_some_and(|since| now.since_us(since) >= STEP_DOWN_GRACE_US)
+        if !is_superseded {
+            self.superseded_since = None;
+            return false;
+        }
+        let since = *self.superseded_since.get_or_insert(now);
+        now.since_us(since) >= STEP_DOWN_GRACE_US
     }
 
     /// Suspends a leader that sends heartbeats but commits no leases, and publishes the group's offences.
@@ -357,10 +361,11 @@ impl Voter {
                 let voters = members::voters(&roster, self.sector);
                 let is_private = self.sectors.post().control().is_private();
                 let dialled = roster.nodes.keys().filter(|node| is_private || voters.contains(node));
-                dialled
-                    .copied()
-                    .filter(|node| !self.sectors.post().reaches(*node))
-                    .for_each(|gone| voter_state.coordinator.on_down(gone));
+                for &node in dialled {
+                    if !self.sectors.post().reaches(node) {
+                        voter_state.coordinator.on_down(node);
+                    }
+                }
                 if let Some(leased_until) = voter_state.state.leases().iter().map(|lease| lease.until).max() {
                     let agents = roster.clusters_of(self.sector).map(|cluster| cluster.agents.len() as u64).sum();
                     self.sectors
@@ -390,11 +395,12 @@ impl Voter {
             // A peer may have forged the replica's position, so replace the replica once this voter has caught up.
             let replaces = has_peer_updates && voter_state.state.leases().iter().any(|lease| lease.until > now);
             let have = if replaces { FencingToken::NONE } else { have };
-            (voter_state.state.applied() > have).then(|| SectorDelta::of(&voter_state.state, have))
+            if voter_state.state.applied() <= have {
+                return;
+            }
+            SectorDelta::of(&voter_state.state, have)
         };
-        if let Some(delta) = delta
-            && let Err(error) = self.sectors.registry().follow(delta, Trust::OwnVoter, now)
-        {
+        if let Err(error) = self.sectors.registry().follow(delta, Trust::OwnVoter, now) {
             tracing::warn!(%error, sector = %self.sector, "failed to update the sector replica from the local voter");
         }
     }

@@ -23,7 +23,10 @@ impl Roster {
     pub fn hubs_of<'a>(&'a self, node: NodeId, validators: &'a BTreeSet<NodeId>) -> impl Iterator<Item = NodeId> + 'a {
         let sectors = self.sectors.len() as u64;
         let own = self.nodes.get(&node).and_then(|node| node.record.sector);
-        let own = own.map_or_else(|| jump_hash(mix(node, 0), sectors), |sector| sector.0.into());
+        let own = match own {
+            Some(sector) => sector.0.into(),
+            None => jump_hash(mix(node, 0), sectors),
+        };
         // Choose among the other sectors, so that the one after `own` is not chosen twice as often.
         let outside = jump_hash(mix(node, 1), sectors.saturating_sub(1));
         let others = (outside..sectors.saturating_sub(1)).chain(0..outside);

@@ -124,14 +124,21 @@ pub fn install_panic_hook() {
 fn on_panic(info: &PanicHookInfo<'_>) {
     let thread = thread::current();
     let label = Label::current();
-    let task = label.map_or_else(|| thread.name().unwrap_or("unnamed"), |label| label.name);
+    let task = match label {
+        Some(label) => label.name,
+        None => thread.name().unwrap_or("unnamed"),
+    };
     let message = info.payload_as_str().unwrap_or("no message");
     let place = info.location().map(tracing::field::display);
     PANICS.with_label_values(&[task]).inc();
     // Skip the backtrace: symbolising it takes seconds, during which the other threads keep running.
     tracing::error!(task, place, "panicked: {message}");
     // A panic on the main thread would end the process eventually anyway.
-    if label.map_or(thread.name() == Some("main"), |label| label.then == OnPanic::EndProcess) {
+    let is_critical = match label {
+        Some(label) => label.then == OnPanic::EndProcess,
+        None => thread.name() == Some("main"),
+    };
+    if is_critical {
         end_process("a critical task failed; restart the node");
     }
 }

@@ -76,7 +76,10 @@ pub enum LogError {
 /// # Errors
 /// See [`LogError`].
 pub fn init(settings: &LogSettings, override_filter: Option<&str>) -> Result<(), LogError> {
-    let text = override_filter.map_or_else(|| filter(&settings.level), str::to_owned);
+    let text = match override_filter {
+        Some(text) => text.to_owned(),
+        None => filter(&settings.level),
+    };
     let terminal = std::io::stderr().is_terminal();
     let lines = Lines::to(std::io::stderr())?;
     let logger = subscriber(&text, is_json(settings.format, terminal), terminal, lines.clone())?;

@@ -117,10 +117,16 @@ impl Intake {
         let is_open = verdict.is_none();
         let is_of_today = age_ms < PERIOD_MS;
         let holds = verdict == Some(ConflictDecision::Upheld) && conflict.observation.warrants_quarantine();
-        self.held.extend(holds.then_some((agent, kind)));
-        self.recent.extend((is_open || age_ms < REPEAT_MS).then_some((agent, kind, ruling)));
+        if holds {
+            self.held.insert((agent, kind));
+        }
+        if is_open || age_ms < REPEAT_MS {
+            self.recent.insert((agent, kind, ruling));
+        }
         self.disputed.extend(receipt.map(|id| (id, kind)));
-        self.spent.extend(receipt.filter(|_| convicts || holds || verdict == Some(ConflictDecision::Released)));
+        if convicts || holds || verdict == Some(ConflictDecision::Released) {
+            self.spent.extend(receipt);
+        }
         count(&mut self.open, is_open);
         if !convicts {
             count(self.by_reporter.entry((conflict.reporter, ruling)).or_default(), is_open || is_of_today);

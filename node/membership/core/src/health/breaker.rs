@@ -111,8 +111,11 @@ impl Breaker {
         trips: impl FnOnce(&[TimeUs]) -> Option<BreakerCause>,
     ) {
         signals.failures.retain(|at| *at > self.evaluated_at && now.since_us(*at) < WINDOW_US);
-        self.healthy_since =
-            (signals.answers && !signals.has_unrecovered_failure).then(|| self.healthy_since.unwrap_or(now));
+        self.healthy_since = if signals.answers && !signals.has_unrecovered_failure {
+            Some(self.healthy_since.unwrap_or(now))
+        } else {
+            None
+        };
         let cause = match self.status.filter(|status| status.state() != BreakerState::Closed) {
             Some(status) => self.retry(now, status, &signals),
             None => {

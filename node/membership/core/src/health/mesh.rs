@@ -126,7 +126,7 @@ impl MeshMonitor {
             let counts = rules.census.hosts(sector).count() > 1 && !view.silent.contains(&sector);
             let opening = self.openings.entry(sector).or_default();
             opening.on_failure(now, status.since);
-            opening.began.filter(|_| counts && !view.manual_overrides.contains_key(&scope))
+            if counts && !view.manual_overrides.contains_key(&scope) { opening.began } else { None }
         };
         let failures: Vec<TimeUs> = rules.census.sectors().filter_map(opened).collect();
         let open = failures.len();
@@ -151,8 +151,12 @@ impl MeshMonitor {
 fn add(view: &mut HealthView, census: &HostWeights, sector: SectorId, health: &SectorHealth, is_silent: bool) {
     view.breakers.extend(&health.breakers);
     view.down.extend(&health.down);
-    view.slow.extend((!health.slow.is_empty()).then(|| (sector, health.slow.clone())));
-    view.silent.extend(is_silent.then_some(sector));
+    if !health.slow.is_empty() {
+        view.slow.insert(sector, health.slow.clone());
+    }
+    if is_silent {
+        view.silent.insert(sector);
+    }
     // A manually isolated sector does not count towards the mode, unless all sectors are isolated.
     let is_out = |sector| view.manual_overrides.contains_key(&Scope::Sector(sector));
     if is_out(sector) && !census.sectors().all(is_out) {

@@ -146,14 +146,17 @@ impl ModeSwitch {
         }
         let plain = Mode::of(active, counted, 0);
         let Some(mode) = self.mode else {
-            self.mode = (plain == Mode::Full || !is_young).then_some(plain);
+            if plain == Mode::Full || !is_young {
+                self.mode = Some(plain);
+            }
             return self.mode;
         };
         let called = mode.max(plain).min(Mode::of(active, counted, HYSTERESIS_PERCENT));
         self.pending = match self.pending {
             Some((next, since)) if next > mode && called > mode => Some((next.min(called), since)),
             Some((next, since)) if next < mode && called < mode => Some((next.max(called), since)),
-            _ => (called != mode).then_some((called, now)),
+            _ if called != mode => Some((called, now)),
+            _ => None,
         };
         if let Some((next, _)) = self.pending.take_if(|(_, since)| now.since_us(*since) >= DWELL_US) {
             self.mode = Some(next);

@@ -215,8 +215,13 @@ impl SectorMonitor {
             let is_sector = matches!(scope, Scope::Sector(_));
             let limit = if is_sector { thresholds.sector_failures } else { thresholds.cluster_failures };
             self.breakers.entry(scope).or_default().poll(now, signals, |failures| {
-                let cascade = (is_sector && is_cascade(now, failures, counted.len())).then_some(BreakerCause::Cascade);
-                (failures.len() > limit).then_some(BreakerCause::Failures(failures.len() as u64)).or(cascade)
+                if failures.len() > limit {
+                    Some(BreakerCause::Failures(failures.len() as u64))
+                } else if is_sector && is_cascade(now, failures, counted.len()) {
+                    Some(BreakerCause::Cascade)
+                } else {
+                    None
+                }
             });
         }
     }

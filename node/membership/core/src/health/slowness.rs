@@ -22,7 +22,7 @@ impl Slowness {
     pub(super) fn observe(&mut self, delay_us: u64) {
         let mut sorted = Vec::from_iter(self.baseline_us.iter().copied());
         sorted.sort_unstable();
-        let median = sorted.get(sorted.len() / 2).filter(|_| sorted.len() >= HISTORY_MIN);
+        let median = if sorted.len() >= HISTORY_MIN { sorted.get(sorted.len() / 2) } else { None };
         let is_above = median.is_some_and(|us| delay_us > us.saturating_add(RISE_MIN_US.max(*us)));
         self.streak = if is_above { self.streak.saturating_add(1) } else { 0 };
         if !is_above || self.streak > REBASELINE_AFTER_REPORTS {

@@ -47,7 +47,10 @@ impl HealthView {
     /// Returns [`Restricted::Mode`] with the violated rule.
     pub fn admit(&self, demand: &Demand) -> Result<(), Restricted> {
         let Some(mode) = self.mode else { return Ok(()) };
-        mode.forbids(demand, self.has_second_operator).map_or(Ok(()), |rule| Err(Restricted::Mode { mode, rule }))
+        match mode.forbids(demand, self.has_second_operator) {
+            Some(rule) => Err(Restricted::Mode { mode, rule }),
+            None => Ok(()),
+        }
     }
 
     /// Checks that a request may be sent to a sector or cluster.
@@ -61,11 +64,14 @@ impl HealthView {
         let sector = if let Scope::Cluster(cluster) = to { Some(Scope::Sector(cluster.sector)) } else { None };
         // In a moderately degraded or worse mode, do not risk requests on half-open sectors or clusters.
         let may_try = |scope| scope == Scope::Global || self.mode < Some(Mode::DegradedModerate);
-        iter::once(Scope::Global).chain(sector).chain([to]).try_for_each(|scope| match self.state(scope) {
-            BreakerState::Closed => Ok(()),
-            BreakerState::HalfOpen if may_try(scope) && sample.is_multiple_of(TRIAL_ONE_IN) => Ok(()),
-            state => Err(Restricted::Breaker { scope, state }),
-        })
+        for scope in iter::once(Scope::Global).chain(sector).chain([to]) {
+            match self.state(scope) {
+                BreakerState::Closed => {}
+                BreakerState::HalfOpen if may_try(scope) && sample.is_multiple_of(TRIAL_ONE_IN) => {}
+                state => return Err(Restricted::Breaker { scope, state }),
+            }
+        }
+        Ok(())
     }
 
     /// Returns the breaker that blocks all requests to a cluster, if any.

@@ -100,7 +100,7 @@ impl HubRotation {
         if is_lease_overdue || is_commit_overdue {
             // Compare only what was overdue. The other value advances between any two polls.
             let lease = if is_lease_overdue { progress.lease } else { FencingToken::new(u64::MAX, u64::MAX) };
-            let committed = progress.committed.filter(|_| is_commit_overdue);
+            let committed = if is_commit_overdue { progress.committed } else { None };
             self.suspect = Some((hub, FeedProgress { lease, committed }));
         }
         if is_lease_overdue || is_commit_overdue || is_over {

@@ -140,8 +140,10 @@ impl Lease {
         }
         let takes_over = self.until.plus_us(DEPUTY_MARGIN_US);
         let ends = takes_over.plus_us(self.until.since_us(self.from));
-        let deputy = self.deputy.filter(|_| now >= takes_over && now < ends)?;
-        Some((deputy, Tenure { fencing: self.fencing, rank: Rank::Deputy }))
+        if now < takes_over || now >= ends {
+            return None;
+        }
+        Some((self.deputy?, Tenure { fencing: self.fencing, rank: Rank::Deputy }))
     }
 
     /// Returns the next time after `now` at which [`Self::holder`] may change.

@@ -45,7 +45,7 @@ impl LeadCounts {
         let mut loads = Self::default();
         for lease in leases.iter().filter(|lease| lease.until > now) {
             bump(&mut loads.leads, lease.lead);
-            for deputy in lease.deputy {
+            if let Some(deputy) = lease.deputy {
                 bump(&mut loads.deputies, deputy);
             }
         }
@@ -130,7 +130,7 @@ impl LeaseManager {
             let Some((lead, from)) = self.next_lead(*cluster, old, &loads, (now, renew_us)) else { continue };
             let deputy = self.next_deputy(*cluster, lead, old, &loads, now);
             bump(&mut loads.leads, lead);
-            for deputy in deputy {
+            if let Some(deputy) = deputy {
                 bump(&mut loads.deputies, deputy);
             }
             grants.push(LeaseGrant { cluster: *cluster, lead, deputy, from, until: now.plus_us(LEASE_US), after });
@@ -185,7 +185,10 @@ impl LeaseManager {
             // A negative age shows that mesh time has gone back.
             let due = !(-LEASE_US..renew_us).contains(&since_granted_us(old, now));
             // Backdate the renewal, so that a node with a slightly slow clock sees no gap between the leases.
-            return due.then(|| (old.lead, old.from.max(now.plus_us(-LEASE_US)).min(now)));
+            if !due {
+                return None;
+            }
+            return Some((old.lead, old.from.max(now.plus_us(-LEASE_US)).min(now)));
         }
         if old.excludes_others(now) {
             return None;

@@ -60,7 +60,8 @@ impl OfflineLog {
         for (host, (_, state)) in self.hosts.iter().filter(|(_, (changed, _))| *changed > version) {
             match state {
                 Some(gone) => changes.gone.push(*gone),
-                None => changes.returned.extend((version > 0).then_some(*host)),
+                None if version > 0 => changes.returned.push(*host),
+                None => {}
             }
         }
         changes

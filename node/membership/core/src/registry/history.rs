@@ -186,7 +186,7 @@ impl<const N: usize> Ring<N> {
 
     fn put(&mut self, index: u32, sample: Sample) {
         let place = (index as usize).checked_rem(N).unwrap_or(0);
-        for slot in self.samples.get_mut(place) {
+        if let Some(slot) = self.samples.get_mut(place) {
             *slot = sample;
         }
     }

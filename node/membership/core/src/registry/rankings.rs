@@ -37,8 +37,8 @@ impl Rankings {
             return;
         }
         let mut is_changed = vec![false; records.len()];
-        for slot in changed.iter() {
-            for flag in is_changed.get_mut(*slot) {
+        for slot in changed {
+            if let Some(flag) = is_changed.get_mut(*slot) {
                 *flag = true;
             }
         }

@@ -211,7 +211,10 @@ impl Registry {
             if let Some(record) = self.record_of(registration.agent) {
                 // Share unchanged records with the previous view.
                 let old = self.view.get(registration.agent).filter(|old| ***old == record);
-                view.records.push(old.map_or_else(|| Arc::new(record), Arc::clone));
+                view.records.push(match old {
+                    Some(old) => Arc::clone(old),
+                    None => Arc::new(record),
+                });
             } else {
                 let count = unreported.entry(registration.cluster.index).or_insert(0);
                 *count = count.saturating_add(1);

@@ -90,7 +90,10 @@ impl SeatPlanner {
             || self.has_better_spare(now);
         let seats = if has_three { PRIVATE_VALIDATORS } else { 1 };
         let chosen: BTreeSet<NodeId> = eligible.iter().take(seats).map(|(it, _)| it.node).collect();
-        (must_change && chosen != current).then(|| chosen.into_iter().collect())
+        if !must_change || chosen == current {
+            return None;
+        }
+        Some(chosen.into_iter().collect())
     }
 
     /// Returns whether another validator's plan is as good as this node's own. The two may choose different spares.

@@ -91,7 +91,11 @@ impl Dispatcher {
         if opened.as_ref().is_err_and(is_garbage) {
             inbound.blame();
         }
-        let admitted = inbound.admit(&opened.as_ref().map_or(&access::CONTROL_STALE, rule_of).quota);
+        let rule = match &opened {
+            Ok(message) => rule_of(message),
+            Err(_) => &access::CONTROL_STALE,
+        };
+        let admitted = inbound.admit(&rule.quota);
         let Inbound { peer, reply, .. } = inbound;
         let permit = match admitted {
             Ok(permit) => permit,
@@ -270,12 +274,12 @@ impl Dispatcher {
         let now = self.post.now();
         let Some(batch) = self.verified(signed) else { return };
         let home = assigned_cluster(&self.post.roster().load(), host, sector);
-        let batch = match home.filter(|_| !self.sectors.is_retired()) {
-            Some(home) => match self.lead_relays.take(home, batch, now) {
+        let batch = match home {
+            Some(home) if !self.sectors.is_retired() => match self.lead_relays.take(home, batch, now) {
                 Some(batch) => batch,
                 None => return,
             },
-            None => batch,
+            _ => batch,
         };
         if let Some(voter_state) = self.sectors.voter_groups().state(sector)
             && self.sectors.voter_groups().coordinated().contains(&sector)
@@ -299,7 +303,10 @@ impl Dispatcher {
     fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
         let now = self.post.now();
         let leads = self.sectors.leases().lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
-        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector).filter(|_| leads) else { return };
+        if !leads {
+            return;
+        }
+        let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
         if is_cleared {
             voter_state.lock().coordinator.on_seen(host, now);
         } else if !self.post.reaches(host) {
