@@ -10,6 +10,7 @@ use libp2p::PeerId;
 use libp2p::swarm::ConnectionId;
 
 use crate::clock::Instant;
+use crate::logging::peer_span;
 use crate::table::OWN_STALL;
 
 /// Time for which a newly admitted peer keeps its guest connection, so that it receives the admission's response.
@@ -86,8 +87,16 @@ impl Deadlines {
                 one.silent_at = Some(now + silence);
             }
             if one.close_at.is_some_and(|at| at <= now) {
+                let _span = peer_span(&one.peer).entered();
+                if one.is_guest {
+                    tracing::debug!("closing guest connection: its time is over, or the peer has become a member");
+                } else {
+                    tracing::debug!("closing connection: the peer is no longer a member");
+                }
                 due.push((*id, Expiry::Membership));
             } else if one.silent_at.is_some_and(|at| at <= now) {
+                let _span = peer_span(&one.peer).entered();
+                tracing::debug!("closing connection: the peer does not answer pings");
                 due.push((*id, Expiry::Silence));
             }
         }

@@ -23,6 +23,7 @@ use crate::clock::{self, Instant};
 use crate::config::{Config, Limits};
 use crate::guest_eviction::{self, Guest};
 use crate::known_hosts::KnownHosts;
+use crate::logging::peer_span;
 use crate::prefix_eviction::replace_crowded;
 use crate::remote::{PeerClass, PeerClassifier, Remote, is_limited_prefix};
 use crate::shares::{Pool, Shares};
@@ -126,10 +127,12 @@ impl InboundSlots {
         };
         let alike = || self.handshakes.values().filter(|(class, _)| *class == kept_for);
         if alike().count() >= self.handshakes_max || alike().filter(|(_, of)| *of == prefix).count() >= at_once_max {
+            tracing::debug!(?prefix, limit = self.handshakes_max, prefix_limit = at_once_max, "handshake pool is full");
             return Err(NoSlot::Handshakes);
         }
         let in_minute = self.of_minute.entry((kept_for, prefix)).or_default();
         if *in_minute >= in_minute_max {
+            tracing::debug!(?prefix, limit_per_minute = in_minute_max, "handshake rate limit reached");
             return Err(NoSlot::Handshakes);
         }
         *in_minute = in_minute.saturating_add(1);
@@ -153,6 +156,8 @@ impl InboundSlots {
             pool.add(&remote(*peer, *prefix), 1);
         }
         if !pool.take(&remote(peer, prefix), 1) {
+            let _span = peer_span(&peer).entered();
+            tracing::debug!(?prefix, open = self.connections.len(), limits = ?self.shares, "no free inbound slot");
             return Err(NoSlot::Connections);
         }
         self.connections.insert(id, (peer, prefix));
@@ -289,7 +294,12 @@ impl Behaviour {
             return Ok(());
         }
         self.counted.retain(|_, other| !self.reserved.contains(other) && !self.topology.is_assigned(other));
-        if self.counted.len() < self.connections_max { Ok(()) } else { Err(ConnectionDenied::new(NoSlot::Total)) }
+        if self.counted.len() < self.connections_max {
+            return Ok(());
+        }
+        let _span = peer_span(peer).entered();
+        tracing::debug!(open = self.counted.len(), limit = self.connections_max, "refused connection: limit reached");
+        Err(ConnectionDenied::new(NoSlot::Total))
     }
 
     /// Records a peer's IP address. Handshakes from that address can then use the capacity reserved for the peer's
@@ -392,6 +402,8 @@ impl NetworkBehaviour for Behaviour {
     fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<Self::ToSwarm, THandlerInEvent<Self>>> {
         // The swarm polls its behaviours after each new connection, so no waker is needed.
         let Some((peer_id, id)) = self.inbound_slots.evicted.pop() else { return Poll::Pending };
+        let _span = peer_span(&peer_id).entered();
+        tracing::debug!("closing connection: evicted for another peer at the inbound connection limit");
         Poll::Ready(ToSwarm::CloseConnection { peer_id, connection: CloseConnection::One(id) })
     }
 }

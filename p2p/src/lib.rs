@@ -120,6 +120,7 @@ mod identity;
 mod inbound_limits;
 mod known_hosts;
 mod lane;
+mod logging;
 mod members_only;
 mod message_ids;
 mod metrics;
@@ -165,6 +166,7 @@ pub use lane::{
 };
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
+pub use logging::peer_span;
 pub use rate_limit::{Permit, RateLimit, RateLimitError};
 pub use redial::MAX_TARGETS;
 pub use remote::{PeerClass, PeerClassifier};

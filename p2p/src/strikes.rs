@@ -54,6 +54,7 @@ impl Strikes {
     pub(crate) fn refuse(&mut self, now: Instant, peer: PeerId) {
         self.records.remove(&peer);
         self.under_review.remove(&peer);
+        tracing::debug!(duration = ?self.refusal, "ban started");
         self.refused_until.insert(peer, now + self.refusal);
     }
 
@@ -66,6 +67,7 @@ impl Strikes {
             return self.refuse(now, peer);
         }
         self.under_review.remove(&peer);
+        tracing::debug!(duration = ?pause, "ban started");
         self.refused_until.insert(peer, now + pause);
     }
 

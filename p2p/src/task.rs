@@ -30,11 +30,12 @@ use crate::events::{Event, Refusal};
 use crate::gossip::{self, ChainTopics, PendingValidations, STRIKE_SCORE};
 use crate::hole_punches::{HolePunches, Permits};
 use crate::lane::hub::Hub;
+use crate::logging::{peer_span, with_causes};
 use crate::message_ids::MessageIds;
 use crate::redial::{Redial, Target};
 use crate::relays::Relays;
 use crate::streams::Incoming;
-use crate::strikes::Strikes;
+use crate::strikes::{MAX_STRIKES, Strikes};
 use crate::table::Table;
 use crate::task_members::{MemberAddresses, Members, Route};
 use crate::task_paths::Exchanged;
@@ -282,14 +283,19 @@ impl Task {
             self.report_validation(&pending.message, &pending.from.peer, gossip::ValidationResult::Ignore);
         }
         for peer in self.strikes.expired_bans(now) {
+            let _span = peer_span(&peer).entered();
+            tracing::debug!("ban expired");
             self.swarm.behaviour_mut().refused.unblock_peer(peer);
             self.services().gossip.set_application_score(&peer, 0.0);
         }
         for peer in self.strikes.truncated(now) {
+            let _span = peer_span(&peer).entered();
             self.count().truncated_frames.one();
-            self.strike(now, peer);
+            self.strike(now, peer, Violation::Truncated);
         }
         for peer in self.table.unidentified(now) {
+            let _span = peer_span(&peer).entered();
+            tracing::debug!(timeout = ?self.timing.identify, "refused peer: it did not identify its network in time");
             self.count().unidentified.one();
             self.strikes.refuse_silent(now, peer, self.timing.identify);
             self.disconnect(peer, Refusal::Unidentified);
@@ -372,7 +378,8 @@ impl Task {
     }
 
     pub(crate) fn dial_failed(&mut self, peer: Option<PeerId>, purpose: Purpose, error: &DialError) {
-        tracing::debug!(?peer, %error, "dial failed");
+        let _span = peer.map(|peer| peer_span(&peer).entered());
+        tracing::debug!(reason = with_causes(error), "dial failed");
         let now = clock::now();
         if let Some(peer) = peer
             && purpose.hole_punch.is_some()
@@ -399,6 +406,7 @@ impl Task {
     }
 
     fn on_report(&mut self, report: Report) {
+        let _span = peer_span(&report.peer).entered();
         let now = clock::now();
         match report.violation {
             // Ignore duplicate reports. Each of the peer's streams reports the same stall, and some reports arrive
@@ -409,14 +417,17 @@ impl Task {
                 self.strikes.refuse_silent(now, report.peer, STALLED_PAUSE);
                 self.disconnect(report.peer, Refusal::Stalled);
             }
-            Violation::Garbage | Violation::Unexpected | Violation::Misbehaviour => self.strike(now, report.peer),
+            Violation::Garbage | Violation::Unexpected | Violation::Misbehaviour => {
+                self.strike(now, report.peer, report.violation)
+            }
             Violation::Truncated if self.table.is_connected(&report.peer) => self.strikes.review(now, report.peer),
             Violation::Truncated => {}
         }
     }
 
-    fn strike(&mut self, now: Instant, peer: PeerId) {
+    fn strike(&mut self, now: Instant, peer: PeerId, violation: Violation) {
         let (count, enough) = self.strikes.strike(now, peer);
+        tracing::debug!(?violation, strikes = count, limit = MAX_STRIKES, "peer violated the protocol");
         self.services().gossip.set_application_score(&peer, STRIKE_SCORE * f64::from(count));
         if enough {
             self.count().peers_refused.one();

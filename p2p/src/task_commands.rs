@@ -9,6 +9,7 @@ use crate::clock;
 use crate::command::Command;
 use crate::error::{CommandError, PublishError};
 use crate::gossip::{self, MAX_GOSSIP_BYTES, Token, ValidationResult};
+use crate::logging::peer_span;
 use crate::redial::Target;
 use crate::task::{DialOutcome, Purpose, Task};
 use crate::transport;
@@ -123,6 +124,8 @@ impl Task {
             return;
         };
         if validation == ValidationResult::Reject {
+            let _span = peer_span(&pending.from.peer).entered();
+            tracing::debug!("lowering the gossip score: the peer forwarded an invalid message");
             self.count().gossip_rejected.one();
         }
         self.report_validation(&pending.message, &pending.from.peer, validation);

@@ -12,6 +12,7 @@ use crate::clock;
 use crate::directory::Direction;
 use crate::events::{EVENT_RESERVE, Event, Refusal};
 use crate::gossip::ValidationResult;
+use crate::logging::{peer_span, with_causes};
 use crate::remote::{PeerClass, Remote};
 use crate::table::{Closed, Connection};
 use crate::task::Task;
@@ -27,24 +28,29 @@ impl Task {
     pub(crate) fn on_connection(&mut self, event: SwarmEvent<BehaviourEvent>) {
         match event {
             SwarmEvent::ConnectionEstablished { peer_id, connection_id, endpoint, .. } => {
+                let _span = peer_span(&peer_id).entered();
                 let is_dialer = matches!(endpoint, ConnectedPoint::Dialer { role_override: Endpoint::Dialer, .. });
                 let direction = if is_dialer { Direction::Outbound } else { Direction::Inbound };
                 let (address, _) = split_peer(endpoint.get_remote_address().clone());
                 let address = if endpoint.is_relayed() { through_any_relay() } else { address };
+                tracing::debug!(%address, ?direction, "connection established");
                 self.planned.established(connection_id, &endpoint);
                 self.on_established(peer_id, connection_id, direction, address);
             }
             SwarmEvent::ConnectionClosed { peer_id, connection_id, cause, .. } => {
+                let _span = peer_span(&peer_id).entered();
                 let cause = cause.as_ref().map(tracing::field::display);
-                tracing::debug!(peer = %peer_id, cause, "connection closed");
+                tracing::debug!(cause, "connection closed");
                 self.on_closed(peer_id, connection_id);
             }
             SwarmEvent::OutgoingConnectionError { connection_id, peer_id, error } => {
                 let purpose = self.dials.remove(&connection_id).unwrap_or_default();
                 self.dial_failed(peer_id, purpose, &error);
             }
-            SwarmEvent::IncomingConnectionError { error, send_back_addr, .. } => {
-                tracing::debug!(%error, address = %send_back_addr, "inbound connection failed");
+            SwarmEvent::IncomingConnectionError { error, send_back_addr, peer_id, .. } => {
+                // The peer is unknown until the handshake has ended.
+                let _span = peer_id.map(|peer| peer_span(&peer).entered());
+                tracing::debug!(reason = with_causes(&error), address = %send_back_addr, "inbound connection failed");
                 self.count().inbound_failures.one();
             }
             // A reservation at a relay is not worth an event.
@@ -93,6 +99,7 @@ impl Task {
         if let Some(duplicate) = duplicate
             && !keeps_both
         {
+            tracing::debug!("closing connection: it duplicates another");
             self.count().duplicates_closed.one();
             self.swarm.close_connection(duplicate);
         }
@@ -146,6 +153,7 @@ impl Task {
     pub(crate) fn on_service(&mut self, event: ServicesEvent) {
         match event {
             ServicesEvent::Identify(identify::Event::Received { peer_id, connection_id, info }) => {
+                let _span = peer_span(&peer_id).entered();
                 self.on_observed(peer_id, connection_id, &info.observed_addr);
                 self.on_identified(peer_id, info);
             }
@@ -155,6 +163,8 @@ impl Task {
                     self.members.deadlines.answered(ping.connection, clock::now() + self.timing.member_silence);
                 }
                 if self.table.pinged(&ping.peer, ping.connection, ping.result.ok()) {
+                    let _span = peer_span(&ping.peer).entered();
+                    tracing::debug!("closing connection: the peer does not answer pings");
                     self.count().ping_timeouts.one();
                     self.swarm.close_connection(ping.connection);
                 }
@@ -170,7 +180,8 @@ impl Task {
                 self.on_subscription(peer_id, topic, false);
             }
             ServicesEvent::Gossip(gossipsub::Event::SlowPeer { peer_id, .. }) => {
-                tracing::debug!(peer = %peer_id, "dropped gossip messages for a slow peer");
+                let _span = peer_span(&peer_id).entered();
+                tracing::debug!("dropped gossip messages for a slow peer");
             }
             _ => {}
         }
@@ -179,7 +190,8 @@ impl Task {
     fn on_identified(&mut self, peer: PeerId, info: identify::Info) {
         if info.protocol_version != self.protocol_version {
             self.count().foreign_chain.one();
-            let theirs = info.protocol_version.chars().take(MAX_SHOWN_CHARS).collect();
+            let theirs: String = info.protocol_version.chars().take(MAX_SHOWN_CHARS).collect();
+            tracing::debug!(?theirs, ours = ?self.protocol_version, "refused peer: it belongs to another network");
             self.refuse(clock::now(), peer, Refusal::ForeignChain { theirs });
             return;
         }
@@ -195,6 +207,11 @@ impl Task {
     fn note_version(&mut self, peer: PeerId, version: Option<crate::Version>) {
         let was_usable = self.hub.directory.is_usable(&peer, self.hub.version);
         if self.table.set_version(&peer, version) {
+            if let Some(version) = version
+                && let Err(reason) = self.hub.version.check(version)
+            {
+                tracing::debug!(%reason, "peer has an incompatible version");
+            }
             self.refresh(&peer);
         }
         if was_usable != self.hub.directory.is_usable(&peer, self.hub.version) {
@@ -244,6 +261,8 @@ impl Task {
         let remote = Remote { peer: from, prefix: self.hub.directory.prefix(&from), class };
         let token = if name.is_some() && room { self.validations.add(clock::now(), id.clone(), remote) } else { None };
         let (Some(topic), Some(token)) = (name, token) else {
+            let _span = peer_span(&from).entered();
+            tracing::debug!(is_queue_full = !room, "dropped gossip message: too many await validation");
             self.message_ids.on_dropped(clock::now(), &message);
             self.count().gossip_dropped.one();
             self.report_validation(id, &from, ValidationResult::Ignore);

@@ -167,6 +167,9 @@ impl Task {
         let stay =
             if direction == Direction::Inbound { self.timing.guest_lifetime } else { self.timing.idle_connection };
         let is_guest = !self.swarm.behaviour().services.serves(id);
+        if is_guest {
+            tracing::debug!(time_limit = ?stay, "peer is not a member; connected as a guest");
+        }
         self.members.deadlines.established(id, peer, is_guest.then(|| now + stay));
         if !is_guest && self.table.is_direct(&peer, id) {
             // A member that regards this node as a guest answers no pings. It closes the connection within this time,

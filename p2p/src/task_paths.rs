@@ -20,6 +20,7 @@ use crate::address::{ip_of, is_relayed, tcp_address};
 use crate::clock::{self, Instant};
 use crate::dcutr::{self, ExchangeError};
 use crate::hole_punches::Permits;
+use crate::logging::peer_span;
 use crate::remote::PeerClass;
 use crate::streams::PeerStream;
 use crate::task::{Purpose, Task};
@@ -136,7 +137,8 @@ impl Task {
                 self.dial(options.build(), Purpose { hole_punch: Some(permits), ..Purpose::default() });
             }
             Err(error) => {
-                tracing::debug!(%peer, %error, "hole punching did not start");
+                let _span = peer_span(&peer).entered();
+                tracing::debug!( %error, "hole punching did not start");
                 self.choose_path(clock::now(), peer);
             }
         }
@@ -149,6 +151,8 @@ impl Task {
         self.next_drain_check = if replaced.is_empty() { None } else { Some(now + DRAIN_CHECK) };
         for (peer, id, replaced_at) in replaced {
             if replaced_at + DRAIN_CHECK <= now && !users.contains(&peer) {
+                let _span = peer_span(&peer).entered();
+                tracing::debug!("closing relayed connection: a direct one has replaced it");
                 self.swarm.close_connection(id);
             }
         }

@@ -21,6 +21,7 @@ use crate::clock::{self, Instant};
 use crate::config::Config;
 use crate::connection_plan::ConnectionPlan;
 use crate::gossip::PRUNE_SCORE;
+use crate::logging::peer_span;
 use crate::redial::Target;
 use crate::relays::circuit_through;
 use crate::task::{Purpose, Task};
@@ -193,6 +194,8 @@ impl Task {
             // A peer that is not identified yet has its own deadline.
             let is_kept = !self.hub.directory.is_up(peer) || self.redial.keeps(peer) || self.topology.is_served(peer);
             if !is_kept && self.planned.closing.insert(*peer) {
+                let _span = peer_span(peer).entered();
+                tracing::debug!(limit = ?self.timing.idle_edge, "closing connection: it is idle");
                 self.hub.counters.node.idle_closed.one();
                 // An error means that the peer is already disconnected.
                 let _ = self.swarm.disconnect_peer_id(*peer);

@@ -10,6 +10,7 @@ use libp2p::PeerId;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::outbound::Worker;
 use super::queue::{Outgoing, QueueReceiver, QueueSender, queue};
@@ -21,6 +22,7 @@ use crate::directory::Directory;
 use crate::error::{AcceptError, NotifyError, RequestError};
 use crate::lane::buffer_budget::BufferBudget;
 use crate::lane::inbox::{self, Inbox};
+use crate::logging::{bounded, peer_span};
 use crate::rate_limit::RateLimits;
 use crate::remote::{PeerClass, PeerClassifier};
 use crate::spawner::{Spawner, TaskKind};
@@ -84,7 +86,13 @@ impl Hub {
             Refused::Closed => RequestError::Closed,
         })?;
         match tokio::time::timeout(timeout, answered).await {
-            Ok(Ok(result)) => result,
+            Ok(Ok(result)) => {
+                if let Err(RequestError::Refused { reason }) = &result {
+                    let _span = peer_span(&peer).entered();
+                    tracing::debug!(%lane, reason = bounded(reason), "peer refused a request");
+                }
+                result
+            }
             Ok(Err(_)) => Err(if self.directory.is_closed() { RequestError::Closed } else { RequestError::Lost }),
             Err(_) => Err(RequestError::Timeout { peer, lane: lane.name(), after: timeout }),
         }
@@ -122,8 +130,10 @@ impl Hub {
             }
             let (sender, receiver) = queue(lane);
             workers.insert(key, sender);
+            // The worker outlives its first request, so it must not inherit that request's span.
+            let span = tracing::debug_span!(parent: None, "peer", %peer);
             let worker = Worker::new(Arc::clone(self), peer, lane, receiver);
-            self.spawner.spawn("lane-out", TaskKind::Stream, worker.run());
+            self.spawner.spawn("lane-out", TaskKind::Stream, worker.run().instrument(span));
         }
         let Some(sender) = workers.get(&key) else { return Err(Refused::Closed) };
         sender.try_send(outgoing).map_err(|_| Refused::Full)

@@ -13,6 +13,7 @@ use libp2p::PeerId;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
+use tracing::Instrument as _;
 
 use super::buffer_budget::BufferReservation;
 use super::frame::{Frame, Kind};
@@ -26,6 +27,7 @@ use crate::address_prefix::AddressPrefix;
 use crate::command::{Command, Violation};
 use crate::counters::LiveLane;
 use crate::directory::Reach;
+use crate::logging::{bounded, peer_span};
 use crate::rate_limit::{Permit, RateLimit, RateLimitError};
 use crate::remote::{PeerClass, Remote};
 use crate::spawner::TaskKind;
@@ -66,12 +68,15 @@ impl Inbound {
     /// # Errors
     /// Returns [`RateLimitError`], whose message is suitable for the sender.
     pub fn admit(&self, rate_limit: &RateLimit) -> Result<Permit, RateLimitError> {
-        self.source
-            .hub
-            .rate_limits
-            .admit(rate_limit, self.remote)
-            .and_then(|permit| permit.with_bytes(self.body.len()))
-            .inspect_err(|_| self.source.counters.rate_limited.one())
+        let Source { hub, lane, counters, .. } = &*self.source;
+        let admitted =
+            hub.rate_limits.admit(rate_limit, self.remote).and_then(|permit| permit.with_bytes(self.body.len()));
+        if let Err(reason) = &admitted {
+            let _span = peer_span(&self.peer).entered();
+            tracing::debug!(%lane, %reason, "message not admitted");
+            counters.rate_limited.one();
+        }
+        admitted
     }
 
     /// Decodes the body with `read`. If that fails, it answers the request or drops the notice, and returns `None`.
@@ -84,7 +89,7 @@ impl Inbound {
             Err(cause) => cause,
         };
         let Source { hub, lane, counters, .. } = &*self.source;
-        tracing::debug!(peer = %self.peer, %lane, ?cause, "cannot decode a message");
+        peer_span(&self.peer).in_scope(|| tracing::debug!(%lane, ?cause, "cannot decode a message"));
         let response = match (cause, hub.rate_limits.admit_undecodable(cause, self.remote, self.body.len())) {
             (Undecodable::Unknown, Ok(())) => Response::Unsupported,
             (Undecodable::Unknown, Err(over)) => {
@@ -107,6 +112,8 @@ impl Inbound {
     /// Reports the sender for misbehaviour. Use this only for messages that an honest peer would never send. Three
     /// reports within a minute disconnect and temporarily ban the peer.
     pub fn blame(&self) {
+        let _span = peer_span(&self.peer).entered();
+        tracing::debug!(lane = %self.source.lane, "peer sent a message that no honest node sends");
         self.source.hub.report(self.peer, Violation::Misbehaviour);
     }
 }
@@ -162,6 +169,8 @@ impl Reply {
         } else if let Some(hold) = hub.held.hold(progress, &self.remote, body.len()) {
             Response::Body(body, hold)
         } else {
+            let _span = peer_span(&self.remote.peer).entered();
+            tracing::debug!(%lane, bytes = body.len(), "dropped response: too many unread responses");
             counters.answers_dropped.one();
             Response::Busy
         };
@@ -178,12 +187,16 @@ impl Reply {
 
     /// Tells the requester that this node is overloaded, and that it may try again.
     pub fn busy(mut self) {
+        let _span = peer_span(&self.remote.peer).entered();
+        tracing::debug!(lane = %self.source.lane, "refused request: this node is overloaded");
         self.source.counters.answers_dropped.one();
         self.answer(Response::Busy);
     }
 
     /// Refuses the request with a human-readable reason, truncated to [`MAX_REASON_BYTES`] bytes.
     pub fn refuse(mut self, reason: &str) {
+        let _span = peer_span(&self.remote.peer).entered();
+        tracing::debug!(lane = %self.source.lane, reason = bounded(reason), "refused request");
         self.answer(Response::Refused(reason.to_owned()));
     }
 
@@ -259,12 +272,14 @@ pub(crate) async fn acceptor(hub: Arc<Hub>, lane: Lane, mut incoming: Incoming, 
             () = feeder.closed() => return,
         };
         let Some(slot) = Slot::take(&open, peer) else {
+            let _span = peer_span(&peer).entered();
+            tracing::debug!(%lane, limit = MAX_STREAMS_PER_PEER, "refused stream: too many are open");
             counters.streams_refused.one();
             continue;
         };
         let source = Source { hub: Arc::clone(&hub), lane, counters: Arc::clone(&counters), progress: Arc::default() };
         let server = Server { source: Arc::new(source), peer, feeder: feeder.clone(), slot };
-        hub.spawner.spawn("lane-in", TaskKind::Stream, server.run(stream));
+        hub.spawner.spawn("lane-in", TaskKind::Stream, server.run(stream).instrument(peer_span(&peer)));
     }
 }
 
@@ -303,6 +318,7 @@ impl Server {
         let verified = matches!(timeout(VERIFY_TIMEOUT, reach.wait_for(up)).await, Ok(Ok(seen)) if *seen == Reach::Up);
         hub.directory.release(self.peer, reach);
         if !verified {
+            tracing::debug!(%lane, timeout = ?VERIFY_TIMEOUT, "refused stream: the peer has not identified itself");
             counters.streams_refused.one();
             return;
         }
@@ -319,7 +335,7 @@ impl Server {
             error = self.serve(link, prefix) => error,
         };
         let shown = error.as_ref().map(tracing::field::display);
-        tracing::debug!(peer = %self.peer, %lane, error = shown, "inbound stream ended");
+        tracing::debug!(%lane, error = shown, "inbound stream ended");
         match error {
             Some(LinkError::Garbage(_)) => hub.report(self.peer, Violation::Garbage),
             Some(LinkError::Truncated) => hub.report(self.peer, Violation::Truncated),
@@ -441,6 +457,16 @@ impl Server {
         if remote.class < lane.from() || (is_guest && !lane.is_open_to_guests()) {
             // This is not a violation: the peer may have just registered, and this node may not know yet.
             counters.not_admitted.one();
+            if is_guest {
+                tracing::debug!(%lane, "refused message: the peer is not a member");
+            } else {
+                tracing::debug!(
+                    %lane,
+                    class = ?remote.class,
+                    required = ?lane.from(),
+                    "refused message: the peer may not use this lane"
+                );
+            }
             if is_request {
                 let reason = if is_guest {
                     NOT_A_MEMBER.to_owned()
@@ -477,10 +503,19 @@ impl Server {
                 Some(reply) => {
                     // Disarm the reply, so that dropping it does not send a second response.
                     reply.back = None;
+                    tracing::debug!(
+                        %lane,
+                        in_flight = *in_flight,
+                        limit = MAX_IN_FLIGHT,
+                        "refused request: the inbox is full, or too many are in flight"
+                    );
                     counters.busy_answers.one();
                     link.push(Kind::Busy, frame.id, Bytes::new());
                 }
-                None => counters.inbox_dropped.one(),
+                None => {
+                    tracing::debug!(%lane, "dropped notice: the inbox is full");
+                    counters.inbox_dropped.one();
+                }
             },
         }
         true

@@ -199,8 +199,11 @@ impl Worker {
         let mut link = Link::new(stream, self.lane.max_body_bytes(), self.hub.stall_timeout);
         match poll_fn(|cx| link.poll_frame(cx)).await {
             Ok(Frame { kind: Kind::Ready, body, .. }) => {
-                if let Some(version) = std::str::from_utf8(&body).ok().and_then(crate::Version::parse) {
-                    self.hub.version.check(version).map_err(RequestError::Incompatible)?;
+                if let Some(version) = std::str::from_utf8(&body).ok().and_then(crate::Version::parse)
+                    && let Err(reason) = self.hub.version.check(version)
+                {
+                    tracing::debug!(lane = %self.lane, %reason, "peer has an incompatible version");
+                    return Err(RequestError::Incompatible(reason));
                 }
                 return Ok(Some(link));
             }
@@ -409,7 +412,7 @@ impl Worker {
     }
 
     fn complain(&self, error: &LinkError) {
-        tracing::debug!(peer = %self.peer, lane = %self.lane, %error, "outbound stream ended");
+        tracing::debug!(lane = %self.lane, %error, "outbound stream ended");
         match error {
             LinkError::Garbage(_) => self.hub.report(self.peer, Violation::Garbage),
             LinkError::Stalled => self.hub.report(self.peer, Violation::Stalled),

@@ -77,6 +77,9 @@ async fn poll(
     }
     drop(asked);
     let is_confirmed = agreed.restricts_like(&first);
+    if !is_confirmed {
+        tracing::debug!(%hub, "no second hub confirmed a change of mode or breakers; changing hub");
+    }
     health.follow(agreed);
     if first.orders != health.orders_digest() {
         exchange_commands(sectors, hub).await;

@@ -31,7 +31,7 @@ use super::probe::probe;
 use crate::control::MeshTransport;
 use crate::health::commands::BreakerCommandStore;
 use crate::health::report;
-use crate::sectors::{SectorHandle, voters};
+use crate::sectors::{SectorHandle, sector_span, voters};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for reloading host stakes and governance parameters from the ledger. They are also reloaded when the roster
@@ -116,6 +116,7 @@ impl<'a> Service<'a> {
     fn tick(&mut self, now: TimeUs) -> Result<(), StateError> {
         let is_ordinary = self.sectors.post().is_ordinary();
         if std::mem::replace(&mut self.is_ordinary, is_ordinary) != is_ordinary {
+            tracing::debug!(is_ordinary, "role changed; resetting mesh health");
             self.on_role_change();
         }
         let health = self.sectors.health();
@@ -205,6 +206,7 @@ impl<'a> Service<'a> {
     }
 
     fn check_sector(&mut self, now: TimeUs, sector: SectorId, rules: &HealthRules, book: &BreakerOverrides) {
+        let _span = sector_span(sector).entered();
         let sectors = self.sectors;
         let view = self.sectors.registry().view(sector);
         let monitor = self.monitors.entry(sector).or_insert_with(|| {
@@ -212,6 +214,7 @@ impl<'a> Service<'a> {
         });
         let health = monitor.poll(now, &view, rules, book);
         for host in monitor.begin_probes(now, PROBES_MAX.saturating_sub(self.probes.len())) {
+            tracing::debug!(%host, "probing host: its heartbeats are overdue");
             let witnesses =
                 witnesses(&sectors.post().roster().load(), &rules.census, sector, [sectors.post().me(), host]);
             self.probes.push(Box::pin(async move {
@@ -228,6 +231,8 @@ impl<'a> Service<'a> {
     }
 
     fn on_probe(&mut self, sector: SectorId, host: NodeId, outcome: ProbeOutcome) {
+        let _span = sector_span(sector).entered();
+        tracing::debug!(%host, ?outcome, "probe ended");
         let is_changed =
             self.monitors.get_mut(&sector).is_some_and(|own| own.on_probe(self.sectors.post().now(), host, outcome));
         let reason = match outcome {

@@ -119,13 +119,18 @@ impl FreezeHandle {
         match self.apply_command(&signed) {
             Ok(Merged::New) => ValidationResult::Accept,
             // The same command with different signatures is still a duplicate.
-            Ok(Merged::Known) | Err(FreezeError::Order(FreezeCommandError::Expired { .. }) | FreezeError::State(_)) => {
+            Ok(Merged::Known) => ValidationResult::Ignore,
+            // The sender of a barred freeze may not have seen the block with the thaw yet.
+            Err(
+                error @ (FreezeError::Order(FreezeCommandError::Expired { .. })
+                | FreezeError::State(_)
+                | FreezeError::Barred(_)),
+            ) => {
+                tracing::debug!(?error, "ignored gossiped freeze command");
                 ValidationResult::Ignore
             }
-            // The sender may not have seen the block with the thaw yet.
-            Err(FreezeError::Barred(_)) => ValidationResult::Ignore,
             Err(error) => {
-                tracing::warn!(%error, "rejected gossiped freeze command");
+                tracing::warn!(?error, "rejected gossiped freeze command");
                 ValidationResult::Reject
             }
         }
@@ -169,9 +174,12 @@ impl FreezeHandle {
     fn merge(&self, order: FreezeCommand, now: TimeUs) -> Merged {
         let mut orders = self.0.orders.lock();
         let id = order.id;
+        let scope = order.scope;
         let thaw = order.until.is_none().then(|| order.clone());
         let merged = orders.active.on_freeze_command(order, now);
         if merged == Merged::New {
+            let _span = tracing::debug_span!("transaction", %id).entered();
+            tracing::debug!(%scope, is_thaw = thaw.is_some(), "accepted freeze command ahead of the ledger");
             orders.last_command = Some((id, now));
             orders.last_thaw = thaw;
             self.0.post.metrics().freezes.inc();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use mesh30k_consensus::raft::GroupSet;
 use mesh30k_keys::host_keys::ActiveHostKey;
 use mesh30k_ledger::types::NodeId;
-use mesh30k_p2p::{AcceptError, Control, PeerId, Token, ValidationResult};
+use mesh30k_p2p::{AcceptError, Control, PeerId, Token, ValidationResult, peer_span};
 use mesh30k_runtime::fair_queue::FairQueue;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::raft::RaftRuntime;
@@ -134,6 +134,7 @@ impl MeshService {
     /// Returns `false` for any other topic. The caller must then report the validation result.
     #[must_use = "the caller must validate messages on other topics"]
     pub fn on_gossip(&self, topic: &str, from: PeerId, data: &[u8], token: Token) -> bool {
+        let _span = peer_span(&from).entered();
         let verdict = match topic {
             lanes::TOPIC_FREEZE => self.handle.freezes().on_gossip(data),
             lanes::TOPIC_SUMMARY => self.handle.sectors().on_gossip(data),
@@ -141,7 +142,7 @@ impl MeshService {
             _ => return false,
         };
         if verdict == ValidationResult::Reject {
-            tracing::debug!(topic, %from, "rejected gossip message");
+            tracing::debug!(topic, "rejected gossip message");
         }
         if let Err(error) = self.control.validate(token, verdict) {
             tracing::debug!(topic, %error, "failed to report gossip validation result");
@@ -153,6 +154,7 @@ impl MeshService {
     /// timeout.
     pub fn on_peer_down(&self, peer: &PeerId) {
         let Some(node) = self.handle.roster().node_of(peer) else { return };
+        let _span = peer_span(peer).entered();
         tracing::info!(%node, "node disconnected");
         self.handle.departures.note(node);
         for (_, voter_state) in self.handle.sectors().voter_groups().states() {

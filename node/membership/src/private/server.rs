@@ -9,7 +9,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::{Done, Limit, Rejection};
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{NodeId, SpanMs, TimeMs};
-use mesh30k_p2p::{Inbox, PeerId, public_key_of};
+use mesh30k_p2p::{Inbox, PeerId, peer_span, public_key_of};
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{access, clock, roster, supervise};
 use tokio::sync::Semaphore;
@@ -71,10 +71,24 @@ pub(super) async fn serve(inbox: &mut Inbox, ledger: &LedgerHandle, planner: &Sh
             };
             drop(permit);
             match answer {
-                Ok(response) => reply.send(encode(&response).into()),
+                Ok(response) => {
+                    log_decision(&inbound.peer, &response);
+                    reply.send(encode(&response).into());
+                }
                 Err(error) => reply.refuse(&error.to_string()),
             }
         });
+    }
+}
+
+fn log_decision(peer: &PeerId, response: &Response) {
+    let _span = peer_span(peer).entered();
+    match response {
+        Response::Admitted(_) => tracing::debug!("admitted peer as a member"),
+        Response::Refused(reason) => tracing::debug!(?reason, "refused application to join"),
+        Response::Removed { .. } => tracing::debug!("refused peer: it was removed from the mesh"),
+        Response::Unknown { .. } => tracing::debug!("refused peer: it is not a member"),
+        Response::Member { .. } | Response::Approved(_) => {}
     }
 }
 

@@ -121,10 +121,25 @@ impl Coordinators {
         // Hubs are not trusted. A claim for a future generation would outrank the voters that replace them.
         let is_ahead = generation_of(claim.coordinator.term) > members::group_of(&roster, sector).generation;
         if is_ahead && !self.post.control().is_private() {
+            tracing::debug!(
+                %sector,
+                node = %claim.coordinator.node,
+                "ignored coordinator claim: its generation is not on the ledger"
+            );
             return false;
         }
         let voters = members::voter_keys(&roster, sector);
-        members::is_elected(claim, sector, self.post.context(), &voters) && self.on_leader(sector, claim)
+        if !members::is_elected(claim, sector, self.post.context(), &voters) {
+            tracing::debug!(
+                %sector,
+                node = %claim.coordinator.node,
+                votes = claim.votes.len(),
+                voters = voters.len(),
+                "ignored coordinator claim: no valid majority"
+            );
+            return false;
+        }
+        self.on_leader(sector, claim)
     }
 
     /// Records a coordinator whose votes are verified. Returns `false` if the claim is stale.

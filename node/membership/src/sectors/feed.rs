@@ -87,7 +87,7 @@ impl Feeds {
             Ok(ControlAnswer::Feed { news, claim }) => (news, claim),
             other => {
                 let is_silent = asked.elapsed() >= timeout;
-                tracing::debug!(%sector, %hub, error = ?other.err(), "sector feed failed; changing hub");
+                tracing::debug!(%hub, error = ?other.err(), "sector feed failed; changing hub");
                 rotation.on_failure(monotonic(), is_silent);
                 if is_silent {
                     hubs.deprioritise(hub);
@@ -100,7 +100,7 @@ impl Feeds {
         self.apply_news(sector, &mut next, *news);
         if is_first && next.is_behind(feed, self.post.now()) {
             // There is no penalty, because the previous hub may have invented its leases.
-            tracing::debug!(%sector, %hub, "hub has only expired leases; changing hub");
+            tracing::debug!(%hub, "hub has only expired leases; changing hub");
             rotation.on_failure(monotonic(), false);
             return false;
         }
@@ -117,7 +117,7 @@ impl Feeds {
         self.registry.set_feed(sector, confirmed.applied_to(feed));
         if !is_confirmed {
             // There is no penalty, because the other voters may be the faulty ones.
-            tracing::debug!(%sector, %hub, "no second voter confirmed a lease or quarantine; changing hub");
+            tracing::debug!(%hub, "no second voter confirmed a lease or quarantine; changing hub");
             post.metrics().count_drops("feed-unconfirmed", 1);
             rotation.on_failure(monotonic(), false);
             return false;

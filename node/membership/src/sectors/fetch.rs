@@ -11,11 +11,11 @@ use mesh30k_runtime::supervise;
 
 use super::coordinators::Coordinators;
 use super::hedged::first_success;
-use super::paging;
 use super::registry::LocalRegistry;
 use super::replica::{Replica, Trust};
 use super::single_flight::SingleFlight;
 use super::voter_groups::VoterGroups;
+use super::{paging, sector_span};
 use crate::control::{ControlAnswer, ControlRequest, MeshTransport};
 
 /// Timeout of one request to a voter.
@@ -164,12 +164,13 @@ impl Fetcher {
             }
         };
         tokio::time::timeout(ASK_TIMEOUT, rest).await.ok();
+        let _span = sector_span(sector).entered();
         let host_key = |host| self.post.host_key(host);
         let trust = Trust::Checked { context: self.post.context(), host_key: &host_key };
         match self.registry.follow(delta, trust, self.post.now()) {
             Ok(_) => !has_more,
             Err(error) => {
-                tracing::debug!(%error, %sector, %node, "failed to apply fetched sector update");
+                tracing::debug!(%error, %node, "failed to apply fetched sector update");
                 false
             }
         }

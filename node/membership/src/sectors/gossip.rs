@@ -8,8 +8,8 @@ use mesh30k_runtime::inbound::gossip_verdict;
 use mesh30k_types::wire::WireError;
 
 use super::handle::SectorHandle;
-use super::members;
 use super::replica::{ApplyDeltaError, Trust};
+use super::{members, sector_span};
 use crate::control::{DecodeError, SectorGossip};
 
 impl SectorHandle {
@@ -19,22 +19,26 @@ impl SectorHandle {
     pub(crate) fn on_gossip(&self, data: &[u8]) -> ValidationResult {
         let (word, signer) = match self.post().decode_gossip(data) {
             Ok(opened) => opened,
-            Err(DecodeError::Wire(WireError::Expired { .. } | WireError::UnknownVersion { .. })) => {
+            Err(DecodeError::Wire(error @ (WireError::Expired { .. } | WireError::UnknownVersion { .. }))) => {
+                tracing::debug!(%error, "ignored sector gossip message");
                 return ValidationResult::Ignore;
             }
             Err(DecodeError::Body(error)) => return gossip_verdict(&error),
             Err(error) => {
-                tracing::debug!(%error, "rejected sector gossip message");
+                tracing::debug!(?error, "rejected sector gossip message");
                 return ValidationResult::Reject;
             }
         };
         let sector = word.sector();
+        let _span = sector_span(sector).entered();
         let coordinator = word.claim().coordinator;
         if !members::voters(&self.post().roster().load(), sector).contains(&coordinator.node) {
+            tracing::debug!(node = %coordinator.node, "ignored sector gossip message: its author is not a voter");
             // Ignore instead of rejecting, because the local ledger may be behind.
             return ValidationResult::Ignore;
         }
         if self.post().host_key(coordinator.node) != Some(signer) {
+            tracing::debug!(node = %coordinator.node, "rejected sector gossip message: not signed by the coordinator");
             return ValidationResult::Reject;
         }
         if !self.coordinators().on_claim(sector, word.claim()) {
@@ -93,8 +97,11 @@ impl SectorHandle {
         let trust = Trust::Checked { context: self.post().context(), host_key: &host_key };
         match self.registry().follow(delta, trust, self.post().now()) {
             Ok(_) => {}
-            Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => self.fetcher().refresh_soon(sector),
-            Err(error) => tracing::debug!(%error, %sector, "failed to apply gossiped sector update"),
+            Err(ApplyDeltaError::Registry(RegistryError::Gap { .. })) => {
+                tracing::debug!("gossip skipped a sector update; fetching it");
+                self.fetcher().refresh_soon(sector);
+            }
+            Err(error) => tracing::debug!(%error, "failed to apply gossiped sector update"),
         }
     }
 }

@@ -50,10 +50,30 @@ impl Leases {
     /// Replaces or removes a sector's leases. Calls must not overlap, which the lock on the replicas ensures.
     pub(super) fn publish(&self, sector: SectorId, table: Option<&LeaseTable>) {
         let mut tables = (**self.tables.load()).clone();
-        tables.remove(&sector);
+        let old = tables.remove(&sector);
         if let Some(table) = table {
+            if tracing::enabled!(tracing::Level::DEBUG) {
+                log_changes(old.as_ref(), table);
+            }
             tables.insert(sector, table.clone());
         }
         self.tables.store(Arc::new(tables));
+    }
+}
+
+/// Logs each new lead or deputy. Renewals are not logged.
+fn log_changes(old: Option<&LeaseTable>, new: &LeaseTable) {
+    for lease in new.iter() {
+        let before = old.and_then(|table| table.get(lease.cluster));
+        if before.is_none_or(|before| before.lead != lease.lead || before.deputy != lease.deputy) {
+            tracing::debug!(
+                cluster = %lease.cluster,
+                lead = %lease.lead,
+                deputy = lease.deputy.map(|node| node.0),
+                previous_lead = before.map(|before| before.lead.0),
+                fencing = %lease.fencing,
+                "cluster lease changed"
+            );
+        }
     }
 }

@@ -77,3 +77,8 @@ pub use service::{LeftBehind, SectorParts, SectorService};
 pub use slis::SliCollector;
 pub use store::SliStore;
 pub use voter_groups::VoterGroups;
+
+/// Returns the span for decisions about a sector.
+pub(crate) fn sector_span(sector: mesh30k_ledger::types::SectorId) -> tracing::Span {
+    tracing::debug_span!("sector", id = %sector)
+}

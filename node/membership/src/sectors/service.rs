@@ -14,11 +14,12 @@ use mesh30k_runtime::raft::RaftRuntime;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::{lanes, shared_tick, supervise};
 use tokio_util::sync::{CancellationToken, DropGuard};
+use tracing::Instrument as _;
 
 use super::handle::SectorHandle;
 use super::replica::Replica;
 use super::store::SliStore;
-use super::{members, voter};
+use super::{members, sector_span, voter};
 use crate::control::MeshTransport;
 use crate::mesh_ledger::MeshLedger;
 
@@ -185,7 +186,7 @@ impl SectorService {
                 supervise::spawn_critical("sector-feed", async move {
                     tokio::select! {
                         () = stop.cancelled() => {}
-                        () = feeds.follow(sector) => {}
+                        () = feeds.follow(sector).instrument(sector_span(sector)) => {}
                     }
                 });
                 guard

@@ -19,12 +19,13 @@ use mesh30k_types::time::TimeUs;
 use tokio::sync::Semaphore;
 use tokio::time::Sleep;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use super::app::{SectorApp, SharedVoterState};
 use super::handle::SectorHandle;
-use super::members;
 use super::replica::{Replica, Trust};
 use super::stall::{STALL_US, StallWatch};
+use super::{members, sector_span};
 use crate::control::{ControlNotice, Coordinator, CoordinatorClaim, MeshTransport, SectorGossip};
 
 /// Maximum number of Raft proposals in flight. Further proposals are dropped. This is safe because hosts resend
@@ -124,7 +125,7 @@ pub(super) async fn start(
         stall_watch: StallWatch::default(),
         superseded_since: None,
     };
-    supervise::spawn_critical("sector-voter", voter.run(groups.clone(), stop));
+    supervise::spawn_critical("sector-voter", voter.run(groups.clone(), stop).instrument(sector_span(sector)));
     Ok(voter_state)
 }
 
@@ -138,6 +139,7 @@ fn electorate(post: &MeshTransport, sector: SectorId) -> Electorate {
 
 impl Voter {
     async fn run(mut self, groups: GroupSet<RaftRuntime>, stop: CancellationToken) {
+        tracing::debug!(group = %self.group.id(), "joined the sector's Raft group");
         let mut leadership = self.group.watch();
         loop {
             self.watch_leader().await;
@@ -189,6 +191,7 @@ impl Voter {
     async fn watch_leader(&mut self) {
         let connected = self.group.leadership().leader.filter(|leader| self.sectors.post().reaches(NodeId(*leader)));
         if let (Some(gone), None) = (std::mem::replace(&mut self.connected_leader, connected), connected) {
+            tracing::debug!(leader = gone, "lost the Raft leader; revoking its lease");
             self.group.revoke_lease(gone).await;
         }
     }
@@ -240,6 +243,9 @@ impl Voter {
         let leadership = self.group.leadership();
         let roster = self.sectors.post().roster().load();
         if !self.claim_for.as_ref().is_some_and(|(then, seen)| *then == leadership && Arc::ptr_eq(seen, &roster)) {
+            if self.claim_for.as_ref().is_none_or(|(then, _)| *then != leadership) {
+                tracing::debug!(term = leadership.term, leader = ?leadership.leader, "Raft term or leader changed");
+            }
             self.claim_for = Some((leadership, roster));
             self.claim = self.group.election_proof().map(|proof| {
                 let term = sector_term(self.group.id().generation, proof.term);
@@ -296,6 +302,7 @@ impl Voter {
         let newest = self.voter_state.lock().state.leases().iter().map(|lease| lease.fencing).max().unwrap_or_default();
         if let Some(stalled) = self.stall_watch.poll(now, leader.filter(expects_leases), self.group.heard(), newest) {
             let evidence = format!("it sent heartbeats for {} s but committed no cluster lease", STALL_US / 1_000_000);
+            tracing::debug!(leader = stalled, term, limit_us = STALL_US, "suspending the leader: it commits no leases");
             self.group.suspend(stalled, OffenceKind::Stalled, term, evidence);
         }
         let offences = self.group.offences();
@@ -432,6 +439,7 @@ impl Voter {
 
     fn propose(&self, entry: &SectorEntry) {
         let Ok(place) = Arc::clone(&self.proposals).try_acquire_owned() else {
+            tracing::debug!(limit = PROPOSALS_MAX, "dropped Raft proposal: too many are in flight");
             self.sectors.post().metrics().count_drops("sector-proposals", 1);
             return;
         };

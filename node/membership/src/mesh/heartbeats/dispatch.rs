@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::{ClusterId, NodeId, SectorId};
 use mesh30k_membership_core::heartbeat::{SignedHostBatch, VerifiedBatch, is_plausible_forward};
-use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply};
+use mesh30k_p2p::{Inbound, Inbox, PeerId, Permit, Reply, peer_span};
 use mesh30k_runtime::access::{self, Rule};
 use mesh30k_runtime::clock::{debounced_ahead_us, wall_us};
 use mesh30k_runtime::fair_queue::FairQueue;
@@ -22,7 +22,7 @@ use crate::control::{
 };
 use crate::failure_detector;
 use crate::mesh_ledger::MeshLedger;
-use crate::sectors::{SectorHandle, assigned_cluster, voters};
+use crate::sectors::{SectorHandle, assigned_cluster, sector_span, voters};
 
 /// A request for registry data is refused if it waits this long for its turn. The requester then asks another hub.
 const READ_WAIT: Duration = Duration::from_secs(2);
@@ -108,16 +108,19 @@ impl Dispatcher {
         };
         match (opened, reply) {
             (Ok(ControlMessage::Notice(notice)), None) => {
+                let _span = peer_span(&peer).entered();
                 // Ignore notices from peers that are not in the local roster yet, because they cannot be verified.
                 if let Some(from) = self.post.roster().load().node_of(&peer) {
                     self.on_notice(from, notice);
+                } else {
+                    tracing::debug!("ignored notice: the peer is not in the local ledger");
                 }
             }
             (Ok(ControlMessage::Request(question)), Some(reply)) => {
                 self.on_request(&peer, question, received_us, (reply, permit));
             }
             (Err(error), reply) => {
-                tracing::debug!(%error, %peer, "rejected invalid control message");
+                peer_span(&peer).in_scope(|| tracing::debug!(?error, "rejected invalid control message"));
                 self.post.metrics().count_drops("control-refused", 1);
                 if let Some(reply) = reply {
                     reply.refuse("invalid message for the control lane");
@@ -230,6 +233,7 @@ impl Dispatcher {
             ControlNotice::Forward { cluster, tenure, batches } => {
                 let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
                 if !is_plausible_forward(&batches) {
+                    tracing::debug!(%cluster, batches = batches.len(), "dropped forwarded heartbeats: too large");
                     self.post.metrics().count_drops("control-oversized", 1);
                     return;
                 }
@@ -243,7 +247,10 @@ impl Dispatcher {
                         Ok(()) => coordinator.on_forward(from, verified, now),
                         // Accept the batches anyway: they are signed by their hosts, so the forwarder does not matter.
                         Err(error) => {
-                            tracing::debug!(%error, "heartbeat batches forwarded by a node that is not the cluster lead");
+                            tracing::debug!(
+                                %error,
+                                "heartbeat batches forwarded by a node that is not the cluster lead"
+                            );
                             for batch in verified {
                                 coordinator.on_batch(batch, now);
                             }
@@ -303,29 +310,39 @@ impl Dispatcher {
     fn on_suspicion(&self, from: NodeId, cluster: ClusterId, host: NodeId, is_cleared: bool) {
         let now = self.post.now();
         let leads = self.sectors.leases().lead_of(cluster, now).is_some_and(|(lead, _)| lead == from);
+        let _span = sector_span(cluster.sector).entered();
         if !leads {
+            tracing::debug!(%from, %cluster, "ignored suspicion: the sender does not lead the cluster");
             return;
         }
         let Some(voter_state) = self.sectors.voter_groups().state(cluster.sector) else { return };
         if is_cleared {
+            tracing::debug!(%host, %cluster, "cluster lead hears the suspected host again");
             voter_state.lock().coordinator.on_seen(host, now);
         } else if !self.post.reaches(host) {
+            tracing::debug!(%host, %cluster, "suspected host is not connected; it will get no lease");
             voter_state.lock().coordinator.on_down(host);
+        } else {
+            tracing::debug!(%host, %cluster, "ignored suspicion: the host is still connected");
         }
         voter_state.wake();
     }
 
     fn verified(&self, signed: SignedHostBatch) -> Option<VerifiedBatch> {
         let host = signed.batch.host;
-        let key = self.post.host_key(host)?;
+        let Some(key) = self.post.host_key(host) else {
+            tracing::debug!(%host, "dropped heartbeat batch: the host is not in the local ledger");
+            return None;
+        };
         if !signed.batch.has_plausible_size(self.post.roster().load().hosted_by(host).count()) {
+            tracing::debug!(%host, "dropped heartbeat batch: too large for the host's agents");
             self.post.metrics().count_drops("control-oversized", 1);
             return None;
         }
         match signed.verify(self.post.context(), &key) {
             Ok(batch) => Some(batch),
             Err(error) => {
-                tracing::warn!(rate_limited = true, %error, "rejected heartbeat batch from host");
+                tracing::warn!(rate_limited = true, %host, %error, "rejected heartbeat batch from host");
                 self.post.metrics().count_drops("control-unsigned", 1);
                 None
             }

@@ -15,7 +15,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::control::{ControlNotice, MeshTransport};
-use crate::sectors::{Coordinators, SectorHandle, assigned_hosts};
+use crate::sectors::{Coordinators, SectorHandle, assigned_hosts, sector_span};
 
 /// Interval for checking leases. After losing a lease, this node keeps relaying for at most this long.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -93,8 +93,16 @@ impl HeartbeatRelays {
     fn set_led(&self, led: &BTreeMap<ClusterId, Tenure>, post: &MeshTransport, now: TimeUs) {
         let roster = post.roster().load();
         self.with(|relays| {
+            for cluster in relays.keys().filter(|cluster| !led.contains_key(*cluster)) {
+                let _span = sector_span(cluster.sector).entered();
+                tracing::debug!(%cluster, "stopped leading the cluster");
+            }
             relays.retain(|cluster, _| led.contains_key(cluster));
             for (cluster, tenure) in led {
+                if !relays.contains_key(cluster) {
+                    let _span = sector_span(cluster.sector).entered();
+                    tracing::debug!(%cluster, rank = ?tenure.rank, "started leading the cluster");
+                }
                 let relay = relays.entry(*cluster).or_insert_with(|| Relay {
                     aggregator: HeartbeatAggregator::new(),
                     tenure: *tenure,
