@@ -120,10 +120,11 @@ fn is_json(format: LogFormat, terminal: bool) -> bool {
     }
 }
 
-/// Builds the filter for `level`. Verbose dependencies are quietened unless the level is `debug` or `trace`.
+/// Builds the filter for `level`. `debug` applies only to this project's crates, and `trace` also to dependencies.
 fn filter(level: &str) -> String {
-    let mut filter = level.to_owned();
-    if matches!(level, "info" | "warn") {
+    // A target matches by prefix, so `mesh30k` covers every crate of the workspace.
+    let mut filter = if level == "debug" { "info,mesh30k=debug".to_owned() } else { level.to_owned() };
+    if matches!(level, "debug" | "info" | "warn") {
         for (name, least) in QUIET {
             filter.push_str(&format!(",{name}={least}"));
         }
@@ -142,7 +143,23 @@ mod tests {
         }
         assert!(filter("info").contains("openraft=warn"));
         assert!(!filter("error").contains("openraft"), "error must not be raised to warn");
-        assert!(!filter("debug").contains("openraft"));
+        assert!(!filter("trace").contains("openraft"));
+    }
+
+    #[test]
+    fn debug_log_has_span_fields_and_omits_dependencies() {
+        for (is_json, span) in [(false, "sector{id=7}"), (true, r#""id":7"#)] {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let writer = std::sync::Arc::new(file.reopen().unwrap());
+            let logger = subscriber(&filter("debug"), is_json, false, writer).unwrap();
+            tracing::dispatcher::with_default(&logger, || {
+                let _span = tracing::debug_span!("sector", id = 7).entered();
+                tracing::debug!("a decision");
+                tracing::debug!(target: "cranelift_codegen", "noise");
+            });
+            let log = std::fs::read_to_string(file.path()).unwrap();
+            assert!(log.contains(span) && log.contains("a decision") && !log.contains("noise"), "{log}");
+        }
     }
 
     #[test]
