@@ -138,7 +138,7 @@ impl Task {
             }
             Err(error) => {
                 let _span = peer_span(&peer).entered();
-                tracing::debug!( %error, "hole punching did not start");
+                tracing::debug!(%error, "hole punching did not start");
                 self.choose_path(clock::now(), peer);
             }
         }

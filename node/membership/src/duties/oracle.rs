@@ -122,7 +122,7 @@ impl OracleScheduler {
                 (None, Some(Some(_))) => (DutyState::Done, "reports once an hour"),
                 (None, _) => (DutyState::Idle, "the feed has no fresh reading"),
             };
-            let last_done = self.view.reported_at.get(&zone).copied().filter(|_| duty == Duty::Intensity);
+            let last_done = if duty == Duty::Intensity { self.view.reported_at.get(&zone).copied() } else { None };
             let next_at = retry.and_then(RetryState::next_at);
             let subject = match kind {
                 Some(kind) => format!("{zone} {kind}"),

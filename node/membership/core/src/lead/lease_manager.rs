@@ -184,10 +184,10 @@ impl LeaseManager {
         if belongs && self.is_live(old.lead, now, LEAD_SILENT_AFTER_US) {
             // A negative age shows that mesh time has gone back.
             let due = !(-LEASE_US..renew_us).contains(&since_granted_us(old, now));
-            // Backdate the renewal, so that a node with a slightly slow clock sees no gap between the leases.
             if !due {
                 return None;
             }
+            // Backdate the renewal, so that a node with a slightly slow clock sees no gap between the leases.
             return Some((old.lead, old.from.max(now.plus_us(-LEASE_US)).min(now)));
         }
         if old.excludes_others(now) {
