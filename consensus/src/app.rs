@@ -106,8 +106,7 @@ pub trait Application: Send + 'static {
     ///
     /// # Errors
     /// Returns [`RestoreRefused`] with a reason, which is sent back to the peer.
-    fn admits(&self, position: LogPosition, bytes: &[u8]) -> Result<(), RestoreRefused> {
-        let _ = (position, bytes);
+    fn admits(&self, _position: LogPosition, _bytes: &[u8]) -> Result<(), RestoreRefused> {
         Ok(())
     }
 

@@ -31,6 +31,9 @@ impl AsciiChart {
 
 impl fmt::Display for AsciiChart {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.rows.iter().try_for_each(|(name, histogram)| writeln!(f, "{name}: {}", histogram.percentile_stats()))
+        for (name, histogram) in &self.rows {
+            writeln!(f, "{name}: {}", histogram.percentile_stats())?;
+        }
+        Ok(())
     }
 }

@@ -152,7 +152,9 @@ mod tests {
             mut values in prop::collection::vec((any::<u64>(), 0..64_u32).prop_map(|(value, shift)| value >> shift), 1..3000),
         ) {
             let mut histogram = Histogram::<()>::new();
-            values.iter().for_each(|value| histogram.record(*value));
+            for value in &values {
+                histogram.record(*value);
+            }
             values.sort_unstable();
             let stats = histogram.percentile_stats();
             prop_assert_eq!(stats.samples, values.len() as u64);

@@ -165,7 +165,10 @@ impl ChainTracker {
     /// for equivocation.
     pub fn on_noop(&mut self, now: TimeMs, position: u64, signed: Option<SignedHeader>) -> Vec<ChainAction> {
         self.applied = self.applied.max(position);
-        let Some(signed) = signed.filter(|_| !self.halt.is_halted()) else { return Vec::new() };
+        if self.halt.is_halted() {
+            return Vec::new();
+        }
+        let Some(signed) = signed else { return Vec::new() };
         let (height, tip) = self.executed_tip();
         if signed.header.parent == tip && signed.header.height == height.next() {
             self.refused.insert(signed.header.height, signed.header);
@@ -267,7 +270,9 @@ impl ChainTracker {
             return Vec::new();
         }
         let mut actions = self.advance(now);
-        if let Some(attempt) = (!self.unfinal.is_empty()).then(|| self.retry.due(now)).flatten() {
+        if !self.unfinal.is_empty()
+            && let Some(attempt) = self.retry.due(now)
+        {
             let heights = self.unfinal.iter().take(REQUEST_HEIGHTS).map(|block| block.header.height);
             actions.extend(heights.map(|height| ChainAction::RequestVotes { height, attempt }));
         }
@@ -411,8 +416,11 @@ impl ChainTracker {
     /// Returns evidence of divergence if the validators certified a block that local execution rejected. If this node
     /// executed a block at that height, this returns `None` and `advance` compares the results instead.
     fn refused_but_certified(&self) -> Option<Evidence> {
+        if !self.unfinal.is_empty() {
+            return None;
+        }
         let height = self.tip.height.next();
-        let header = self.refused.get(&height).filter(|_| self.unfinal.is_empty())?;
+        let header = self.refused.get(&height)?;
         let certificate = self.certificate_for(height)?;
         let same = Subject::of_certificate(&certificate).block == header.id();
         same.then_some(Evidence::RefutedCertificate { certificate, header: *header, own: None })

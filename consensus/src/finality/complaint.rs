@@ -60,8 +60,11 @@ impl SignedComplaint {
     #[must_use]
     pub fn is_valid(&self, set: &ValidatorSet, context: &ChainContext) -> bool {
         let Complaint { accuser, accused, .. } = self.complaint;
-        let seat = set.get(accuser).filter(|_| accuser != accused && set.get(accused).is_some());
-        seat.is_some_and(|seat| verify(&seat.key, self.complaint.signing_hash(context).as_bytes(), &self.signature))
+        if accuser == accused || set.get(accused).is_none() {
+            return false;
+        }
+        set.get(accuser)
+            .is_some_and(|seat| verify(&seat.key, self.complaint.signing_hash(context).as_bytes(), &self.signature))
     }
 }
 
@@ -104,11 +107,12 @@ impl Suspension {
         let Complaint { accused, kind, count, term, time, .. } = self.complaint;
         let length = SUSPENSION_BACKOFF.delay(count.saturating_sub(1));
         let remaining = length.saturating_sub(Duration::from_millis(now.since_ms(time)));
-        (time <= now.plus_ms(COMPLAINT_WINDOW_MS) && !remaining.is_zero()).then(|| {
-            let accusers: Vec<String> = self.accusers.iter().map(ToString::to_string).collect();
-            let evidence = format!("signed complaints of validators {}", accusers.join(", "));
-            Offence { member: accused.0, kind, term, count, evidence, remaining }
-        })
+        if time > now.plus_ms(COMPLAINT_WINDOW_MS) || remaining.is_zero() {
+            return None;
+        }
+        let accusers: Vec<String> = self.accusers.iter().map(ToString::to_string).collect();
+        let evidence = format!("signed complaints of validators {}", accusers.join(", "));
+        Some(Offence { member: accused.0, kind, term, count, evidence, remaining })
     }
 }
 

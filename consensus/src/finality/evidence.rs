@@ -127,7 +127,10 @@ impl Evidence {
                     let found = one.signatures.iter().find(|signature| signature.node == node)?;
                     Some(SignedVote { vote: one.vote_of(node), signature: found.signature })
                 };
-                let nodes = first.signatures.iter().map(|one| one.node).filter(|_| place(first) == place(second));
+                if place(first) != place(second) {
+                    return Vec::new();
+                }
+                let nodes = first.signatures.iter().map(|one| one.node);
                 let both = |node| Some(Equivocation::Votes { first: of(first, node)?, second: of(second, node)? });
                 nodes.filter_map(both).collect()
             }
@@ -267,7 +270,10 @@ fn upheld(
     context: &ChainContext,
 ) -> Result<Finding, EvidenceError> {
     let needed = complaints_needed(set.len());
-    let suspension = Suspension::of(complaints).filter(|_| complaints.len() >= needed);
+    if complaints.len() < needed {
+        return Err(EvidenceError::TooFewComplaints { needed });
+    }
+    let suspension = Suspension::of(complaints);
     let accused = suspension.ok_or(EvidenceError::TooFewComplaints { needed })?.complaint.accused;
     if !complaints.iter().all(|signed| signed.is_valid(set, context)) {
         return Err(EvidenceError::Unsigned { what: "a complaint" });
@@ -301,9 +307,10 @@ pub(super) fn signed_vote(
     set: &ValidatorSet,
     context: &ChainContext,
 ) -> Result<(), EvidenceError> {
-    let validator = set.get(signed.vote.validator).filter(|_| signed.vote.context == *context);
-    let sound = validator.is_some_and(|validator| signed.is_signed_by(&validator.key));
-    sound.then_some(()).ok_or(EvidenceError::Unsigned { what: "a vote" })
+    let validator = set.get(signed.vote.validator);
+    let sound =
+        signed.vote.context == *context && validator.is_some_and(|validator| signed.is_signed_by(&validator.key));
+    if sound { Ok(()) } else { Err(EvidenceError::Unsigned { what: "a vote" }) }
 }
 
 /// Verifies that the header is for this chain and signed by its proposer, which must be in the set.
@@ -312,9 +319,10 @@ pub(super) fn signed_header(
     set: &ValidatorSet,
     context: &ChainContext,
 ) -> Result<(), EvidenceError> {
-    let proposer = set.get(signed.header.proposer).filter(|_| signed.header.chain == context.chain);
-    let sound = proposer.is_some_and(|proposer| signed.is_signed_by(&proposer.key, context));
-    sound.then_some(()).ok_or(EvidenceError::Unsigned { what: "a header" })
+    let proposer = set.get(signed.header.proposer);
+    let sound = signed.header.chain == context.chain
+        && proposer.is_some_and(|proposer| signed.is_signed_by(&proposer.key, context));
+    if sound { Ok(()) } else { Err(EvidenceError::Unsigned { what: "a header" }) }
 }
 
 fn certified(certificate: &Certificate, set: &ValidatorSet, context: &ChainContext) -> Result<Subject, EvidenceError> {
@@ -323,11 +331,11 @@ fn certified(certificate: &Certificate, set: &ValidatorSet, context: &ChainConte
 }
 
 fn related(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
-    holds.then_some(()).ok_or(EvidenceError::Unrelated { what })
+    if holds { Ok(()) } else { Err(EvidenceError::Unrelated { what }) }
 }
 
 fn contradiction(holds: bool, what: &'static str) -> Result<(), EvidenceError> {
-    holds.then_some(()).ok_or(EvidenceError::NoContradiction { what })
+    if holds { Ok(()) } else { Err(EvidenceError::NoContradiction { what }) }
 }
 
 /// Returns the header's position: (height, epoch, round, term, proposer). A proposer may sign at most one header per

@@ -151,7 +151,10 @@ fn explain_split_order(height: Height, proposer: NodeId) -> (String, &'static st
 
 /// Returns the cause of a halt and the next step.
 fn explain(cause: HaltCause, height: Height, culprits: &[NodeId], reporter: Option<NodeId>) -> (String, &'static str) {
-    let this = reporter.map_or_else(|| "this node".to_owned(), |node| format!("this node ({node})"));
+    let this = match reporter {
+        Some(node) => format!("this node ({node})"),
+        None => "this node".to_owned(),
+    };
     let named = names(culprits);
     let what = match cause {
         HaltCause::ExecutionDiverged => format!(
@@ -217,5 +220,8 @@ fn to_hex(bytes: &[u8]) -> String {
 fn from_hex(text: &str) -> Option<Vec<u8>> {
     let digits: Option<Vec<u8>> = text.chars().map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok())).collect();
     let digits = digits?;
-    (digits.len() % 2 == 0).then(|| digits.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
+    if digits.len() % 2 == 1 {
+        return None;
+    }
+    Some(digits.chunks_exact(2).map(|pair| (pair[0] << 4) | pair[1]).collect())
 }

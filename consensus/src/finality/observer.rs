@@ -169,7 +169,10 @@ impl Observer {
 
     /// Returns when `tick` must be called next.
     pub fn next_wakeup(&self) -> Option<TimeMs> {
-        self.wanted.filter(|_| !self.halt.is_halted()).map(|wanted| wanted.retry.next())
+        if self.halt.is_halted() {
+            return None;
+        }
+        self.wanted.map(|wanted| wanted.retry.next())
     }
 
     /// Returns the last applied block.
@@ -230,7 +233,10 @@ impl Observer {
         }
         let known = self.entries.get(&height).map(|entry| Subject::of_certificate(&entry.certificate));
         let known = known.map(|known| (known.block, known.commitment));
-        let known = known.or_else(|| (height == self.tip.height).then_some((self.tip.block, self.tip.commitment)));
+        let known = match known {
+            None if height == self.tip.height => Some((self.tip.block, self.tip.commitment)),
+            known => known,
+        };
         if known == Some((id, subject.commitment)) {
             return Err(Refusal::Duplicate);
         }
@@ -325,7 +331,7 @@ impl Observer {
         let from = Height(first);
         let to = Height(last);
         let header = self.entries.get(&from).map(|entry| &entry.header);
-        let single = header.filter(|_| from == to).map(Header::id);
+        let single = if from == to { header.map(Header::id) } else { None };
         if let Some(before) = self.wanted {
             // Same gap as before, so keep its retry timer.
             if before.from == from {
@@ -356,6 +362,9 @@ impl Observer {
             now,
         };
         let report = HaltReport::new(cause, height, culprits, &[evidence], &at);
-        self.halt.latch(report.clone()).then(|| ObserverAction::Halt { report: Box::new(report) })
+        if !self.halt.latch(report.clone()) {
+            return None;
+        }
+        Some(ObserverAction::Halt { report: Box::new(report) })
     }
 }

@@ -153,7 +153,10 @@ impl Proposer {
             let last = self.stepped_down.filter(|(term, _)| view.halted || *term == view.term);
             let gap_ms = |term: u64| if term == view.term { STEP_DOWN_AGAIN_MS } else { HALTED_STEP_DOWN_INTERVAL_MS };
             let again = last.and_then(|(term, at)| still_ahead(now, at, gap_ms(term)));
-            return again.map_or(Decision::StepDown, |again| wait(WaitReason::SteppingDown, Some(again)));
+            return match again {
+                Some(again) => wait(WaitReason::SteppingDown, Some(again)),
+                None => Decision::StepDown,
+            };
         }
         // Raft starts each term with a blank entry. Once an entry of this term is applied, all entries of earlier terms
         // have been applied too.
@@ -185,7 +188,7 @@ impl Proposer {
         };
         let (since, gap_ms) = self.gap(reason, view);
         let batched_until = since.and_then(|since| still_ahead(now, since, gap_ms));
-        let paced_since = self.last_proposal.filter(|_| view.waiting < FULL_BATCH_TXS);
+        let paced_since = if view.waiting < FULL_BATCH_TXS { self.last_proposal } else { None };
         let paced_until = paced_since.and_then(|since| still_ahead(now, since, view.min_interval_ms));
         if let Some(until) = batched_until.max(paced_until) {
             return wait(WaitReason::Gap, Some(until));

@@ -72,7 +72,9 @@ pub(crate) fn check_request<RT: AsyncRuntime>(request: &Request<RT>, from: Membe
 fn check_append<RT: AsyncRuntime>(append: &AppendEntriesRequest<RaftConfig<RT>>) -> Result<(), InvalidRequest> {
     let term = append.vote.leader_id.term;
     let mut prev = append.prev_log_id;
-    prev.map_or(Ok(()), |prev| check_id(prev, term))?;
+    if let Some(prev) = prev {
+        check_id(prev, term)?;
+    }
     for entry in &append.entries {
         let id = entry.log_id;
         check_id(id, term)?;

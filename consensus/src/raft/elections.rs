@@ -130,7 +130,7 @@ impl Elections {
         let offence = self.conduct(|conduct, now| {
             let offence = conduct.suspend(now, member, kind, term, evidence.clone());
             conduct.retain(|member| voters.contains_key(member));
-            offence.filter(|_| voters.contains_key(&member))
+            if voters.contains_key(&member) { offence } else { None }
         });
         if let Some(Offence { remaining, .. }) = offence {
             let minutes = remaining.as_secs() / 60;
@@ -328,7 +328,10 @@ impl Elections {
     /// Signs that this member has reached `term`, for a `requester` that may be unable to verify its proof. The
     /// signature is a pre-vote for a term that has already begun, so it opens no new one.
     pub(crate) fn attest(&self, term: u64, requester: MemberId) -> Option<Signature> {
-        (!self.electorate.is_fixed).then(|| self.sign(Stage::PreVote, term, requester))
+        if self.electorate.is_fixed {
+            return None;
+        }
+        Some(self.sign(Stage::PreVote, term, requester))
     }
 
     /// Checks a term that a member reports in a response. `attestation` is from that member's [`Self::attest`].
@@ -353,8 +356,9 @@ impl Elections {
             return Err(self.unproven(from, term, proof, TermClaim::Response));
         }
         let attestation = attestation.filter(|signature| self.is_signed(Stage::PreVote, term, from, signature));
-        let Some(attestation) = attestation.filter(|_| self.trust(term, from)) else {
-            return Err(RpcError::UntrustedTerm { from, term });
+        let attestation = match attestation {
+            Some(attestation) if self.trust(term, from) => attestation,
+            _ => return Err(RpcError::UntrustedTerm { from, term }),
         };
         let grants = [(from, attestation), (self.me, self.sign(Stage::PreVote, term, self.me))].into();
         self.learn(&Proof { stage: Stage::PreVote, term, candidate: self.me, grants, resignation: None });
@@ -386,7 +390,7 @@ impl Elections {
     }
 
     fn known_term(&self, own_term: u64, proof: Option<&Proof>) -> u64 {
-        for proof in proof {
+        if let Some(proof) = proof {
             self.learn(proof);
         }
         let state = self.state.lock();

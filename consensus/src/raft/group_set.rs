@@ -128,7 +128,10 @@ impl<RT: AsyncRuntime> GroupSet<RT> {
         let store = &self.config.store;
         let from = first.key();
         let to = successor.key();
-        for table in [Table::RaftMeta, Table::RaftLog].into_iter().filter(|_| from < to) {
+        if from >= to {
+            return Ok(());
+        }
+        for table in [Table::RaftMeta, Table::RaftLog] {
             loop {
                 let page = store.scan(table, &from, Some(to.as_slice()), DELETE_PAGE)?;
                 if page.is_empty() {

@@ -193,7 +193,10 @@ impl<RT: AsyncRuntime> Group<RT> {
     #[must_use]
     pub fn failure(&self) -> Option<GroupError> {
         let fatal = self.raft.metrics().borrow_watched().running_state.clone().err()?;
-        (!matches!(fatal, Fatal::Stopped)).then(|| self.stopped(&fatal))
+        if matches!(fatal, Fatal::Stopped) {
+            return None;
+        }
+        Some(self.stopped(&fatal))
     }
 
     /// Subscribes to leadership changes.

@@ -79,7 +79,8 @@ impl Local {
             return Err(RpcError::TruncatesOwnEntries { id });
         }
         let is_consecutive = append.prev_log_id.is_none_or(|prev| Some(prev) == self.committed || self.has(&prev));
-        let commit = append.leader_commit.map(|id| id.index).min(end(append).max(own_end)).filter(|_| is_consecutive);
+        let commit =
+            if is_consecutive { append.leader_commit.map(|id| id.index).min(end(append).max(own_end)) } else { None };
         let commit = commit.and_then(|index| ids().find(|id| id.index == index).or_else(|| (self.id_at)(index)));
         append.leader_commit = commit;
         Ok(())

@@ -131,7 +131,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         let response = if stage == Stage::PreVote {
             let read = self.raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
             let (own, voted_at) = read.await.map_err(RpcError::raft)?;
-            let vote_age = voted_at.filter(|_| !own.committed).map(|at| at.elapsed());
+            let vote_age = if own.committed { None } else { voted_at.map(|at| at.elapsed()) };
             self.elections.check_election_over(term, own.leader_id.term, vote_age)?;
             self.raft.pre_vote(request).await.map_err(RpcError::raft)?
         } else if self.elections.has_voted(term, candidate) {
@@ -140,7 +140,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         } else {
             self.raft.vote(request).await.map_err(RpcError::raft)?
         };
-        let grant = response.vote_granted.then(|| self.elections.grant(stage, term, candidate)).transpose()?;
+        let grant = if response.vote_granted { Some(self.elections.grant(stage, term, candidate)?) } else { None };
         Ok((response, grant))
     }
 

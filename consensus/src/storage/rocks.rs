@@ -283,7 +283,10 @@ fn sync_log(db: &DB, watch: &mut LogWatch) -> Result<(), StoreError> {
     let io = |reason: String| StoreError::Io { action: "sync its log", reason };
     let mark = watch.look(memtable_version(db)?).map_err(|e| io(e.to_string()))?;
     db.flush_wal(true).map_err(|e| io(e.to_string()))?;
-    mark.map_or(Ok(()), |mark| watch.keep(mark)).map_err(|e| io(e.to_string()))
+    if let Some(mark) = mark {
+        watch.keep(mark).map_err(|e| io(e.to_string()))?;
+    }
+    Ok(())
 }
 
 /// Returns a counter that increases whenever a table switches memtables. The write-ahead log rolls over only on such a

@@ -90,7 +90,9 @@ impl ValidatorDriver {
             self.check_leader();
             let tip = self.shared.core().tracker.executed_tip().0;
             let wanted = catch_up.due(now(), tip);
-            if let Some(wanted) = wanted.filter(|_| !self.ledger.disk().is_read_only()) {
+            if let Some(wanted) = wanted
+                && !self.ledger.disk().is_read_only()
+            {
                 self.ask_for_blocks(wanted);
             }
             let pause = self.pause(propose_at);
@@ -256,9 +258,8 @@ impl ValidatorDriver {
 
     fn pause(&self, propose_at: Option<TimeMs>) -> Duration {
         let until = self.shared.core().tracker.next_wakeup().into_iter().chain(propose_at).min();
-        until.map_or(TICK, |until| {
-            Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
-        })
+        let Some(until) = until else { return TICK };
+        Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
     }
 
     /// Submits a block to Raft if one is due. Otherwise returns the time at which one may be due.

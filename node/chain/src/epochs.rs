@@ -209,21 +209,21 @@ impl Epochs {
         let epoch = epochal.epoch;
         let validators = epochal.validators.len();
         // Only an observer can apply a recovery.
-        let seat = seat.filter(|_| !self.ledger.trust().branch().has_ended(epochal.round));
+        let seat = if self.ledger.trust().branch().has_ended(epochal.round) { None } else { seat };
         let is_fenced = self.ledger.reader().store().fence()?.is_some();
         if is_fenced && self.ledger.health().silent().is_none() {
             let advice = "it waits for the other members. If they are all lost, run `mesh30k node recover`";
             self.ledger.health().set_silent(Some(&format!("{}; {advice}", fencing::CAUSE)));
         }
-        match seat.filter(|_| !is_fenced) {
-            Some(me) => {
+        match seat {
+            Some(me) if !is_fenced => {
                 tracing::info!(%epoch, validators, node = %me, "starting epoch as a validator");
                 if !self.ledger.reader().genesis().kind().is_private() {
                     self.ledger.reader().store().keep_all_blocks()?;
                 }
                 self.vote(me, epochal, groups).await
             }
-            None => {
+            _ => {
                 tracing::info!(%epoch, validators, "starting epoch as an observer");
                 Ok(EpochRole::Observer(Box::new(self.observe(epochal)?)))
             }

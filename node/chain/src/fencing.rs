@@ -60,7 +60,9 @@ pub(crate) async fn wait(ledger: &LedgerHandle, peers: &Peers) -> FenceExit {
         let (surveyed, absent) = surveyed.unwrap_or_else(|error| crate::stop_process(&error));
         // Only the owner may end a halt.
         let is_able = ledger.halt_state().reason().is_none() && !ledger.disk().is_read_only();
-        if let Some(exit) = watch.step(clock::monotonic(), &surveyed).filter(|_| is_able) {
+        if let Some(exit) = watch.step(clock::monotonic(), &surveyed)
+            && is_able
+        {
             return exit;
         }
         if surveyed.is_only_validator && !absent.is_empty() {

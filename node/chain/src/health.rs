@@ -121,16 +121,17 @@ impl ChainHealth {
         let is_waiting = self.0.halt_state.reason().is_some() || self.0.disk.is_read_only();
         let has_advanced = height > self.0.height_at_start;
         let progress = Progress { now: TimeMs(clock::wall_ms()), height, block_time, still_ms, has_advanced };
-        let blocker = (still_ms > NO_PROGRESS_MS).then(|| self.blocker()).flatten();
-        let complaint = progress
-            .complaint(kind, blocker.as_ref())
-            .filter(|_| !is_waiting && !matches!(self.0.reader.outdated(), Ok(Some(_))));
+        let blocker = if still_ms > NO_PROGRESS_MS { self.blocker() } else { None };
+        let complaint = progress.complaint(kind, blocker.as_ref())?;
+        if is_waiting || matches!(self.0.reader.outdated(), Ok(Some(_))) {
+            return None;
+        }
         let hubs = self.0.reader.shared_roster().hubs();
         if !hubs.is_ordinary() || still_ms <= NO_PROGRESS_MS {
-            return complaint;
+            return Some(complaint);
         }
         // An ordinary node cannot see the validators.
-        complaint.map(|complaint| match hubs.connected().len() {
+        Some(match hubs.connected().len() {
             0 => format!("this node is not connected to any hub, so check its network connection first; {complaint}"),
             count => format!("none of this node's {count} connected hubs serves a newer block; {complaint}"),
         })

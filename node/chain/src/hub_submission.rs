@@ -84,7 +84,10 @@ impl HubSubmission {
 
 /// Returns whether to send the whole mempool. A `previous` first hub that is still connected has it already.
 fn needs_mempool(previous: Option<PeerId>, connected: &[PeerId]) -> bool {
-    previous.map_or(!connected.is_empty(), |hub| !connected.contains(&hub))
+    match previous {
+        Some(hub) => !connected.contains(&hub),
+        None => !connected.is_empty(),
+    }
 }
 
 #[cfg(test)]

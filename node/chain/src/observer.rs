@@ -122,9 +122,8 @@ impl ObserverDriver {
 
     fn pause(&self) -> Duration {
         let until = self.observer.next_wakeup();
-        until.map_or(TICK, |until| {
-            Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
-        })
+        let Some(until) = until else { return TICK };
+        Duration::from_millis(until.0.saturating_sub(now().0)).clamp(Duration::from_millis(1), TICK)
     }
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
@@ -195,7 +194,9 @@ impl ObserverDriver {
 
     pub(super) fn drain_actions(&mut self, actions: Vec<ObserverAction>) {
         let mut waiting: std::collections::VecDeque<ObserverAction> = actions.into();
-        while let Some(action) = waiting.pop_front().filter(|_| !self.is_epoch_over) {
+        while let Some(action) = waiting.pop_front()
+            && !self.is_epoch_over
+        {
             match action {
                 ObserverAction::Apply { block, certificate } => waiting.extend(self.apply(*block, certificate)),
                 ObserverAction::FetchBody { height, attempt, .. } => self.fetch(height, height, attempt),

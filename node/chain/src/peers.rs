@@ -121,7 +121,9 @@ impl Peers {
         let own = self.control.local_peer_id();
         let mut candidates: Vec<(NodeId, PeerId)> =
             self.validators().filter(|(_, peer)| *peer != own && self.control.is_connected(peer)).collect();
-        if let Some(node) = self.own_node().filter(|_| self.own_role() == Some(Role::Hub)) {
+        if let Some(node) = self.own_node()
+            && self.own_role() == Some(Role::Hub)
+        {
             let first = node.0.checked_rem(candidates.len() as u64).unwrap_or(0);
             candidates.rotate_left(usize::try_from(first).unwrap_or(0));
             let roster = self.roster.load();

@@ -21,11 +21,10 @@ const HISTORY_BYTES_MAX: u64 = 1 << 30;
 /// node that is or has been a validator of a public network.
 #[must_use]
 pub fn block_retention_ms(ledger: &LedgerHandle) -> Option<u64> {
-    let retention_ms = ledger
-        .reader()
-        .store()
-        .retention_ms()
-        .filter(|_| matches!(ledger.reader().store().keeps_all_blocks(), Ok(false)))?;
+    let retention_ms = ledger.reader().store().retention_ms()?;
+    if !matches!(ledger.reader().store().keeps_all_blocks(), Ok(false)) {
+        return None;
+    }
     if ledger.reader().genesis().kind().is_private() {
         return Some(retention_ms);
     }

@@ -170,13 +170,14 @@ impl LedgerReader {
     pub fn upgrade_warning(&self) -> Option<String> {
         let voted = self.pending_upgrade()?.version;
         let supported = self.supported_version();
-        (voted > supported).then(|| {
-            format!(
-                "protocol version {voted} has been approved, but this node supports only up to version \
-                 {supported} and will stop following the chain once enough validators are ready; install a \
-                 newer mesh30k"
-            )
-        })
+        if voted <= supported {
+            return None;
+        }
+        Some(format!(
+            "protocol version {voted} has been approved, but this node supports only up to version \
+             {supported} and will stop following the chain once enough validators are ready; install a \
+             newer mesh30k"
+        ))
     }
 
     /// Publishes the tip of an installed snapshot.

@@ -203,7 +203,8 @@ impl SnapshotServer {
     pub(super) fn manifest_from(&self, height: Height, offset: usize) -> SyncAnswer {
         let mut available = self.available();
         let snapshot = available.at_height(height);
-        snapshot.map_or(SyncAnswer::Nothing, |snapshot| manifest_parts::cut(height, &snapshot.manifest, offset))
+        let Some(snapshot) = snapshot else { return SyncAnswer::Nothing };
+        manifest_parts::cut(height, &snapshot.manifest, offset)
     }
 
     /// Responds with a chunk of the snapshot at `height`, if that snapshot is still available.

@@ -141,7 +141,10 @@ fn later_members(ledger: &LedgerHandle) -> Vec<KnownMember> {
     if !ledger.reader().genesis().kind().is_private() {
         return Vec::new();
     }
-    newer_token(ledger).map_or_else(|| ledger.trust().branch().record().former_members, |token| token.contacts)
+    match newer_token(ledger) {
+        Some(token) => token.contacts,
+        None => ledger.trust().branch().record().former_members,
+    }
 }
 
 fn is_source_for<'a>(

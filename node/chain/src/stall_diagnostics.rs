@@ -54,13 +54,14 @@ impl Progress {
         let ahead_ms = block_time.0.saturating_sub(now.0);
         let behind_ms = now.0.saturating_sub(block_time.0);
         if height.0 == 0 {
-            return (still_ms > STALLED_MS).then(|| {
-                format!(
-                    "this node has no block after {}: either it is still downloading a snapshot, or fewer \
-                     than two thirds of the validators are running and reachable",
-                    SpanMs(still_ms)
-                )
-            });
+            if still_ms <= STALLED_MS {
+                return None;
+            }
+            return Some(format!(
+                "this node has no block after {}: either it is still downloading a snapshot, or fewer \
+                 than two thirds of the validators are running and reachable",
+                SpanMs(still_ms)
+            ));
         }
         // Block timestamps reveal a wrong local clock only while new blocks are arriving.
         let do_blocks_arrive = has_advanced && still_ms <= NO_PROGRESS_MS;
@@ -98,16 +99,17 @@ impl Progress {
                 SpanMs(still_ms)
             ));
         }
-        (behind_ms > STALLED_MS).then(|| {
-            let why = if do_blocks_arrive {
-                "although blocks are arriving: either this node is catching up, or its clock is that far \
-                 ahead; if this persists, correct the clock"
-            } else {
-                "and no newer block is arriving: either this node has not reached the validators yet, or the \
-                 chain has stalled"
-            };
-            format!("the last final block, {height}, is {} old by this node's clock, {why}", SpanMs(behind_ms))
-        })
+        if behind_ms <= STALLED_MS {
+            return None;
+        }
+        let why = if do_blocks_arrive {
+            "although blocks are arriving: either this node is catching up, or its clock is that far \
+             ahead; if this persists, correct the clock"
+        } else {
+            "and no newer block is arriving: either this node has not reached the validators yet, or the \
+             chain has stalled"
+        };
+        Some(format!("the last final block, {height}, is {} old by this node's clock, {why}", SpanMs(behind_ms)))
     }
 }
 

@@ -146,7 +146,9 @@ pub fn start(parts: LedgerParts<'_>) -> Result<LedgerService, LedgerStartError> 
         store.replace_state(&genesis.initial_changes()?, None)?;
     }
     refuse_wiped(&store, identity, store_id)?;
-    parts.checkpoint.map_or(Ok(()), |checkpoint| check_against_checkpoint(&store, &checkpoint))?;
+    if let Some(checkpoint) = &parts.checkpoint {
+        check_against_checkpoint(&store, checkpoint)?;
+    }
     let tip = query::tip(&store)?;
     let validators = query::validator_set(&store)?;
     let key = identity.validator();

@@ -102,8 +102,10 @@ impl DirectSubmission {
             self.last_leader = leader;
         }
         // If this node is the leader, nothing needs to be sent.
-        let working = leader.filter(|_| !self.rebroadcasts.is_backing_off(tip));
-        let to = working.map_or_else(all_validators, |leader| vec![leader]);
+        let to = match leader {
+            Some(leader) if !self.rebroadcasts.is_backing_off(tip) => vec![leader],
+            _ => all_validators(),
+        };
         send_as(TxMessage::Submit, ledger.control(), &to, fresh);
         if is_resend && self.rebroadcasts.is_due(now, tip) {
             let since = TimeMs(clock::wall_ms().saturating_sub(OVERDUE_MS));

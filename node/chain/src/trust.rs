@@ -57,13 +57,14 @@ impl ChainTrust {
     pub fn checkpoint_warning(&self) -> Option<String> {
         let own = self.0.reader.tip().height;
         let wanted = self.0.checkpoint?.height;
-        (own < wanted).then(|| {
-            format!(
-                "the ledger is at block {own}, below the network's trusted checkpoint at block {wanted}; if \
-                 it makes no progress, peers have served a different chain: join again with a new data \
-                 directory"
-            )
-        })
+        if own >= wanted {
+            return None;
+        }
+        Some(format!(
+            "the ledger is at block {own}, below the network's trusted checkpoint at block {wanted}; if \
+             it makes no progress, peers have served a different chain: join again with a new data \
+             directory"
+        ))
     }
 
     /// Warns, in the form `problem; advice`, if this node has refused a snapshot and has received no block since.

@@ -41,7 +41,9 @@ pub(crate) async fn watch(ledger: &LedgerHandle) {
     loop {
         shared_tick::sleep(CHECK_INTERVAL).await;
         let warning = ledger.reader().upgrade_warning();
-        if let Some(sentence) = warning.as_ref().filter(|_| warning != warned) {
+        if let Some(sentence) = &warning
+            && warning != warned
+        {
             tracing::warn!("{sentence}");
         }
         warned = warning;

@@ -155,6 +155,9 @@ impl ChainTracker {
         culprits.dedup();
         let at = HaltContext { context, last_final: (self.tip.height, self.tip.block), reporter: self.config.own, now };
         let report = HaltReport::new(cause, height, culprits, &evidence, &at);
-        self.halt.latch(report.clone()).then(|| ChainAction::Halt { report: Box::new(report) })
+        if !self.halt.latch(report.clone()) {
+            return None;
+        }
+        Some(ChainAction::Halt { report: Box::new(report) })
     }
 }

@@ -31,8 +31,10 @@ impl Assembler {
     /// missing.
     pub fn on_chunk(&mut self, index: usize, bytes: &[u8]) -> Result<Vec<Pair>, SnapshotError> {
         let chunks = self.manifest.manifest().chunks.len();
-        let info = self.manifest.manifest().chunks.get(index).filter(|_| !self.spans.contains_key(&index));
-        let info = info.ok_or(SnapshotError::NotWanted { index, chunks })?;
+        if self.spans.contains_key(&index) {
+            return Err(SnapshotError::NotWanted { index, chunks });
+        }
+        let info = self.manifest.manifest().chunks.get(index).ok_or(SnapshotError::NotWanted { index, chunks })?;
         let pairs = chunk::open(index, info, bytes)?;
         if let (Some(first), Some(last)) = (pairs.first(), pairs.last()) {
             let before = self.spans.range(..index).next_back();

@@ -76,12 +76,12 @@ impl<F: SignFile> Validator<F> {
         let validators = core.tracker.config().validators.len();
         let height = core.tip_header().0;
         let is_free = !is_leader && is_free(&core);
-        let followed = leader.filter(|_| !is_leader).map(NodeId);
+        let followed = if is_leader { None } else { leader.map(NodeId) };
         let unserved = unserved_validators(&core, now, self.me, followed, leaderless);
         let withheld = followed.and_then(|leader| withheld_height(&core, self.me, leader, &unserved));
         let view = LeaderView { leader: leader.map(NodeId), heard, height, is_free, withheld };
         // In a private mesh, a wrong clock costs an election. A suspension would outlast its correction.
-        let refused = refused.filter(|_| !core.kind.is_private());
+        let refused = if core.kind.is_private() { None } else { refused };
         let refused = refused.map(|refused| (NodeId(refused.leader), OffenceKind::InvalidEntry));
         // Complaints turn what the Raft layer has seen into evidence for other nodes. Once per suspension is enough.
         let mut accused: BTreeMap<NodeId, OffenceKind> = protocol_violations(&offences).chain(refused).collect();
@@ -112,7 +112,10 @@ impl<F: SignFile> Validator<F> {
             check.steps_down |= offence.member == self.me.0;
             group.suspend(offence.member, offence.kind, term, offence.evidence);
         }
-        if let Some((node, kind)) = deserted.filter(|_| stays_deserted && check.suspensions.is_empty()) {
+        if let Some((node, kind)) = deserted
+            && stays_deserted
+            && check.suspensions.is_empty()
+        {
             self.shared.core().censorship.on_suspension(node);
             group.suspend(node.0, kind, term, "a majority of the validators accuses it or has no leader".to_owned());
         }
@@ -193,7 +196,9 @@ fn suspend_jailed<RT: AsyncRuntime>(group: &Group<RT>, state: &dyn StateRead) ->
     for seat in query::validator_set(state)?.0 {
         let member = seat.node.0;
         let Some(jail) = query::jail(state, &seat.account)? else { continue };
-        if let Some(remaining) = jail_suspension(block_time, jail.until).filter(|_| !group.is_suspended(member)) {
+        if let Some(remaining) = jail_suspension(block_time, jail.until)
+            && !group.is_suspended(member)
+        {
             let count = group.offences().iter().find(|last| last.member == member).map_or(1, |last| last.count);
             let kind = OffenceKind::Jailed;
             let evidence = format!("the ledger has jailed account {}", seat.account);

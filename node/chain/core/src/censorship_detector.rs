@@ -141,7 +141,11 @@ impl CensorshipDetector {
             let streak = self.tenure.stale_streak;
             let has_gained = streak.is_some_and(|(_, first_ms)| first_ms.saturating_sub(block.age_ms) >= CATCH_UP_MS);
             self.is_catching_up |= is_stale && has_gained;
-            let streak = is_stale.then_some(streak.filter(|_| !has_gained).unwrap_or((self.passed_ms, block.age_ms)));
+            let streak = match streak {
+                _ if !is_stale => None,
+                Some(streak) if !has_gained => Some(streak),
+                _ => Some((self.passed_ms, block.age_ms)),
+            };
             self.tenure.lags = streak.is_some_and(|(since_ms, _)| self.passed_ms - since_ms >= self.timeout_ms());
             self.tenure.stale_streak = streak;
         }
@@ -212,8 +216,10 @@ impl CensorshipDetector {
         }
         let (delay_ms, kind) = self.tenure.delay();
         let (debt_ms, debt_kind) = self.debts.get(&leader).map_or((0, kind), |debt| (debt.delay_ms, debt.kind));
-        (delay_ms.saturating_add(debt_ms) >= self.timeout_ms())
-            .then_some((leader, if debt_ms > delay_ms { debt_kind } else { kind }))
+        if delay_ms.saturating_add(debt_ms) < self.timeout_ms() {
+            return None;
+        }
+        Some((leader, if debt_ms > delay_ms { debt_kind } else { kind }))
     }
 
     fn timeout_ms(&self) -> u64 {

@@ -214,12 +214,12 @@ impl Core {
     /// replays the entry from the Raft log after it has been upgraded.
     pub(crate) fn ordered_block(&mut self, now: TimeMs, position: LogPosition, entry: &[u8]) -> Option<Block> {
         let block = mesh30k_ledger::codec::decode::<Block>(entry, MAX_BLOCK_BYTES).ok();
-        let Some(block) = block.filter(|_| !self.is_outdated) else {
+        if block.is_none() || self.is_outdated {
             self.applied = position;
             self.push(|tracker| tracker.on_noop(now, position.index, None));
             return None;
-        };
-        Some(block)
+        }
+        block
     }
 
     /// Assesses a block of `bytes` bytes that is about to be executed.
@@ -378,8 +378,7 @@ impl Core {
     /// # Errors
     /// Fails on a storage error or if the block was not executed here. The process must then exit.
     pub fn finalize(&mut self, height: Height, certificate: Certificate) -> Result<Finalized, StorageFailed> {
-        let is_lowest = self.executed.front().is_some_and(|lowest| lowest.block.header.height == height);
-        let Some(lowest) = self.executed.pop_front().filter(|_| is_lowest) else {
+        let Some(lowest) = self.executed.pop_front().filter(|lowest| lowest.block.header.height == height) else {
             return Err(StorageFailed(format!("block {height} is final but was not executed on this node")));
         };
         let StoredParts { outcomes, due, commitment, transactions } = lowest.stored;
@@ -408,10 +407,10 @@ impl Core {
     /// Returns the height and timestamp of the last executed block.
     #[must_use]
     pub fn tip_header(&self) -> (Height, TimeMs) {
-        self.executed.back().map_or_else(
-            || (self.tracker.tip().height, self.tracker.tip().time),
-            |executed| (executed.block.header.height, executed.block.header.time),
-        )
+        match self.executed.back() {
+            Some(executed) => (executed.block.header.height, executed.block.header.time),
+            None => (self.tracker.tip().height, self.tracker.tip().time),
+        }
     }
 
     /// Returns whether the core has executed its last block: one that ends the epoch or activates an unsupported

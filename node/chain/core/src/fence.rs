@@ -74,7 +74,11 @@ impl FenceWatch {
         }
         // Keep the old key while the chain is stalled, because a recovery on this node would need it.
         let is_caught_up = survey.member_height.is_some_and(|theirs| theirs <= height);
-        (is_caught_up && *self.caught_up_at.get_or_insert(height) < height).then_some(FenceExit::NewKey)
+        if !is_caught_up {
+            return None;
+        }
+        let caught_up_at = *self.caught_up_at.get_or_insert(height);
+        (caught_up_at < height).then_some(FenceExit::NewKey)
     }
 }
 

@@ -233,7 +233,10 @@ impl Mempool {
             if !is_full(count, total) || *least >= priority {
                 break;
             }
-            let Some(own) = self.accounts.get(other).filter(|_| other != account) else { continue };
+            if other == account {
+                continue;
+            }
+            let Some(own) = self.accounts.get(other) else { continue };
             for (nonce, last) in own.waiting().iter().rev() {
                 if !is_full(count, total) || own.priority(*nonce, last.urgency, last.bid_uftns) >= priority {
                     break;
@@ -247,7 +250,7 @@ impl Mempool {
             return Err(MempoolError::Full);
         }
         self.evicted = self.evicted.saturating_add(evicted.len() as u64);
-        for (other, nonce) in evicted.iter() {
+        for (other, nonce) in &evicted {
             self.remove(other, *nonce);
         }
         Ok(())
@@ -438,7 +441,9 @@ impl Mempool {
         let before = own.last_priority();
         let gone = change(own);
         let after = own.last_priority();
-        if let Some(priority) = before.filter(|_| before != after) {
+        if let Some(priority) = before
+            && before != after
+        {
             self.by_priority.remove(&(priority, *account));
         }
         if let Some(priority) = after {

@@ -20,7 +20,10 @@ pub(crate) fn with_next_nonces<T>(
             u64::MAX
         })
     });
-    first_error.map_or(Ok(chosen), Err)
+    match first_error {
+        Some(error) => Err(error),
+        None => Ok(chosen),
+    }
 }
 
 #[cfg(test)]

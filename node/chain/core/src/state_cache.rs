@@ -73,13 +73,17 @@ impl StateCache {
         let writes = {
             let mut records = self.records.lock();
             if let Some(value) = records.get(key) {
-                value.as_deref().into_iter().for_each(see);
+                if let Some(value) = value.as_deref() {
+                    see(value);
+                }
                 return Ok(());
             }
             records.writes
         };
         let value = read()?;
-        value.as_deref().into_iter().for_each(see);
+        if let Some(value) = value.as_deref() {
+            see(value);
+        }
         let mut records = self.records.lock();
         // Do not cache the value if a concurrent write may have made it stale.
         if records.writes == writes {
@@ -103,7 +107,7 @@ impl StateCache {
             for (place, key) in keys.iter().enumerate() {
                 match records.get(key) {
                     Some(value) => {
-                        for value in value.as_deref() {
+                        if let Some(value) = value.as_deref() {
                             see(place, value);
                         }
                     }
@@ -120,7 +124,7 @@ impl StateCache {
         }
         let values = read(&missing)?;
         for (place, value) in places.iter().zip(&values) {
-            for value in value.as_deref() {
+            if let Some(value) = value.as_deref() {
                 see(*place, value);
             }
         }

@@ -114,7 +114,9 @@ impl StateQuota {
         if let Some(account) = claim.unknown_recipient {
             return Err(MempoolError::UnknownRecipient { account });
         }
-        if let Some(bytes) = self.full.get(&share).filter(|_| claim.adds_records) {
+        if let Some(bytes) = self.full.get(&share)
+            && claim.adds_records
+        {
             return Err(MempoolError::ShareFull { share, mib: *bytes >> 20, mib_max: self.share_bytes_max >> 20 });
         }
         if claim.open_proposals >= OPEN_PROPOSALS_MAX {

@@ -232,7 +232,10 @@ impl LedgerStore {
         let write_set_change = |validators| {
             ValidatorSetChange::Voted(VotedSetChange { header, certificate: certificate.clone(), validators })
         };
-        Ok(next.filter(|_| is_certified).map(write_set_change))
+        if !is_certified {
+            return Ok(None);
+        }
+        Ok(next.map(write_set_change))
     }
 
     /// Returns a guard that blocks commits, so that several reads see the same height.

@@ -222,7 +222,8 @@ impl<F: SignFile> Validator<F> {
             Decision::StepDown => {
                 core.proposer.stepped_down(now, term);
                 let next = self.next_validator(core.state()).map_err(failed)?;
-                return next.map_or_else(|| pause(None), |to| Ok(Proposal::StepDown { to }));
+                let Some(to) = next else { return pause(None) };
+                return Ok(Proposal::StepDown { to });
             }
         }
         let is_frozen = query::freeze(core.state(), &Scope::Global).map_err(failed)?.is_some();

@@ -56,7 +56,11 @@ pub fn open(
 fn open_or_rebuild(data: &DataDir, memory: RocksMemory) -> Result<Arc<dyn KvStore>, DatabaseError> {
     let copy_path = data.path().join(LEDGER_COPY_FILE);
     // A damaged copy only shows that there was a ledger. A node with an intact database soon replaces it.
-    let height_min = copy_path.try_exists()?.then(|| copy::read(&copy_path).map_or(Height(0), |(height, _)| height));
+    let height_min = if copy_path.try_exists()? {
+        Some(copy::read(&copy_path).map_or(Height(0), |(height, _)| height))
+    } else {
+        None
+    };
     let reason = match open_verified(&data.db(), memory, height_min) {
         Err(StoreError::Corrupt { reason }) => reason,
         opened => return Ok(opened?),

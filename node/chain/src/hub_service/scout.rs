@@ -126,7 +126,7 @@ impl Scout {
         if now >= central.due_at {
             let turn = central.visits;
             *central = timer(turn.saturating_add(1), CENTRAL_PAUSE_MS, spread_ms);
-            let validator = pick(outlook.validators, turn / 2).filter(|_| turn.is_multiple_of(2));
+            let validator = if turn.is_multiple_of(2) { pick(outlook.validators, turn / 2) } else { None };
             return Some(validator.unwrap_or(Source::Bootstrap));
         }
         if now < near.due_at {

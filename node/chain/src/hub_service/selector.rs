@@ -41,8 +41,11 @@ impl HubSelector {
                 break;
             }
             kept.push(*hub);
-            let since = (!connected.contains(hub)).then(|| before.get(&hub.node).copied().unwrap_or(now));
-            self.missing_since.extend(since.map(|since| (hub.node, since)));
+            let since =
+                if connected.contains(hub) { None } else { Some(before.get(&hub.node).copied().unwrap_or(now)) };
+            if let Some(since) = since {
+                self.missing_since.insert(hub.node, since);
+            }
             if !since.is_some_and(is_overdue) {
                 places = places.saturating_sub(1);
             }

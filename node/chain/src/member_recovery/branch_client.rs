@@ -94,7 +94,10 @@ async fn height_without(
     }
     let own = ledger.trust().branch().record().branch;
     let proven = tokio::time::timeout(PROOF_TIMEOUT, prove(ledger.control(), peer, &own, start)).await;
-    Ok(proven.ok().flatten().filter(|(shown, _)| shown == branch).map_or(Height(0), |(_, height)| height))
+    match proven {
+        Ok(Some((shown, height))) if shown == *branch => Ok(height),
+        _ => Ok(Height(0)),
+    }
 }
 
 /// Returns whether the replaced `validators` could all still hold their seats. They keep their keys, so a removed one

@@ -125,7 +125,9 @@ async fn compare_with(ledger: &LedgerHandle, guests: Vec<PeerBranch>) -> Result<
     for (peer, theirs) in fetched {
         let Some(theirs) = theirs? else { continue };
         let node = roster.node_of(&peer);
-        if let Some(node) = node.filter(|_| theirs.status.branch == own_id) {
+        if let Some(node) = node
+            && theirs.status.branch == own_id
+        {
             confirmed.insert(node);
             ledger.trust().branch().acks().on_report(node, theirs.status.height);
         }

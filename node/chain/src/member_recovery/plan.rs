@@ -133,9 +133,10 @@ impl StalledMesh {
         let has_own_vote = !self.is_fenced && is_seated(me.node, self.own_validator_key);
         let votes = voters.len().saturating_add(usize::from(has_own_vote));
         if votes >= self.validators.quorum() {
-            return Err(voters
-                .first()
-                .map_or(Refusal::OnlyValidator, |it| Refusal::MajorityReachable(it.name.clone())));
+            return Err(match voters.first() {
+                Some(voter) => Refusal::MajorityReachable(voter.name.clone()),
+                None => Refusal::OnlyValidator,
+            });
         }
         let heights = self.members.iter().filter_map(|member| Some((*self.reachable.get(&member.node)?, &member.name)));
         match heights.max().filter(|(theirs, _)| *theirs > self.height) {

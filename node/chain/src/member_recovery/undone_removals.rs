@@ -34,7 +34,10 @@ pub(super) fn collect(ledger: &LedgerHandle, own: &Branch, winner: &Branch) -> R
     }
     let shared = own.shared_with(winner);
     let fork = own.0.get(shared).into_iter().chain(winner.0.get(shared)).map(|point| point.base).min();
-    let signers = fork.map_or_else(|| Ok(BTreeMap::new()), |fork| signers_after(ledger, fork))?;
+    let signers = match fork {
+        Some(fork) => signers_after(ledger, fork)?,
+        None => BTreeMap::new(),
+    };
     let mut removals = Vec::new();
     for transport_key in removed {
         let gone = ledger.reader().read(|state| query::removed_node(state, &transport_key))?;

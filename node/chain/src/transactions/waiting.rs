@@ -53,7 +53,11 @@ impl Transactions {
         let mut done = Vec::new();
         let wait = async {
             loop {
-                left.retain(|id| self.0.recent.get(id).map(|found| done.push(found)).is_none());
+                left.retain(|id| {
+                    let Some(found) = self.0.recent.get(id) else { return true };
+                    done.push(found);
+                    false
+                });
                 if left.is_empty() || finals.changed().await.is_err() {
                     return;
                 }

@@ -79,12 +79,14 @@ pub(crate) struct Agreements {
 impl Agreements {
     /// Returns whether this validator's stance for `height` may be sent and acted on.
     fn is_synced(&self, height: Height) -> Result<bool, StoreError> {
-        self.fsyncs.get(&height).map_or(Ok(true), Fsync::is_done)
+        let Some(fsync) = self.fsyncs.get(&height) else { return Ok(true) };
+        fsync.is_done()
     }
 
     /// Returns whether a stance for the height before `height` is on disk.
     fn has_synced_parent(&self, height: Height) -> Result<bool, StoreError> {
-        self.fsyncs.get(&Height(height.0.saturating_sub(1))).map_or(Ok(false), Fsync::is_done)
+        let Some(fsync) = self.fsyncs.get(&Height(height.0.saturating_sub(1))) else { return Ok(false) };
+        fsync.is_done()
     }
 
     /// Records the block that is missing, if any. Returns it if a request is due.
@@ -137,8 +139,11 @@ impl Core {
     /// Returns the lowest non-final height and the validators that take no part in its agreement, if it waits for them.
     #[must_use]
     pub fn absent_validators(&self) -> Option<(Height, Vec<NodeId>)> {
+        if !self.is_agreeing() {
+            return None;
+        }
         let height = self.lowest_unfinal();
-        Some((height, self.agreements.heights.get(&height).filter(|_| self.is_agreeing())?.absent()?))
+        Some((height, self.agreements.heights.get(&height)?.absent()?))
     }
 
     /// Advances the agreements in height order, and queues the votes for decided blocks. `wake` is called when a
@@ -183,7 +188,10 @@ impl Core {
             let due = self.agreement(height).and_then(|agreement| agreement.due_stance(now, height == lowest));
             messages.extend(due.map(Box::new).map(AgreementMessage::Stance));
             // The next height begins only on a decided parent.
-            let Some(block) = own.filter(|_| own == decided) else { break };
+            if own != decided {
+                break;
+            }
+            let Some(block) = own else { break };
             self.push(|tracker| tracker.on_agreed(now, block));
         }
         Ok(messages)
@@ -228,7 +236,7 @@ impl Core {
         let mut logged = self.executed.iter().take_while(|executed| executed.position.is_some());
         let is_replayed = stance.view == 0 && logged.any(|executed| is_prevoted(&executed.block));
         let is_safe = is_replayed || self.agreements.prevoted.iter().any(is_prevoted);
-        let block = stance.prevote.filter(|_| !is_safe).and_then(|id| self.unfinal_block(id));
+        let block = if is_safe { None } else { stance.prevote.and_then(|id| self.unfinal_block(id)) };
         self.overlay.base().store_stance(stance, block.as_ref())?;
         self.agreements.prevoted.extend(block);
         let is_early = is_replayed && before.prevote.is_none() && self.agreements.has_synced_parent(stance.height)?;

@@ -27,6 +27,7 @@ impl Fsync {
 
     /// Returns whether the data is on disk, or the error of the fsync.
     pub(super) fn is_done(&self) -> Result<bool, StoreError> {
-        self.0.get().map_or(Ok(false), |result| result.clone().map(|()| true))
+        let Some(result) = self.0.get() else { return Ok(false) };
+        result.clone().map(|()| true)
     }
 }

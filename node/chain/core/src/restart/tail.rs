@@ -39,7 +39,10 @@ pub(super) fn kept(
         }
         let mut possible = votes.into_iter().filter(|(_, own)| voters.saturating_sub(cast.len() - own.len()) >= quorum);
         let Some(((id, _), own)) = possible.next() else { return Ok(kept) };
-        let block = find_block(statements, height, id).filter(|_| possible.next().is_none()).ok_or(height)?;
+        let block = find_block(statements, height, id).ok_or(height)?;
+        if possible.next().is_some() {
+            return Err(height);
+        }
         kept.push((block.clone(), Certificate::assemble(&own).map_err(|_| height)?));
         height = height.next();
         parent = id;

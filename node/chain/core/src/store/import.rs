@@ -39,7 +39,7 @@ impl LedgerStore {
                 expected = height.map(Height::next);
             }
         }
-        Ok(first.filter(|_| expected == Some(last.next())))
+        Ok(if expected == Some(last.next()) { first } else { None })
     }
 
     /// Marks the start of an import. The ledger must contain only the genesis.
