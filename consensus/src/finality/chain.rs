@@ -154,6 +154,10 @@ impl ChainTracker {
         if self.unfinal.is_empty() {
             self.retry.restart(now);
         }
+        let ahead_ms = header.time.since_ms(now);
+        if self.voting && ahead_ms > self.ahead_max_ms {
+            tracing::debug!(ahead_ms, limit_ms = self.ahead_max_ms, "vote waits: the block's time is in the future");
+        }
         let block = header.id();
         self.unfinal.push_back(Unfinal { header, block, commitment, is_agreed: !self.awaits_agreement, asked: false });
         let mut actions = self.watch_header(now, signed, true);
@@ -206,7 +210,7 @@ impl ChainTracker {
             Ok(None) => {}
             Ok(Some(first)) => return self.on_double_vote(now, *first, signed),
             Err(refusal) => {
-                self.refusals.count(from, refusal);
+                self.refusals.record(from, "vote", signed.vote.height, refusal);
                 return Vec::new();
             }
         }
@@ -234,7 +238,7 @@ impl ChainTracker {
         let conflict = match self.admit_certificate(&certificate, known) {
             Ok(conflict) => conflict,
             Err(refusal) => {
-                self.refusals.count(from, refusal);
+                self.refusals.record(from, "certificate", subject.height, refusal);
                 return Vec::new();
             }
         };

@@ -146,8 +146,9 @@ impl Observer {
         if !known && let Some(halt) = self.take(now, from, block.header, certificate) {
             return vec![halt];
         }
+        let height = block.header.height;
         if let Err(refusal) = self.add_body(block) {
-            self.refusals.count(from, refusal);
+            self.refusals.record(from, "block", height, refusal);
         }
         self.advance(now)
     }
@@ -213,7 +214,7 @@ impl Observer {
                 self.halt(now, cause, height, evidence)
             }
             Err(refusal) => {
-                self.refusals.count(from, refusal);
+                self.refusals.record(from, "announcement", header.height, refusal);
                 None
             }
         }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{Height, NodeId};
 
 /// Maximum number of peers counted individually. Further peers share one set of counters.
 pub const MAX_COUNTED_PEERS: usize = 256;
@@ -54,6 +54,16 @@ pub struct Refusals {
 }
 
 impl Refusals {
+    /// Counts a rejected message about the block at `height`, and logs it unless it is only late or repeated.
+    pub(super) fn record(&mut self, peer: NodeId, kind: &'static str, height: Height, refusal: Refusal) {
+        if !matches!(refusal, Refusal::Duplicate | Refusal::Stale) {
+            let _peer = tracing::debug_span!("peer", %peer).entered();
+            let _block = tracing::debug_span!("block", height = height.0).entered();
+            tracing::debug!(kind, reason = %refusal, "finality message refused");
+        }
+        self.count(peer, refusal);
+    }
+
     /// Counts a rejected message from `peer`.
     pub fn count(&mut self, peer: NodeId, refusal: Refusal) {
         let room = self.peers.len() < MAX_COUNTED_PEERS || self.peers.contains_key(&peer);

@@ -39,7 +39,7 @@ pub(crate) type Clock = Box<dyn Fn() -> Duration + Send + Sync>;
 pub(crate) struct Elections {
     pub(crate) electorate: Electorate,
     pub(crate) me: MemberId,
-    group: GroupId,
+    pub(crate) group: GroupId,
     kv: Arc<dyn KvStore>,
     clock: Clock,
     timing: Timing,

@@ -52,7 +52,11 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
     pub(crate) async fn serve(&self, me: Sender, from: MemberId, lane: RaftLane, frame: &[u8]) -> Bytes {
         match self.answer(from, lane, frame).await {
             Ok(body) => reply(me, &body),
-            Err(error) => refuse::<RT>(me, error.to_string()),
+            Err(error) => {
+                let _span = tracing::debug_span!("peer", peer = from).entered();
+                tracing::debug!(group = %self.elections.group, ?lane, reason = %error, "raft request refused");
+                refuse::<RT>(me, error.to_string())
+            }
         }
     }
 

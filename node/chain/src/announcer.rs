@@ -14,6 +14,7 @@ use mesh30k_ledger::types::{Hash, Height, NodeId};
 use mesh30k_p2p::{MAX_GOSSIP_BYTES, ValidationResult};
 use mesh30k_runtime::inbound::gossip_verdict;
 use parking_lot::Mutex;
+use tracing::{debug, debug_span};
 
 use super::observer::AnnouncementSink;
 use super::reader::LedgerReader;
@@ -43,12 +44,18 @@ impl Announcer {
     /// ignores announcements of blocks that are already final locally, because it has announced them itself.
     #[must_use]
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
+        let _peer = debug_span!("peer", peer = %from).entered();
         let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
             Ok(announcement) => announcement,
-            Err(error) => return gossip_verdict(&error),
+            Err(error) => {
+                debug!("block announcement refused: it cannot be decoded");
+                return gossip_verdict(&error);
+            }
         };
         let certificate = &announcement.certificate;
+        let _block = debug_span!("block", height = certificate.height.0).entered();
         if !is_whole(&announcement) {
+            debug!("block announcement refused: its certificate, header and body do not match");
             return ValidationResult::Reject;
         }
         if self.sink.knows(certificate) {
@@ -60,12 +67,22 @@ impl Announcer {
         let Ok((validators, epoch, tip)) = known else { return ValidationResult::Ignore };
         let subject = (certificate.block, certificate.commitment);
         // A certificate from another epoch or round cannot be checked here, but the relaying peer is not at fault.
-        let is_of_others = (certificate.round, certificate.epoch) != (tip.round, epoch);
-        if is_of_others || !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
+        if (certificate.round, certificate.epoch) != (tip.round, epoch) {
+            debug!(
+                epoch = certificate.epoch.0,
+                round = certificate.round.0,
+                own_epoch = epoch.0,
+                own_round = tip.round.0,
+                "block announcement ignored: it is from another epoch or round"
+            );
+            return ValidationResult::Ignore;
+        }
+        if !self.relayed(|relayed| relayed.should_relay(tip.height, certificate.height, subject)) {
             return ValidationResult::Ignore;
         }
         let context = self.reader.context();
         if certificate.verify(&validators, &context).is_err() || !is_proposed(&announcement, &validators, &context) {
+            debug!("block announcement refused: its certificate or its proposer's signature is invalid");
             // Rival recoveries have the same epoch and round. A ban would keep their sides from meeting.
             let may_be_rival = self.reader.genesis().kind().is_private() && tip.round.0 > 0;
             return if may_be_rival { ValidationResult::Ignore } else { ValidationResult::Reject };

@@ -158,11 +158,7 @@ impl ChainHealth {
         if let Some((proposer, height)) = self.split_order() {
             return Some(Blocker::SplitOrder { proposer, height });
         }
-        let side = self.0.role.validator()?;
-        let core = side.shared.core();
-        let (header, missing) = core.tracker.awaited_votes()?;
-        // No validator votes before the agreement, so name only those that keep it waiting.
-        let missing = core.absent_validators().map_or(missing, |(_, absent)| absent);
+        let (header, missing) = self.0.role.validator()?.awaited_votes()?;
         Some(Blocker::MissingVotes { proposer: header.proposer, height: header.height, missing })
     }
 

@@ -83,6 +83,7 @@ mod transactions;
 mod trust;
 mod upgrade;
 mod validator_set_proof;
+mod wait_log;
 mod wallet;
 mod wire;
 

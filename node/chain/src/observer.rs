@@ -128,9 +128,12 @@ impl ObserverDriver {
 
     fn on_announcement(&mut self, from: NodeId, announcement: Announcement) -> Vec<ObserverAction> {
         let header = announcement.block.as_ref().map_or(&announcement.header, |block| &block.header);
+        if self.ledger.trust().contradicts_checkpoint(header) {
+            tracing::debug!(%from, height = %header.height, "block refused: it contradicts a checkpoint or recovery");
+            return Vec::new();
+        }
         // The peer that relayed an announcement need not be the one that published it.
-        let is_unsafe = self.ledger.trust().contradicts_checkpoint(header) || self.block_sources().is_some();
-        if is_unsafe || !self.is_current_round(header.round) {
+        if self.block_sources().is_some() || !self.is_current_round(header.round) {
             return Vec::new();
         }
         match announcement.block {
@@ -149,6 +152,8 @@ impl ObserverDriver {
     ) -> Vec<ObserverAction> {
         // The request may have been sent in an earlier epoch.
         if self.block_sources().is_some_and(|sources| !sources.contains(&peer)) {
+            let _span = tracing::debug_span!("peer", %peer).entered();
+            tracing::debug!("blocks refused: only known members may supply them during a replay");
             return Vec::new();
         }
         let before = self.observer.tip().height;

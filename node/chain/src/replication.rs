@@ -3,17 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use mesh30k_chain_core::StoredBlock;
+use mesh30k_chain_core::{StoredBlock, transaction_span};
 use mesh30k_consensus::finality::HaltReport;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::features::topology::TopologyChanges;
-use mesh30k_ledger::outcome::DueEvent;
+use mesh30k_ledger::operation::Effect;
+use mesh30k_ledger::outcome::{DueEvent, Outcome};
 use mesh30k_ledger::state::ChangeSet;
 use mesh30k_ledger::types::TxId;
 use mesh30k_p2p::Control;
 use mesh30k_runtime::lanes;
 use mesh30k_runtime::roster::Roster;
 use mesh30k_runtime::telemetry::Metrics;
+use tracing::{Level, debug, debug_span};
 
 use crate::evidence::EvidenceStore;
 use crate::halt::HaltState;
@@ -52,6 +54,7 @@ impl Replication {
     /// Publishes a newly final block: updates the mempool, roster and metrics, and notifies waiters. If `announce` is
     /// set, also gossips the block.
     pub(crate) fn publish(&self, stored: &StoredBlock, changes: &ChangeSet, transactions: &[TxId], announce: bool) {
+        log_outcomes(stored, transactions);
         self.0.transactions.on_final(stored, transactions);
         self.0.role.set_last_proposer(stored.block.header.proposer);
         self.follow_topology(changes);
@@ -134,6 +137,37 @@ impl Replication {
             self.0.evidence.proven_offences().into_iter().filter(|offence| !side.group.is_suspended(offence.member))
         {
             side.group.resume_suspension(offence);
+        }
+    }
+}
+
+/// Logs the rejected transactions and the governance outcomes of a final block.
+fn log_outcomes(stored: &StoredBlock, transactions: &[TxId]) {
+    if !tracing::enabled!(Level::DEBUG) {
+        return;
+    }
+    for (id, outcome) in transactions.iter().zip(&stored.outcomes) {
+        let _span = transaction_span(*id).entered();
+        let proposal = match outcome {
+            Outcome::Rejected { fee, rejection } => {
+                debug!(reason = %rejection, %fee, "transaction is final, but its operation was rejected");
+                continue;
+            }
+            Outcome::Executed { effect, .. } => match effect {
+                Effect::Proposed(proposed) => proposed.proposal,
+                Effect::Voted(voted) => voted.proposal,
+                Effect::ProposalWithdrawn(withdrawn) => withdrawn.proposal,
+                Effect::GuardianSignalled(signalled) => signalled.proposal,
+                _ => continue,
+            },
+        };
+        let _span = debug_span!("proposal", id = %proposal).entered();
+        debug!(%outcome, "governance transaction is final");
+    }
+    for event in &stored.due {
+        if let DueEvent::Proposal { proposal, status } = event {
+            let _span = debug_span!("proposal", id = %proposal).entered();
+            debug!(%status, "proposal changed status");
         }
     }
 }

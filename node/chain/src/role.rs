@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use arc_swap::ArcSwapOption;
 use mesh30k_chain_core::SharedCore;
 use mesh30k_consensus::raft::Group;
+use mesh30k_ledger::finality::Header;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::disk::DiskHandle;
 use mesh30k_runtime::raft::RaftRuntime;
@@ -18,6 +19,19 @@ pub(crate) struct ValidatorSide {
     pub(crate) shared: Arc<SharedCore>,
     pub(crate) group: Group<RaftRuntime>,
     pub(crate) vote_tracker: Mutex<MissedVoteTracker>,
+}
+
+impl ValidatorSide {
+    /// Returns the lowest block that is not final, and the validators that it waits for.
+    pub(crate) fn awaited_votes(&self) -> Option<(Header, Vec<NodeId>)> {
+        let core = self.shared.core();
+        let (header, missing) = core.tracker.awaited_votes()?;
+        // No validator votes before the agreement, so name only those that keep it waiting.
+        match core.absent_validators() {
+            Some((_, absent)) => Some((header, absent)),
+            None => Some((header, missing)),
+        }
+    }
 }
 
 /// Holds the validator's state while this node has a seat. Clones share the same state.

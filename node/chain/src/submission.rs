@@ -14,12 +14,14 @@ use mesh30k_runtime::hubs::Role;
 use mesh30k_runtime::inbound::decode;
 use mesh30k_runtime::{clock, lanes, shared_tick};
 use parking_lot::Mutex;
+use tracing::{debug, debug_span};
 
 use super::handle::LedgerHandle;
 use super::hub_submission::HubSubmission;
 use super::peers::Peers;
 use super::sponsor::SponsorQueue;
 use super::transactions::{Origin, SubmitError};
+use super::wait_log::WaitLog;
 use super::wire::{BATCH_TRANSACTIONS_MAX, TxMessage};
 
 /// Interval between rebroadcast checks.
@@ -44,7 +46,10 @@ impl Outbox {
         waiting.extend(fresh);
         // Drop the oldest transactions on overflow. They are still in the mempool and are rebroadcast from there.
         let surplus = waiting.len().saturating_sub(OUTBOX_MAX);
-        waiting.drain(..surplus);
+        for signed in waiting.drain(..surplus) {
+            let _span = debug_span!("transaction", id = %signed.id()).entered();
+            debug!(limit = OUTBOX_MAX, "transaction waits: the forwarding queue is full");
+        }
     }
 
     pub(super) fn take(&self) -> VecDeque<SignedTransaction> {
@@ -58,11 +63,15 @@ pub(crate) async fn forward(ledger: LedgerHandle, peers: Peers) {
     let mut resend = shared_tick::interval(RESEND_EVERY);
     let mut direct = DirectSubmission::default();
     let mut through_hubs = HubSubmission::default();
+    let mut wait_log = WaitLog::default();
     loop {
         let is_resend = tokio::select! {
             () = ledger.transactions().outbox_filled() => false,
             _ = resend.tick() => true,
         };
+        if is_resend {
+            wait_log.update(&ledger, &peers);
+        }
         // After a change of role, the fresh state sends the whole mempool along the new path.
         if peers.hubs().is_ordinary() {
             direct = DirectSubmission::default();
@@ -97,6 +106,7 @@ impl DirectSubmission {
         let all_validators = || peers.validators().map(|(_, peer)| peer).collect::<Vec<_>>();
         let mut fresh = ledger.transactions().outbox().take();
         if leader.is_some() && leader != self.last_leader {
+            debug!(?leader, "forwarding transactions to a new leader");
             // The new leader may lack transactions that were sent to the old leader, so send the whole mempool.
             fresh = ledger.transactions().pool().iter().cloned().collect();
             self.last_leader = leader;
@@ -135,7 +145,10 @@ pub(super) fn send_as(
         let body = Bytes::from(encode(&message(next_batch(&mut waiting))));
         for peer in &others {
             // If the message is lost, the transactions are rebroadcast later.
-            let _ = control.notify(*peer, lanes::TX, body.clone());
+            if let Err(reason) = control.notify(*peer, lanes::TX, body.clone()) {
+                let _span = debug_span!("peer", %peer).entered();
+                debug!(%reason, "cannot forward transactions");
+            }
         }
     }
 }
@@ -167,10 +180,12 @@ const fn rule_of(message: &TxMessage) -> &'static Rule {
 /// Handles the transaction lane: accepts transactions from peers and queues sponsorship requests.
 pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: SponsorQueue) {
     while let Some(mut inbound) = inbox.recv().await {
+        let _span = debug_span!("peer", peer = %inbound.peer).entered();
         let Some(message) = decode::<TxMessage>(&mut inbound) else { continue };
         let pass = match inbound.admit(&rule_of(&message).quota) {
             Ok(pass) => pass,
             Err(over) => {
+                debug!(reason = %over, "transaction message refused: the peer is over its rate limit");
                 if let Some(reply) = inbound.reply {
                     reply.refuse(&over.to_string());
                 }
@@ -191,7 +206,8 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
         };
         match message {
             TxMessage::Submit(batch) | TxMessage::Relay(batch) if batch.len() > BATCH_TRANSACTIONS_MAX => {
-                inbound.blame()
+                debug!(transactions = batch.len(), limit = BATCH_TRANSACTIONS_MAX, "transaction batch is too large");
+                inbound.blame();
             }
             TxMessage::Submit(batch) | TxMessage::Relay(batch) => {
                 let answers = tokio::task::block_in_place(|| ledger.transactions().submit_all(batch, origin));
@@ -199,12 +215,8 @@ pub(crate) async fn receive(mut inbox: Inbox, ledger: LedgerHandle, sponsoring: 
                     tracing::warn!(peer = %inbound.peer, "peer forwarded a transaction with an invalid signature");
                     inbound.blame();
                 }
-                for answer in answers {
-                    if let Err(error) = answer {
-                        ledger.metrics().transactions_refused.inc();
-                        tracing::debug!(%error, peer = %inbound.peer, "rejected a forwarded transaction");
-                    }
-                }
+                let refused = answers.iter().filter(|answer| answer.is_err()).count();
+                ledger.metrics().transactions_refused.inc_by(refused as u64);
             }
             TxMessage::Sponsor(request) => {
                 let Some(reply) = inbound.reply else { continue };

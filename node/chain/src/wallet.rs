@@ -23,7 +23,7 @@ pub use reservation::NonceReservation;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator};
+use mesh30k_chain_core::{AccountView, Fate, InFlight, MempoolError, NonceAllocator, transaction_span};
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::keys::{PublicKey, SecretKey};
 use mesh30k_ledger::operation::{Operation, RotateKey, SeatValidators, Transfer};
@@ -247,7 +247,8 @@ impl NodeWallet {
                     if let Some(executed) = self.follow(&signed, signed_at).await? {
                         return Ok(executed);
                     }
-                    tracing::debug!(%id, "transaction expired or lost its nonce; signing the operation again");
+                    let _span = transaction_span(id).entered();
+                    tracing::debug!("transaction expired or lost its nonce; signing the operation again");
                     *live = None;
                     continue;
                 }

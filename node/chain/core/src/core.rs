@@ -303,6 +303,7 @@ impl Core {
         };
         let index = self.applied.index;
         self.push(|tracker| tracker.on_noop(now, index, (!is_altered).then_some(signed)));
+        tracing::debug!(reason = %refusal, "block refused");
         Ok(Applied::NoOp(refusal))
     }
 

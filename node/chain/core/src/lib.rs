@@ -81,7 +81,7 @@ pub use fork_choice::{ForkChoice, ForkVerdict, InvitedBranch, PeerBranch};
 pub use hub_poller::{HubPoller, LONG_POLL_MS, POLL_TIMEOUT_MS, PollOutcome};
 pub use member_list_acks::MemberListAcks;
 pub use member_rates::MemberRates;
-pub use mempool::{Mempool, MempoolError, VALIDITY_MAX_MS};
+pub use mempool::{Mempool, MempoolError, PendingTransaction, VALIDITY_MAX_MS};
 pub use nonces::{AccountView, Fate, InFlight, NonceAllocator};
 pub use offers::{ASKED_MAX, GATHER_MS, NextStep, Offer, Offers, RETRY_MS, TRIES_MAX};
 pub use order::order;
@@ -95,7 +95,7 @@ pub use restart::{Restart, RestartContext, RestartRefused, SignedRestart, Signed
 pub use share::Share;
 pub use signature_cache::SignatureCache;
 pub use snapshot::{SnapshotFailed, SnapshotView};
-pub use span::block_span;
+pub use span::{block_span, transaction_span};
 pub use speed_tests::{SpeedTests, untrusted_lag_ms};
 pub use state_quota::{Claim, STATE_SHARE_BYTES, StateQuota};
 pub use store::carbon::CarbonRange;

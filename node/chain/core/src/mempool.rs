@@ -16,6 +16,7 @@ use mesh30k_ledger::execute::{Assessment, Urgency};
 use mesh30k_ledger::operation::Operation;
 use mesh30k_ledger::transaction::{MAX_TRANSACTION_BYTES, MAX_TRANSACTION_WEIGHT, SignedTransaction};
 use mesh30k_ledger::types::{AccountId, TimeMs, TxId, Uftns};
+use tracing::{Span, debug};
 
 use account_queue::{AccountQueue, Priority, Waiting};
 pub use refusal::MempoolError;
@@ -81,6 +82,19 @@ impl Payer {
             payers.remove(&gone.payer);
         }
     }
+}
+
+/// What the pool knows about why a transaction waits.
+#[derive(Clone, Copy, Debug)]
+pub struct PendingTransaction {
+    pub id: TxId,
+    pub account: AccountId,
+    pub nonce: u64,
+    pub waited_ms: u64,
+    /// The first earlier nonce that is neither consumed nor pending.
+    pub missing_nonce: Option<u64>,
+    /// Whether it is exempt from a global freeze, or blocks a transaction that is.
+    pub passes_freeze: bool,
 }
 
 /// The pool of pending transactions. Insertion, selection and removal take logarithmic time per transaction.
@@ -170,6 +184,8 @@ impl Mempool {
             && let Some((oldest_account, oldest_nonce)) = self.orders.pop_front()
         {
             self.evicted = self.evicted.saturating_add(1);
+            let _span = self.span_of(&oldest_account, oldest_nonce).entered();
+            debug!(limit = POOL_ORDERS_MAX, "transaction evicted: too many freeze and thaw commands are pending");
             self.remove(&oldest_account, oldest_nonce);
         }
     }
@@ -251,6 +267,14 @@ impl Mempool {
         }
         self.evicted = self.evicted.saturating_add(evicted.len() as u64);
         for (other, nonce) in &evicted {
+            let _span = self.span_of(other, *nonce).entered();
+            debug!(
+                pending = self.ids.len(),
+                pending_max = POOL_TRANSACTIONS_MAX,
+                bytes = self.bytes,
+                bytes_max = POOL_BYTES_MAX,
+                "transaction evicted: the mempool is full and a new one has a higher priority"
+            );
             self.remove(other, *nonce);
         }
         Ok(())
@@ -307,6 +331,8 @@ impl Mempool {
         let nonce = signed.tx.nonce;
         let pending = self.accounts.get(account).and_then(|own| own.get(nonce));
         if signed.tx.op.passes_global_freeze() && pending.is_some_and(|other| !other.tx.op.passes_global_freeze()) {
+            let _span = self.span_of(account, nonce).entered();
+            debug!(by = %signed.id(), "transaction evicted: one with the same nonce is exempt from the freeze");
             self.remove(account, nonce);
         }
     }
@@ -320,6 +346,8 @@ impl Mempool {
     pub fn expire(&mut self, now: TimeMs) -> usize {
         let before = self.len();
         while let Some((until, account, nonce)) = self.expiries.first().copied().filter(|(until, ..)| *until < now) {
+            let _span = self.span_of(&account, nonce).entered();
+            debug!(valid_until_ms = until.0, now_ms = now.0, "transaction expired in the mempool");
             self.remove(&account, nonce);
             // `remove` has already deleted this entry. Deleting it again guarantees that the loop terminates.
             self.expiries.remove(&(until, account, nonce));
@@ -433,6 +461,33 @@ impl Mempool {
             self.accounts.get(&account)?.first_exempt(last).filter(|exempt| exempt.tx.nonce > last)
         });
         blocked.cloned().collect()
+    }
+
+    /// Describes the transactions that have waited for at least `min_ms`.
+    #[must_use]
+    pub fn pending_for(&self, now: TimeMs, min_ms: u64) -> Vec<PendingTransaction> {
+        let mut pending = Vec::new();
+        for (&account, own) in &self.accounts {
+            let mut passes_freeze = false;
+            // Go backwards, because an exempt transaction lets the earlier ones pass too.
+            for (&nonce, waiting) in own.waiting().iter().rev() {
+                passes_freeze |= waiting.signed.tx.op.passes_global_freeze();
+                let waited_ms = now.since_ms(waiting.since);
+                if waited_ms >= min_ms {
+                    let id = waiting.id;
+                    let missing_nonce = if own.is_gapless(nonce) { None } else { Some(own.missing_nonce()) };
+                    pending.push(PendingTransaction { id, account, nonce, waited_ms, missing_nonce, passes_freeze });
+                }
+            }
+        }
+        pending
+    }
+
+    fn span_of(&self, account: &AccountId, nonce: u64) -> Span {
+        match self.accounts.get(account).and_then(|own| own.waiting().get(&nonce)) {
+            Some(waiting) => crate::transaction_span(waiting.id),
+            None => Span::none(),
+        }
     }
 
     /// Applies `change` to an account's queue and removes the transactions it returns from all indexes.

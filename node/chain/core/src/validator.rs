@@ -17,6 +17,7 @@ use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::state::{StateError, StateRead};
 use mesh30k_ledger::types::{Height, NodeId, Scope, TimeMs};
 use parking_lot::Mutex;
+use tracing::{debug, debug_span};
 
 use crate::app::SharedCore;
 use crate::block_time::{BLOCK_GAP_DEFAULT_MS, proposed_time, trusts_clock};
@@ -220,6 +221,7 @@ impl<F: SignFile> Validator<F> {
             Decision::Propose { .. } => {}
             Decision::Wait { until, .. } => return pause(until),
             Decision::StepDown => {
+                debug!(term, may_sign, is_clock_trusted, "leader cannot propose another block in this term");
                 core.proposer.stepped_down(now, term);
                 let next = self.next_validator(core.state()).map_err(failed)?;
                 let Some(to) = next else { return pause(None) };
@@ -256,6 +258,7 @@ impl<F: SignFile> Validator<F> {
         {
             return pause(until);
         }
+        log_left_out(tip.0.next(), &chosen);
         let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
         core.proposer.proposed(now, term, block.header.height, block.transactions.len());
         core.proposed_heavy_block = timing.min_interval_ms > 0 && is_heavy(&block);
@@ -307,6 +310,27 @@ fn next_due(state: &dyn StateRead) -> Result<Option<TimeMs>, StateError> {
 /// Returns whether the block is at least half full by weight or size.
 fn is_heavy(block: &Block) -> bool {
     block.weight() >= MAX_BLOCK_WEIGHT / 2 || encode(block).len() >= MAX_BLOCK_BYTES / 2
+}
+
+/// Logs why the block at `height` leaves transactions in the mempool.
+fn log_left_out(height: Height, chosen: &Selection) {
+    let _span = debug_span!("block", height = height.0).entered();
+    if chosen.included.len() >= MAX_TRANSACTIONS {
+        debug!(transactions_max = MAX_TRANSACTIONS, "block is full; other transactions wait for the next one");
+    }
+    for signed in &chosen.left {
+        let _span = debug_span!("transaction", id = %signed.id()).entered();
+        debug!(
+            weight = signed.tx.weight(),
+            block_weight_max = MAX_BLOCK_WEIGHT,
+            block_bytes_max = MAX_BLOCK_BYTES,
+            "transaction waits: the block is full"
+        );
+    }
+    for (signed, reason) in chosen.refused.iter().filter(|(_, rejection)| rejection.is_premature()) {
+        let _span = debug_span!("transaction", id = %signed.id()).entered();
+        debug!(%reason, "transaction waits: it is not valid yet");
+    }
 }
 
 /// Removes permanently invalid transactions from the mempool.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota};
+use mesh30k_chain_core::{Claim, MempoolError, STATE_SHARE_BYTES, StateQuota, transaction_span};
 use mesh30k_ledger::execute::{Assessment, Urgency, assess, count_signed, invalid_signatures, urgency};
 use mesh30k_ledger::features::upgrades::Outdated;
 use mesh30k_ledger::query;
@@ -97,6 +97,21 @@ impl Transactions {
     /// Accepts or rejects each transaction individually. Cheap checks run first, then the signatures are verified as
     /// one batch.
     pub(crate) fn submit_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
+        if !tracing::enabled!(tracing::Level::DEBUG) {
+            return self.insert_all(batch, origin);
+        }
+        let ids: Vec<TxId> = batch.iter().map(SignedTransaction::id).collect();
+        let answers = self.insert_all(batch, origin);
+        for (id, answer) in ids.into_iter().zip(&answers) {
+            if let Err(reason) = answer {
+                let _span = transaction_span(id).entered();
+                tracing::debug!(?origin, %reason, "transaction refused");
+            }
+        }
+        answers
+    }
+
+    fn insert_all(&self, batch: Vec<SignedTransaction>, origin: Origin) -> Vec<Result<TxId, SubmitError>> {
         if let Some(reason) = self.0.halt_state.reason() {
             return batch.iter().map(|_| Err(SubmitError::Halted(reason.clone()))).collect();
         }

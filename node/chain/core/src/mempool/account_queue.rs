@@ -67,6 +67,11 @@ impl AccountQueue {
         nonce < self.missing
     }
 
+    /// Returns the first unconsumed nonce that is not in the queue.
+    pub(super) const fn missing_nonce(&self) -> u64 {
+        self.missing
+    }
+
     /// Returns the first transaction at or after `nonce` that a global freeze does not stop.
     pub(super) fn first_exempt(&self, nonce: u64) -> Option<&SignedTransaction> {
         let mut later = self.waiting.range(nonce..).map(|(_, waiting)| &waiting.signed);
