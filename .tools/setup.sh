@@ -70,7 +70,6 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ]; then
     [ "$(id -u)" -ne 0 ] || has nft || lacks "nft (for tests with NAT routers)" nftables
     has bwrap || lacks "bwrap (to confine native jobs)" bubblewrap
     has perl || lacks "Perl (to run as a native job)" perl
-    has ps || lacks "ps and kill (for tests that signal processes)" procps
     has xz || lacks "xz (for tests of updates)" xz-utils
     has faketime || lacks "faketime (for tests with wrong clocks)" faketime
 fi
@@ -119,7 +118,7 @@ if [ ${#missing[@]} -gt 0 ]; then
         apt_install "${packages[@]}" || die "apt could not install ${packages[*]}"
         has_libclang || die "apt installed ${packages[*]}, but libclang is still not found; set LIBCLANG_PATH to its folder"
     elif has dnf; then
-        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make curl git python3 perl procps-ng iproute nftables minisign bubblewrap xz libfaketime"
+        die "run this, then try again: sudo dnf install gcc gcc-c++ clang-devel make curl git python3 perl iproute nftables minisign bubblewrap xz libfaketime"
     elif has brew; then
         die "run this, then try again: xcode-select --install; brew install llvm make minisign"
     else
