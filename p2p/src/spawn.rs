@@ -75,7 +75,7 @@ pub fn spawn(mut config: Config) -> Result<(Control, Events), SpawnError> {
         version: config.version,
         activity: Default::default(),
         rate_limits: Default::default(),
-        held: BufferBudget::new(config.is_private),
+        buffers: BufferBudget::new(config.is_private),
         workers: Default::default(),
     });
     registry.register_collector(Box::new(CounterCollector(Arc::clone(&hub.counters))));

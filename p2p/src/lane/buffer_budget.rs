@@ -33,7 +33,7 @@ impl BufferBudget {
     }
 
     /// Reserves `bytes` for a stream of this peer, or returns `None` if that would exceed a limit.
-    pub(super) fn hold(
+    pub(super) fn reserve(
         &self,
         stream: &Arc<StreamProgress>,
         remote: &Remote,
@@ -86,7 +86,7 @@ mod tests {
 
     /// Lets new peers of one network reserve `bytes` each, until one is refused.
     fn fill(budget: &BufferBudget, network: u8, class: PeerClass, bytes: usize) -> Vec<BufferReservation> {
-        std::iter::from_fn(|| budget.hold(&Arc::default(), &remote(network, class), bytes)).collect()
+        std::iter::from_fn(|| budget.reserve(&Arc::default(), &remote(network, class), bytes)).collect()
     }
 
     fn remote(network: u8, class: PeerClass) -> Remote {
@@ -99,7 +99,7 @@ mod tests {
             let budget = BufferBudget::new(false);
             let held = [1, 2, 3].map(|network| fill(&budget, network, class, MIB));
             assert_eq!(held.each_ref().map(Vec::len), [first_mib, 1, 1]);
-            assert!(budget.hold(&Arc::default(), &remote(4, class), 5 * MIB).is_some());
+            assert!(budget.reserve(&Arc::default(), &remote(4, class), 5 * MIB).is_some());
         }
         assert_eq!(fill(&BufferBudget::new(true), 1, PeerClass::Unregistered, MIB).len(), 16, "a private mesh");
     }
@@ -110,7 +110,7 @@ mod tests {
         let held: Vec<_> = (0..200).flat_map(|network| fill(&budget, network, PeerClass::Member, MIB)).collect();
         assert_eq!(held.len(), 128);
         let honest = remote(1, PeerClass::Member);
-        let small: Vec<_> = std::iter::from_fn(|| budget.hold(&Arc::default(), &honest, 16 << 10)).collect();
+        let small: Vec<_> = std::iter::from_fn(|| budget.reserve(&Arc::default(), &honest, 16 << 10)).collect();
         assert_eq!(small.len(), 2);
     }
 }

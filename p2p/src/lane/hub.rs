@@ -55,7 +55,7 @@ pub(crate) struct Hub {
     pub(crate) version: Version,
     pub(crate) activity: Activity,
     pub(crate) rate_limits: RateLimits,
-    pub(crate) held: BufferBudget,
+    pub(crate) buffers: BufferBudget,
     pub(crate) workers: Mutex<HashMap<(PeerId, &'static str), QueueSender>>,
 }
 

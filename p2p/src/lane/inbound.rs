@@ -166,8 +166,8 @@ impl Reply {
                 "response of {} bytes exceeds the limit of {max} bytes on lane {lane}",
                 body.len()
             ))
-        } else if let Some(hold) = hub.held.hold(progress, &self.remote, body.len()) {
-            Response::Body(body, hold)
+        } else if let Some(reservation) = hub.buffers.reserve(progress, &self.remote, body.len()) {
+            Response::Body(body, reservation)
         } else {
             let _span = peer_span(&self.remote.peer).entered();
             tracing::debug!(%lane, bytes = body.len(), "dropped response: too many unread responses");
@@ -182,7 +182,7 @@ impl Reply {
     #[must_use]
     pub fn preempt_slow_peers(&self, bytes: usize) -> bool {
         // A closed stream takes no buffer and gets no penalty, so it could preempt again and again.
-        !self.source.progress.closed.is_cancelled() && self.source.hub.held.preempt(&self.remote, bytes)
+        !self.source.progress.closed.is_cancelled() && self.source.hub.buffers.preempt(&self.remote, bytes)
     }
 
     /// Tells the requester that this node is overloaded, and that it may try again.
@@ -328,7 +328,7 @@ impl Server {
         }
         let prefix = hub.directory.prefix(&self.peer);
         let link = Link::new(stream, lane.max_request_bytes(), hub.stall_timeout);
-        let link = link.with_budget(hub.held.clone(), Arc::clone(progress), self.remote(prefix));
+        let link = link.with_budget(hub.buffers.clone(), Arc::clone(progress), self.remote(prefix));
         let error = tokio::select! {
             biased;
             () = progress.closed.cancelled() => Some(LinkError::Preempted),
@@ -416,8 +416,8 @@ impl Server {
     }
 
     fn write(&self, link: &mut Link<PeerStream>, id: u64, response: Response) -> Option<BufferReservation> {
-        let (kind, body, hold) = match response {
-            Response::Body(body, hold) => (Kind::Response, body, Some(hold)),
+        let (kind, body, reservation) = match response {
+            Response::Body(body, reservation) => (Kind::Response, body, Some(reservation)),
             Response::Refused(reason) => {
                 let mut bytes = reason.into_bytes();
                 bytes.truncate(MAX_REASON_BYTES);
@@ -429,7 +429,7 @@ impl Server {
         self.source.counters.frames_out.one();
         self.source.counters.bytes_out.add(body.len());
         link.push(kind, id, body);
-        hold
+        reservation
     }
 
     /// Delivers a frame to the inbox. Returns `false` if the frame kind is unexpected.

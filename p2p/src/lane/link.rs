@@ -58,7 +58,7 @@ pub(crate) struct Link<S> {
     /// The budget and the peer to charge for large incoming frames. `None` on outbound streams, because they receive
     /// only responses to this node's requests.
     room: Option<(BufferBudget, Arc<StreamProgress>, Remote)>,
-    hold: Option<BufferReservation>,
+    reservation: Option<BufferReservation>,
     stall_timeout: Duration,
     until_written: StallTimer,
     /// The bytes written since `until_written` was last renewed.
@@ -75,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
             encoder: Encoder::default(),
             unflushed: false,
             room: None,
-            hold: None,
+            reservation: None,
             stall_timeout,
             until_written: StallTimer::default(),
             progress_bytes: 0,
@@ -84,8 +84,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
     }
 
     /// Charges large incoming frames to the peer's buffer budget. Used for streams that carry unsolicited frames.
-    pub(super) fn with_budget(self, held: BufferBudget, progress: Arc<StreamProgress>, remote: Remote) -> Self {
-        Self { room: Some((held, progress, remote)), ..self }
+    pub(super) fn with_budget(self, buffers: BufferBudget, progress: Arc<StreamProgress>, remote: Remote) -> Self {
+        Self { room: Some((buffers, progress, remote)), ..self }
     }
 
     pub(crate) fn stream(&self) -> &S {
@@ -143,7 +143,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Link<S> {
         loop {
             match self.decoder.decode() {
                 Ok(Some(frame)) => {
-                    self.hold = None;
+                    self.reservation = None;
                     self.until_framed.renew();
                     return Poll::Ready(Ok(frame));
                 }
@@ -197,14 +197,14 @@ impl<S> Link<S> {
     /// Reserves buffer space for a large frame once its length is known. Returns `false` if the budget is exhausted.
     fn reserve_for_frame(&mut self) -> bool {
         let bytes = self.decoder.frame_bytes();
-        if bytes <= SMALL_FRAME_BYTES || self.hold.is_some() {
+        if bytes <= SMALL_FRAME_BYTES || self.reservation.is_some() {
             return true;
         }
-        let Some((held, progress, remote)) = &self.room else {
+        let Some((buffers, progress, remote)) = &self.room else {
             return true;
         };
-        self.hold = held.hold(progress, remote, bytes);
-        self.hold.is_some()
+        self.reservation = buffers.reserve(progress, remote, bytes);
+        self.reservation.is_some()
     }
 }
 
