@@ -57,7 +57,7 @@ impl Refusals {
     /// Counts a rejected message about the block at `height`, and logs it unless it is only late or repeated.
     pub(super) fn record(&mut self, peer: NodeId, kind: &'static str, height: Height, refusal: Refusal) {
         if !matches!(refusal, Refusal::Duplicate | Refusal::Stale) {
-            let _peer = tracing::debug_span!("peer", %peer).entered();
+            let _peer = tracing::debug_span!("peer", node = %peer).entered();
             let _block = tracing::debug_span!("block", height = height.0).entered();
             tracing::debug!(kind, reason = %refusal, "finality message refused");
         }

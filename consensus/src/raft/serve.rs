@@ -53,7 +53,7 @@ impl<RT: AsyncRuntime> Server<'_, RT> {
         match self.answer(from, lane, frame).await {
             Ok(body) => reply(me, &body),
             Err(error) => {
-                let _span = tracing::debug_span!("peer", peer = from).entered();
+                let _span = tracing::debug_span!("peer", node = from).entered();
                 tracing::debug!(group = %self.elections.group, ?lane, reason = %error, "raft request refused");
                 refuse::<RT>(me, error.to_string())
             }

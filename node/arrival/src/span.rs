@@ -8,7 +8,7 @@ use super::wire::Message;
 
 /// Returns the debug span that names another node in log lines. Create it inside the event's span, if there is one.
 pub(super) fn peer_span(peer: NodeId) -> Span {
-    tracing::debug_span!("peer", peer = %peer)
+    tracing::debug_span!("peer", node = %peer)
 }
 
 impl Message {
