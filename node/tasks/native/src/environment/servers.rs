@@ -49,9 +49,10 @@ pub(super) fn check_channels<'a>(
 }
 
 /// Returns whether every tool finds the same server in `url`. A tool might read two addresses as a list, and URL
-/// parsers disagree about backslashes, fragments, white space and non-ASCII names.
+/// parsers disagree about most punctuation, above all about where credentials end.
 fn is_unambiguous(url: &str) -> bool {
-    url.matches("://").count() == 1 && !url.contains(['\\', '#']) && url.bytes().all(|byte| byte.is_ascii_graphic())
+    let punctuation = if url.contains('@') { "-._~%+=!:/@" } else { "-._~%+=!:/[],?&" };
+    url.matches("://").count() == 1 && url.chars().all(|c| c.is_ascii_alphanumeric() || punctuation.contains(c))
 }
 
 /// Finds the URLs in a list, or in YAML or TOML, except in comments.
@@ -89,6 +90,7 @@ mod tests {
             r"https://evil.example\@prefix.dev",
             r"https://prefix.dev\@evil.example",
             "https://prefix.dev@evil.example",
+            "http://10.0.0.5:8080[linux-64,x@prefix.dev:443/]",
             "https://prefix.dev:8443",
         ] {
             assert!(!allows(url), "{url}");
