@@ -140,7 +140,7 @@ offer() {
 
 if ! has_rust; then
     if has rustup; then
-        install_rust="rustup default $rust_wanted"
+        install_rust="rustup toolchain install $rust_wanted && rustup override set $rust_wanted"
     else
         install_rust="curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --default-toolchain $rust_wanted"
     fi
