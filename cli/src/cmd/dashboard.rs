@@ -45,11 +45,11 @@ pub(crate) struct Dashboard {
 /// Adds the trailing slash that the page's relative URLs need.
 fn page_url(text: &str) -> Result<String, &'static str> {
     let is_page =
-        |url: Url| matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
-    if !Url::parse(text).is_ok_and(is_page) {
-        return Err("must be a URL like https://example.org/mesh/, without a query or fragment");
+        |url: &Url| matches!(url.scheme(), "http" | "https") && url.query().is_none() && url.fragment().is_none();
+    match Url::parse(text) {
+        Ok(url) if is_page(&url) => Ok(format!("{}/", url.as_str().trim_end_matches('/'))),
+        _ => Err("must be a URL like https://example.org/mesh/, without a query or fragment"),
     }
-    Ok(format!("{}/", text.trim_end_matches('/')))
 }
 
 impl Dashboard {
