@@ -45,7 +45,7 @@ async fn dispatch(
             }
             Event::Gossip { topic, from, data, token } if topic == lanes::TOPIC_BLOCK => {
                 let node = ledger.reader().roster().node_of(&from).unwrap_or(NodeId(0));
-                let verdict = announcer.on_announcement(node, &data);
+                let verdict = mesh30k_p2p::peer_span(&from).in_scope(|| announcer.on_announcement(node, &data));
                 // An error means that validation took too long and gossip has already dropped the message, so ignore
                 // it.
                 let _ = control.validate(token, verdict);

@@ -260,9 +260,10 @@ impl Task {
         let class = if self.redial.is_reserved(&from) { PeerClass::Validator } else { self.hub.classifier.of(&from) };
         let remote = Remote { peer: from, prefix: self.hub.directory.prefix(&from), class };
         let token = if name.is_some() && room { self.validations.add(clock::now(), id.clone(), remote) } else { None };
+        let reason = if name.is_some() { "too many await validation" } else { "unknown topic" };
         let (Some(topic), Some(token)) = (name, token) else {
             let _span = peer_span(&from).entered();
-            tracing::debug!(is_queue_full = !room, "dropped gossip message: too many await validation");
+            tracing::debug!(reason, is_queue_full = !room, "dropped gossip message");
             self.message_ids.on_dropped(clock::now(), &message);
             self.count().gossip_dropped.one();
             self.report_validation(id, &from, ValidationResult::Ignore);

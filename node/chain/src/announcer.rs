@@ -44,7 +44,6 @@ impl Announcer {
     /// ignores announcements of blocks that are already final locally, because it has announced them itself.
     #[must_use]
     pub fn on_announcement(&self, from: NodeId, data: &[u8]) -> ValidationResult {
-        let _peer = debug_span!("peer", node = %from).entered();
         let announcement = match decode::<Announcement>(data, MAX_GOSSIP_BYTES) {
             Ok(announcement) => announcement,
             Err(error) => {

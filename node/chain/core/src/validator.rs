@@ -250,6 +250,7 @@ impl<F: SignFile> Validator<F> {
             // The tip changed during selection, so a block on the old tip would be a no-op.
             return pause(Some(now));
         }
+        log_left_out(tip.0.next(), &chosen);
         // Premature transactions would otherwise cause one empty block after another.
         let must_all_wait = chosen.included.is_empty() && chosen.refused.iter().all(|(_, why)| why.is_premature());
         if is_whole_pool
@@ -258,7 +259,6 @@ impl<F: SignFile> Validator<F> {
         {
             return pause(until);
         }
-        log_left_out(tip.0.next(), &chosen);
         let block = self.build(core.state(), chosen, term, time).map_err(failed)?;
         core.proposer.proposed(now, term, block.header.height, block.transactions.len());
         core.proposed_heavy_block = timing.min_interval_ms > 0 && is_heavy(&block);

@@ -65,6 +65,7 @@ pub(super) fn log_misses(model: &ClusterModel, now: MeshTimeUs, run: &EventRun) 
         let reason = if !primary.has_started() {
             match missed(model, now, run, *agent, dispatch).miss {
                 Some(miss) if miss.reason == MissReason::Cancelled => continue,
+                _ if primary.miss.is_none() && run.cancelled => continue,
                 _ if primary.miss.is_none() && times.armed_us.is_some_and(|us| us > 0) => "ready after T".to_owned(),
                 _ if primary.miss.is_none() && primary.dismissed => "replaced by its standby".to_owned(),
                 Some(miss) => miss.to_string(),
