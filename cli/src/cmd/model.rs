@@ -48,7 +48,6 @@ HF_TOKEN gives access to gated repositories, and HF_ENDPOINT selects a mirror.";
 const SERVE_HELP: &str = "Examples:
   mesh30k model serve
   mesh30k model serve qwen3-8b --idle 1h -- --ctx-size 65536
-  mesh30k model serve --off
 
 The node saves these settings, which replace any earlier ones. It fetches and
 loads a model when a request needs it. On Linux, llama-server runs confined. On
@@ -80,6 +79,9 @@ pub(crate) enum Model {
     /// Serve models with llama.cpp on demand, now and after every restart.
     #[command(after_help = SERVE_HELP)]
     Serve(serve::ServeArgs),
+    /// Stop serving models, and delete the saved settings.
+    #[command(after_help = "Example: mesh30k model stop")]
+    Stop,
     /// Run the saved model service until stdin is closed (used by the node).
     #[command(hide = true, after_help = "Example: mesh30k model run agents/model-serve.toml")]
     Run {
@@ -95,6 +97,7 @@ impl Model {
             Self::Env(args) => args.run(session),
             Self::List { words } => list::run(session, &words),
             Self::Serve(args) => args.run(session),
+            Self::Stop => serve::stop(&session.home_node()?),
             Self::Run { file } => service::run(session, &file),
         }
     }

@@ -28,9 +28,6 @@ const SUGGESTED_LISTINGS_MAX: usize = 5;
 pub(crate) struct ServeArgs {
     /// The names of the models, or the ids of their listings [default: every model that this node trusts]
     names: Vec<String>,
-    /// Stop serving models, and delete the saved settings.
-    #[arg(long, conflicts_with = "names")]
-    off: bool,
     /// Who may call the models: anyone, owner, a member or an account. Repeatable. [default: anyone]
     #[arg(long, value_name = "WHO")]
     allow: Vec<String>,
@@ -64,9 +61,6 @@ pub(crate) struct ServeArgs {
 
 impl ServeArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        if self.off {
-            return stop(&session.home_node()?);
-        }
         if self.names.len() > MODELS_MAX {
             bail!(UsageError(format!("{} models are named, but a node serves at most {MODELS_MAX}", self.names.len())));
         }
@@ -115,7 +109,7 @@ impl ServeArgs {
             (false, false) => "This node serves every model that its account adds, also after a restart.".to_owned(),
         });
         out.line(format!("A request loads a model, and {} without one unloads it.", SpanMs(settings.idle_ms)));
-        out.hint("To stop, run `mesh30k model serve --off`.");
+        out.hint("To stop, run `mesh30k model stop`.");
         Ok(out)
     }
 }
@@ -131,7 +125,7 @@ fn can_confine(is_named: bool) -> Result<bool> {
     Ok(false)
 }
 
-fn stop(node: &ApiClient) -> Result<Output> {
+pub(super) fn stop(node: &ApiClient) -> Result<Output> {
     let saved: Vec<SavedRow> = node.get("/v1/saved-agents")?;
     if saved.iter().all(|row| row.name.as_str() != MODEL_SERVICE) {
         return Ok(Output::new(&Accepted {}).with_line("`model serve` was not in use on this node."));

@@ -98,10 +98,10 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     ends(hub.model(&ben.shell, "add hf:lab/tiny:q8_0 --name fresh"), 0, "Added fresh");
     ask(&ben, "fresh", "Hello").unwrap();
 
-    // A refused trial restores the settings, and `--off` deletes them.
+    // A refused trial restores the settings, and `stop` deletes them.
     let (server, _) = llama_server(&ana);
     ends(hub.model(&ana.shell, "serve one --gpus 99"), 4, "99 GPUs, but the host offers 600 MiB");
-    ends(hub.model(&ana.shell, "serve --off"), 0, "stops serving");
+    ends(hub.model(&ana.shell, "stop"), 0, "stops serving");
     wait_for_exit(server);
     wait_for_reservations(&ana, &[]);
 

@@ -59,7 +59,7 @@ fn split_model_answers_like_one_machine_and_outlives_a_lender() {
 
     assert_eq!(ask().unwrap(), expected);
     ana.prints("model list", "ana, with parts on cleo");
-    ana.shell.run_ok("model serve --off");
+    ana.shell.run_ok("model stop");
     wait_for_reservations(&cleo, &[]);
 }
 
