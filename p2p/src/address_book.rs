@@ -83,7 +83,7 @@ mod tests {
         let mut book = AddressBook::default();
         let address = Multiaddr::empty();
         let peers: Vec<PeerId> = (0..=MAX_PEERS).map(|_| PeerId::random()).collect();
-        for peer in peers.iter() {
+        for peer in &peers {
             book.add(*peer, address.clone());
         }
         assert_eq!(peers.iter().filter(|peer| book.of(peer).is_empty()).collect::<Vec<_>>(), [&peers[0]]);

@@ -166,7 +166,7 @@ mod tests {
         let local: Vec<Remote> =
             (0..9).map(|_| Remote { prefix: AddressPrefix::Other, ..remote(0, PeerClass::Member) }).collect();
         assert_eq!(served(&mut pool, local.clone()), 9);
-        for remote in local.iter() {
+        for remote in &local {
             pool.give_back(remote, 1);
         }
         assert!(pool.taken.is_empty());

@@ -245,7 +245,8 @@ impl Background {
 impl Drop for Background {
     fn drop(&mut self) {
         // Both calls fail only if the process has already exited.
-        let _ = (self.child.kill(), self.child.wait());
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 

@@ -160,7 +160,7 @@ impl Network {
             Self::Page(page) => page.run(session),
             Self::Init(init) => init.run(now),
             Self::Add { file, introductions } => edit(&file, |network| {
-                for path in introductions.iter() {
+                for path in &introductions {
                     let added = founding::add(network, &Introduction::read(path)?);
                     added.with_context(|| format!("cannot add {}", path.display()))?;
                 }

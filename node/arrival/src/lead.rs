@@ -203,7 +203,7 @@ impl Lead {
                 // The coordinator derives the hop delay from this timestamp. Set it just before sending, so that the
                 // delay excludes the time spent computing reports.
                 let sent_at = context.clock.now().mesh;
-                for led in reports.iter_mut() {
+                for led in &mut reports {
                     led.report.sent_at = sent_at;
                 }
                 context.transport.send(coordinator, Message::LeadTimes { reports });

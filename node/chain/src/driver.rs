@@ -185,7 +185,7 @@ impl ValidatorDriver {
             clock::monotonic(),
             self.peers.validators().map(|(node, _)| node).filter(|node| *node != self.me),
         );
-        for signed in certificate.signatures.iter() {
+        for signed in &certificate.signatures {
             call.on_vote(signed.node);
         }
         self.ledger.metrics().conduct.missed.set(i64::try_from(call.missed().len()).unwrap_or(i64::MAX));

@@ -115,7 +115,7 @@ mod tests {
         let write = |dir: &str, entries: &[(&str, &str)]| {
             let dir = root.path().join(dir);
             fs::create_dir_all(&dir).unwrap();
-            for (name, text) in entries.iter() {
+            for (name, text) in entries {
                 fs::write(dir.join(name), format!("{text}\n")).unwrap();
             }
         };

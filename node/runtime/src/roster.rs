@@ -93,7 +93,7 @@ impl Roster {
         for id in &changes.removed_agents {
             roster.agents.remove(id);
         }
-        for record in changes.nodes.iter() {
+        for record in &changes.nodes {
             roster.set_node(record.clone());
         }
         for agent in &changes.agents {

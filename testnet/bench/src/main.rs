@@ -295,7 +295,7 @@ fn print(json: bool, report: &impl Serialize, lines: &[String]) -> Result<()> {
     if json {
         writeln!(out, "{}", serde_json::to_string(report)?)?;
     } else {
-        for line in lines.iter() {
+        for line in lines {
             writeln!(out, "{line}")?;
         }
     }

@@ -27,7 +27,8 @@ struct Python(Child);
 
 impl Drop for Python {
     fn drop(&mut self) {
-        let _ = (self.0.kill(), self.0.wait());
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 

@@ -57,7 +57,7 @@ pub(super) fn transcript(session: &Session, entries: &[TranscriptEntry]) -> Outp
             Change::Pinned { fact } => out.line(format!("[pinned: {fact}]")),
             Change::Unpinned { fact } => out.line(format!("[unpinned: {fact}]")),
             Change::Asked { messages } => {
-                for message in messages.iter() {
+                for message in messages {
                     paragraph(&mut out, message["role"].as_str().unwrap_or_default(), &text_of(message));
                 }
             }

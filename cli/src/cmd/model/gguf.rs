@@ -250,7 +250,9 @@ mod tests {
         #[test]
         fn damaged_file_never_panics(changes in prop::collection::vec(any::<(prop::sample::Index, u8)>(), 1..9)) {
             let mut bytes = file(1);
-            changes.iter().for_each(|(index, byte)| *index.get_mut(&mut bytes) = *byte);
+            for (index, byte) in changes.iter() {
+                *index.get_mut(&mut bytes) = *byte;
+            }
             drop(read(&bytes));
         }
     }

@@ -55,7 +55,9 @@ pub(super) fn run(session: &Session, file: &Path) -> Result<Output> {
         }
     }
     let agents = std::mem::take(&mut *shared.agents());
-    agents.values().for_each(|agent| agent.detach());
+    for agent in agents.values() {
+        agent.detach();
+    }
     let begun = monotonic();
     while !keepers.iter().all(JoinHandle::is_finished) && monotonic().since_ms(begun) < STOP_MS {
         thread::sleep(STOP_POLL);

@@ -212,13 +212,13 @@ mod rocks {
             let taken = files(folder.path(), name);
             assert!(!taken.is_empty(), "there is no {name}");
             let to = |path: &PathBuf| aside.path().join(path.file_name().unwrap());
-            for path in taken.iter() {
+            for path in &taken {
                 std::fs::rename(path, to(path)).unwrap();
             }
             let refused = open().map(|_| ()).expect_err(name);
             assert!(matches!(refused, StoreError::Corrupt { .. } | StoreError::Io { .. }), "{name}: {refused:?}");
             assert!(!refused.to_string().is_empty());
-            for path in taken.iter() {
+            for path in &taken {
                 std::fs::rename(to(path), path).unwrap();
             }
             assert!(is_whole(&open().unwrap()), "{name} is back");

@@ -38,7 +38,7 @@ fn deposit_is_refunded_only_with_quorum_and_a_tenth_of_yes() {
         let mut world = World::new();
         let id = world.open(&operator(), margin(40));
         let before = world.balance(&id_of(&operator()));
-        for (voter, choice) in votes.iter() {
+        for (voter, choice) in votes {
             world.cast(voter, id, *choice);
         }
         world.end_vote(id);

@@ -216,7 +216,9 @@ async fn eventually(mut holds: impl FnMut() -> bool) {
 fn futures_are_send(blobs: Blobs, ticket: Ticket, blob: BlobRef) -> impl Future + Send {
     async move {
         let body = futures::stream::empty::<std::io::Result<bytes::Bytes>>();
-        let _ = (blobs.upload(body).await, blobs.prepare_upload(Vec::new()).await, blobs.obtain("", None).await);
+        let _ = blobs.upload(body).await;
+        let _ = blobs.prepare_upload(Vec::new()).await;
+        let _ = blobs.obtain("", None).await;
         (blobs.fetch_tree(&ticket, blob, &[]).await, blobs.remove("").await)
     }
 }

@@ -130,7 +130,7 @@ impl Seating<'_> {
     fn plan(&self) -> Result<Option<Vec<NodeId>>, StateError> {
         let mut members = candidates(self.ledger, self.control)?;
         let now = TimeMs(clock::wall_ms());
-        for member in members.iter_mut() {
+        for member in &mut members {
             member.is_online &= !self.unfit.contains(&member.node);
         }
         let mut planner = self.planner.lock();

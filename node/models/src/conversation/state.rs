@@ -98,7 +98,9 @@ impl Conversation {
     /// Returns the state after `changes`, to check them before they are written.
     pub(super) fn after(&self, changes: &[Change]) -> Self {
         let mut next = self.clone();
-        changes.iter().for_each(|change| next.apply(&TranscriptEntry { at: self.updated, change: change.clone() }));
+        for change in changes.iter() {
+            next.apply(&TranscriptEntry { at: self.updated, change: change.clone() });
+        }
         next
     }
 

@@ -162,9 +162,13 @@ fn events(endpoint: Endpoint, pending: Pending, recorder: Option<Recorder>) -> i
             Ok(next) => next,
             Err(error) => return Some((error.event(endpoint).to_string(), None)),
         };
-        recorder.iter_mut().for_each(|recorder| recorder.record(text.as_bytes()));
+        if let Some(recorder) = recorder.as_mut() {
+            recorder.record(text.as_bytes());
+        }
         let Some(reply) = rest else {
-            recorder.into_iter().for_each(|recorder| recorder.finish(Format::Events));
+            if let Some(recorder) = recorder {
+                recorder.finish(Format::Events);
+            }
             return Some((text, None));
         };
         Some((text, Some((Ok(reply), recorder))))

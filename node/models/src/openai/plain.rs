@@ -207,7 +207,9 @@ mod tests {
 
             let mut streamed = Completion::default();
             let mut whole = Completion::default();
-            events.iter().for_each(|event| streamed.read(&Payload::of_event(event)));
+            for event in events.iter() {
+                streamed.read(&Payload::of_event(event));
+            }
             whole.read(&PlainText::new(&request).whole(&bytes, Usage::default()).into());
             prop_assert_eq!(whole.text(), String::from_utf8_lossy(&bytes));
             prop_assert_eq!(streamed, whole);

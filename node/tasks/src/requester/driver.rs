@@ -184,7 +184,9 @@ impl<'a> Driver<'a> {
         self.attempts.values().for_each(|running| running.stop.abort());
         // This also reaches the runs that were placed before a restart.
         let waiting = self.task.record().waiting().clone();
-        waiting.into_iter().for_each(|part| self.cancel_unfollowed_run(part));
+        for part in waiting {
+            self.cancel_unfollowed_run(part);
+        }
         while !self.dispatcher.paying().is_empty() || !self.attempts.is_empty() || self.is_syncing {
             match self.steps.next().await {
                 Some(Step::Paid(part, ..)) => self.dispatcher.on_payment_ended(part),

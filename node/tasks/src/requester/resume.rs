@@ -160,7 +160,9 @@ pub(super) fn take_cached_results(funding: &Funding) {
     for part in waiting {
         let Some((result, output)) = cached_result(funding, part) else { continue };
         let earlier = task.record().current_run(part);
-        earlier.into_iter().for_each(|(on, run)| context.cancel(on.host, run));
+        if let Some((on, run)) = earlier {
+            context.cancel(on.host, run);
+        }
         funding.keep_output(part, output);
         task.log(Event::Finished { part, result });
     }
@@ -210,6 +212,8 @@ fn acknowledge_latest(Funding { context, task }: &Funding) -> Result<(), Failure
     let outputs: Vec<_> = runs.iter().filter_map(|(_, run)| task.outputs().get(&run.part).cloned()).collect();
     context.services.blobs.sync_all(&outputs)?;
     task.journal.sync().map_err(|error| Failure::internal(error.to_string()))?;
-    runs.into_iter().for_each(|(on, run)| context.cancel(on.host, run));
+    for (on, run) in runs {
+        context.cancel(on.host, run);
+    }
     Ok(())
 }

@@ -29,7 +29,9 @@ impl StoredOutbox {
         let mut stored = Self { dir: dir.to_owned(), outbox: Outbox::default(), journal: None };
         match Journal::open(path.clone(), FORMAT) {
             Ok((journal, changes)) => {
-                changes.into_iter().for_each(|change| _ = stored.outbox.apply(change));
+                for change in changes {
+                    _ = stored.outbox.apply(change);
+                }
                 stored.journal = Some(journal);
             }
             Err(error) if error.is_not_found() => {}

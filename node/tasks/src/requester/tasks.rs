@@ -105,7 +105,9 @@ impl Tasks {
         }
         keep_inputs_for_retry(&context.services.blobs, tasks.values().map(|task| &*task.0.task));
         let protection = protect_blobs(&context, tasks.values());
-        tasks.values().for_each(|task| resume(task, &mut idle, protection.clone()));
+        for task in tasks.values() {
+            resume(task, &mut idle, protection.clone());
+        }
         if let Err(error) =
             context.services.tokens.refund_unstored(|id| tasks.contains_key(id) || damaged.contains_key(id))
         {

@@ -197,7 +197,9 @@ impl Uploads {
         let limit_bytes = quota.remember_limit(rights.and_then(|rights| rights.storage_bytes)).unwrap_or(default_bytes);
         let refusal = if rights.is_some() { UploadError::Quota } else { UploadError::CallQuota };
         quota.check(inputs, limit_bytes, self).map_err(refusal)?;
-        inputs.iter().for_each(|blob| quota.count(*blob, self));
+        for blob in inputs.iter() {
+            quota.count(*blob, self);
+        }
         Ok(())
     }
 
@@ -224,7 +226,9 @@ impl Uploads {
 
     fn count(&self, token: TokenId, blobs: &BTreeSet<BlobRef>) {
         let mut state = self.state();
-        blobs.iter().for_each(|blob| state.quota(token).count(*blob, self));
+        for blob in blobs.iter() {
+            state.quota(token).count(*blob, self);
+        }
     }
 
     fn limit_bytes(&self, token: TokenId) -> Result<u64, UploadError> {
@@ -254,7 +258,9 @@ impl Uploads {
     fn compact(&self, state: &mut State) -> Result<(), JournalError> {
         let State { proofs, journal, compacted, quotas } = state;
         let is_valid = |token: &TokenId| self.tokens.row(*token).is_some();
-        quotas.values_mut().for_each(|quota| quota.refresh(self));
+        for quota in quotas.values_mut() {
+            quota.refresh(self);
+        }
         quotas.retain(|token, quota| is_valid(token) || !quota.is_unused());
         proofs.retain(|(token, blob)| is_valid(token) && self.blobs.retention(blob) != Retention::Absent);
         *compacted = proofs.len();

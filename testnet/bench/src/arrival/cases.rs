@@ -130,7 +130,7 @@ impl ArrivalBench {
                 }
             }
             for scenario in self.calibrated() {
-                for p in self.calibration.iter() {
+                for p in &self.calibration {
                     add(self.calibration_case(scenario, seed, *p));
                 }
             }

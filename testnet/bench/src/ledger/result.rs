@@ -203,7 +203,7 @@ impl LedgerReport {
         };
         for (run, writes) in (1..).zip(&self.writes) {
             for (side, loads) in [("ours", &writes.ours), ("our log", &writes.log), ("etcd", &writes.etcd)] {
-                for load in loads.iter() {
+                for load in loads {
                     row("writes", side, MEMBERS, run, load)?;
                 }
             }

@@ -91,7 +91,7 @@ fn show(summary: &ReplaySummary) {
     row("longest wait", &|it| SpanMs(it.max_wait_ms).to_string());
     row("missed deadlines", &|it| grouped(it.missed_deadlines));
     let headings: Vec<&str> = std::iter::once("scenario").chain(scenarios.iter().map(|it| it.name)).collect();
-    for line in table(&headings, &[1, 2, 3, 4], rows).iter() {
+    for line in &table(&headings, &[1, 2, 3, 4], rows) {
         print(line);
     }
 }

@@ -63,7 +63,7 @@ impl DeferralArgs {
         } else {
             let headings = ["grid", "period", "perfect knowledge", "achieved", "share", "share, feed 1 h late"];
             let rows = results.iter().map(Savings::row).collect();
-            for line in table(&headings, &[2, 3, 4, 5], rows).iter() {
+            for line in &table(&headings, &[2, 3, 4, 5], rows) {
                 print(line);
             }
         }

@@ -66,7 +66,8 @@ pub fn sector_wire(bytes: &[u8]) {
         }
         1 => {
             if let Some(word) = strict::<sectors::SectorGossip>(bytes, MAX_BYTES) {
-                let _ = (word.sector(), word.claim());
+                let _ = word.sector();
+                let _ = word.claim();
             }
         }
         2 => assert_eq!(strict::<SectorEntry>(bytes, MAX_BYTES), SectorEntry::decode(bytes).ok()),

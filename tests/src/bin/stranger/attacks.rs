@@ -167,7 +167,7 @@ async fn repeat(aim: &AttackTarget, lane: &str, body: &[u8]) -> Result<u64> {
 async fn forge(aim: &AttackTarget) -> Result<u64> {
     let owner = *aim.genesis.operators.keys.first().context("no operator")?;
     let mut forged = payment(&aim.genesis.context(), owner, 1_000, &new_key());
-    for keyed in forged.signatures.iter_mut() {
+    for keyed in &mut forged.signatures {
         keyed.key = owner;
     }
     repeat(aim, "tx", &encode(&TxMessage::Submit(vec![forged]))).await

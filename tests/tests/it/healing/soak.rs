@@ -219,11 +219,11 @@ fn concurrent_or_partitioned_heal_leaves_one_instance() {
     let program = only_counter(&host);
     // SIGSTOP simulates a partition: the process keeps its connections but sends nothing.
     for (cut_off, shell) in [(vec![4], &first), (vec![1, 2, 3], &host)] {
-        for number in cut_off.iter() {
+        for number in &cut_off {
             signal(mesh.pid(*number), Signal::STOP);
         }
         let reports = heal([shell], "global");
-        for number in cut_off.iter() {
+        for number in &cut_off {
             signal(mesh.pid(*number), Signal::CONT);
         }
         assert_eq!(saying(&reports, "not responding"), cut_off.len(), "{reports:?}");

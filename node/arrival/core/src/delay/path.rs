@@ -53,7 +53,7 @@ impl PathRing {
             self.by_delay.remove(at);
             self.sorted_len = self.sorted_len.saturating_sub(usize::from(at < self.sorted_len));
         }
-        for place in self.by_delay.iter_mut() {
+        for place in &mut self.by_delay {
             *place = place.saturating_sub(1);
         }
     }

@@ -100,7 +100,9 @@ proptest! {
             model.record_delay(MeshTimeUs(k as i64), LocalTimeUs(*received), None);
             model.record_work(*work, 1.0);
         }
-        zs.iter().for_each(|z| tail.record(*z));
+        for z in zs.iter() {
+            tail.record(*z);
+        }
         let summary = model.summary(None, &ClassPrior::of(AgentClass::C), 1.0);
         prop_assert!(summary.median_us.is_finite() && summary.spread_us >= 1_000.0);
         let leads: Vec<f64> = [0.5, 0.9, 0.95, 0.99, 0.999, 1.0].iter().map(|p| model.lead_us(&summary, &tail.reading(), *p)).collect();
@@ -113,7 +115,13 @@ proptest! {
 
     #[test]
     fn merged_tails_equal_tail_of_union(a in proptest::collection::vec(0.01..100.0f64, 1..50), b in proptest::collection::vec(0.01..100.0f64, 1..50), p in 0.0..1.0f64) {
-        let of = |zs: &[f64]| { let mut t = ClassTail::new(); zs.iter().for_each(|z| t.record(*z)); t };
+        let of = |zs: &[f64]| {
+            let mut tail = ClassTail::new();
+            for z in zs {
+                tail.record(*z);
+            }
+            tail
+        };
         let mut merged = of(&a);
         merged.merge(&of(&b));
         let all = of(&[a.clone(), b.clone()].concat());
@@ -131,7 +139,9 @@ proptest! {
     #[test]
     fn error_histogram_is_exact_at_edges(errors in proptest::collection::vec(-400_000i64..400_000, 0..200), cut in 0usize..200) {
         let mut whole = ErrorHistogram::new();
-        errors.iter().for_each(|e| whole.record(*e));
+        for e in errors.iter() {
+            whole.record(*e);
+        }
         let mut left = ErrorHistogram::new();
         let mut right = ErrorHistogram::new();
         errors.iter().take(cut).for_each(|e| left.record(*e));

@@ -160,7 +160,7 @@ fn postdated_block_is_charged_to_its_proposer() {
 fn persistently_stale_blocks_trigger_complaint() {
     let mut detector = CensorshipDetector::default();
     let mut check = |second: u64, ages: &[u64]| {
-        for age in ages.iter() {
+        for age in ages {
             detector.on_block(BlockConduct { age_ms: age * SECOND, ..block() });
         }
         detector.check(TimeMs(second * SECOND), view(second), []).is_some()

@@ -253,7 +253,7 @@ fn source_count_is_limited() {
 /// Answers every due request with `outcome`, and returns their number.
 fn answer_all(plan: &mut ChunkPlan<char>, outcome: ChunkOutcome) -> usize {
     let asks = plan.due(TimeMs(0)).asks;
-    for ask in asks.iter() {
+    for ask in &asks {
         plan.on_outcome(ask.source, ask.chunk, outcome);
     }
     asks.len()

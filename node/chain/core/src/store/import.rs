@@ -77,7 +77,7 @@ impl LedgerStore {
         self.delete_state(&mut batch)?;
         put_changes(&mut batch, changes);
         put_tip(&mut batch, tip);
-        for handover in validator_set_changes.iter() {
+        for handover in validator_set_changes {
             put_set_change(&mut batch, handover);
         }
         batch.delete(Table::Misc, IMPORT_KEY.to_vec());

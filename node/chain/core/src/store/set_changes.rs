@@ -19,7 +19,7 @@ impl LedgerStore {
     /// Fails on a storage error.
     pub fn store_set_changes(&self, validator_set_changes: &[ValidatorSetChange]) -> Result<(), StoreError> {
         let mut batch = WriteBatch::new();
-        for handover in validator_set_changes.iter() {
+        for handover in validator_set_changes {
             put_set_change(&mut batch, handover);
         }
         self.kv.write(&batch)

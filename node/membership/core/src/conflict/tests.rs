@@ -135,7 +135,7 @@ fn receipt_is_reviewed_and_punished_only_once() {
     {
         let mut log = ConflictLog::default();
         assert_eq!(offer(&mut log, 0, charge(Finding::Nothing)), 1);
-        for verdict in verdicts.iter() {
+        for verdict in verdicts {
             log.resolve(AT, decided(1, *verdict));
         }
         assert_eq!(offer(&mut log, PERIOD_MS, charge(Finding::Nothing)), 0);

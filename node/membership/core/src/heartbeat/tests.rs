@@ -232,7 +232,9 @@ proptest! {
     ) {
         let drain = |batches: &[(u64, u64)]| {
             let mut coalescer = Coalescer::new();
-            batches.iter().for_each(|(host, sequence)| { coalescer.push(verified(full(*host, *sequence))); });
+            for (host, sequence) in batches.iter() {
+                coalescer.push(verified(full(*host, *sequence)));
+            }
             let mut now = T0;
             let mut out = BTreeMap::new();
             while let Some(due) = coalescer.next_wakeup() {

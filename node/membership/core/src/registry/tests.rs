@@ -147,7 +147,10 @@ proptest! {
         let mut whole = LogSketch::new();
         for part in &parts {
             let mut sketch = LogSketch::new();
-            part.iter().for_each(|v| { sketch.add(*v); whole.add(*v); });
+            for v in part.iter() {
+                sketch.add(*v);
+                whole.add(*v);
+            }
             merged.merge(&sketch);
         }
         prop_assert_eq!(&merged, &whole);

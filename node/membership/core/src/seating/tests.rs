@@ -48,7 +48,7 @@ impl Mesh {
             if let Some(plan) = self.planner.plan(self.now).filter(|_| self.has_majority()) {
                 assert!(self.planner.approves(self.now, &plan));
                 let before = self.validators();
-                for it in self.members.iter_mut() {
+                for it in &mut self.members {
                     it.is_validator = plan.contains(&it.node);
                 }
                 assert!(self.members.iter().all(|it| !it.is_validator || (it.is_online && !it.is_leaving)));

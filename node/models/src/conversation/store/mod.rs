@@ -281,7 +281,9 @@ impl Locked {
             appended?;
             slot.mark.raise(transcript.bytes());
             let mut state = slot.state.lock();
-            entries.iter().for_each(|entry| Arc::make_mut(&mut state).apply(entry));
+            for entry in entries.iter() {
+                Arc::make_mut(&mut state).apply(entry);
+            }
             Ok(())
         })
         .await

@@ -140,7 +140,7 @@ fn only_the_owner_can_repeat_a_delivered_call() {
     for (events, expected) in cases {
         let mut record = RunRecord::default();
         apply(&mut record, &Event::Delivered { call: call.to_owned(), arguments });
-        for event in events.iter() {
+        for event in &events {
             apply(&mut record, event);
         }
         apply(&mut record, &Event::Restored);

@@ -141,7 +141,9 @@ fn own_agent_is_asked_first_while_it_has_room() {
 fn younger_task_uses_a_host_that_the_older_cannot() {
     let hosts = |of| if of == class(0, 0) { busy(&[1]) } else { busy(&[1, 2]) };
     let mut requester = Requester::new([entry(0, class(0, 0)), entry(1, class(0, 1)), entry(2, class(0, 1))], hosts);
-    [2, 1, 1].into_iter().for_each(|node| requester.grant(node));
+    for node in [2, 1, 1] {
+        requester.grant(node);
+    }
     assert_eq!(requester.order(), [1, 0, 2]);
 }
 

@@ -138,7 +138,9 @@ mod tests {
 
     fn read(parts: &[Value]) -> Completion {
         let mut completion = Completion::default();
-        parts.iter().for_each(|part| completion.read(&part.clone().into()));
+        for part in parts.iter() {
+            completion.read(&part.clone().into());
+        }
         completion
     }
 

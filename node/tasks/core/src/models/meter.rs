@@ -161,7 +161,9 @@ impl Meter {
         match parse_untrusted::<Value>(body) {
             // llama.cpp answers a request for several infills with a list. No item has the count for all of them.
             Ok(Value::Array(answers)) => {
-                answers.into_iter().for_each(|answer| self.read(&answer.into()));
+                for answer in answers {
+                    self.read(&answer.into());
+                }
                 self.reported = None;
             }
             Ok(answer) => self.read(&answer.into()),

@@ -190,7 +190,9 @@ fn deficit_of_a_verification_lasts_until_parts_have_saved_as_much() {
     assert_eq!(record.bill().deficit_ug(), 400_000);
     // Each part saves 350,000 ug, and is paid with 3 ug of credits.
     for (part, deficit_ug) in [(0, 50_003), (1, 0)] {
-        paid_part(part, false).into_iter().for_each(|event| record.apply(AT, event));
+        for event in paid_part(part, false) {
+            record.apply(AT, event);
+        }
         assert_eq!(record.bill().deficit_ug(), deficit_ug);
     }
 }

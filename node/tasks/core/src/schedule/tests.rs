@@ -163,7 +163,9 @@ fn preferred_host_that_only_refuses_does_not_block_the_task() {
 fn fastest_host_that_keeps_timing_out_loses_the_part() {
     let mut scheduler = Scheduler::new(Prefer::Fast);
     scheduler.set_candidates(vec![host(1), Candidate { latency_ms: 2_000, ..host(2) }]);
-    [0, 8_000].into_iter().for_each(|at| scheduler.on_refused(host(1).id, TimeMs(at)));
+    for at in [0, 8_000] {
+        scheduler.on_refused(host(1).id, TimeMs(at));
+    }
     assert_eq!(scheduler.choose(0, 0, |_| true, TimeMs(9_000)).unwrap().candidate.id.host, NodeId(2));
 }
 

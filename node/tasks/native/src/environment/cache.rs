@@ -228,7 +228,9 @@ impl Cache {
         let prefix = Prefix(Arc::new(self.entry_dir(key).join(PREFIX)));
         state.ready.push(Entry { key, prefix: prefix.clone(), bytes });
         drop(state);
-        evicted.iter().for_each(|path| discard(path));
+        for path in evicted.iter() {
+            discard(path);
+        }
         Ok(prefix)
     }
 

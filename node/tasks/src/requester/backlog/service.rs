@@ -110,9 +110,13 @@ impl Service {
                 Action::Expire { sequence } => expired.push(sequence),
             }
         }
-        started.into_iter().for_each(|class| self.prune(class));
+        for class in started {
+            self.prune(class);
+        }
         if !expired.is_empty() {
-            expired.into_iter().for_each(|sequence| self.reconsider(sequence));
+            for sequence in expired {
+                self.reconsider(sequence);
+            }
             return Duration::ZERO;
         }
         let freeze_check = (!self.timed.is_empty()).then(|| at.plus_ms(FREEZE_CHECK_MS));

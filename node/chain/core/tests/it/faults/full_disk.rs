@@ -70,7 +70,7 @@ fn chain_pauses_while_all_disks_are_full() {
         }
         SimRuntime::sleep(DRAINED).await;
         let top = scene.top();
-        for node in nodes.iter() {
+        for node in &nodes {
             scene.world.fill(*node, true);
         }
         SimRuntime::sleep(Duration::from_secs(60)).await;

@@ -299,11 +299,11 @@ fn member_without_seat_recovers() {
 async fn survive_clock_error(mesh: &mut Mesh, wrong: &[u64], error_ms: i64) {
     let clock_of = |member: &u64| mesh.scene.world.common.process(NodeId(*member)).unwrap().clock;
     let clocks: Vec<_> = wrong.iter().map(clock_of).collect();
-    for clock in clocks.iter() {
+    for clock in &clocks {
         clock.set_error_ms(error_ms);
     }
     SimRuntime::sleep(Duration::from_secs(12)).await;
-    for clock in clocks.iter() {
+    for clock in &clocks {
         clock.set_error_ms(0);
     }
     let corrected = clocks[0].now();

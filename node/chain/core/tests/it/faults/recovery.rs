@@ -257,7 +257,7 @@ fn recovery_leaves_out_block_from_future() {
         let followers: Vec<NodeId> = scene.world.nodes().into_iter().filter(|node| *node != scene.leader).collect();
         let survivors = [scene.leader, followers[0]];
         let clocks = survivors.map(|node| scene.world.common.process(node).unwrap().clock);
-        for clock in clocks.iter() {
+        for clock in &clocks {
             clock.set_error_ms(3_600_000);
         }
         let refuser = scene.world.common.process(followers[1]).unwrap().group;
@@ -269,7 +269,7 @@ fn recovery_leaves_out_block_from_future() {
         for node in survivors {
             scene.world.stop_cleanly(node).await;
         }
-        for clock in clocks.iter() {
+        for clock in &clocks {
             clock.set_error_ms(0);
         }
         scene.world.recover(&survivors, None).await;

@@ -129,7 +129,7 @@ impl Pair {
             hosts: BTreeMap::new(),
         };
         let mut registries = [Registry::new(SectorId(0)), Registry::new(SectorId(1))];
-        for r in registries.iter_mut() {
+        for r in &mut registries {
             r.set_registrations(naive.registrations.values().copied());
         }
         Self { naive, registries, view: RegistryView::new(), now: T0, index: 0 }
@@ -183,7 +183,7 @@ impl Pair {
                     .filter(|s| !self.naive.gone.contains(&s.agent.0))
                     .copied()
                     .collect();
-                for r in self.registries.iter_mut() {
+                for r in &mut self.registries {
                     r.set_registrations(registrations.clone());
                 }
             }

@@ -134,7 +134,9 @@ impl Node {
         if is_running {
             self.log(Event::Ended { state: TaskState::Cancelled, failure: None });
         } else if !escrows.is_empty() {
-            escrows.into_iter().for_each(|(id, signed)| self.start(Role::Settling(id), Payer::cancel(id, signed)));
+            for (id, signed) in escrows {
+                self.start(Role::Settling(id), Payer::cancel(id, signed));
+            }
         } else if self.is_paying() {
             self.release_accepted_parts();
         } else {

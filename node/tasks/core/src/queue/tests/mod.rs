@@ -287,7 +287,9 @@ proptest! {
             prop_assert!(foreign.map(|it| it.needs.cpus).sum::<u32>() <= queue.capacity(true).cpus);
         }
         queue.offer(8);
-        running.iter().for_each(|ticket| queue.leave(*ticket, 200));
+        for ticket in running.iter() {
+            queue.leave(*ticket, 200);
+        }
         prop_assert_eq!(from_fn(|| run_next(&mut queue, 200)).count(), claims.len() - running.len());
     }
 }

@@ -65,7 +65,9 @@ pub(super) fn run(cpus: &[u32], jobs: &[Job], depth: usize) -> Vec<u64> {
         now_ms: 0,
         starts_ms: vec![None; jobs.len()],
     };
-    initial.into_iter().for_each(|job| mesh.submit(job));
+    for job in initial {
+        mesh.submit(job);
+    }
     for person in mesh.people {
         mesh.poll(person.node);
     }
