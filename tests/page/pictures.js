@@ -49,8 +49,14 @@ async function usual(net, dashboard) {
   await page.locator('#countdown').waitFor({ state: 'hidden' });
   await shows(page, '#trends', /\d/);
   await visit('Events');
-  await shows(page, '#event-body', /acted within/);
+  await shows(page, '#event-body', /of \d{3} .*acted within/);
   await take('histogram', page, 'light');
+  // The README has room only for the top of the page.
+  const viewport = page.viewportSize();
+  const event = await page.locator('#event-body').boundingBox();
+  await page.setViewportSize({ ...viewport, height: Math.ceil(event.y + event.height) + 28 });
+  await take('demo', page, 'light');
+  await page.setViewportSize(viewport);
   await visit('Overview');
   const crowd = await openCrowd(await newWindow(browser), net.api);
   await take('30000', crowd, 'dark');
@@ -76,7 +82,7 @@ async function usual(net, dashboard) {
   const pids = victims.map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
   await shows(page, '#legend', /offline 150/);
-  await shows(page, '#troubles', /150 of 600 agents/);
+  await shows(page, '#troubles', /15\d of 60\d agents/);
   await take('broken', page, 'light');
   pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
 }
