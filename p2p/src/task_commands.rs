@@ -9,7 +9,7 @@ use crate::clock;
 use crate::command::Command;
 use crate::error::{CommandError, PublishError};
 use crate::gossip::{self, MAX_GOSSIP_BYTES, Token, ValidationResult};
-use crate::logging::peer_span;
+use crate::logging::{peer_span, with_causes};
 use crate::redial::Target;
 use crate::task::{DialOutcome, Purpose, Task};
 use crate::transport;
@@ -49,7 +49,7 @@ impl Task {
                 let published = self.publish(topic, &data);
                 if let Err(error) = &published {
                     self.count().publish_failures.one();
-                    tracing::debug!(error = %error, "failed to publish gossip message");
+                    tracing::debug!(error = with_causes(error), "gossip message not sent");
                 }
                 if let Some(outcome) = outcome {
                     let _ = outcome.send(published);

@@ -87,7 +87,7 @@ fn log_decision(peer: &PeerId, response: &Response) {
         Response::Admitted(_) => tracing::debug!("admitted peer as a member"),
         Response::Refused(reason) => tracing::debug!(?reason, "refused application to join"),
         Response::Removed { .. } => tracing::debug!("refused peer: it was removed from the mesh"),
-        Response::Unknown { .. } => tracing::debug!("refused peer: it is not a member"),
+        Response::Unknown { .. } => tracing::debug!("told the peer that it is not a member"),
         Response::Member { .. } | Response::Approved(_) => {}
     }
 }
