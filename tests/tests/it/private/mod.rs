@@ -4,6 +4,7 @@ mod arm;
 mod clocks;
 mod confinement;
 mod damage;
+mod debug_log;
 mod durability;
 mod everyday;
 mod failover;
