@@ -49,6 +49,9 @@ pub enum Exit {
     /// A native program succeeded, but an output cannot be returned. The text names the file and the reason.
     #[error("left an output that cannot be returned: {0}")]
     InvalidOutput(String),
+    /// A native program got SIGTERM because its run was stopped. Whatever its exit code was, its files may be incomplete.
+    #[error("was stopped before it had finished")]
+    Stopped,
 }
 
 /// One of a program's two output streams.
@@ -85,6 +88,7 @@ impl Exit {
             Self::OutOfMemory { .. } | Self::ProcessLimit { .. } => 137,
             Self::TimeLimit => 124,
             Self::InvalidOutput(_) => 74,
+            Self::Stopped => 143,
         }
     }
 }
