@@ -21,12 +21,14 @@
 //! - **Content grants nothing.** A ticket covers the files that a blob lists only if the owner calls it a directory.
 //! - **Only verified bytes are written or sent.** Each 16 KiB block is checked against the hash with a Merkle proof.
 //! - **A leased blob is never evicted.**
+//! - **The quota never costs a result.** One that waits for its requester does not count; see [`Blobs::import_result`].
 //!
 //! `docs/adr/0066-blobs.md` explains these decisions.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 mod blocking;
 mod error;
+mod group_commit;
 mod handle;
 mod replication;
 mod server;
@@ -36,10 +38,11 @@ mod transfer;
 mod wire;
 
 pub use error::BlobError;
+pub use group_commit::sync_group;
 pub use handle::{BlobInfo, BlobParts, Blobs, STALL_TIMEOUT, Sale};
 pub use replication::PinSettings;
 pub use server::{DeliveryNode, MustRefuse};
-pub use store::{DistinctLeases, ForeignUsage, Lease, Protection, Retention, TempFile, quota_bytes};
+pub use store::{DistinctLeases, ForeignUsage, Lease, LeasedTree, Protection, Retention, TempFile, quota_bytes};
 pub use ticket::Ticket;
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use hashlink::LruCache;
 use mesh30k_ledger::codec::encode;
-use mesh30k_ledger::keys::{SecretKey, verify};
+use mesh30k_ledger::keys::{SecretKey, Signature, verify};
 use mesh30k_ledger::signing::ChainContext;
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock;
@@ -20,6 +20,9 @@ pub(crate) const ANY_NODE: NodeId = NodeId(0);
 const SKEW_MS: u64 = 60_000;
 /// Number of tickets whose signature check is cached. A download sends its ticket with every request.
 const CHECKED_MAX: usize = 256;
+/// An expiry is rounded up by at most this much, and by at most a tenth of the ticket's validity. Parts with the same
+/// inputs then get the same ticket, which is signed and checked once.
+const EXPIRY_STEP_MS_MAX: u64 = 10_000;
 
 impl Ticket {
     /// Returns whether the ticket names `reader` and `hash`. Does not check the signature or the expiry.
@@ -51,6 +54,8 @@ pub(crate) struct Tickets {
     key: Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>,
     roster: SharedRoster,
     checked: Mutex<LruCache<Hash, ()>>,
+    /// Recent signatures, by the hash of the message and the key.
+    signed: Mutex<LruCache<Hash, Signature>>,
 }
 
 impl Tickets {
@@ -60,12 +65,21 @@ impl Tickets {
         key: Arc<dyn Fn() -> Arc<SecretKey> + Send + Sync>,
         roster: SharedRoster,
     ) -> Self {
-        Self { me, context, key, roster, checked: Mutex::new(LruCache::new(CHECKED_MAX)) }
+        let checked = Mutex::new(LruCache::new(CHECKED_MAX));
+        let signed = Mutex::new(LruCache::new(CHECKED_MAX));
+        Self { me, context, key, roster, checked, signed }
     }
 
     pub(crate) fn sign(&self, grantee: NodeId, blobs: &[Hash], valid: Duration) -> Ticket {
-        let expires = TimeMs(clock::wall_ms().saturating_add(u64::try_from(valid.as_millis()).unwrap_or(u64::MAX)));
-        let signature = (self.key)().sign(self.signing_hash(self.me, grantee, blobs, expires).as_bytes());
+        let valid_ms = u64::try_from(valid.as_millis()).unwrap_or(u64::MAX);
+        let step_ms = (valid_ms / 10).clamp(1, EXPIRY_STEP_MS_MAX);
+        let expires = TimeMs(clock::wall_ms().saturating_add(valid_ms).div_ceil(step_ms).saturating_mul(step_ms));
+        let key = (self.key)();
+        let hash = self.signing_hash(self.me, grantee, blobs, expires);
+        let id = Hash::of(&encode(&(hash, key.public())));
+        let cached = self.signed.lock().get(&id).copied();
+        let signature = cached.unwrap_or_else(|| key.sign(hash.as_bytes()));
+        self.signed.lock().insert(id, signature);
         Ticket { owner: self.me, grantee, blobs: blobs.to_vec(), expires, signature }
     }
 

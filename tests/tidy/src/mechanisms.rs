@@ -216,6 +216,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("rustix::thread", "use rustix::thread::sched_setaffinity;"),
         ],
         exemptions: &[
+            ("node/blobs/src/group_commit.rs", "chooses between two ways to sync, and works without either hint"),
             ("node/tasks/native/src/linux/", "confines and measures a native job"),
             ("node/tasks/native/src/lib.rs", "compiles that module only on Linux"),
             ("node/tasks/native/src/gpu.rs", "finds the device files that a native job may open"),

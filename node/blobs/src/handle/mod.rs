@@ -26,7 +26,7 @@ use crate::blocking::{in_place, on_pool};
 use crate::error::BlobError;
 use crate::replication::{HostedReplicas, Pins, Repair};
 use crate::server::{DeliveryNode, MustRefuse, Server};
-use crate::store::{Capacity, Lease, Store, TempFile, distinct_files};
+use crate::store::{Capacity, Lease, LeasedTree, Store, TempFile, distinct_files};
 use crate::ticket::{Ticket, Tickets, file_only};
 use crate::transfer::Transfer;
 
@@ -115,6 +115,12 @@ impl Blobs {
         self.store.get(owner, blob)
     }
 
+    /// Like [`Self::get`], but returns `None` if the blob would have to be hashed first. Does not block.
+    #[must_use]
+    pub fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        self.store.get_if_verified(owner, blob)
+    }
+
     /// Stores `bytes` for `owner`. Blocks, but does not wait for the disk to sync.
     ///
     /// # Errors
@@ -129,6 +135,32 @@ impl Blobs {
     /// Fails if the file cannot be read, or the quota or the disk is full.
     pub fn import(&self, owner: NodeId, file: &Path) -> Result<Lease, BlobError> {
         self.store.import(owner, file)
+    }
+
+    /// Like [`Self::import`], for a result that waits for its requester.
+    ///
+    /// While the returned lease or a clone of it exists, the blob does not count towards the quota. The caller must
+    /// therefore bound such results. Afterwards it is an ordinary blob.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, or the disk is full.
+    pub fn import_result(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+        self.store.import_result(owner, path)
+    }
+
+    /// Returns a lease like that of [`Self::import_result`], for a stored blob. After a start, no blob is evicted for a
+    /// minute, so call it before that.
+    ///
+    /// It checks only the size. Other nodes receive only verified blocks, but a local reader must use [`Self::get`].
+    #[must_use]
+    pub fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        self.store.keep_result(owner, blob)
+    }
+
+    /// Returns the size of the whole quota.
+    #[must_use]
+    pub fn quota_bytes(&self) -> u64 {
+        self.store.capacity.quota_bytes
     }
 
     /// Makes a blob durable. Blocks. After a power loss, an unsynced blob may be missing but is never wrong.
@@ -179,6 +211,28 @@ impl Blobs {
         let tree = self.store.listing(&lease)?;
         let leases = self.store.get_all(owner, std::iter::once(*root).chain(distinct_files(&tree)))?;
         Ok((tree, leases))
+    }
+
+    /// Returns the leases of a directory, if [`Self::share_tree`] or [`Self::fetch_shared_tree`] has checked its files
+    /// in the last half minute. Does not block, and takes constant time.
+    ///
+    /// The store gives up the leases of a directory that nobody uses as soon as they are in the way.
+    #[must_use]
+    pub fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
+        self.store.shared_tree(owner, root)
+    }
+
+    /// Like [`Self::shared_tree`], but leases the directory if necessary. Blocks.
+    ///
+    /// # Errors
+    /// Fails like [`Self::tree`].
+    pub fn share_tree(&self, owner: NodeId, root: &BlobRef) -> Result<Arc<LeasedTree>, BlobError> {
+        if let Some(tree) = self.shared_tree(owner, root) {
+            return Ok(tree);
+        }
+        let lease = self.get(owner, root).ok_or(BlobError::Missing(root.hash))?;
+        let files = self.store.get_all(owner, distinct_files(&self.store.listing(&lease)?))?;
+        Ok(self.store.share_tree(lease, files))
     }
 
     /// Reads a directory's listing, without leasing its files. Blocks.
@@ -233,6 +287,34 @@ impl Blobs {
         root: BlobRef,
         holders: &[NodeId],
     ) -> Result<(Tree, Vec<Lease>), BlobError> {
+        self.check_tree_ticket(ticket, &root)?;
+        let store = Arc::clone(&self.store);
+        let lease = self.fetch(ticket, root, holders).await?;
+        let (tree, lease) = on_pool(move || Ok((store.listing(&lease)?, lease))).await?;
+        let holders = self.with_replicas(ticket, &root, holders);
+        let leases = self.transfer.fetch_files(ticket, lease, distinct_files(&tree), &holders, ticket.owner).await?;
+        Ok((tree, leases))
+    }
+
+    /// Like [`Self::fetch_tree`], but keeps no listing in memory, and shares the leases like [`Self::share_tree`].
+    ///
+    /// # Errors
+    /// Fails like [`Self::fetch_tree`].
+    pub async fn fetch_shared_tree(
+        &self,
+        ticket: &Ticket,
+        root: BlobRef,
+        holders: &[NodeId],
+    ) -> Result<Arc<LeasedTree>, BlobError> {
+        self.check_tree_ticket(ticket, &root)?;
+        if let Some(tree) = self.shared_tree(ticket.owner, &root) {
+            return Ok(tree);
+        }
+        let holders = self.with_replicas(ticket, &root, holders);
+        Box::pin(self.transfer.fetch_shared_tree(ticket, root, &holders)).await
+    }
+
+    fn check_tree_ticket(&self, ticket: &Ticket, root: &BlobRef) -> Result<(), BlobError> {
         // No holder checks the ticket for the files that are already on this node.
         if !ticket.covers_files_of(&root.hash) {
             return Err(BlobError::BadTicket(root.hash));
@@ -240,12 +322,7 @@ impl Blobs {
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(TreeError::Malformed.into());
         }
-        let store = Arc::clone(&self.store);
-        let lease = self.fetch(ticket, root, holders).await?;
-        let (tree, lease) = on_pool(move || Ok((store.listing(&lease)?, lease))).await?;
-        let holders = self.with_replicas(ticket, &root, holders);
-        let leases = self.transfer.fetch_files(ticket, lease, distinct_files(&tree), &holders, ticket.owner).await?;
-        Ok((tree, leases))
+        self.check_ticket(ticket, root)
     }
 
     /// Without this check, a forged ticket would give access to another owner's blobs that are already on this node.

@@ -88,6 +88,24 @@ impl Blobs {
         }
     }
 
+    /// Like [`Self::upload`], for many small blobs.
+    ///
+    /// # Errors
+    /// Fails as soon as the quota or the disk is full.
+    pub async fn upload_batch(&self, contents: Vec<Vec<u8>>) -> Result<Vec<BlobRef>, BlobError> {
+        let store = Arc::clone(&self.store);
+        on_pool(move || {
+            let mut blobs = Vec::new();
+            for bytes in contents {
+                let lease = store.put(store.me, &bytes)?;
+                store.protect_upload(&lease);
+                blobs.push(lease.blob());
+            }
+            Ok(blobs)
+        })
+        .await
+    }
+
     /// Streams a blob's content. If the blob is damaged, it is dropped and the stream fails before its last chunk.
     pub fn read(&self, lease: Lease) -> impl Stream<Item = Result<Bytes, BlobError>> + Send + use<> {
         let start = Some((Arc::clone(&self.store), lease, None, blake3::Hasher::new()));

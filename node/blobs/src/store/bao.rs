@@ -39,7 +39,7 @@ pub(super) fn hash(content: impl Read, size: u64, outboard: &Path) -> io::Result
 /// A range of a blob that matches the blob's hash.
 pub(crate) struct Verified {
     pub(super) range: Range<u64>,
-    content: Vec<u8>,
+    pub(super) content: Vec<u8>,
     nodes: Vec<(TreeNode, [u8; NODE_BYTES as usize])>,
 }
 

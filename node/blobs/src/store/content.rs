@@ -9,22 +9,26 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_platform::disk::sync_files;
 use mesh30k_types::blob::BlobRef;
 
 use super::Store;
-use super::bao::{self, BLOCK_BYTES, BaoFile};
+use super::bao::{self, BLOCK_BYTES, BaoFile, Verified};
 use super::lease::{Lease, OUTBOARD, PARTIAL, Stamp, stamp};
 use super::partial::Partial;
 use crate::blocking::in_place;
 use crate::error::BlobError;
+use crate::group_commit::sync_group;
 
 impl Store {
     pub(crate) fn put(&self, owner: NodeId, bytes: &[u8]) -> Result<Lease, BlobError> {
-        if let Some(lease) = self.get(owner, &BlobRef::of(bytes)) {
+        let blob = BlobRef::of(bytes);
+        if let Some(lease) = self.get(owner, &blob) {
             return Ok(lease);
         }
-        self.make_disk_room(bytes.len() as u64)?;
+        self.make_disk_room(blob.size)?;
+        if blob.size <= BLOCK_BYTES {
+            return self.write_in_place(&self.reserve(owner, blob)?, bytes);
+        }
         let file = self.temp_file();
         fs::write(file.path(), bytes)?;
         self.import(owner, file.path())
@@ -32,10 +36,41 @@ impl Store {
 
     /// Hashes a file and moves it into the store.
     pub(crate) fn import(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+        self.import_with(path, |blob| self.reserve(owner, blob))
+    }
+
+    /// Like [`Self::import`], but the lease exempts the blob from the quota.
+    pub(crate) fn import_result(&self, owner: NodeId, path: &Path) -> Result<Lease, BlobError> {
+        self.import_with(path, |blob| self.reserve_result(owner, blob))
+    }
+
+    fn import_with(
+        &self,
+        path: &Path,
+        reserve: impl FnOnce(BlobRef) -> Result<Lease, BlobError>,
+    ) -> Result<Lease, BlobError> {
         let file = File::open(path)?;
         let outboard = self.temp_file();
         let blob = bao::hash(&file, file.metadata()?.len(), outboard.path())?;
-        self.install(&self.reserve(owner, blob)?, path, Some(outboard.path()))
+        self.install(&reserve(blob)?, path, Some(outboard.path()))
+    }
+
+    /// Completes the download of a blob of one block.
+    pub(crate) fn finish_block(&self, lease: &Lease, block: &Verified) -> Result<(), BlobError> {
+        self.write_in_place(lease, &block.content).map(drop)
+    }
+
+    /// Writes a blob of at most one block. It needs no temporary file, because nothing reads an incomplete blob, and
+    /// the first use after a crash hashes it.
+    fn write_in_place(&self, lease: &Lease, bytes: &[u8]) -> Result<Lease, BlobError> {
+        let mut verified = lease.stored.verified.lock();
+        if !self.check_locked(lease, &mut verified) {
+            lease.stored.is_complete.store(false, Ordering::Release);
+            fs::write(lease.path(), bytes).inspect_err(|_| drop(fs::remove_file(lease.path())))?;
+            *verified = Some(stamp(lease.path())?);
+            lease.stored.is_complete.store(true, Ordering::Release);
+        }
+        Ok(lease.renewed())
     }
 
     /// Makes another owner's verified blob one of this node's own. The other owner's copy is dropped unless it is in
@@ -103,7 +138,7 @@ impl Store {
     /// Makes blobs durable. Skips those that have not changed since their last sync.
     pub(crate) fn sync(&self, leases: &[Lease]) -> Result<(), BlobError> {
         let unsynced = unsynced(leases)?;
-        sync_files(&self.dir, &Vec::from_iter(unsynced.keys()))?;
+        sync_group(&self.dir, &Vec::from_iter(unsynced.keys()))?;
         for (lease, before) in unsynced.into_values() {
             *lease.stored.synced.lock() = Some(before);
         }
@@ -112,9 +147,8 @@ impl Store {
 
     /// Returns whether a blob is complete and intact. Hashes it only if it has changed or has not been verified yet.
     pub(crate) fn check(&self, lease: &Lease) -> bool {
-        let is_unchanged = lease.stored.verified.try_lock().is_some_and(|verified| is_current(lease, &verified));
-        lease.is_complete()
-            && (is_unchanged || in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
+        is_verified(lease)
+            || (lease.is_complete() && in_place(|| self.check_locked(lease, &mut lease.stored.verified.lock())))
     }
 
     /// Like [`Self::check`], but always hashes the blob.
@@ -139,6 +173,7 @@ impl Store {
                 lease.stored.is_complete.store(false, Ordering::Release);
                 lease.stored.damages.fetch_add(1, Ordering::AcqRel);
                 *verified = None;
+                self.shared_trees.lock().clear();
                 // If this fails, the next download replaces the file.
                 let _ = fs::remove_file(path);
             }
@@ -172,6 +207,13 @@ impl Store {
     }
 }
 
+/// Returns whether a blob is complete, and unchanged since its last verification. Does not block.
+pub(super) fn is_verified(lease: &Lease) -> bool {
+    // Copying the stamp frees the lock at once, so that concurrent parts with the same input do not find it taken.
+    let verified = lease.stored.verified.try_lock().and_then(|verified| *verified);
+    lease.is_complete() && is_current(lease, &verified)
+}
+
 fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
     verified.is_some() && stamp(lease.path()).ok() == *verified
 }
@@ -179,7 +221,8 @@ fn is_current(lease: &Lease, verified: &Option<Stamp>) -> bool {
 /// Returns the blobs that may not be on disk yet, each once and with its current stamp.
 fn unsynced(leases: &[Lease]) -> io::Result<BTreeMap<&Path, (&Lease, Stamp)>> {
     let mut found = BTreeMap::new();
-    for lease in leases {
+    let distinct: BTreeMap<_, _> = leases.iter().map(|lease| ((lease.owner(), lease.blob()), lease)).collect();
+    for lease in distinct.into_values() {
         let current = stamp(lease.path())?;
         if *lease.stored.synced.lock() != Some(current) {
             found.insert(lease.path(), (lease, current));

@@ -19,6 +19,7 @@ pub struct ForeignUsage {
 
 impl Store {
     pub(crate) fn foreign_usage(&self) -> BTreeMap<NodeId, ForeignUsage> {
+        self.shared_trees.lock().remove_idle();
         let index = self.index.lock();
         let mut owners: BTreeMap<NodeId, ForeignUsage> = BTreeMap::new();
         for key @ (owner, _) in index.foreign() {

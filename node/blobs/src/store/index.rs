@@ -4,7 +4,8 @@
 //! An owner that exceeds a limit evicts only blobs that count towards that limit. A download that this node's own
 //! user has asked for is limited only by the whole quota, because it becomes one of this node's blobs.
 //!
-//! A download counts only with what has arrived, so that naming a large blob evicts nothing.
+//! A download counts only with what has arrived, so that naming a large blob evicts nothing. A result that
+//! waits for its requester counts towards no limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::BlobRef;
 
+use super::results::ExemptBytes;
 use crate::error::BlobError;
 
 /// The least that a blob counts towards the quota, in bytes. This bounds the number of files and the size of the index.
@@ -50,6 +52,7 @@ pub(super) struct Demand {
 
 /// All stored blobs, ordered by key and by last use.
 pub(super) struct Index<T> {
+    pub(super) exempt: ExemptBytes,
     me: NodeId,
     entries: BTreeMap<Key, Entry<T>>,
     by_use: BTreeMap<u64, Key>,
@@ -61,8 +64,9 @@ pub(super) struct Index<T> {
 }
 
 impl<T> Index<T> {
-    pub(super) const fn new(me: NodeId) -> Self {
+    pub(super) fn new(me: NodeId) -> Self {
         Self {
+            exempt: ExemptBytes::default(),
             me,
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
@@ -200,14 +204,16 @@ impl<T> Index<T> {
     pub(super) fn victims(&mut self, now_ms: u64, demand: Demand) -> (BTreeSet<Key>, Result<(), BlobError>) {
         let Demand { owner, bytes, quota_bytes: quota, disk_deficit_bytes } = demand;
         let me = self.me;
-        let used_by = |owner| self.bytes_by_owner.get(&owner).copied().unwrap_or_default();
+        let stored_by = |owner| self.bytes_by_owner.get(&owner).copied().unwrap_or_default();
+        let used_by = |owner| stored_by(owner).saturating_sub(self.exempt.of(owner));
+        let used_bytes = self.bytes.saturating_sub(self.exempt.total());
         let limit = |used: u64, limit_bytes| {
             (used.saturating_add(bytes).saturating_sub(limit_bytes), BlobError::Full { bytes, limit_bytes })
         };
         let limits: [(_, &dyn Fn(NodeId) -> bool); 4] = [
             (limit(used_by(owner), quota / 2), &|of| of == owner),
-            (limit(self.bytes - used_by(me), quota / 4 * 3), &|of| of != me),
-            (limit(self.bytes, quota), &|_| true),
+            (limit(used_bytes.saturating_sub(used_by(me)), quota / 4 * 3), &|of| of != me),
+            (limit(used_bytes, quota), &|_| true),
             ((disk_deficit_bytes, BlobError::DiskFull), &|_| true),
         ];
         let mut victims = BTreeSet::new();

@@ -12,7 +12,9 @@ use mesh30k_types::blob::BlobRef;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
+use super::index::quota_bytes;
 use super::partial::Partial;
+use super::results::{ExemptBytes, Exemption};
 use crate::error::BlobError;
 
 /// File name extension of a blob's content during its download.
@@ -42,6 +44,7 @@ pub(super) struct Stored {
     /// The stamp at the last sync by this process.
     pub(super) synced: Mutex<Option<Stamp>>,
     pub(super) partial: Mutex<Weak<Partial>>,
+    exemption: Mutex<Weak<Exemption>>,
     download: tokio::sync::Mutex<Option<(u64, BlobError)>>,
 }
 
@@ -56,6 +59,7 @@ impl Stored {
             verified: Mutex::default(),
             synced: Mutex::default(),
             partial: Mutex::default(),
+            exemption: Mutex::default(),
             download: tokio::sync::Mutex::default(),
         }
     }
@@ -79,11 +83,23 @@ pub struct Lease {
     pub(super) stored: Arc<Stored>,
     /// The value of `stored.damages` when the lease was taken.
     damages: u32,
+    /// Set for the lease of a result.
+    exemption: Option<Arc<Exemption>>,
 }
 
 impl Lease {
     pub(super) fn new(stored: Arc<Stored>) -> Self {
-        Self { damages: stored.damages.load(Ordering::Acquire), stored }
+        Self { damages: stored.damages.load(Ordering::Acquire), stored, exemption: None }
+    }
+
+    /// Exempts the blob from the quota for as long as this lease or a clone of it exists.
+    pub(super) fn exempt(self, totals: &ExemptBytes) -> Self {
+        let mut shared = self.stored.exemption.lock();
+        let exemption =
+            shared.upgrade().unwrap_or_else(|| Arc::new(totals.add(self.owner(), quota_bytes(self.blob().size))));
+        *shared = Arc::downgrade(&exemption);
+        drop(shared);
+        Self { exemption: Some(exemption), ..self }
     }
 
     #[must_use]
@@ -112,7 +128,7 @@ impl Lease {
 
     /// Returns a new lease on the same blob.
     pub(crate) fn renewed(&self) -> Self {
-        Self::new(Arc::clone(&self.stored))
+        Self { exemption: self.exemption.clone(), ..Self::new(Arc::clone(&self.stored)) }
     }
 
     /// Returns the running download, if there is one.
@@ -120,7 +136,9 @@ impl Lease {
         self.stored.partial.lock().upgrade()
     }
 
-    /// Returns the lock that a download holds. It contains the last failure and its monotonic time in microseconds.
+    /// Returns the lock that a download of the blob, or of the files that it lists, holds.
+    ///
+    /// It contains the last failure and its monotonic time in microseconds.
     pub(crate) fn download(&self) -> &tokio::sync::Mutex<Option<(u64, BlobError)>> {
         &self.stored.download
     }

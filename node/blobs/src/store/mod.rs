@@ -19,6 +19,8 @@ mod foreign;
 mod index;
 mod lease;
 mod partial;
+mod results;
+mod shared_trees;
 mod temp_file;
 mod trees;
 
@@ -43,6 +45,8 @@ use self::index::{Demand, Index, Key};
 pub use self::lease::Lease;
 use self::lease::{OUTBOARD, PARTIAL, Stored};
 pub(crate) use self::partial::Partial;
+pub use self::shared_trees::LeasedTree;
+use self::shared_trees::SharedTrees;
 pub use self::temp_file::TempFile;
 pub(crate) use self::trees::distinct_files;
 pub use self::trees::{DistinctLeases, Protection};
@@ -81,6 +85,8 @@ pub(crate) struct Store {
     startup_ends_ms: u64,
     temp_files: AtomicU64,
     index: Mutex<Index<Stored>>,
+    /// No other lock of the store is taken while this one is held, except to drop a lease.
+    shared_trees: Mutex<SharedTrees>,
 }
 
 impl Store {
@@ -99,6 +105,7 @@ impl Store {
             startup_ends_ms: clock::monotonic().0 + STARTUP_GRACE_MS,
             temp_files: AtomicU64::default(),
             index: Mutex::new(Index::new(me)),
+            shared_trees: Mutex::new(SharedTrees::new()),
         };
         let mut index = store.index.lock();
         for (key, written_bytes) in scan(dir)? {
@@ -128,11 +135,49 @@ impl Store {
 
     /// Leases a blob if it is complete and verified.
     pub(crate) fn get(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
-        let lease = self.peek(owner, blob)?;
+        self.lease_for_use(owner, blob).filter(|lease| self.check(lease))
+    }
+
+    /// Like [`Self::get`], but returns `None` instead of hashing the blob. Does not block.
+    pub(crate) fn get_if_verified(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        self.lease_for_use(owner, blob).filter(content::is_verified)
+    }
+
+    /// Like [`Self::peek`], and ends the grace period of an upload.
+    fn lease_for_use(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        let mut index = self.index.lock();
         if clock::monotonic().0 >= self.startup_ends_ms {
-            self.index.lock().protect(&(owner, *blob), 0);
+            index.protect(&(owner, *blob), 0);
         }
-        self.check(&lease).then_some(lease)
+        index.touch(&(owner, *blob)).map(Lease::new)
+    }
+
+    /// Leases a complete blob as a result. Checks only its size.
+    pub(crate) fn keep_result(&self, owner: NodeId, blob: &BlobRef) -> Option<Lease> {
+        let has_size = |lease: &Lease| fs::metadata(lease.path()).is_ok_and(|file| file.len() == blob.size);
+        let lease = self.peek(owner, blob).filter(|lease| lease.is_complete() && has_size(lease))?;
+        let mut index = self.index.lock();
+        // Once it is collected, a large result must not fill the quota for the rest of the grace period.
+        if index.protected_until_ms(&(owner, *blob)) == Some(self.startup_ends_ms) {
+            index.protect(&(owner, *blob), 0);
+        }
+        Some(lease.exempt(&index.exempt))
+    }
+
+    /// Like [`Self::reserve`], for a result. Only the disk can refuse it.
+    fn reserve_result(&self, owner: NodeId, blob: BlobRef) -> Result<Lease, BlobError> {
+        let key = (owner, blob);
+        let existing = self.peek(owner, &blob);
+        if !existing.as_ref().is_some_and(Lease::is_complete) {
+            self.make_disk_room(0)?;
+            fs::create_dir_all(self.dir.join(owner.to_string()))?;
+        }
+        let mut index = self.index.lock();
+        let lease =
+            existing.unwrap_or_else(|| Lease::new(index.insert(key, Stored::new(owner, blob, self.path(&key), false))));
+        index.count(&key, blob.size);
+        self.report(&index);
+        Ok(lease.exempt(&index.exempt))
     }
 
     /// Protects a blob from eviction until the task for which it was uploaded leases it.
@@ -144,6 +189,7 @@ impl Store {
     /// count.
     pub(crate) fn retention(&self, blob: &BlobRef) -> Retention {
         let key = (self.me, *blob);
+        self.shared_trees.lock().remove_idle();
         let index = self.index.lock();
         let Some(protected_until_ms) = index.protected_until_ms(&key) else { return Retention::Absent };
         let is_protected = protected_until_ms > clock::monotonic().0.max(self.startup_ends_ms);
@@ -218,7 +264,7 @@ impl Store {
         in_place(|| {
             let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
             let mut index = self.index.lock();
-            let (victims, result) = index.victims(clock::monotonic().0, demand);
+            let (victims, result) = self.victims(&mut index, clock::monotonic().0, demand);
             result.inspect_err(|_| self.metrics.count_drop("full"))?;
             let trash = self.unlink_victims(&mut index, &victims);
             drop((index, trash));
@@ -228,11 +274,13 @@ impl Store {
 
     /// Evicts as much as possible of what exceeds the quota or the disk.
     pub(crate) fn trim(&self) -> Result<(), BlobError> {
+        self.shared_trees.lock().remove_expired(clock::monotonic().0);
         self.make_room(0, 0)
     }
 
     /// Deletes a blob, unless it is leased.
     pub(crate) fn remove(&self, owner: NodeId, blob: &BlobRef) -> Result<(), BlobError> {
+        self.shared_trees.lock().remove_idle();
         let mut index = self.index.lock();
         if index.is_leased(&(owner, *blob)) {
             return Err(BlobError::InUse(blob.hash));
@@ -273,7 +321,8 @@ impl Store {
     ) -> Result<BTreeSet<Key>, BlobError> {
         let now_ms = clock::monotonic().0;
         let mut quota_bytes = self.capacity.quota_bytes;
-        let mut select = |quota_bytes| index.victims(now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
+        let mut select =
+            |quota_bytes| self.victims(index, now_ms, Demand { owner, bytes, quota_bytes, disk_deficit_bytes });
         let (mut victims, mut result) = select(quota_bytes);
         if result.is_err() && now_ms < self.startup_ends_ms {
             quota_bytes += quota_bytes / 4;
@@ -293,6 +342,20 @@ impl Store {
             tracing::debug!(%owner, bytes, quota_bytes, disk_deficit_bytes, "the blob store needs room");
         }
         Ok(victims)
+    }
+
+    /// Like [`Index::victims`]. The files of idle shared directories were used last, so they are the last resort.
+    fn victims(
+        &self,
+        index: &mut Index<Stored>,
+        now_ms: u64,
+        demand: Demand,
+    ) -> (BTreeSet<Key>, Result<(), BlobError>) {
+        let (victims, result) = index.victims(now_ms, demand);
+        if result.is_err() && self.shared_trees.lock().remove_idle() {
+            return index.victims(now_ms, demand);
+        }
+        (victims, result)
     }
 
     fn unlink_victims(&self, index: &mut Index<Stored>, victims: &BTreeSet<Key>) -> Vec<TempFile> {

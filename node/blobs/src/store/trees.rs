@@ -9,7 +9,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TREE_MAGIC, Tree, TreeError};
 
-use super::{Lease, Store};
+use super::{Lease, LeasedTree, Store};
 use crate::error::BlobError;
 
 /// Keeps blobs from eviction until its last clone is dropped. They are not verified, so it gives no access to them.
@@ -78,6 +78,17 @@ impl Store {
         }
     }
 
+    /// Returns the leases of a directory whose files were checked recently. Does not block.
+    pub(crate) fn shared_tree(&self, owner: NodeId, root: &BlobRef) -> Option<Arc<LeasedTree>> {
+        self.shared_trees.lock().get(clock::monotonic().0, owner, root)
+    }
+
+    /// Offers the leases of a directory and of all its files to [`Self::shared_tree`].
+    pub(crate) fn share_tree(&self, root: Lease, files: Vec<Lease>) -> Arc<LeasedTree> {
+        let tree = LeasedTree::new(root, files);
+        self.shared_trees.lock().insert(clock::monotonic().0, tree)
+    }
+
     /// Leases all of `blobs`, or fails with the first one that is missing.
     pub(crate) fn get_all(
         &self,
@@ -143,7 +154,8 @@ impl Store {
     /// A peer chooses `blobs`, so this reads at most [`TREE_BYTES_MAX`] of listings, and ignores the files of the rest.
     pub(crate) fn missing_bytes(&self, owner: NodeId, blobs: &[BlobRef]) -> u64 {
         let complete = |blob: &BlobRef| self.peek(owner, blob).filter(Lease::is_complete);
-        let mut all: BTreeSet<BlobRef> = blobs.iter().copied().collect();
+        let mut all: BTreeSet<BlobRef> =
+            blobs.iter().copied().filter(|blob| self.shared_tree(owner, blob).is_none()).collect();
         let roots: Vec<Lease> = all.iter().filter_map(complete).collect();
         let mut budget_bytes = TREE_BYTES_MAX as u64;
         for root in roots {

@@ -218,6 +218,7 @@ fn futures_are_send(blobs: Blobs, ticket: Ticket, blob: BlobRef) -> impl Future 
         let body = futures::stream::empty::<std::io::Result<bytes::Bytes>>();
         let _ = blobs.upload(body).await;
         let _ = blobs.prepare_upload(Vec::new()).await;
+        let _ = blobs.fetch_shared_tree(&ticket, blob, &[]).await;
         let _ = blobs.obtain("", None).await;
         (blobs.fetch_tree(&ticket, blob, &[]).await, blobs.remove("").await)
     }

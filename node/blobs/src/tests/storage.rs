@@ -191,3 +191,91 @@ async fn only_an_interrupted_download_is_discarded() {
     assert!(!partial.exists() && !reader.blobs.contains(owner.id, &root));
     assert!(reader.blobs.contains(owner.id, &whole));
 }
+
+fn import_result(node: &Node, bytes: &[u8]) -> Lease {
+    let file = node.blobs.temp_file();
+    std::fs::write(file.path(), bytes).unwrap();
+    node.blobs.import_result(node.id, file.path()).unwrap()
+}
+
+#[tokio::test]
+async fn result_above_the_quota_survives_a_restart_and_stays_until_it_is_collected() {
+    let mut mesh = Mesh::new();
+    let small = |parts: &mut BlobParts| parts.quota_bytes = MIB as u64;
+    let host = mesh.start_with(1, small).await;
+    let cached = host.put(b"cached");
+    let bytes = content(1, 2 * MIB);
+    let result = import_result(&host, &bytes);
+    let blob = result.blob();
+    drop(import_result(&host, &bytes));
+    host.put(b"input");
+    assert!(host.blobs.contains(host.id, &cached), "a result takes no room from other blobs");
+
+    let host = mesh.start_with(1, small).await;
+    host.blobs.store.trim().unwrap();
+    assert!(host.blobs.keep_result(id(2), &blob).is_none());
+    let result = host.blobs.keep_result(host.id, &blob).unwrap();
+    host.blobs.put(id(2), b"another input").unwrap();
+    let requester = mesh.start(2).await;
+    let ticket = host.blobs.ticket(requester.id, &[blob], &[], Duration::from_secs(7 * 86_400));
+    assert_eq!(on_disk(&requester.blobs.fetch(&ticket, blob, &[]).await.unwrap()), blob);
+
+    drop(result);
+    eventually(|| host.blobs.store.trim().is_ok() && host.blobs.retention(&blob) == crate::Retention::Absent).await;
+}
+
+#[tokio::test]
+async fn truncated_result_is_not_kept() {
+    let mut mesh = Mesh::new();
+    let host = mesh.start(1).await;
+    let result = import_result(&host, b"result");
+    std::fs::write(result.path(), "").unwrap();
+    assert!(mesh.start(1).await.blobs.keep_result(host.id, &result.blob()).is_none());
+}
+
+#[tokio::test]
+async fn parts_share_the_leases_of_a_directory_but_other_owners_do_not() {
+    let mut mesh = Mesh::new();
+    let owner = mesh.start(1).await;
+    let host = mesh.start(2).await;
+    let other = mesh.start(3).await;
+    let files: Vec<_> = (0..80).map(|seed| content(seed, 100)).collect();
+    let root = owner.put_tree(&files);
+    let ticket = owner.ticket(&host, root);
+    let fetch = || host.blobs.fetch_shared_tree(&ticket, root, &[]);
+    let (first, second) = tokio::try_join!(fetch(), fetch()).unwrap();
+    assert!(Arc::ptr_eq(&first, &second) && Arc::ptr_eq(&first, &host.blobs.share_tree(owner.id, &root).unwrap()));
+    for blob in files.iter().map(|bytes| BlobRef::of(bytes)) {
+        assert_eq!(on_disk(first.find(&blob.hash).unwrap()), blob);
+    }
+
+    assert!(host.blobs.shared_tree(other.id, &root).is_none());
+    let own_ticket = other.ticket(&host, root);
+    let forged = Ticket { owner: owner.id, ..own_ticket.clone() };
+    for ticket in [own_ticket, forged, owner.blobs.ticket(host.id, &[root], &[], TIMEOUT)] {
+        assert!(host.blobs.fetch_shared_tree(&ticket, root, &[]).await.is_err());
+    }
+
+    let damaged = first.find(&Hash::of(&files[0])).unwrap();
+    flip_bit(damaged.path(), 0);
+    assert!(!host.blobs.verify(damaged) && host.blobs.shared_tree(owner.id, &root).is_none());
+    fetch().await.unwrap();
+    assert_eq!(on_disk(damaged), damaged.blob());
+}
+
+#[tokio::test]
+async fn shared_directory_is_in_use_only_while_a_part_holds_it() {
+    let mut mesh = Mesh::new();
+    let node = mesh.start_with(1, |parts| parts.quota_bytes = 2 * MIB as u64).await;
+    let root = node.put_tree(&[content(1, 3 * MIB / 2)]);
+    let share = || node.blobs.share_tree(node.id, &root).unwrap();
+    let large = content(2, 3 * MIB / 2);
+    let held = share();
+    assert!(node.blobs.put(node.id, &large).is_err());
+    drop(held);
+    assert!(node.blobs.shared_tree(node.id, &root).is_some());
+    assert_eq!(node.blobs.retention(&root), crate::Retention::Evictable);
+    drop(share());
+    node.blobs.put(node.id, &large).unwrap();
+    assert!(node.blobs.shared_tree(node.id, &root).is_none());
+}

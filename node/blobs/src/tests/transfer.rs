@@ -159,13 +159,14 @@ async fn silent_owner_holds_a_bounded_number_of_files_and_delays_no_other_owner(
     let host = mesh.start(2).await;
     let other = mesh.start(3).await;
     mesh.fake(1, |_| None).await;
-    let blobs = (0..DOWNLOADS_MAX + 16).map(|number| BlobRef::of(&number.to_le_bytes()));
+    // A blob of one block would hold no file. These each hold their content and their outboard.
+    let blobs = (0..DOWNLOADS_MAX + 16).map(|number| BlobRef { hash: Hash::of(&number.to_le_bytes()), size: 1 << 15 });
     let fetches = join_all(blobs.map(|blob| host.fetch(&silent, blob)));
     let started = || std::fs::read_dir(host.dir.join(silent.id.to_string())).map_or(0, Iterator::count);
     let check = async {
-        eventually(|| started() >= DOWNLOADS_MAX as usize).await;
+        eventually(|| started() >= 2 * DOWNLOADS_MAX as usize).await;
         host.fetch(&other, other.put(b"other")).await.unwrap();
-        assert_eq!(started(), DOWNLOADS_MAX as usize);
+        assert_eq!(started(), 2 * DOWNLOADS_MAX as usize);
     };
     tokio::select! {
         _ = fetches => panic!("the downloads have ended"),

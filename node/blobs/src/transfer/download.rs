@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bao_tree::ByteRanges;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
@@ -32,7 +33,8 @@ pub(super) struct Download<'a> {
     pub(super) transfer: &'a Transfer,
     pub(super) claim: &'a Claim,
     pub(super) lease: &'a Lease,
-    pub(super) partial: &'a Arc<Partial>,
+    /// `None` for a blob of one block, which is written at once.
+    pub(super) partial: Option<&'a Arc<Partial>>,
     /// The node whose share of the quota applies.
     pub(super) wanted_by: NodeId,
 }
@@ -43,7 +45,8 @@ impl Download<'_> {
         let Claim { ticket, blob, .. } = self.claim;
         let store = &self.transfer.store;
         let stall_ms = self.transfer.stall_timeout.as_millis() as u64;
-        let mut plan = Plan::new(clock::monotonic().0, blob.size, &self.partial.present(), ticket.owner, stall_ms);
+        let present = self.partial.map_or_else(ByteRanges::empty, |partial| partial.present());
+        let mut plan = Plan::new(clock::monotonic().0, blob.size, &present, ticket.owner, stall_ms);
         plan.add_holders(holders.iter().copied().chain([ticket.owner]).filter(|node| *node != store.me));
         let result = self.follow(&mut plan).await;
         for (node, reason) in plan.dropped() {
@@ -117,7 +120,7 @@ impl Download<'_> {
         };
         grant.on_response(bytes, clock::monotonic_us() - sent_us);
         let blob = self.claim.blob;
-        let partial = Arc::clone(self.partial);
+        let partial = self.partial.cloned();
         let lease = self.lease.clone();
         let wanted_by = self.wanted_by;
         let written = self.transfer.on_disk(move |store| {
@@ -125,7 +128,10 @@ impl Download<'_> {
                 return Ok(Outcome::Rejected("it sent data that does not match the hash"));
             };
             store.reserve_received(&lease, bytes, wanted_by)?;
-            partial.write(&verified)?;
+            match partial {
+                Some(partial) => partial.write(&verified)?,
+                None => store.finish_block(&lease, &verified)?,
+            }
             store.metrics.received_bytes.inc_by(bytes);
             Ok(Outcome::Written { available })
         });

@@ -30,7 +30,7 @@ use self::link::Link;
 pub(crate) use self::plan::HOLDERS_MAX;
 use crate::blocking::on_pool;
 use crate::error::BlobError;
-use crate::store::{Lease, Store, quota_bytes};
+use crate::store::{BLOCK_BYTES, Lease, LeasedTree, Store, distinct_files, quota_bytes};
 use crate::ticket::Ticket;
 use crate::wire::{Claim, Request, Response};
 
@@ -79,6 +79,9 @@ impl Transfer {
         wanted_by: NodeId,
     ) -> Result<Lease, BlobError> {
         let owner = ticket.owner;
+        if let Some(lease) = self.store.get_if_verified(owner, &blob) {
+            return Ok(lease);
+        }
         let called_us = clock::monotonic_us();
         if self.store.peek(owner, &blob).is_some_and(|lease| lease.is_complete()) {
             let store = Arc::clone(&self.store);
@@ -107,7 +110,8 @@ impl Transfer {
     ) -> Result<Lease, BlobError> {
         let owner = claim.ticket.owner;
         let blob = claim.blob;
-        let lease = self.on_disk(move |store| store.admit_download(owner, blob, wanted_by)).await?;
+        // This reads and writes no content, so it takes less time than a hop to another thread.
+        let lease = self.store.admit_download(owner, blob, wanted_by)?;
         let mut last_failure = lease.download().lock().await;
         if lease.is_complete() {
             return Ok(lease.renewed());
@@ -127,11 +131,48 @@ impl Transfer {
         holders: &[NodeId],
         wanted_by: NodeId,
     ) -> Result<Lease, BlobError> {
+        let download = Download { transfer: self, claim, lease, partial: None, wanted_by };
+        if claim.blob.size <= BLOCK_BYTES {
+            return download.run(holders).await.map(|()| lease.renewed());
+        }
         let begun = lease.clone();
         let finished = lease.clone();
         let partial = self.on_disk(move |_| Store::begin(&begun)).await?;
-        Download { transfer: self, claim, lease, partial: &partial, wanted_by }.run(holders).await?;
+        Download { partial: Some(&partial), ..download }.run(holders).await?;
         self.on_disk(move |store| store.finish(&finished)).await
+    }
+
+    /// Fetches a directory with its files, and shares their leases. Concurrent callers share the work and its failure.
+    pub(crate) async fn fetch_shared_tree(
+        &self,
+        ticket: &Ticket,
+        root: BlobRef,
+        holders: &[NodeId],
+    ) -> Result<Arc<LeasedTree>, BlobError> {
+        let owner = ticket.owner;
+        let called_us = clock::monotonic_us();
+        let lease = self.fetch(ticket, None, root, holders, owner).await?;
+        let mut last_failure = lease.download().lock().await;
+        if let Some(tree) = self.store.shared_tree(owner, &root) {
+            return Ok(tree);
+        }
+        if let Some((_, error)) = last_failure.as_ref().filter(|(failed_us, _)| *failed_us >= called_us) {
+            return Err(error.clone());
+        }
+        let result = self.fetch_listed(ticket, &lease, holders).await;
+        *last_failure = result.as_ref().err().map(|error| (clock::monotonic_us(), error.clone()));
+        Ok(self.store.share_tree(lease.clone(), result?))
+    }
+
+    /// Returns the leases of the files that a directory lists.
+    async fn fetch_listed(&self, ticket: &Ticket, root: &Lease, holders: &[NodeId]) -> Result<Vec<Lease>, BlobError> {
+        let store = Arc::clone(&self.store);
+        let listed = root.clone();
+        let read = move || store.listing(&listed).map(|tree| distinct_files(&tree));
+        // A listing of one block has just been written or checked, so it is in the page cache.
+        let files = if root.blob().size <= BLOCK_BYTES { read()? } else { on_pool(read).await? };
+        let mut leases = self.fetch_files(ticket, root.clone(), files, holders, ticket.owner).await?;
+        Ok(leases.split_off(1))
     }
 
     /// Fetches the files of a directory concurrently. Returns the leases of the directory and its files.
@@ -148,16 +189,21 @@ impl Transfer {
         let tree = Some(root.blob());
         let mut leases = vec![root];
         let mut missing = Vec::new();
-        let (mut leases, missing) = on_pool(move || {
-            for file in files {
-                match store.get(owner, &file) {
-                    Some(lease) => leases.push(lease),
-                    None => missing.push(file),
+        // Each fetch looks for its file too, but many such checks would hold up the async thread.
+        if files.len() > window::REQUESTS_MAX {
+            let checked = on_pool(move || {
+                for file in files {
+                    match store.get(owner, &file) {
+                        Some(lease) => leases.push(lease),
+                        None => missing.push(file),
+                    }
                 }
-            }
-            Ok((leases, missing))
-        })
-        .await?;
+                Ok((leases, missing))
+            });
+            (leases, missing) = checked.await?;
+        } else {
+            missing.extend(files);
+        }
         let fetches = stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
         leases.extend(fetches.buffer_unordered(window::REQUESTS_MAX).try_collect::<Vec<_>>().await?);
         Ok(leases)
