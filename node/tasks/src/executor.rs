@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use mesh30k_blobs::{BlobError, Lease, Ticket};
+use mesh30k_blobs::{BlobError, Blobs, Lease, LeasedTree, Ticket};
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose};
@@ -107,10 +107,15 @@ pub(crate) struct RunOptions {
 pub(crate) struct Inputs {
     /// The node that requested the work.
     requester: NodeId,
-    leases: BTreeMap<Hash, Lease>,
+    files: Vec<Lease>,
+    /// The parts of a task share these.
+    trees: Vec<Arc<LeasedTree>>,
     /// The budget for the listings that the run will read. Only fetched inputs have it.
     listings: Option<Arc<BudgetPermit>>,
 }
+
+/// Returns the listing of the mount whose `tree.hash` is given, and the path of each of its files. Blocks.
+pub(crate) type TreeLoader = Arc<dyn Fn(&Hash) -> Result<(Tree, BTreeMap<Hash, PathBuf>), Failure> + Send + Sync>;
 
 /// A finished run.
 #[derive(Clone, Debug)]
@@ -143,12 +148,20 @@ pub struct Executor {
 }
 
 impl Inputs {
+    /// Returns the inputs if the store has checked all of them already. Does not block, and reads no listing.
+    fn if_verified(blobs: &Blobs, work: &Work, owner: NodeId) -> Option<Self> {
+        let files = work.files().iter().map(|blob| blobs.get_if_verified(owner, blob)).collect::<Option<_>>()?;
+        let trees = work.mounts().iter().map(|mount| blobs.shared_tree(owner, &mount.tree)).collect::<Option<_>>()?;
+        Some(Self { requester: owner, files, trees, listings: None })
+    }
+
+    /// Returns the work's own files, such as its stdin, and then each mount's listing and files. A blob may repeat.
     pub(crate) fn leases(&self) -> impl Iterator<Item = &Lease> {
-        self.leases.values()
+        self.files.iter().chain(self.trees.iter().flat_map(|tree| tree.leases()))
     }
 
     fn paths(&self) -> BTreeMap<Hash, PathBuf> {
-        self.leases.iter().map(|(hash, lease)| (*hash, lease.path().to_owned())).collect()
+        paths_of(self.leases())
     }
 
     fn path(&self, hash: &Hash) -> Result<PathBuf, Failure> {
@@ -156,13 +169,18 @@ impl Inputs {
     }
 
     fn lease(&self, hash: &Hash) -> Result<&Lease, BlobError> {
-        self.leases.get(hash).ok_or(BlobError::Missing(*hash))
+        let file = self.files.iter().find(|lease| lease.blob().hash == *hash);
+        file.or_else(|| self.trees.iter().find_map(|tree| tree.find(hash))).ok_or(BlobError::Missing(*hash))
     }
 
     /// Waits until the listings fit into `budget`, unless the fetch has already counted them.
     async fn count_listings(&self, budget: &ListingBudget, mounts: &[Mount]) -> Option<BudgetPermit> {
         if self.listings.is_some() { None } else { budget.acquire(self.requester, mounts).await }
     }
+}
+
+fn paths_of<'a>(leases: impl Iterator<Item = &'a Lease>) -> BTreeMap<Hash, PathBuf> {
+    leases.map(|lease| (lease.blob().hash, lease.path().to_owned())).collect()
 }
 
 impl Executor {
@@ -197,30 +215,44 @@ impl Executor {
         let holders = [ticket.owner];
         let listings = budget.acquire(ticket.owner, work.mounts()).await.map(Arc::new);
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
-        let trees = try_join_all(work.mounts().iter().map(|mount| blobs.fetch_tree(ticket, mount.tree, &holders)));
-        let (_files, _trees) = tokio::try_join!(files, trees)?;
-        let inputs = self.stored(work, ticket.owner).await?;
-        Ok(Inputs { listings, ..inputs })
+        let trees =
+            try_join_all(work.mounts().iter().map(|mount| blobs.fetch_shared_tree(ticket, mount.tree, &holders)));
+        let (files, trees) = tokio::try_join!(files, trees)?;
+        Ok(Inputs { requester: ticket.owner, files, trees, listings })
     }
 
     /// Returns the work's blobs if the store has all of them from `owner`. Keeps no listing in memory.
     pub(crate) async fn stored(&self, work: &Work, owner: NodeId) -> Result<Inputs, Failure> {
-        let permit = self.listings.reads.acquire(owner, work.mounts()).await;
+        let blobs = &self.services.blobs;
+        if let Some(inputs) = Inputs::if_verified(blobs, work, owner) {
+            return Ok(inputs);
+        }
+        let mut trees = Vec::new();
+        for mount in work.mounts() {
+            trees.push(Box::pin(self.listings.share_tree(blobs, owner, mount.tree)).await?);
+        }
+        let mut files = Vec::new();
+        for blob in work.files() {
+            let mut lease = blobs.get_if_verified(owner, &blob);
+            if lease.is_none() {
+                let blobs = blobs.clone();
+                lease = blocking(move || blobs.get(owner, &blob)).await;
+            }
+            files.push(lease.ok_or(BlobError::Missing(blob.hash))?);
+        }
+        Ok(Inputs { requester: owner, files, trees, listings: None })
+    }
+
+    /// Returns a function that reads a mount of `inputs` and checks its files. It keeps all mounts leased.
+    pub(crate) fn tree_loader(&self, inputs: &Inputs) -> TreeLoader {
         let blobs = self.services.blobs.clone();
-        let work = work.clone();
-        blocking(move || {
-            let _permit = permit;
-            let mut leases = Vec::new();
-            for blob in work.files() {
-                leases.push(blobs.get(owner, &blob).ok_or(BlobError::Missing(blob.hash))?);
-            }
-            for mount in work.mounts() {
-                leases.extend(blobs.tree(owner, &mount.tree)?.1);
-            }
-            let leases = leases.into_iter().map(|lease| (lease.blob().hash, lease)).collect();
-            Ok(Inputs { requester: owner, leases, listings: None })
+        let owner = inputs.requester;
+        let trees = inputs.trees.clone();
+        Arc::new(move |hash| {
+            let root = trees.iter().map(|tree| tree.root().blob()).find(|root| root.hash == *hash);
+            let (tree, leases) = blobs.tree(owner, &root.ok_or(BlobError::Missing(*hash))?)?;
+            Ok((tree, paths_of(leases.iter())))
         })
-        .await
     }
 
     /// Runs blocking `work` that reads `bytes` of listings for one of this node's tasks, once they fit in memory.

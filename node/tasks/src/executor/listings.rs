@@ -3,11 +3,13 @@
 //! A job names a listing in a few bytes, so few requests could fill the node's memory. Work that exceeds a budget waits.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use mesh30k_blobs::{BlobError, Blobs, LeasedTree};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::budget::{BudgetPermit, KeyedBudget};
 use mesh30k_tasks_core::spec::PartSpec;
-use mesh30k_types::blob::TREE_BYTES_MAX;
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 
@@ -32,9 +34,36 @@ pub(super) struct Listings {
     /// Checks of receipts, which long jobs must not delay.
     pub(super) checks: ListingBudget,
     /// Listings that are read only to lease their files.
-    pub(super) reads: ListingBudget,
+    reads: ListingBudget,
     /// Listings that are read for a whole task, which must not delay the parts of other tasks.
     pub(super) tasks: ListingBudget,
+    turns: TreeTurns,
+}
+
+/// Lets one part at a time lease a large directory, so that the parts that start together share its work.
+struct TreeTurns(KeyedBudget<(NodeId, BlobRef)>);
+
+impl Default for TreeTurns {
+    fn default() -> Self {
+        Self(KeyedBudget::without_total(1))
+    }
+}
+
+impl Listings {
+    /// Leases a stored directory, or shares the leases that another part has taken.
+    pub(super) async fn share_tree(
+        &self,
+        blobs: &Blobs,
+        owner: NodeId,
+        root: BlobRef,
+    ) -> Result<Arc<LeasedTree>, BlobError> {
+        let _turn = self.turns.0.of((owner, root)).acquire(1).await;
+        if let Some(tree) = blobs.shared_tree(owner, &root) {
+            return Ok(tree);
+        }
+        let blobs = blobs.clone();
+        self.reads.read(owner, root.size, move || blobs.share_tree(owner, &root)).await
+    }
 }
 
 /// Limits the listings in memory, for each requester and in total.
@@ -112,7 +141,6 @@ fn check_bytes(bytes: u64) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
-    use mesh30k_types::blob::BlobRef;
 
     use super::*;
 
