@@ -10,8 +10,22 @@ use mesh30k_types::blob::BlobRef;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::calls::Content;
+
 /// The default number of replicas of a model.
 pub const MODEL_COPIES: u8 = 5;
+/// Maximum number of blobs in a [`BlobBatch`].
+pub const BATCH_BLOBS_MAX: usize = 1_000;
+/// Maximum size of a [`BlobBatch`] in JSON.
+pub const BATCH_BODY_BYTES_MAX: usize = 8 << 20;
+
+/// Request body of `POST /v1/blob-batches`, which stores many small blobs. The response names them in the same order.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BlobBatch {
+    /// Up to 1,000 blobs.
+    pub contents: Vec<Content>,
+}
 
 /// A blob on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -14,7 +14,10 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use mesh30k_api::blobs::{BlobFetch, BlobList, BlobPin, BlobRefs, BlobRow};
+use mesh30k_api::blobs::{
+    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobFetch, BlobList, BlobPin, BlobRefs, BlobRow,
+};
+use mesh30k_api::calls::Content;
 use mesh30k_ledger::types::{Hash, NodeId};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use serde::Serialize;
@@ -29,8 +32,12 @@ use crate::{ApiClient, ClientError, in_parallel};
 const BATCH_MAX: usize = 10_000;
 /// Number of concurrent uploads. The HTTP client keeps this many idle connections to a node.
 const UPLOADS_MAX: usize = 3;
-/// A file up to this size is sent from memory, which takes fewer system calls than a stream.
+/// A blob up to this size is sent from memory, which takes fewer system calls than a stream.
 const SMALL_FILE_BYTES_MAX: u64 = 1 << 20;
+/// Blobs up to this size share requests.
+const BATCHED_BLOB_BYTES_MAX: u64 = 64 << 10;
+/// Maximum size of the blobs in one request. In JSON, a byte can grow to six.
+const BATCH_BYTES_MAX: u64 = BATCH_BODY_BYTES_MAX as u64 / 8;
 
 impl ApiClient {
     /// Stores `bytes` on the node.
@@ -48,8 +55,8 @@ impl ApiClient {
     /// Fails if the node is unreachable or has no room.
     pub fn put_blob_batch(&self, contents: &[Vec<u8>]) -> Result<Vec<BlobRef>, ClientError> {
         let blobs: Vec<BlobRef> = contents.iter().map(|bytes| BlobRef::of(bytes)).collect();
-        let sources = blobs.iter().copied().zip(contents).collect();
-        self.put_missing(&sources, |_, bytes| self.upload(bytes.as_slice()).map(drop))?;
+        let sources: BTreeMap<BlobRef, &[u8]> = blobs.iter().copied().zip(contents.iter().map(Vec::as_slice)).collect();
+        self.put_missing(&sources, |_, bytes| Ok(bytes.to_vec()), |_, bytes| self.upload(bytes).map(drop))?;
         Ok(blobs)
     }
 
@@ -187,7 +194,7 @@ impl ApiClient {
     }
 
     fn put_files(&self, files: &BTreeMap<BlobRef, &Path>) -> Result<(), ClientError> {
-        let mut result = self.put_missing(files, |blob, path| self.upload_file(blob, path));
+        let mut result = self.put_missing(files, read_file, |blob, path| self.upload_file(blob, path));
         // The node knows only hashes, so its refusal cannot name a file.
         if let Err(ClientError::Refused(problem)) = &mut result
             && problem.status == StatusCode::CONFLICT.as_u16()
@@ -201,31 +208,38 @@ impl ApiClient {
     }
 
     fn upload_file(&self, blob: BlobRef, path: &Path) -> Result<(), ClientError> {
-        let mut content = File::open(path).map_err(file_error(path))?.take(blob.size);
         let stored = if blob.size <= SMALL_FILE_BYTES_MAX {
-            let mut bytes = Vec::with_capacity(blob.size as usize);
-            content.read_to_end(&mut bytes).map_err(file_error(path))?;
-            self.upload(bytes.as_slice())?
+            self.upload(read_file(blob, path)?.as_slice())?
         } else {
-            self.put_blob_stream(&mut content)?
+            self.put_blob_stream(&mut File::open(path).map_err(file_error(path))?.take(blob.size))?
         };
-        if stored == blob { Ok(()) } else { Err(file_error(path)("the file changed during the upload; try again")) }
+        check_unchanged(path, blob, stored)
     }
 
-    /// Calls `upload`, concurrently, for each of `sources` that the node lacks.
-    fn put_missing<S: Sync>(
+    /// Sends, concurrently, each of `sources` that the node lacks: the small ones in batches with `read`, and the others
+    /// with `upload`.
+    fn put_missing<S: Sync + ?Sized>(
         &self,
-        sources: &BTreeMap<BlobRef, S>,
+        sources: &BTreeMap<BlobRef, &S>,
+        read: impl Fn(BlobRef, &S) -> Result<Vec<u8>, ClientError> + Sync,
         upload: impl Fn(BlobRef, &S) -> Result<(), ClientError> + Sync,
     ) -> Result<(), ClientError> {
+        let send = |request: &[(BlobRef, &S)]| -> Result<(), ClientError> {
+            if let [(blob, source)] = request {
+                return upload(*blob, source);
+            }
+            let contents = request.iter().map(|(blob, source)| read(*blob, source).map(Content::new));
+            let batch = BlobBatch { contents: contents.collect::<Result<_, _>>()? };
+            self.post_without_timeout::<_, BlobRefs>("/v1/blob-batches", &batch).map(drop)
+        };
         let blobs: Vec<BlobRef> = sources.keys().copied().collect();
         for batch in blobs.chunks(BATCH_MAX) {
             let missing = self.missing_blobs(batch.to_vec())?;
-            let missing: Vec<_> = missing.iter().filter_map(|blob| sources.get_key_value(blob)).collect();
-            let shares: Vec<_> = missing.chunks(missing.len().div_ceil(UPLOADS_MAX).max(1)).collect();
+            let requests = into_requests(missing.into_iter().filter_map(|blob| Some((blob, *sources.get(&blob)?))));
+            let shares: Vec<_> = requests.chunks(requests.len().div_ceil(UPLOADS_MAX).max(1)).collect();
             let results = in_parallel(&shares, |share| -> Result<(), ClientError> {
-                for &(blob, source) in share.iter() {
-                    upload(*blob, source)?;
+                for request in share.iter() {
+                    send(request)?;
                 }
                 Ok(())
             });
@@ -270,6 +284,41 @@ pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
     File::open(path).and_then(hash_file).map_err(file_error(path))
 }
 
+/// Groups small blobs into batches. Each large blob gets a request of its own.
+fn into_requests<S>(blobs: impl Iterator<Item = (BlobRef, S)>) -> Vec<Vec<(BlobRef, S)>> {
+    let mut requests = Vec::new();
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    for (blob, source) in blobs {
+        if blob.size > BATCHED_BLOB_BYTES_MAX {
+            requests.push(vec![(blob, source)]);
+            continue;
+        }
+        if batch.len() == BATCH_BLOBS_MAX || batch_bytes + blob.size > BATCH_BYTES_MAX {
+            requests.push(std::mem::take(&mut batch));
+            batch_bytes = 0;
+        }
+        batch_bytes += blob.size;
+        batch.push((blob, source));
+    }
+    if !batch.is_empty() {
+        requests.push(batch);
+    }
+    requests
+}
+
+/// Reads a small file, which must still have the content `blob`.
+fn read_file(blob: BlobRef, path: &Path) -> Result<Vec<u8>, ClientError> {
+    let mut bytes = Vec::with_capacity(blob.size as usize);
+    File::open(path).and_then(|file| file.take(blob.size).read_to_end(&mut bytes)).map_err(file_error(path))?;
+    check_unchanged(path, blob, BlobRef::of(&bytes))?;
+    Ok(bytes)
+}
+
+fn check_unchanged(path: &Path, hashed: BlobRef, sent: BlobRef) -> Result<(), ClientError> {
+    if sent == hashed { Ok(()) } else { Err(file_error(path)("the file changed during the upload; try again")) }
+}
+
 fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
     tree.iter().map(|(name, entry)| Ok((name.clone(), entry.hash()?))).collect()
 }
@@ -283,4 +332,21 @@ fn hash_file(file: File) -> io::Result<BlobRef> {
 /// Returns a function that turns a reason into an error about `path`.
 fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientError {
     move |reason| ClientError::File { path: path.to_owned(), reason: reason.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn small_blobs_share_requests_within_both_limits() {
+        let lengths = |sizes: Vec<u64>| -> Vec<usize> {
+            let blobs = sizes.into_iter().map(|size| (BlobRef { size, ..BlobRef::of(b"") }, ()));
+            into_requests(blobs).iter().map(Vec::len).collect()
+        };
+        assert_eq!(lengths(vec![1; 2_001]), [1_000, 1_000, 1]);
+        assert_eq!(lengths(vec![BATCHED_BLOB_BYTES_MAX; 20]), [16, 4]);
+        assert_eq!(lengths(vec![1, BATCHED_BLOB_BYTES_MAX + 1, 1]), [1, 2]);
+        assert!(lengths(Vec::new()).is_empty());
+    }
 }

@@ -12,8 +12,10 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use futures::StreamExt as _;
 use mesh30k_api::blobs::{
-    BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs, BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
+    BATCH_BLOBS_MAX, BATCH_BODY_BYTES_MAX, BlobBatch, BlobEviction, BlobFetch, BlobList, BlobPin, BlobQuery, BlobRefs,
+    BlobRow, EvictedBlobs, FetchProgress, NodeBlobs,
 };
+use mesh30k_api::calls::Content as JsonContent;
 use mesh30k_blobs::{BlobError, BlobInfo, Blobs, ForeignUsage, Lease, PinSettings};
 use mesh30k_ledger::types::Hash;
 use mesh30k_tasks::UploadError;
@@ -40,6 +42,7 @@ pub(super) fn routes() -> Routes {
     Routes::new()
         .get("/v1/blobs", list, "List pinned blobs and hosted replicas")
         .post("/v1/blobs", upload, "Store the request body as a blob")
+        .post("/v1/blob-batches", upload_batch, "Store many small blobs")
         .post("/v1/blob-uploads", prepare, "Make room for an upload, and list the blobs that the node lacks")
         .post("/v1/blob-evictions", evict, "Delete another node's blobs, except those that jobs or replicas need")
         .get("/v1/blobs/{hash}", show, "Get a blob's size and settings")
@@ -100,6 +103,24 @@ async fn upload(State(state): State<ApiState>, caller: Caller, Upload(mut body):
         discarded += bytes.len();
     }
     result.map(Json).map_err(|error| upload_error(&state, error))
+}
+
+async fn upload_batch(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Body(batch): Body<BlobBatch, BATCH_BODY_BYTES_MAX>,
+) -> Answer<BlobRefs> {
+    let count = batch.contents.len();
+    if count > BATCH_BLOBS_MAX {
+        return Err(ApiError::bad_request(format!(
+            "the batch has {count} blobs, but the limit is {BATCH_BLOBS_MAX}; split it"
+        )));
+    }
+    let contents: Result<Vec<_>, _> = batch.contents.into_iter().map(JsonContent::into_bytes).collect();
+    let contents = contents.map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let uploads = state.member()?.tasks.uploads();
+    let blobs = uploads.upload_batch(caller.token(), contents).await;
+    Ok(Json(BlobRefs { blobs: blobs.map_err(|error| upload_error(&state, error))? }))
 }
 
 async fn prepare(State(state): State<ApiState>, caller: Caller, Body(wanted): Body<BlobRefs>) -> Answer<BlobRefs> {

@@ -144,7 +144,13 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
     (Permission::SubmitTasks, &["POST /v1/blobs", "POST /v1/tasks", "POST /v1/tasks/{id}/retry"]),
     (
         Permission::StageJobs,
-        &["POST /v1/blob-uploads", "GET /v1/blobs/{hash}", "POST /v1/environments", "POST /v1/tasks/{id}/acknowledge"],
+        &[
+            "POST /v1/blob-batches",
+            "POST /v1/blob-uploads",
+            "GET /v1/blobs/{hash}",
+            "POST /v1/environments",
+            "POST /v1/tasks/{id}/acknowledge",
+        ],
     ),
     (
         Permission::Operate,

@@ -95,6 +95,7 @@ fn job_rights_add_only_uploads_and_submissions() {
     added.sort();
     let wanted = [
         "GET /v1/blobs/{hash}",
+        "POST /v1/blob-batches",
         "POST /v1/blob-uploads",
         "POST /v1/blobs",
         "POST /v1/environments",

@@ -4,13 +4,14 @@
 //! it has sent the content itself (proof of ownership). No answer reveals whether the store has any other blob.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
 use mesh30k_blobs::{BlobError, Blobs, Retention, quota_bytes};
 use mesh30k_files::journal::{Format, Journal, JournalError};
 use mesh30k_ledger::types::Hash;
@@ -134,6 +135,25 @@ impl Uploads {
         // A disconnect must not leave the blob unrecorded.
         gate::exempt(blocking(move || uploads.record((token, blob)))).await?;
         Ok(blob)
+    }
+
+    /// Like [`Self::upload`], for many small blobs.
+    ///
+    /// # Errors
+    /// Fails as soon as the token's quota, the store or the disk is full.
+    pub async fn upload_batch(
+        &self,
+        token: Option<TokenId>,
+        contents: Vec<Vec<u8>>,
+    ) -> Result<Vec<BlobRef>, UploadError> {
+        if token.is_none() {
+            return Ok(self.blobs.upload_batch(contents).await?);
+        }
+        let mut blobs = Vec::new();
+        for bytes in contents {
+            blobs.push(self.upload(token, stream::iter([Ok::<_, Infallible>(Bytes::from(bytes))])).await?);
+        }
+        Ok(blobs)
     }
 
     /// Like [`Self::upload`], for a dashboard login. All logins share the default quota of one token.
