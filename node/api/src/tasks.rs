@@ -7,7 +7,7 @@
 //! | `POST /v1/tasks/cancel` | [`CancelRequest`] | [`CancelAnswer`], once the cancellations are on disk |
 //! | `GET /v1/tasks/{id}?after=VERSION&wait_ms=MS` | | [`TaskStatus`], once its version exceeds `after` |
 //! | `GET /v1/tasks/{id}/parts?from=N&limit=N` | | a page of [`PartRow`]s, by index |
-//! | `GET /v1/tasks/{id}/results?after=N&wait_ms=MS` | | a page of [`PartRow`]s, in the order in which they ended |
+//! | `GET /v1/tasks/{id}/results?after=N&wait_ms=MS&inline=BOOL` | | a page of [`PartRow`]s, in the order in which they ended |
 //! | `GET /v1/tasks/{id}/running` | | the [`PartRow`]s of the parts that are on a host now |
 //! | `GET /v1/tasks/{id}/overview` | | [`PartsOverview`] |
 //! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL` | | the output archive, or 204 if there is none yet |
@@ -42,6 +42,7 @@ pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
 };
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +98,7 @@ pub struct PartRow {
     /// The part's index, from 0.
     pub part: u32,
     pub name: String,
+    /// With the exit `stopped`, the part is unfinished, and its output is incomplete.
     pub result: Option<PartResult>,
     /// Why the part has ended without a result.
     pub failure: Option<Failure>,
@@ -104,13 +106,29 @@ pub struct PartRow {
     pub host: Option<NodeId>,
     /// For a task with `together`: the start that the host has reported.
     pub start: Option<PartStart>,
+    /// The output archive, if the request has asked for it with `inline` and it is small. It still needs an
+    /// acknowledgement.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub archive: Option<Content>,
 }
 
 impl PartRow {
-    /// Returns whether the part has ended with a non-zero exit code or without a result.
+    /// Returns whether the part has ended with a non-zero exit code or without a result. A stopped part has not failed.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.failure.is_some() || self.result.as_ref().is_some_and(|result| result.exit.code() != 0)
+        self.failure.is_some() || self.finished_result().is_some_and(|result| result.exit.code() != 0)
+    }
+
+    /// Returns whether the part was stopped, so that its result has only what the program had written by then.
+    #[must_use]
+    pub fn is_stopped(&self) -> bool {
+        self.result.as_ref().is_some_and(|result| result.exit == Exit::Stopped)
+    }
+
+    /// Returns the result, unless the part was stopped.
+    #[must_use]
+    pub fn finished_result(&self) -> Option<&PartResult> {
+        self.result.as_ref().filter(|_| !self.is_stopped())
     }
 
     /// Returns the run that produced the result. A result from the cache has none.
@@ -129,7 +147,7 @@ pub struct PartsOverview {
     pub cpu_us: u64,
     /// The highest peak memory of one part, as the hosts reported it.
     pub peak_memory_bytes: u64,
-    /// Up to 20 parts: first the failed ones, then the unfinished ones, then the others.
+    /// Up to 20 parts: first the failed ones, then the stopped and the other unfinished ones, then the others.
     pub notable: Vec<PartRow>,
 }
 
@@ -141,7 +159,7 @@ impl PartsOverview {
             self.cpu_us = self.cpu_us.saturating_add(run.cpu_us);
             self.peak_memory_bytes = self.peak_memory_bytes.max(run.peak_memory_bytes);
         }
-        let rank = |row: &PartRow| (!row.has_failed(), row.result.is_some(), row.part);
+        let rank = |row: &PartRow| (!row.has_failed(), !row.is_stopped(), row.result.is_some(), row.part);
         let place = self.notable.partition_point(|other| rank(other) < rank(&row));
         self.notable.insert(place, row);
         self.notable.truncate(NOTABLE_PARTS_MAX);

@@ -147,9 +147,9 @@ impl ApiClient {
     }
 
     /// Lists the next parts in the order in which they ended, skipping `after` of them. The list is empty if no further
-    /// part ends within `wait`.
+    /// part ends within `wait`. The rows include the small archives, which still need [`Self::acknowledge_parts`].
     pub fn ended_parts(&self, id: &Hash, after: usize, wait: Duration) -> Result<Vec<PartRow>, ClientError> {
-        self.get(&format!("/v1/tasks/{id}/results?after={after}&wait_ms={}", wait.as_millis()))
+        self.get(&format!("/v1/tasks/{id}/results?after={after}&wait_ms={}&inline=true", wait.as_millis()))
     }
 
     /// Lists the parts that are running or queued on a host.

@@ -35,6 +35,7 @@ let opened = '';
 
 /** @param {Api['Exit']} exit */
 function outcome(exit) {
+  if (exit === 'stopped') return { text: 'stopped', severity: 'warn', note: 'its output is incomplete' };
   if (typeof exit === 'string') return { text: exit.replaceAll('_', ' '), severity: 'fail' };
   if ('signal' in exit) return { text: `killed by signal ${exit.signal}`, severity: 'fail' };
   if ('out_of_memory' in exit) return { text: 'out of memory', severity: 'fail', note: `limit: ${bytes(exit.out_of_memory.limit_bytes)}` };
@@ -183,7 +184,8 @@ function showResult() {
     button.addEventListener('click', load);
     if (result.output.size > AUTOMATIC_BYTES) box.append(button);
     else load();
-    return box;
+    if (result.exit !== 'stopped') return box;
+    return element('div', {}, element('p', { class: 'hint' }, 'This part was stopped before it had finished, so its output is incomplete.'), box);
   });
 }
 

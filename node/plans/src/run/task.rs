@@ -231,7 +231,8 @@ impl Worker {
         let may_withdraw = is_running && task.is_sandboxed() && !trusts_results;
         let mut results = Vec::new();
         let mut unconfirmed = BTreeMap::new();
-        for (part, result) in task.parts(0, PARTS_MAX).into_iter().filter_map(|row| Some((row.part, row.result?))) {
+        let finished = task.parts(0, PARTS_MAX).into_iter().filter(|row| !row.is_stopped());
+        for (part, result) in finished.filter_map(|row| Some((row.part, row.result?))) {
             let Some(call) = followed.calls.get(&part) else { continue };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
                 *unconfirmed.entry(call.step.clone()).or_default() += 1;

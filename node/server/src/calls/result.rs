@@ -37,7 +37,7 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
         _ if !status.is_settled && !is_overdue => CallState::Working,
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.
-        _ if task.parts(0, 1).iter().any(|part| part.result.is_some()) => answer(task, &status).await?,
+        _ if task.parts(0, 1).iter().any(|part| part.finished_result().is_some()) => answer(task, &status).await?,
         TaskState::Failed | TaskState::Damaged => {
             let code = status.failure.as_ref().map_or(FailureCode::Failed, |failure| failure.code);
             failed(&status, code, status.reason.as_deref().unwrap_or("no agent finished it"))

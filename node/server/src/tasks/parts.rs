@@ -57,6 +57,9 @@ pub(super) struct EndedParams {
     /// Time to wait for a part to end, in milliseconds. Capped at one minute.
     #[serde(default)]
     wait_ms: u64,
+    /// Add each output archive of up to 64 KiB to its row. A page then ends after 2 MiB of them.
+    #[serde(default)]
+    inline: bool,
 }
 
 /// Query parameters of [`output`].
@@ -97,7 +100,7 @@ pub(super) async fn ended(
     State(state): State<ApiState>,
     caller: Caller,
     Segment(id): Segment<String>,
-    Params(EndedParams { after, wait_ms }): Params<EndedParams>,
+    Params(EndedParams { after, wait_ms, inline }): Params<EndedParams>,
 ) -> Answer<Vec<PartRow>> {
     let task = find(&state, caller, &id)?;
     let wait = Wait { wait_ms }.duration();
@@ -105,7 +108,8 @@ pub(super) async fn ended(
         return Ok(Json(Vec::new()));
     }
     gate::enter().await;
-    Ok(Json(timeout(wait, task.ended_parts(after, RESULTS_PAGE_MAX)).await.unwrap_or_default()))
+    let rows = timeout(wait, task.ended_parts(after, RESULTS_PAGE_MAX)).await.unwrap_or_default();
+    Ok(Json(if inline { task.with_archives(rows).await } else { rows }))
 }
 
 pub(super) async fn running(

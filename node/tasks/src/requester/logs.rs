@@ -101,7 +101,15 @@ impl Task {
             return answer;
         }
         let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);
-        let newest_first: Vec<_> = task.record().stopped_runs().rev().filter(is_selected).collect();
+        let newest_first: Vec<_> = {
+            let record = task.record();
+            // The result of a stopped part has the whole log of its last run.
+            let has_result = |(host, run): &(NodeId, RunId)| {
+                record.parts().get(run.part as usize).is_some_and(|state| state.result().is_some())
+                    && record.latest_run(run.part).is_some_and(|(on, latest)| on.host == *host && latest == *run)
+            };
+            record.stopped_runs().rev().filter(is_selected).filter(|run| !has_result(run)).collect()
+        };
         answer.omitted = newest_first.len().saturating_sub(STOPPED_MAX);
         let mut by_host: BTreeMap<NodeId, BTreeSet<RunId>> = BTreeMap::new();
         for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
