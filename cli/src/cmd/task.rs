@@ -95,6 +95,8 @@ pub(crate) enum Task {
     Wait(Fetch),
     /// Cancel queued and running tasks. Finished parts keep their results.
     ///
+    /// A running native part gets SIGTERM. `task result` then saves its incomplete files below DIR/.stopped/.
+    ///
     /// --state, --name and --all select only your own tasks, unless you add --person.
     #[command(after_help = "Examples:\n  mesh30k task cancel 5f0c9a1e\n  mesh30k task cancel --state queued")]
     Cancel(cancel::Cancel),

@@ -30,7 +30,7 @@ impl<'a> Archive<'a> {
     /// Opens the archive of a part that has a result. If the part runs again meanwhile, this waits for the new result.
     pub(super) fn open(client: &'a ApiClient, task: Hash, row: &PartRow) -> Result<Self, ClientError> {
         let part = row.part;
-        let body: Box<dyn Read> = match empty_archive(row) {
+        let body: Box<dyn Read> = match known_archive(row) {
             Some(bytes) => Box::new(io::Cursor::new(bytes)),
             None => loop {
                 if let Some(body) = retrying(|| client.peek_output(&task, part))? {
@@ -94,11 +94,14 @@ pub(super) fn is_gone(error: &ClientError) -> bool {
     matches!(error, ClientError::Refused(problem) if [404, 409].contains(&problem.status))
 }
 
-/// Returns the archive of a part that wrote nothing, which saves a request. A paid result may have been replaced since
-/// `row` was read, so it is always fetched.
-fn empty_archive(row: &PartRow) -> Option<Vec<u8>> {
+/// Returns an archive that came with its row, or that of a part that wrote nothing. This saves a request. A paid result
+/// may have been replaced since `row` was read, so it is always fetched.
+fn known_archive(row: &PartRow) -> Option<Vec<u8>> {
     let result = row.result.as_ref().filter(|result| result.run.is_none_or(|run| run.payment.is_none()))?;
-    let bytes = output::archive(result.exit.clone(), b"", b"");
+    let bytes = match &row.archive {
+        Some(archive) => archive.clone().into_bytes().ok()?,
+        None => output::archive(result.exit.clone(), b"", b""),
+    };
     (BlobRef::of(&bytes) == result.output).then_some(bytes)
 }
 

@@ -30,6 +30,7 @@ use super::delivery::Delivery;
 use super::ended_parts::EndedParts;
 use super::output_dir::Consent;
 use super::reconnect::{is_outage, retrying};
+use super::report::has_stopped_parts;
 use crate::machine::Machine;
 use crate::output::{note, sentence};
 use crate::session::Session;
@@ -231,7 +232,8 @@ impl Collector<'_> {
                 };
                 let has_ended = task.state.has_ended();
                 let has_room = has_ended || self.partial.len() < PARTIAL_MAX;
-                if task.parts_done == 0 || !has_room {
+                let has_results = task.parts_done > 0 || (has_ended && has_stopped_parts(&self.client, &task)?);
+                if !has_results || !has_room {
                     return Ok(has_ended);
                 }
                 let delivery = Delivery::new(self.client.clone(), task, None, Consent::default(), self.session)?;

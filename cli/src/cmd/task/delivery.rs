@@ -22,7 +22,7 @@ use super::group;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
 use super::local_time::local_time;
-use super::output_dir::{Consent, Origin, OutputDir};
+use super::output_dir::{Consent, Ending, Origin, OutputDir};
 use super::reconnect::retrying;
 use super::report::{self, Extra};
 use super::streams::{ClosedStdout, LocalStreams};
@@ -31,7 +31,7 @@ use crate::output::{note, sentence};
 use crate::render::{Output, emit};
 use crate::session::Session;
 
-/// Maximum memory for the streams of parts that wait for an earlier part. Further streams are fetched again.
+/// Maximum memory for the streams of parts that wait for an earlier part, or for their archives. Further ones are fetched again.
 const BUFFERED_BYTES_MAX: u64 = 32 << 20;
 /// Maximum time that a JSON report waits for the refund, so that a halted ledger does not withhold it.
 const SETTLE_WAIT_MS: u64 = 30_000;
@@ -83,6 +83,9 @@ struct Outcome {
     evicted_parts: usize,
     /// Number of output files that were skipped because there is no output directory.
     unsaved_files: usize,
+    /// Number of parts that were stopped, and of their incomplete files.
+    stopped_parts: usize,
+    stopped_files: usize,
     /// True if stdout has received live output that the result does not contain.
     is_stdout_wrong: bool,
     /// The hash of each delivered archive, by part.
@@ -163,12 +166,13 @@ impl Delivery {
         report::check_part(&self.task, only)?;
         self.only = only;
         self.next_part = only.unwrap_or(0);
-        let rows = match only {
-            Some(part) => self.client.task_parts_page(&self.task.id, part, 1)?,
+        let client = self.client.clone();
+        let task = self.task.clone();
+        let result = match only {
+            Some(part) => self.deliver(client.task_parts_page(&task.id, part, 1)?),
             // Concurrent deliveries to one directory must agree on which part wrote a path first.
-            None => EndedParts::snapshot(&self.client, &self.task)?,
+            None => EndedParts::snapshot(&client, &task, |rows| self.deliver(rows)),
         };
-        let result = self.deliver(rows);
         self.conclude(result)
     }
 
@@ -205,6 +209,29 @@ impl Delivery {
         Ok(self.outcome.exit_code.unwrap_or(0))
     }
 
+    /// Says where the incomplete files are, and which files were refused. This replaces [`Self::finish`] after Ctrl-C.
+    pub(super) fn finish_cancelled(self) {
+        let refusal = self.dir.as_ref().and_then(|dir| dir.refusal(&self.task.id.short()));
+        for message in self.stopped_message().into_iter().chain(refusal) {
+            note(message);
+        }
+    }
+
+    fn stopped_message(&self) -> Option<String> {
+        if self.outcome.stopped_parts == 0 {
+            return None;
+        }
+        let id = self.task.id.short();
+        let parts = count(self.outcome.stopped_parts, "stopped part");
+        let files = count(self.outcome.stopped_files, "incomplete file");
+        let left = match &self.dir {
+            _ if self.outcome.stopped_files == 0 => "no files".to_owned(),
+            Some(dir) => format!("{files} in {}", dir.stopped_dir().display()),
+            None => format!("{files}, which `mesh30k task result {id} --out DIR` saves"),
+        };
+        Some(format!("{parts} left {left}; for the output so far, see `mesh30k task logs {id}`"))
+    }
+
     /// Returns the warnings, failures and hints that follow the bill.
     fn messages(&self) -> Vec<String> {
         let id = self.task.id.short();
@@ -220,6 +247,7 @@ impl Delivery {
         if let Some(dir) = &self.dir {
             messages.extend(dir.messages(!has_failures && self.outcome.unfinished.is_none()));
         }
+        messages.extend(self.stopped_message());
         if self.outcome.evicted_parts > 0 {
             let parts = count(self.outcome.evicted_parts, "part");
             messages.push(format!(
@@ -303,20 +331,25 @@ impl Delivery {
         delivered.and(acknowledged.map_err(Into::into))
     }
 
-    fn deliver_part(&mut self, row: PartRow) -> Result<()> {
+    fn deliver_part(&mut self, mut row: PartRow) -> Result<()> {
         if group::is_labelled(&self.task) {
             // Labelled lines need no order, so a slow member does not hold back the others.
             self.next_part = row.part;
             self.live = self.live_group.as_mut().and_then(|live| live.take(row.part));
         }
         let buffered = self.save_files(&row)?;
+        if buffered.is_some() || inline_bytes(&row) > BUFFERED_BYTES_MAX - self.buffered_bytes {
+            row.archive = None;
+        }
+        self.buffered_bytes += inline_bytes(&row);
         self.waiting.insert(row.part, Waiting { row, buffered });
         while let Some(Waiting { row, buffered }) = self.waiting.remove(&self.next_part) {
-            let live = self.live.take().unwrap_or_else(|| LivePart::new(false));
+            self.buffered_bytes -= inline_bytes(&row);
+            let live = self.live.take();
             match (buffered, &row.failure) {
                 (Some((index, streams)), _) => {
                     self.buffered_bytes -= streams.len() as u64;
-                    self.print(&row, &index, &mut streams.as_slice(), &live)?;
+                    self.print(&row, &index, &mut streams.as_slice(), live.as_ref())?;
                 }
                 (None, _) if row.result.is_some() => self.fetch_and_print(&row, live)?,
                 (None, Some(failure)) => self.record_loss(&row, failure),
@@ -338,7 +371,7 @@ impl Delivery {
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
             Err(error) if is_gone(&error) => {
-                dir.note_evicted(origin_of(row.part, &row.name, false));
+                dir.note_evicted(origin_of(row.part, &row.name, Ending::Succeeded));
                 return Ok(None);
             }
             archive => archive?,
@@ -352,9 +385,12 @@ impl Delivery {
         } else {
             archive.copy_to(stream_bytes, &mut io::sink())?;
         }
-        let mut origin = origin_of(row.part, &row.name, index.exit != Exit::Code(0));
+        let mut origin = origin_of(row.part, &row.name, Ending::of(&index.exit));
         origin.is_retried = self.kept_parts.as_ref().is_some_and(|kept| !kept.contains(&row.part));
         origin.is_repeated = self.kept_parts.is_some() && !origin.is_retried;
+        if index.exit == Exit::Stopped {
+            self.outcome.stopped_files += index.files.len();
+        }
         for (path, bytes) in std::mem::take(&mut index.files) {
             dir.save(&origin, &path, index.executables.remove(&path), |mut file| archive.copy_to(bytes, &mut file))?;
         }
@@ -367,12 +403,16 @@ impl Delivery {
         Ok(is_buffered.then_some((index, streams)))
     }
 
-    fn fetch_and_print(&mut self, row: &PartRow, mut live: LivePart) -> Result<()> {
+    fn fetch_and_print(&mut self, row: &PartRow, mut live: Option<LivePart>) -> Result<()> {
         let client = self.client.clone();
         let is_kept = self.kept_parts.as_ref().is_some_and(|kept| kept.contains(&row.part));
         let mut archive = match Archive::open(&client, self.task.id, row) {
             Err(error) if is_gone(&error) && is_kept => {
                 self.outcome.evicted_parts += 1;
+                return Ok(());
+            }
+            Err(error) if is_gone(&error) && row.is_stopped() => {
+                self.outcome.unfinished.get_or_insert(row.part);
                 return Ok(());
             }
             Err(error) if is_gone(&error) => {
@@ -382,18 +422,35 @@ impl Delivery {
             archive => archive?,
         };
         self.streams.progress.clear();
-        self.outcome.is_stdout_wrong |= live.reconcile(&client, self.task.id, row)?;
+        if let Some(live) = &mut live {
+            self.outcome.is_stdout_wrong |= live.reconcile(&client, self.task.id, row)?;
+        }
         let index = archive.read_index()?;
-        self.print(row, &index, &mut archive, &live)?;
+        self.print(row, &index, &mut archive, live.as_ref())?;
         if self.dir.is_some() {
             return Ok(archive.close()?);
         }
-        self.outcome.unsaved_files += index.files.len();
+        if index.exit == Exit::Stopped {
+            self.outcome.stopped_files += index.files.len();
+        } else {
+            self.outcome.unsaved_files += index.files.len();
+        }
         self.outcome.delivered.insert(row.part, archive.finish()?);
         Ok(())
     }
 
-    fn print(&mut self, row: &PartRow, index: &OutputIndex, streams: &mut impl Read, live: &LivePart) -> Result<()> {
+    fn print(
+        &mut self,
+        row: &PartRow,
+        index: &OutputIndex,
+        streams: &mut impl Read,
+        live: Option<&LivePart>,
+    ) -> Result<()> {
+        if index.exit == Exit::Stopped {
+            return self.print_stopped(row, index, streams, live);
+        }
+        let nothing_printed = LivePart::new(false);
+        let live = live.unwrap_or(&nothing_printed);
         let mut tail = Tail::default();
         live.stdout
             .print_rest(streams, index.stdout_bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
@@ -411,6 +468,27 @@ impl Delivery {
             self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
         }
         if !self.streams.is_discarded || index.stdout_bytes == 0 {
+            self.unacknowledged.push(row.part);
+        }
+        Ok(())
+    }
+
+    /// A stopped part only completes its live output. Among the streams of finished parts, its own would pass for whole.
+    fn print_stopped(
+        &mut self,
+        row: &PartRow,
+        index: &OutputIndex,
+        streams: &mut impl Read,
+        live: Option<&LivePart>,
+    ) -> Result<()> {
+        self.outcome.stopped_parts += 1;
+        self.outcome.unfinished.get_or_insert(row.part);
+        if let Some(live) = live {
+            for (live, bytes) in [(&live.stdout, index.stdout_bytes), (&live.stderr, index.stderr_bytes)] {
+                live.print_rest(streams, bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
+            }
+        }
+        if self.dir.is_some() || index.files.is_empty() {
             self.unacknowledged.push(row.part);
         }
         Ok(())
@@ -447,6 +525,11 @@ impl Delivery {
         }
         Ok(())
     }
+}
+
+/// Returns the size of the archive that came with a row.
+fn inline_bytes(row: &PartRow) -> u64 {
+    row.result.as_ref().filter(|_| row.archive.is_some()).map_or(0, |result| result.output.size)
 }
 
 /// Tells the user that a failed delivery has not lost the result.

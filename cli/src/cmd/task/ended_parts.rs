@@ -1,15 +1,20 @@
 //! A cursor over a task's parts, in the order in which they end.
 
 use std::collections::BTreeSet;
+use std::thread;
 use std::time::Duration;
 
-use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskStatus};
+use anyhow::Result;
+use mesh30k_api::tasks::{PartRow, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 
 use super::reconnect::retrying;
 
 /// Duration of one long poll, and so the delay of live output.
 const WAIT: Duration = Duration::from_millis(250);
+/// While many parts are left, the cursor pauses between pages, so that short parts share requests and syncs.
+const PAUSE: Duration = Duration::from_millis(100);
+const MANY_PARTS: usize = 32;
 
 /// Yields every part of a task exactly once. The parts that never ended come last.
 #[derive(Default)]
@@ -25,20 +30,28 @@ impl EndedParts {
         Self { never_waits: true, ..Self::default() }
     }
 
-    /// Lists all parts in the cursor's order, without waiting for any.
-    pub(super) fn snapshot(client: &ApiClient, task: &TaskStatus) -> Result<Vec<PartRow>, ClientError> {
-        let unordered = client.task_parts(&task.id)?;
-        let mut rows = Vec::new();
-        loop {
-            let page = client.ended_parts(&task.id, rows.len(), Duration::ZERO)?;
-            let is_last = page.len() < RESULTS_PAGE_MAX;
-            rows.extend(page);
+    /// Passes all parts to `visit` in pages, in the cursor's order and without waiting for any.
+    pub(super) fn snapshot(
+        client: &ApiClient,
+        task: &TaskStatus,
+        mut visit: impl FnMut(Vec<PartRow>) -> Result<()>,
+    ) -> Result<()> {
+        let mut position = 0;
+        let mut seen = BTreeSet::new();
+        while seen.len() < task.parts as usize {
+            let mut rows = client.ended_parts(&task.id, position, Duration::ZERO)?;
+            position += rows.len();
+            let is_last = rows.is_empty();
+            if is_last {
+                rows = client.task_parts(&task.id)?;
+            }
+            rows.retain(|row| seen.insert(row.part));
+            visit(rows)?;
             if is_last {
                 break;
             }
         }
-        let mut seen = BTreeSet::new();
-        Ok(rows.into_iter().chain(unordered).filter(|row| seen.insert(row.part)).collect())
+        Ok(())
     }
 
     /// Waits briefly for more parts, and updates `task`. Returns `None` once the task has ended and no part is left.
@@ -50,6 +63,11 @@ impl EndedParts {
         let is_running = !task.state.has_ended();
         if !is_running && self.seen.len() >= task.parts as usize {
             return Ok(None);
+        }
+        let has_caught_up = (task.parts_done as usize).saturating_sub(self.seen.len()) < MANY_PARTS;
+        let has_many_left = task.parts.saturating_sub(task.parts_done) as usize > MANY_PARTS;
+        if is_running && has_caught_up && has_many_left && !self.never_waits {
+            thread::sleep(PAUSE);
         }
         let wait = if self.never_waits { Duration::ZERO } else { WAIT };
         let mut rows = retrying(|| client.ended_parts(&task.id, self.position, wait))?;

@@ -1,6 +1,7 @@
 //! `task logs`: prints both streams of a task's finished and running parts to stdout.
 //!
-//! The tails of stopped attempts come first, each with a heading, so that they cannot be mistaken for a result.
+//! The tails of attempts without a result come first. They and the logs of stopped parts always have a heading, so that
+//! they cannot be mistaken for a finished part's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -75,8 +76,11 @@ impl Logs {
             if is_new_source && is_mid_line {
                 emit_line("");
             }
-            if is_new_source && has_headings {
-                emit_line(format_args!("==> {}, {} <==", part_label(row), stream_name(stream)));
+            if is_new_source && (has_headings || row.is_stopped()) {
+                let stopped_on = row.host.filter(|_| row.is_stopped());
+                let place = stopped_on.map(|host| format!(" stopped on {},", node_name(&self.session, host)));
+                let place = place.unwrap_or_default();
+                emit_line(format_args!("==> {},{place} {} <==", part_label(row), stream_name(stream)));
             }
             is_mid_line = !bytes.ends_with(b"\n");
             write_stdout(&mut stdout, bytes)
@@ -121,19 +125,22 @@ impl Logs {
 
     fn collect(&self) -> Result<Vec<Value>> {
         let stopped = self.stopped()?;
-        let empty = |row: &PartRow| (row.name.clone(), Vec::new(), Vec::new());
+        let empty = |row: &PartRow| (row.name.clone(), row.is_stopped(), Vec::new(), Vec::new());
         let mut parts: BTreeMap<_, _> = stopped.iter().map(|(row, _)| (row.part, empty(row))).collect();
         self.read(&stopped, &mut |row, stream, bytes| {
-            let (_, stdout, stderr) = parts.entry(row.part).or_insert_with(|| empty(row));
+            let (_, _, stdout, stderr) = parts.entry(row.part).or_insert_with(|| empty(row));
             let log = if stream == LogStream::Stdout { stdout } else { stderr };
             log.extend_from_slice(bytes);
             Ok(())
         })?;
-        let rows = parts.iter().map(|(part, (name, stdout, stderr))| {
+        let rows = parts.iter().map(|(part, (name, is_stopped, stdout, stderr))| {
             let stdout = String::from_utf8_lossy(stdout);
             let stderr = String::from_utf8_lossy(stderr);
             let attempts: Vec<_> = stopped.iter().map(|(_, log)| log).filter(|log| log.part == *part).collect();
-            json!({ "part": part, "name": name, "stdout": stdout, "stderr": stderr, "stopped": attempts })
+            json!({
+                "part": part, "name": name, "is_stopped": is_stopped, "stdout": stdout, "stderr": stderr,
+                "stopped": attempts,
+            })
         });
         Ok(rows.collect())
     }

@@ -11,6 +11,7 @@
 //! | normally | `mon/x` |
 //! | several parts wrote `mon/x` | `mon/part-a.txt/x`, and likewise for each of them |
 //! | the part failed | `.failed/mon/part-a.txt/x` |
+//! | the part was stopped | `.stopped/mon/part-a.txt/x` |
 
 #[cfg(test)]
 mod tests;
@@ -24,11 +25,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
+use mesh30k_blobs::sync_group;
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
 use mesh30k_ledger::types::{TimeMs, is_unprintable};
-use mesh30k_platform::disk::sync_files;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
+use mesh30k_types::output::Exit;
 
 use super::provenance::{ExistingFile, write_result};
 
@@ -36,6 +38,8 @@ use super::provenance::{ExistingFile, write_result};
 const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 /// Holds the files of failed parts. It is hidden, so that neither a glob nor a later `--each` takes them for results.
 const FAILED_DIR: &str = ".failed";
+/// The same for the incomplete files of stopped parts.
+const STOPPED_DIR: &str = ".stopped";
 
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
@@ -90,12 +94,20 @@ pub(super) struct OutputDir {
     evicted_dirs: BTreeMap<String, Vec<String>>,
 }
 
+/// How a part has ended, which decides where its files go.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Succeeded,
+    Failed,
+    Stopped,
+}
+
 /// The part that wrote a file. Both directories are prefixes for a relative path.
 pub(super) struct Origin {
     part: u32,
     shared_dir: String,
     own_dir: String,
-    has_failed: bool,
+    ending: Ending,
     /// True if this command has retried the part, so that no earlier delivery has saved its files.
     pub(super) is_retried: bool,
     /// True if an earlier delivery may have saved the part's files. A file that is newer than the task is then kept,
@@ -109,21 +121,31 @@ impl Skipped {
     }
 }
 
+impl Ending {
+    pub(super) const fn of(exit: &Exit) -> Self {
+        match exit {
+            Exit::Code(0) => Self::Succeeded,
+            Exit::Stopped => Self::Stopped,
+            _ => Self::Failed,
+        }
+    }
+}
+
 impl Origin {
     /// A part whose name is not a relative path is identified by its index.
-    pub(super) fn new(part: u32, name: &str, has_failed: bool) -> Self {
+    pub(super) fn new(part: u32, name: &str, ending: Ending) -> Self {
         let name = if check_path(name).is_ok() { name } else { "" };
         let (parent, file) = name.split_at(name.rfind('/').map_or(0, |slash| slash + 1));
         // With its prefix, the label must fit the 255 bytes of a file name.
         let label = if (1..=250).contains(&file.len()) { file.to_owned() } else { part.to_string() };
         let own_dir = format!("{parent}part-{label}/");
-        Self { part, shared_dir: parent.to_owned(), own_dir, has_failed, is_retried: false, is_repeated: false }
+        Self { part, shared_dir: parent.to_owned(), own_dir, ending, is_retried: false, is_repeated: false }
     }
 
     /// A part of a task with `--all` always has its own directory, which is named after its member.
-    pub(super) fn of_member(part: u32, name: &str, has_failed: bool) -> Self {
+    pub(super) fn of_member(part: u32, name: &str, ending: Ending) -> Self {
         let dir = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
-        Self { part, shared_dir: dir.clone(), own_dir: dir, has_failed, is_retried: false, is_repeated: false }
+        Self { part, shared_dir: dir.clone(), own_dir: dir, ending, is_retried: false, is_repeated: false }
     }
 
     /// Returns whether the file `out/PATH` would have a hidden or misleading name. An output is often named after its
@@ -219,7 +241,7 @@ impl OutputDir {
     /// Waits until the saved files and their names are on disk. Only then may the node evict its own copies.
     pub(super) fn sync(&mut self) -> Result<()> {
         let files = Vec::from_iter(self.unsynced.iter().map(|name| self.path.join(name)));
-        sync_files(&self.path, &files).with_context(|| format!("cannot sync {} to disk", self.path.display()))?;
+        sync_group(&self.path, &files).with_context(|| format!("cannot sync {} to disk", self.path.display()))?;
         self.unsynced.clear();
         Ok(())
     }
@@ -261,6 +283,11 @@ impl OutputDir {
         }
     }
 
+    /// Returns the directory with the incomplete files of stopped parts.
+    pub(super) fn stopped_dir(&self) -> PathBuf {
+        self.path.join(STOPPED_DIR)
+    }
+
     /// Says where files are, if they are not where the user expects them.
     pub(super) fn messages(&self, has_succeeded: bool) -> Vec<String> {
         let mut messages = Vec::from_iter(self.collision.clone());
@@ -287,9 +314,13 @@ impl OutputDir {
     fn place(&mut self, origin: &Origin, path: &str) -> Result<String> {
         let shared = format!("{}{path}", origin.shared_dir);
         let own = format!("{}{path}", origin.own_dir);
-        if origin.has_failed {
-            self.has_failed_files = true;
-            return self.reserve(format!("{FAILED_DIR}/{own}"));
+        match origin.ending {
+            Ending::Succeeded => {}
+            Ending::Failed => {
+                self.has_failed_files = true;
+                return self.reserve(format!("{FAILED_DIR}/{own}"));
+            }
+            Ending::Stopped => return self.reserve(format!("{STOPPED_DIR}/{own}")),
         }
         let colliding = self.colliding(&shared);
         if colliding.is_empty() && !self.separated.contains(&shared) && !self.collides_with_evicted(origin, path) {

@@ -1,8 +1,10 @@
 //! Describes tasks as text and as JSON: the bill, and the output of `task show`.
 
+use std::collections::BTreeMap;
+
 use anyhow::{Result, bail};
 use mesh30k_api::tasks::{Bill, PartRow, PartRun, PartsOverview, TaskState, TaskStatus, TimelineEntry};
-use mesh30k_client::ApiClient;
+use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::features::carbon::{ESTIMATE_METHOD, IntensitySource};
 use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::types::{SpanMs, TimeMs};
@@ -13,6 +15,7 @@ use mesh30k_types::native::ResourceRequest;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
+use super::ended_parts::EndedParts;
 use super::group;
 use crate::member_names::{node_name, with_names};
 use crate::output::{from_now, or_dash};
@@ -259,6 +262,19 @@ pub(super) fn cancelled(task: &TaskStatus) -> String {
     format!("{}{warning}", summary_with_refund(task))
 }
 
+/// Returns whether a part of an ended task was stopped, and has left a result.
+pub(super) fn has_stopped_parts(client: &ApiClient, task: &TaskStatus) -> Result<bool, ClientError> {
+    if task.resources.is_none() || task.parts_done == task.parts {
+        return Ok(false);
+    }
+    Ok(client.task_parts(&task.id)?.iter().any(PartRow::is_stopped))
+}
+
+/// Says how to get the files of stopped parts.
+pub(super) fn stopped_hint(task: &TaskStatus) -> String {
+    format!("To save the incomplete files of stopped parts, run `mesh30k task result {} --out DIR`.", task.id.short())
+}
+
 fn summary_with_refund(task: &TaskStatus) -> String {
     // The bill omits an escrow that is still opening.
     if let (TaskState::Cancelled | TaskState::Done, false, Some(reason)) = (task.state, task.is_settled, &task.reason) {
@@ -291,17 +307,21 @@ pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
 
 /// Returns the task, its parts and its timeline. A part's `stdout` is null if the node has no result for it.
 pub(super) fn whole(client: &ApiClient, task: &TaskStatus, mut report: Extra) -> Result<Extra> {
-    let mut parts = Vec::new();
-    for row in client.task_parts(&task.id)? {
-        let stdout = stdout(client, task, &row)?;
-        let PartRow { part, name, result, failure, host, start } = row;
-        parts.push(json!({
-            "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
-            "start": start,
-        }));
-    }
+    let mut parts = BTreeMap::new();
+    EndedParts::snapshot(client, task, |rows| {
+        for row in rows {
+            let stdout = stdout(client, task, &row)?;
+            let PartRow { part, name, result, failure, host, start, .. } = row;
+            let shown = json!({
+                "part": part, "name": name, "result": result, "failure": failure, "host": host, "stdout": stdout,
+                "start": start,
+            });
+            parts.insert(part, shown);
+        }
+        Ok(())
+    })?;
     report.insert("task".to_owned(), serde_json::to_value(task)?);
-    report.insert("parts".to_owned(), parts.into());
+    report.insert("parts".to_owned(), parts.into_values().collect());
     report.insert("timeline".to_owned(), serde_json::to_value(client.task_timeline(&task.id)?)?);
     Ok(report)
 }
@@ -418,6 +438,7 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
     let rows = parts.iter().map(|row| {
         let run = row.run();
         let source = match run {
+            _ if row.is_stopped() => "stopped",
             Some(run) if run.is_verified => "verified",
             Some(run) if run.payment.is_some() => "not verified",
             _ if row.has_failed() => "failed",

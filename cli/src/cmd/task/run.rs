@@ -1,12 +1,14 @@
 //! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when stdout is closed.
 
-use std::sync::mpsc::{SyncSender, sync_channel};
-use std::thread;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::Duration;
+use std::{io, thread};
 
 use anyhow::{Context as _, Result, anyhow};
 use mesh30k_api::tasks::{Program, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -21,6 +23,9 @@ use crate::member_names::with_names;
 use crate::output::{self, note};
 use crate::render::Output;
 use crate::session::Session;
+
+/// After a cancellation, the command checks at this interval whether the delivery is stuck on a full stdout.
+const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// What the main thread waits for. The delivery has its own thread, because a full pipe can block it indefinitely.
 enum Event {
@@ -68,7 +73,8 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
     let (sender, events) = sync_channel(2);
     on_interrupt(sender.clone())?;
     let mut delivery = Delivery::new(client.clone(), submit()?, None, consent, session)?;
-    if matches!(spec.program, Program::Native(_)) {
+    let is_native = matches!(spec.program, Program::Native(_));
+    if is_native {
         delivery.stream_live(spec.options.together);
     }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
@@ -80,10 +86,40 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         },
         Event::Interrupted => {
             note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"));
-            note(report::cancelled(&cancel(&client, &spec.id)?));
+            let task = cancel(&client, &spec.id)?;
+            let delivery = if is_native { last_delivery(&events) } else { None };
+            note(report::cancelled(&task));
+            match delivery {
+                Some(delivery) => delivery.finish_cancelled(),
+                None if is_native => note(report::stopped_hint(&task)),
+                None => {}
+            }
             Ok(ExitCode::Interrupted as u8)
         }
     }
+}
+
+/// Waits until the files of a cancelled task are saved. Returns `None` if that fails, or if nobody reads stdout.
+fn last_delivery(events: &Receiver<Event>) -> Option<Delivery> {
+    loop {
+        match events.recv_timeout(STUCK_CHECK_INTERVAL) {
+            Ok(Event::Delivered(delivery)) => match *delivery {
+                Ok(delivery) => return Some(delivery),
+                Err(error) if error.is::<ClosedStdout>() => return None,
+                Err(error) => {
+                    output::error(&error);
+                    return None;
+                }
+            },
+            Err(RecvTimeoutError::Timeout) if !is_stdout_full() => {}
+            Ok(Event::Interrupted) | Err(_) => return None,
+        }
+    }
+}
+
+fn is_stdout_full() -> bool {
+    let stdout = io::stdout();
+    poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(0)
 }
 
 /// Leaves a task running in the background, and prints its id. Returns the exit code.

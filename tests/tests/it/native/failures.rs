@@ -9,6 +9,8 @@ pub(super) fn check(lab: &Lab) {
     summary_names_each_input_and_cause(lab.ana());
     part_without_a_result_stops_no_other(lab.ana());
     logs_are_live(lab.ana());
+    cancelled_part_returns_its_incomplete_files(lab);
+    ctrl_c_saves_the_incomplete_files(lab.ana());
     terminal_gets_only_colours(lab.ana());
     retry_runs_only_the_failed_parts(lab);
     retry_keeps_edited_results(lab.ana());
@@ -55,6 +57,32 @@ fn logs_are_live(user: &Member) {
     follower.wait_for("epoch 2");
     ok(user, &format!("mesh30k task cancel {id}"));
     follower.ended();
+}
+
+fn cancelled_part_returns_its_incomplete_files(lab: &Lab) {
+    let user = lab.ana();
+    lab.install("ben", "train", "echo half >out/model; echo saved; sleep 600");
+    let id = ok(user, "mesh30k run --host ben --detach -- train");
+    user.prints(&format!("task logs {id}"), "saved");
+    exits(user, 0, &format!("mesh30k task cancel {id}"), &["incomplete files"]);
+    let fetch = format!("mesh30k task result {id} --out trained");
+    let fetched = exits(user, MESH_FAILED, &fetch, &["1 incomplete file in trained/.stopped", "was cancelled"]);
+    assert_eq!(fetched.stdout, "");
+    assert_eq!(ok(user, "ls trained; cat trained/.stopped/part-0/model"), "half");
+    assert_eq!(ok(user, &format!("mesh30k task logs {id}")), "==> part 0, stopped on ben, stdout <== saved");
+
+    lab.install("ben", "train", "echo whole >out/model");
+    ok(user, &format!("mesh30k task retry {id} && {fetch}"));
+    assert_eq!(read(user, "trained/model"), "whole\n");
+}
+
+fn ctrl_c_saves_the_incomplete_files(user: &Member) {
+    let job = "trap \"echo state >out/state; exit\" TERM; echo step $((1 + 1)); sleep 600 & wait";
+    let run = start(user, "stopped", &format!("exec mesh30k run --remote --out halted -- sh -c '{job}'"));
+    run.wait_for("step 2");
+    let output = run.interrupt();
+    assert!(output.code == Some(130) && output.stderr.contains("incomplete"), "{output:?}");
+    assert_eq!(read(user, "halted/.stopped/part-0/state"), "state\n");
 }
 
 fn terminal_gets_only_colours(user: &Member) {

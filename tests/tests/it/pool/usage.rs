@@ -13,7 +13,7 @@ fn members_see_the_pool_and_keep_their_logs() {
     let lab = Lab::start();
     job_is_listed_while_its_inputs_arrive(&lab);
     let running = jobs_are_counted_once(&lab);
-    cancelled_part_keeps_its_tails(lab.ana(), &running);
+    cancelled_part_keeps_its_log(lab.ana(), &running);
     command_agent_returns_both_streams(&lab);
     sleeping_members_are_not_free(&lab);
 }
@@ -69,12 +69,12 @@ fn jobs_are_counted_once(lab: &Lab) -> String {
     running
 }
 
-fn cancelled_part_keeps_its_tails(ana: &Member, task: &str) {
+fn cancelled_part_keeps_its_log(ana: &Member, task: &str) {
     ok(ana, &format!("mesh30k task cancel {task}"));
     wait_pool(ana, "no jobs", |pool| pool.people.is_empty());
     let logs = ok(ana, &format!("mesh30k task logs {task}"));
-    for words in ["stopped on ben, stdout from byte 92510", "19999 20000", "last-words"] {
-        assert!(logs.contains(words), "no {words} in {logs}");
+    for words in ["stopped on ben, stdout <== 1 2 3 ", "19999 20000", "last-words"] {
+        assert_eq!(logs.matches(words).count(), 1, "{words} in {logs}");
     }
 }
 

@@ -16,7 +16,7 @@ fn write_before_task(path: &Path, content: &str) {
 }
 
 fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
-    dir.save(&Origin::new(part, "", false), path, false, |file| write!(file, "{part}"))
+    dir.save(&Origin::new(part, "", Ending::Succeeded), path, false, |file| write!(file, "{part}"))
 }
 
 #[test]
@@ -63,8 +63,8 @@ fn files_mirror_the_input_and_failures_stay_apart() {
     let home = tempfile::tempdir().unwrap();
     let mut dir = open(home.path());
     assert!(dir.messages(true).concat().contains("no file was saved"));
-    dir.save(&Origin::new(0, "mon/a.c", false), "a", true, |file| write!(file, "good")).unwrap();
-    dir.save(&Origin::new(1, "mon/b.c", true), "a", false, |file| write!(file, "bad")).unwrap();
+    dir.save(&Origin::new(0, "mon/a.c", Ending::Succeeded), "a", true, |file| write!(file, "good")).unwrap();
+    dir.save(&Origin::new(1, "mon/b.c", Ending::Failed), "a", false, |file| write!(file, "bad")).unwrap();
     let paths = ["mon/a", ".failed/mon/part-b.c/a"].map(|path| home.path().join(path));
     assert_eq!(paths.each_ref().map(|path| fs::read_to_string(path).unwrap()), ["good", "bad"]);
     assert_eq!(paths.map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o100), [0o100, 0]);
@@ -78,8 +78,8 @@ fn retry_respects_the_files_of_evicted_parts() {
         save(&mut first, part, path).unwrap();
     }
     let mut second = open(home.path());
-    second.note_evicted(Origin::new(0, "", false));
-    let retried = Origin { is_retried: true, ..Origin::new(2, "", false) };
+    second.note_evicted(Origin::new(0, "", Ending::Succeeded));
+    let retried = Origin { is_retried: true, ..Origin::new(2, "", Ending::Succeeded) };
     for path in ["a", "b", "c"] {
         second.save(&retried, path, false, |file| write!(file, "2")).unwrap();
     }
@@ -92,7 +92,7 @@ fn failed_write_keeps_the_old_file() {
     let home = tempfile::tempdir().unwrap();
     fs::write(home.path().join("a"), "old").unwrap();
     let fill = |file: &mut dyn Write| file.write_all(b"ne").and(Err(io::Error::from(io::ErrorKind::StorageFull)));
-    assert!(open(home.path()).save(&Origin::new(0, "", false), "a", false, fill).is_err());
+    assert!(open(home.path()).save(&Origin::new(0, "", Ending::Succeeded), "a", false, fill).is_err());
     assert_eq!(fs::read_to_string(home.path().join("a")).unwrap(), "old");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
 }
@@ -125,7 +125,7 @@ fn hidden_names_need_their_own_consent() {
         for path in [".profile", "repo/.git/hooks/pre-commit", "a\x1b[2J", "a\u{202e}"] {
             save(&mut dir, 0, path).unwrap();
         }
-        for origin in [Origin::of_member(1, ".ssh", false), Origin::new(2, ".git/a", false)] {
+        for origin in [Origin::of_member(1, ".ssh", Ending::Succeeded), Origin::new(2, ".git/a", Ending::Succeeded)] {
             dir.save(&origin, "config", false, |_| Ok(())).unwrap();
         }
         assert_eq!(home.path().read_dir().unwrap().count(), if save_hidden { 6 } else { 0 });
@@ -177,7 +177,7 @@ fn file_emptied_by_a_power_loss_is_saved_again() {
         let path = home.path().join("a");
         save(&mut open(home.path()), 0, "a").unwrap();
         fs::write(&path, "").unwrap();
-        let origin = Origin { is_repeated, ..Origin::new(0, "", false) };
+        let origin = Origin { is_repeated, ..Origin::new(0, "", Ending::Succeeded) };
         open(home.path()).save(&origin, "a", false, |file| write!(file, "0")).unwrap();
         assert_eq!(fs::read_to_string(path).unwrap(), "0");
     }
@@ -200,6 +200,17 @@ fn edit_during_a_download_is_kept() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("a");
     save(&mut open(home.path()), 0, "a").unwrap();
-    open(home.path()).save(&Origin::new(0, "", false), "a", false, |_| fs::write(&path, "edited")).unwrap();
+    open(home.path()).save(&Origin::new(0, "", Ending::Succeeded), "a", false, |_| fs::write(&path, "edited")).unwrap();
     assert_eq!(fs::read_to_string(path).unwrap(), "edited");
+}
+
+#[test]
+fn incomplete_file_never_takes_the_place_of_a_result() {
+    let home = tempfile::tempdir().unwrap();
+    let stopped = Origin::new(0, "", Ending::of(&Exit::Stopped));
+    open(home.path()).save(&stopped, "a", false, |file| write!(file, "half")).unwrap();
+    assert!(!home.path().join("a").exists());
+    save(&mut open(home.path()), 0, "a").unwrap();
+    let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
+    assert_eq!(["a", ".stopped/part-0/a"].map(read), ["0", "half"]);
 }
