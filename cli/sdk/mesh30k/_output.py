@@ -12,7 +12,8 @@ INDEX_BYTES_MAX = 16 << 20
 CHUNK_BYTES = 1 << 20
 STDERR_TAIL_BYTES = 4096
 # The size in bytes of the fields of each variant of `Exit`. None stands for a string.
-EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None)
+EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None, 0)
+STOPPED_VARIANT = 9
 # Control characters and bidirectional overrides, except for white space and the start of a colour sequence.
 UNPRINTABLE = re.compile(r"(?![\t\n\r]|\x1b\[[0-9:;]*m)[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
@@ -67,7 +68,9 @@ class Output:
         self.origin = origin
         self._ending: dict[str, Any] = {ending: None} if isinstance(ending, str) else ending
         index = io.BytesIO(read_exactly(archive, read_integer(archive, 4)))
-        skip_exit(index)
+        # The archive is fetched after `ending`, so it may come from a later run.
+        if read_exit_variant(index) == STOPPED_VARIANT:
+            self._ending = {"stopped": None}
 
         def next_section() -> Section:
             section = Section(archive, archive.tell(), read_integer(index, 8))
@@ -80,6 +83,11 @@ class Output:
         self.executables = {read_text(index) for _ in range(read_integer(index, 4))}
         if archive.tell() != archive.seek(0, io.SEEK_END):
             raise JobFailed(f"the output of {origin} does not match its index")
+
+    @property
+    def was_stopped(self) -> bool:
+        """Whether the part's task was cancelled while it ran. Its files may then be incomplete."""
+        return "stopped" in self._ending
 
     def failure(self, memory_option: str, time_option: str) -> JobFailed | None:
         """Returns why the process failed, if it did. The options are those that raise the limits."""
@@ -99,6 +107,7 @@ class Output:
             "output_limit": "reached the host's limit on output and files",
             "process_limit": "started more than {[limit]} processes and threads",
             "invalid_output": "left an output that cannot be returned: {}",
+            "stopped": "was stopped before it had finished",
         }
         stderr = self.stderr.tail(STDERR_TAIL_BYTES).read().decode(errors="replace")
         return JobFailed(for_terminal(f"{self.origin} {templates[kind].format(value)}\n{stderr}".rstrip()))
@@ -111,12 +120,14 @@ def check_path(path: str) -> str:
     return path
 
 
-def skip_exit(index: IO[bytes]) -> None:
+def read_exit_variant(index: IO[bytes]) -> int:
+    """Reads an `Exit`, and skips its fields."""
     variant = read_integer(index, 1)
     if variant >= len(EXIT_FIELD_BYTES):
         raise JobFailed(f"the output has the unknown exit kind {variant}; update the Python SDK")
     size = EXIT_FIELD_BYTES[variant]
     read_exactly(index, read_integer(index, 4) if size is None else size)
+    return variant
 
 
 def read_exactly(stream: IO[bytes], size: int) -> bytes:
