@@ -11,6 +11,7 @@ from pathlib import Path, PurePosixPath
 from ._client import PYTHON_VERSION
 
 ALWAYS_SENT = ("cloudpickle", "mesh30k")
+STANDARD_LIBRARY = sysconfig.get_path("stdlib")
 # Pickled functions contain bytecode, which can crash another version of Python.
 MAIN = f"""\
 import os, sys
@@ -38,7 +39,6 @@ class Bundle:
     def add_imported_modules(self) -> int:
         """Adds the modules that were imported since the last call, and returns the number of files."""
         modules = sys.modules.copy()
-        standard_library = sysconfig.get_path("stdlib")
         for name in modules.keys() - self._seen:
             file = getattr(modules[name], "__dict__", {}).get("__file__")
             if isinstance(file, str) and file.endswith(".py"):
@@ -47,7 +47,7 @@ class Bundle:
                 package = name.partition(".")[0]
                 if package in ALWAYS_SENT:
                     self._add(name, path)
-                elif not is_installed and not path.is_relative_to(standard_library):
+                elif not is_installed and not path.is_relative_to(STANDARD_LIBRARY):
                     self._add(name, path)
                     self.own_modules.add(package)
             self._seen.add(name)

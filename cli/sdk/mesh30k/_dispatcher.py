@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import atexit
+import enum
 import secrets
 import tempfile
 import threading
@@ -76,6 +77,12 @@ class Batch:
     due_at: float = 0.0
 
 
+class State(enum.Enum):
+    OPEN = enum.auto()
+    DRAINING = enum.auto()
+    CANCELLED = enum.auto()
+
+
 class Dispatcher:
     """Runs native jobs on `hosts`. `declined_hint` is added to the error if no host can run a job."""
 
@@ -88,18 +95,29 @@ class Dispatcher:
         self._queued: list[Batch] = []
         self._submitted: dict[Batch, int] = {}
         self._is_collecting = False
-        self._is_closed = False
+        self._state = State.OPEN
         self._waiting_for: str | None = None
 
     def check_open(self) -> None:
-        if self._is_closed:
+        if self._state is not State.OPEN:
             raise RuntimeError("cannot schedule new futures after shutdown")
 
     def submit(self, label: str, program: Json, spec: Json, read: Callable[[Output], object]) -> Future[Any]:
         """Queues a `PartSpec` of a `NativeProgram`. The future gets what `read` returns or raises."""
-        part = Part(spec, read, PendingFuture())
+        return self._accept(label, program, Part(spec, read, PendingFuture()))
+
+    def _accept(self, label: str, program: Json, part: Part) -> Future[Any]:
         with self._changed:
             self.check_open()
+            self._enqueue(label, program, part)
+        return part.future
+
+    def _enqueue(self, label: str, program: Json, part: Part) -> None:
+        """Also works during a shutdown, so that an accepted job can continue in another part."""
+        with self._changed:
+            if self._state is State.CANCELLED:
+                part.future.cancel()
+                return
             with_room = (batch for batch in self._queued if len(batch.parts) < BATCH_PARTS_MAX)
             batch = next((batch for batch in with_room if batch.program == program), None)
             if batch is None:
@@ -112,11 +130,15 @@ class Dispatcher:
                 threading.Thread(target=self._collect, name="mesh30k-collect", daemon=True).start()
                 self._is_collecting = True
                 atexit.register(self.abort)
-        return part.future
+
+    def _pack(self, batch: Batch) -> list[Part]:
+        """Returns the parts that the node gets for the jobs of a batch. A subclass may combine jobs."""
+        return list(batch.parts.values())
 
     def shutdown(self, *, wait: bool, cancel: bool) -> None:
         with self._changed:
-            self._is_closed = True
+            if self._state is not State.CANCELLED:
+                self._state = State.CANCELLED if cancel else State.DRAINING
             parts = [part for batch in (*self._queued, *self._submitted) for part in batch.parts.values()]
         if cancel:
             for part in parts:
@@ -158,6 +180,7 @@ class Dispatcher:
 
     def _run(self, batch: Batch) -> None:
         try:
+            batch.parts = dict(enumerate(self._pack(batch)))
             self._client.post("/v1/tasks", {
                 "id": batch.id,
                 "label": batch.label,

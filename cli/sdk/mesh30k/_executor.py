@@ -21,9 +21,10 @@ from typing import Any, TypeVar
 from ._bundle import Bundle
 from ._client import PYTHON_VERSION, Client, Json
 from ._data import NotData, ScalarUnpickler, rebuild
-from ._dispatcher import Dispatcher, PendingFuture
+from ._dispatcher import PendingFuture
 from ._mounts import Uploader, walk
-from ._output import JobFailed, Output, UnsafeResult, for_terminal
+from ._output import JobFailed, Output, Section, UnsafeResult, for_terminal
+from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
 from ._worker import OUTCOME_FILE
 
 T = TypeVar("T")
@@ -38,7 +39,7 @@ class RemoteTraceback(Exception):
 
 
 class Executor(concurrent.futures.Executor):
-    """Runs functions on the machines of a mesh, each call in a new, confined process.
+    """Runs functions on the machines of a mesh, in confined processes. Short calls may share a process.
 
     Args:
         cpus: Cores for each call.
@@ -52,6 +53,8 @@ class Executor(concurrent.futures.Executor):
         secrets: Environment variables that the node never shows, and deletes when the calls have ended.
         allow_network: Lets calls use the network, on hosts that allow it.
         trust_hosts: Allows results of any type. This unpickles them, so **the hosts can run code on this machine**.
+        share_interpreters: Lets short calls that are submitted together run in one process, unless `allow_network` is
+            set. A call that turns out to be long, or that ends the process, starts again in a process of its own.
     """
 
     def __init__(
@@ -68,6 +71,7 @@ class Executor(concurrent.futures.Executor):
         secrets: Mapping[str, str] | None = None,
         allow_network: bool = False,
         trust_hosts: bool = False,
+        share_interpreters: bool = True,
     ) -> None:
         try:
             self._cloudpickle = importlib.import_module("cloudpickle")
@@ -83,9 +87,11 @@ class Executor(concurrent.futures.Executor):
         if time is not None:
             resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
         self._trusts_hosts = trust_hosts
+        # A shared call may start twice. With a network, that could repeat an effect outside its sandbox.
+        self._shares_interpreters = share_interpreters and not allow_network
         self._client = Client()
         host_ids = self._client.resolve_hosts(hosts, "hosts=")
-        self._dispatcher = Dispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}))
+        self._dispatcher = SharingDispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}))
         self._uploader = Uploader(self._client)
         self._mounts = [self._uploader.mount("/files", mount_entries(mounts))]
         # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.
@@ -102,7 +108,7 @@ class Executor(concurrent.futures.Executor):
         self._uploaded_files = 0
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
-        """Copies the call to the node. Its future can be cancelled until it has an outcome."""
+        """Copies the call and queues it. Its future can be cancelled until it has an outcome."""
         self._dispatcher.check_open()
         try:
             call = self._cloudpickle.dumps((fn, args, kwargs))
@@ -111,8 +117,11 @@ class Executor(concurrent.futures.Executor):
             future.fail(error)
             return future
         name = getattr(fn, "__name__", type(fn).__name__)
-        part = {"name": name, "stdin": self._client.upload(call)}
-        return self._dispatcher.submit(f"python {name}", self._current_program(), part, self._read)
+        label = f"python {name}"
+        program = self._current_program()
+        if self._shares_interpreters and len(call) <= CALL_BYTES_MAX:
+            return self._dispatcher.submit_call(label, program, name, call, self._read, self._read_shared)
+        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, self._read)
 
     def map(
         self,
@@ -155,29 +164,33 @@ class Executor(concurrent.futures.Executor):
             return self._program
 
     def _read(self, output: Output) -> object:
-        for section, stream in ((output.stdout, sys.stdout), (output.stderr, sys.stderr)):
-            is_terminal = hasattr(stream, "isatty") and stream.isatty()
-            for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
-                print(for_terminal(text) if is_terminal else text, end="", file=stream)
+        print_streams(output.stdout, output.stderr)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
             raise JobFailed(f"{output.origin} exited before the function returned")
+        return self._read_outcome(output.origin, output.files[OUTCOME_FILE])
+
+    def _read_shared(self, origin: str, record: Record) -> object:
+        print_streams(record.stdout, record.stderr)
+        return self._read_outcome(origin, record.outcome)
+
+    def _read_outcome(self, origin: str, section: Section) -> object:
         remote_traceback = None
         try:
-            outcome = ScalarUnpickler(io.BytesIO(output.files[OUTCOME_FILE].read())).load()
+            outcome = ScalarUnpickler(io.BytesIO(section.read())).load()
             if "traceback" in outcome:
-                remote_traceback = RemoteTraceback(for_terminal(f"in {output.origin}\n{outcome['traceback']}".rstrip()))
+                remote_traceback = RemoteTraceback(for_terminal(f"in {origin}\n{outcome['traceback']}".rstrip()))
             value = self._decode(outcome)
         except NotData as error:
             raise UnsafeResult(
-                f"the result of {output.origin} contains {error}, which is not plain data. Return numbers, strings,"
+                f"the result of {origin} contains {error}, which is not plain data. Return numbers, strings,"
                 " collections or NumPy arrays, or set trust_hosts=True, which lets the hosts run code on this machine."
             ) from remote_traceback
         if remote_traceback is None:
             return value
         if not self._trusts_hosts and not is_ordinary_exception(value):
-            raise JobFailed(f"{output.origin} raised {type(value).__name__}") from remote_traceback
+            raise JobFailed(f"{origin} raised {type(value).__name__}") from remote_traceback
         if isinstance(value, ModuleNotFoundError):
             value.msg = f"{value} on the host; name its package in environment=, or its file in mounts="
         raise value from remote_traceback
@@ -188,6 +201,13 @@ class Executor(concurrent.futures.Executor):
         if self._trusts_hosts:
             return pickle.loads(outcome["pickle"])
         raise NotData(outcome.get("unsafe", "a pickle"))
+
+
+def print_streams(stdout: Section, stderr: Section) -> None:
+    for section, stream in ((stdout, sys.stdout), (stderr, sys.stderr)):
+        is_terminal = hasattr(stream, "isatty") and stream.isatty()
+        for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
+            print(for_terminal(text) if is_terminal else text, end="", file=stream)
 
 
 def is_ordinary_exception(value: object) -> bool:

@@ -49,6 +49,8 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
         super().__init__(nesting_level=nesting_level)
         imported = (package for module, package in PACKAGES.items() if module in sys.modules)
         options.setdefault("environment", [f"{name}=={importlib.metadata.version(name)}" for name in imported])
+        # joblib batches the calls itself.
+        options.setdefault("share_interpreters", False)
         self._remote = Executor(**options)
         self._local = ThreadPoolExecutor(max_workers=1)
         self._lock = threading.Lock()
