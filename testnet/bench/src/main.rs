@@ -22,6 +22,7 @@ use mesh30k_bench::replay::{DeferralArgs, ReplayArgs};
 use mesh30k_bench::scale::ScaleArgs;
 use mesh30k_bench::sim::{self, SimArgs};
 use mesh30k_bench::tasks::TaskBench;
+use mesh30k_bench::tasks::native::NativeArgs;
 use mesh30k_sim::Scenario;
 use mesh30k_sim::StrategyKind;
 use serde::Serialize;
@@ -87,6 +88,9 @@ enum Bench {
     /// Run the example plan `repair` on HumanEval with a real model; run .tools/clients.sh first.
     #[command(after_help = "Example: mesh30k-bench repair --model SmolLM2-360M-Instruct.gguf")]
     Repair(RepairArgs),
+    /// Benchmark native jobs against GNU parallel, and against HyperQueue and Dask, which the first run installs with pip.
+    #[command(after_help = "Example: mesh30k-bench native empty=1000 numpy")]
+    Native(NativeArgs),
     #[command(flatten)]
     Tasks(TaskBench),
 }
@@ -225,6 +229,7 @@ impl Bench {
             Self::Drafts(args) => args.run(json),
             Self::Council(args) => args.run(json),
             Self::Repair(args) => args.run(json),
+            Self::Native(args) => args.run(json),
             Self::Tasks(bench) => {
                 let report = bench.run(json)?;
                 print(json, &report, &report.lines())

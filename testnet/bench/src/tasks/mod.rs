@@ -5,7 +5,6 @@
 //! | `sqlite` | a CPU-bound program in the sandbox | the same source, compiled natively |
 //! | `map` | time and memory of a map over a large CSV file | GNU parallel with wasmtime |
 //! | `parts` | the overhead of paid parts | activities on Temporal's dev server |
-//! | `native` | the overhead of native parts, which are never verified | GNU parallel, HyperQueue and xargs |
 //! | `queue` | memory, traffic and recovery with many waiting tasks | the idle mesh |
 //! | `subscribers` | how close to T real programs act, by their own logs | |
 //! | `blob` | the transfer of a large file between nodes | rsync over ssh |
@@ -15,12 +14,14 @@
 //!
 //! Each benchmark measures the baseline and mesh30k in the same run, first with `--verify never` and then with the
 //! default verification. If the baseline is not installed, it says so and measures only mesh30k.
+//!
+//! [`native`] compares native jobs with HyperQueue, GNU parallel and Dask. It is a script, and prints its own report.
 
 mod blob;
 mod green;
 mod load;
 mod map;
-mod native;
+pub mod native;
 mod owner;
 mod parts;
 mod private_mesh;
@@ -36,7 +37,6 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Subcommand;
 
-pub use self::native::NativeArgs;
 pub use self::queue::QueueArgs;
 pub use self::report::{Measurement, TaskReport};
 pub use self::subscribers::SubscribersArgs;
@@ -75,9 +75,6 @@ pub enum TaskBench {
         #[command(flatten)]
         testbed: TestbedArgs,
     },
-    /// Benchmark native parts against GNU parallel and HyperQueue, which the first run installs with pip.
-    #[command(after_help = "Example: mesh30k-bench native --scenarios empty --empty-parts 1000")]
-    Native(NativeArgs),
     /// Measure the memory and traffic of many waiting tasks, and their recovery after kill -9.
     #[command(after_help = "Example: mesh30k-bench queue --tasks 1000")]
     Queue(QueueArgs),
@@ -141,7 +138,6 @@ impl TaskBench {
             }
             Self::Map { megabytes, testbed } => map::run(&testbed.start(4, None, json)?, megabytes),
             Self::Parts { parts, testbed } => parts::run(&testbed.start(4, None, json)?, parts),
-            Self::Native(args) => args.run(json),
             Self::Queue(args) => args.run(),
             Self::Subscribers(args) => args.run(),
             Self::Blob { megabytes, testbed } => blob::run(&testbed.start(5, None, json)?, megabytes),

@@ -13,12 +13,14 @@ use mesh30k_testnet::ports::Ports;
 use mesh30k_testnet::process::{NodeProcess, ResourceProfile};
 use mesh30k_testnet::stop::StopFlag;
 
-use super::native::SETTINGS;
 use super::testbed::TestbedArgs;
 use super::timed::Timed;
 use crate::folder::Folder;
 use crate::program;
 
+/// The host offers the whole machine.
+const SETTINGS: [(&str, &str); 3] =
+    [("resources.cores", "0"), ("resources.memory_mib", "0"), ("resources.back_off_when_busy", "false")];
 /// A benchmark must not announce itself on the LAN, or change its router.
 const ISOLATED: [(&str, &str); 2] = [("p2p.port_mapping", "false"), ("p2p.lan_discovery", "false")];
 const START_MAX_MS: u64 = 180_000;
