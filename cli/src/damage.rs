@@ -18,6 +18,7 @@ use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_node::data_format::{self, State};
 use mesh30k_runtime::{losses, shared_tick};
+use mesh30k_store::Store;
 use mesh30k_tasks::HighWaterMark;
 
 use crate::claim::{self, Claim};
@@ -51,6 +52,10 @@ pub(crate) fn repair(folder: &NodeDir) -> Result<()> {
     // A migration needs intact files. Once it has begun, they must not be compared with their old copies.
     if state != State::Interrupted && folder.has_spare_copies() {
         repair_files(dir)?;
+    }
+    // Otherwise the node repairs its store when it starts.
+    if matches!(state, State::Older { .. }) {
+        drop(Store::open(dir)?);
     }
     if state != State::Current {
         data_format::migrate(dir, &lock, &|step| note(format_args!("{step}")))?;

@@ -14,7 +14,7 @@
 //! | `client/` | the Rust client of that API |
 //!
 //! A subsystem's `core/` folder is a sans-IO crate that holds its state machines. The crate around it adds sockets,
-//! timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/` and `grid/` are shared by all subsystems.
+//! timers and files. `types/`, `api/`, `runtime/`, `config/`, `keys/`, `store/` and `grid/` are shared by all.
 //! [`data_format`] versions and migrates what they store.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 

@@ -37,6 +37,7 @@ use mesh30k_runtime::telemetry::{MetricError, Metrics};
 use mesh30k_server::{
     AllowedHosts, ApiAccess, ApiParts, ApiState, LiveHub, Member, Starting, TrendStore, compose_live, sample_trends,
 };
+use mesh30k_store::{Store, StoreError};
 use mesh30k_tasks::Machine;
 use mesh30k_tokens::{TokenError, Tokens};
 use tokio_util::sync::CancellationToken;
@@ -97,6 +98,8 @@ pub enum NodeError {
     Arrival(#[from] ArrivalError),
     #[error(transparent)]
     Database(#[from] DatabaseError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
     /// The metrics cannot be registered.
     #[error("cannot register the metrics")]
     Metrics(#[from] MetricError),
@@ -133,6 +136,7 @@ pub struct Node {
     member: Member,
     stop: CancellationToken,
     removed: CancellationToken,
+    store: Store,
     data: DataDir,
 }
 
@@ -160,6 +164,8 @@ impl Node {
         let disk = open_disk(&data, &config.node)?;
         let store_id = Hash(data.store_id());
         let kv = open_database(config, &data, &genesis, &identity)?;
+        // The ledger's database comes first, because it starts RocksDB's threads at a low priority.
+        let store = tokio::task::block_in_place(|| Store::open(data.path()))?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id, &contacts)?,
@@ -213,12 +219,23 @@ impl Node {
         let registration = register(profile.clone(), &base, &identity, &stop, &progress, &state);
         let me = removed.run_until_cancelled(registration).await.ok_or_else(|| exclusion(&base.ledger))?;
         let groups = base.groups(me)?;
-        let parts = MemberParts { config, api: access, me, identity, emulation, harness, metrics, grid, stop: &stop };
+        let parts = MemberParts {
+            config,
+            api: access,
+            store: store.clone(),
+            me,
+            identity,
+            emulation,
+            harness,
+            metrics,
+            grid,
+            stop: &stop,
+        };
         let (service, started) = start_member(&base, &groups, &data, profile, parts).await?;
         // This is the only place that sets either cell.
         let _ = mesh.set(service);
         let _ = member.set(started.clone());
-        Ok(Self { base, groups, mesh, member: started, stop, removed, data })
+        Ok(Self { base, groups, mesh, member: started, stop, removed, store, data })
     }
 
     #[must_use]
@@ -263,6 +280,9 @@ impl Node {
         self.base.control.shutdown().await;
         if let Err(error) = tokio::task::block_in_place(|| database::flush_copy(&self.base.ledger, self.data.path())) {
             tracing::warn!(?error, "cannot write the last blocks to the spare copy of the ledger");
+        }
+        if let Err(error) = tokio::task::block_in_place(|| self.store.sync()) {
+            tracing::warn!(%error, "cannot sync the store's last writes");
         }
     }
 }

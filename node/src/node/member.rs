@@ -37,6 +37,7 @@ use mesh30k_runtime::supervise::spawn_restarted;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::{Sandbox, SandboxSettings};
 use mesh30k_server::{ApiAccess, Member};
+use mesh30k_store::Store;
 use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR};
 use mesh30k_tasks::{RunningParts, TaskHandle};
@@ -55,6 +56,7 @@ const ENVIRONMENTS_DIR: &str = "environments";
 pub(super) struct MemberParts<'a> {
     pub(super) config: &'a Config,
     pub(super) api: ApiAccess,
+    pub(super) store: Store,
     pub(super) me: NodeId,
     pub(super) identity: Arc<NodeIdentity>,
     pub(super) emulation: Emulation,
@@ -72,7 +74,7 @@ pub(super) async fn start_member(
     profile: HostProfile,
     parts: MemberParts<'_>,
 ) -> Result<(MeshService, Member), NodeError> {
-    let MemberParts { config, api, me, identity, emulation, harness, metrics, grid, stop } = parts;
+    let MemberParts { config, api, store, me, identity, emulation, harness, metrics, grid, stop } = parts;
     let BaseServices { ledger, control, roster, .. } = base;
     let attach_service = open_attach_service(base, data, me, &identity, profile)?;
     attach_service.start_reconciler(stop);
@@ -103,6 +105,7 @@ pub(super) async fn start_member(
         mesh: mesh.clone(),
         arrival: arrival.clone(),
         blobs: blobs.clone(),
+        store,
         sandbox,
         native,
         environments,

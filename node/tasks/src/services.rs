@@ -23,6 +23,7 @@ use mesh30k_resources::Monitor;
 use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_sandbox::Sandbox;
+use mesh30k_store::Store;
 use mesh30k_tasks_core::order::reference_rate;
 use mesh30k_tokens::Tokens;
 use mesh30k_types::failure::Failure;
@@ -45,6 +46,8 @@ pub struct Services {
     /// Tracks the reliability of agents and collects conflict reports.
     pub arrival: ArrivalHandle,
     pub blobs: Blobs,
+    /// The node's own state.
+    pub store: Store,
     pub sandbox: Sandbox,
     /// Runs native jobs in confinement.
     pub native: Runner,

@@ -26,13 +26,14 @@ const PURE: [&str; 15] = [
 ];
 
 /// The crates that do I/O, from the lowest layer to the highest. All of them are above the pure crates.
-const WITH_IO: [&str; 28] = [
+const WITH_IO: [&str; 29] = [
     "p2p",
     "node/files",
     "node/platform",
     "node/client",
     "node/runtime",
     "node/keys",
+    "node/store",
     "node/tokens",
     "node/tasks/sandbox",
     "node/tasks/native",

@@ -25,6 +25,7 @@ use mesh30k_files::{Access, TEMPORARY_SUFFIX, spare};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_ledger::types::Height;
 use mesh30k_node::data_format;
+use mesh30k_store::Store;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -90,6 +91,7 @@ fn add_node(archive: &mut ArchiveWriter<impl Write>, config: &Config, identity: 
     selection.add_tree(archive, Path::new(""))?;
     selection.add_replacements(archive)?;
     selection.add_unadopted(archive)?;
+    add_store(archive, dir).context("cannot back up the tasks, runs and conversations")?;
     // The data directory may be on a full or read-only disk.
     let taken = take_image(dir, &dir.join(spare::DIR)).or_else(|_| take_image(dir, &std::env::temp_dir()));
     let (_scratch, image) =
@@ -101,10 +103,34 @@ fn add_node(archive: &mut ArchiveWriter<impl Write>, config: &Config, identity: 
     Ok(image.height)
 }
 
+/// Adds a copy of the node's store. It has a new epoch, so the restored node knows that its content may be outdated.
+fn add_store(archive: &mut ArchiveWriter<impl Write>, dir: &Path) -> Result<()> {
+    let Some(store) = Store::open_read_only(dir)? else { return Ok(()) };
+    let copy_below = |parent: &Path| -> Result<TempDir> {
+        let scratch = scratch_in(parent)?;
+        store.back_up_to(scratch.path())?;
+        Ok(scratch)
+    };
+    // The data directory may be on a full or read-only disk.
+    let copy = copy_below(&dir.join(spare::DIR)).or_else(|_| copy_below(&std::env::temp_dir()))?;
+    let folder = Path::new(mesh30k_store::DIR);
+    archive.add_directory(folder)?;
+    for entry in fs::read_dir(copy.path().join(folder))? {
+        let entry = entry?;
+        archive.add_file(&folder.join(entry.file_name()), &entry.path())?;
+    }
+    archive.add_file(Path::new(mesh30k_store::MARK_FILE), &copy.path().join(mesh30k_store::MARK_FILE))
+}
+
+/// Creates a private directory below `parent`. The node's next start deletes one that is left in its data directory.
+fn scratch_in(parent: &Path) -> Result<TempDir> {
+    let owner_only = fs::Permissions::from_mode(0o700);
+    Ok(tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).permissions(owner_only).tempdir_in(parent)?)
+}
+
 /// Takes an image of the ledger in a new directory below `parent`. That directory must outlive the image.
 fn take_image(dir: &Path, parent: &Path) -> Result<(TempDir, LedgerImage)> {
-    let owner_only = fs::Permissions::from_mode(0o700);
-    let scratch = tempfile::Builder::new().suffix(TEMPORARY_SUFFIX).permissions(owner_only).tempdir_in(parent)?;
+    let scratch = scratch_in(parent)?;
     let image = LedgerImage::take(dir, scratch.path())?;
     Ok((scratch, image))
 }

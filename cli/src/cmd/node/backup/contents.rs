@@ -23,6 +23,8 @@ const LEFT_OUT: &[&str] = &[
     CONFIG_FILE,
     GENESIS_FILE,
     "db",
+    mesh30k_store::DIR,
+    mesh30k_store::MARK_FILE,
     spare::DIR,
     // True only of the original directory.
     "db.new",
