@@ -2,12 +2,11 @@
 //!
 //! Small files have spare copies. Journals have none, and a truncated one looks like the result of a crash. So a node
 //! that stops cleanly leaves an inventory of their sizes, and the next start names each one that has shrunk.
-//! After a crash, the high-water marks of tasks and conversations give the sizes. Runs check their own marks.
+//! After a crash, the high-water marks of conversations give the sizes. Runs check their own marks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::fs::{DirBuilder, File};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
@@ -27,11 +26,11 @@ use crate::output::note;
 
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INVENTORY_FILE: &str = "spare.d/inventory.json";
-pub(crate) const RUNS_DIR: &str = "plans/runs";
+const RUNS_DIR: &str = "plans/runs";
 /// The directories that the inventory covers.
-const INVENTORIED: [&str; 3] = ["conversations", RUNS_DIR, "tasks"];
+const INVENTORIED: [&str; 2] = ["conversations", RUNS_DIR];
 /// The directories whose journals have a high-water mark in bytes.
-const MARKED: [&str; 2] = ["conversations", "tasks"];
+const MARKED: [&str; 1] = ["conversations"];
 
 /// File sizes in bytes, by path in the data directory.
 type Inventory = BTreeMap<PathBuf, u64>;
@@ -180,12 +179,6 @@ fn check_inventory(dir: &Path) -> io::Result<()> {
             if_present(mesh30k_files::replace(&dir.join(name).with_file_name(OUTDATED_MARKER), &[], Access::Owner))?;
         } else {
             let file = dir.join(&name);
-            let is_task = name.starts_with("tasks") && name.extension().is_some_and(|it| it == "journal");
-            // The marker also keeps the id of a deleted journal in use, so that the task is not paid for again.
-            if is_task && let Some(folder) = file.parent() {
-                DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-                mesh30k_files::replace(&file.with_extension(OUTDATED_MARKER), &[], Access::Owner)?;
-            }
             // Otherwise each start would report the loss again.
             HighWaterMark::beside(&file).remove();
         }
@@ -225,29 +218,7 @@ mod tests {
                 check_inventory(dir.path()).unwrap();
                 assert_eq!(fs::remove_file(dir.path().join(losses::FILE)).is_ok(), is_reported);
             }
-            assert_eq!(journal.with_extension(OUTDATED_MARKER).exists(), folder == "tasks");
         }
-    }
-
-    #[test]
-    fn deleted_or_emptied_task_journal_leaves_a_marker() {
-        let dir = tempfile::tempdir().unwrap();
-        let tasks = dir.path().join("tasks");
-        fs::create_dir(&tasks).unwrap();
-        fs::create_dir(dir.path().join(spare::DIR)).unwrap();
-        let journals = ["deleted.journal", "emptied.journal"].map(|name| tasks.join(name));
-        for journal in &journals {
-            HighWaterMark::beside(journal).raise(4);
-        }
-        fs::write(&journals[1], "").unwrap();
-        check_inventory(dir.path()).unwrap();
-        assert!(journals.iter().all(|journal| journal.with_extension(OUTDATED_MARKER).exists()));
-
-        fs::write(&journals[1], "a\n").unwrap();
-        write_inventory(dir.path()).unwrap();
-        fs::remove_dir_all(&tasks).unwrap();
-        check_inventory(dir.path()).unwrap();
-        assert!(journals[1].with_extension(OUTDATED_MARKER).exists());
     }
 
     #[test]

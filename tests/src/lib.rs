@@ -26,6 +26,7 @@ pub mod load;
 pub mod mesh;
 pub mod program;
 pub mod speed;
+pub mod store;
 pub mod tasks;
 pub mod tools;
 pub mod wait;

@@ -12,6 +12,7 @@ use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_models::Gateway;
 use mesh30k_plans_core::value::{Contents, ValueError};
+use mesh30k_store::Store;
 use mesh30k_tasks::TaskHandle;
 use mesh30k_tasks::attached::Attached;
 pub(crate) use mesh30k_tasks::{blocking, now};
@@ -27,6 +28,8 @@ pub struct Services {
     /// Starts events.
     pub arrival: ArrivalHandle,
     pub blobs: Blobs,
+    /// The node's own state.
+    pub store: Store,
     pub tasks: TaskHandle,
     pub attached: Attached,
     pub gateway: Gateway,

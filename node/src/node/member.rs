@@ -159,11 +159,12 @@ fn open_attach_service(
 
 /// Starts tasks, and the model gateway and plans that build on them.
 fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(TaskHandle, Gateway, Plans), NodeError> {
-    let mesh30k_tasks::Services { ledger, mesh, arrival, blobs, attached, identity, shutdown, .. } = &services;
+    let mesh30k_tasks::Services { ledger, mesh, arrival, blobs, store, attached, identity, shutdown, .. } = &services;
     let ledger = ledger.clone();
     let mesh = mesh.clone();
     let arrival = arrival.clone();
     let blobs = blobs.clone();
+    let store = store.clone();
     let attached = attached.clone();
     let identity = Arc::clone(identity);
     let shutdown = shutdown.clone();
@@ -175,6 +176,7 @@ fn start_work(services: mesh30k_tasks::Services, data: &DataDir) -> Result<(Task
         mesh,
         arrival,
         blobs,
+        store,
         tasks: tasks.clone(),
         attached,
         gateway: gateway.clone(),

@@ -1,5 +1,9 @@
 //! Tables, and atomic changes to them.
 
+use serde::Serialize;
+
+use crate::error::StoreError;
+
 /// A key space of the store. Its number is the first byte of its keys on disk, so it must never change. The keys that
 /// start with 0 describe the store itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +15,8 @@ pub enum Table {
     Tasks = 2,
     /// The log of the free work that is not on the ledger yet.
     FreeWork = 3,
+    /// The epoch in which the schedules of plans were last checked.
+    Schedules = 4,
 }
 
 impl Table {
@@ -31,6 +37,16 @@ impl Batch {
     /// Sets the value of a key.
     pub fn put(&mut self, table: Table, key: &[u8], value: &[u8]) {
         self.changes.push((table.key(key), Some(value.to_vec())));
+    }
+
+    /// Sets the value of a key to the JSON of `value`.
+    ///
+    /// # Errors
+    /// The value has no JSON form.
+    pub fn put_json(&mut self, table: Table, key: &[u8], value: &impl Serialize) -> Result<(), StoreError> {
+        let json = serde_json::to_vec(value).map_err(StoreError::Unencodable)?;
+        self.changes.push((table.key(key), Some(json)));
+        Ok(())
     }
 
     /// Deletes a key, if it exists.

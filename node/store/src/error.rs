@@ -26,7 +26,9 @@ pub enum StoreError {
     MisplacedRecord { number: u64 },
     #[error("its record {number} in the store cannot be decoded: {error}")]
     UndecodableRecord { number: u64, error: serde_json::Error },
-    #[error("cannot encode a record for the store: {0}")]
+    #[error("a value in the store cannot be decoded: {0}")]
+    Undecodable(serde_json::Error),
+    #[error("cannot encode a value for the store: {0}")]
     Unencodable(serde_json::Error),
     /// A new log would replace another.
     #[error("the store already has records with this id")]

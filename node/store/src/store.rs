@@ -10,6 +10,7 @@ use std::sync::Arc;
 use mesh30k_runtime::clock::monotonic_us;
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use rocksdb::{DB, ReadOptions, WriteBatch};
+use serde::de::DeserializeOwned;
 
 use crate::batch::{Batch, Table};
 use crate::database::{self, DIR, Description, Epoch};
@@ -157,6 +158,15 @@ impl Store {
     /// The disk is full or has failed.
     pub fn sync(&self) -> Result<(), StoreError> {
         self.0.sync()
+    }
+
+    /// Returns the value of a key that holds JSON.
+    ///
+    /// # Errors
+    /// The value has another type, or the store cannot be read.
+    pub fn get_json<T: DeserializeOwned>(&self, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
+        let json = self.get(table, key)?;
+        json.map(|json| serde_json::from_slice(&json)).transpose().map_err(StoreError::Undecodable)
     }
 
     /// Returns the value of a key.

@@ -51,6 +51,8 @@ pub enum StartError {
     Lane(#[from] AcceptError),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error(transparent)]
+    Tasks(#[from] crate::requester::OpenError),
 }
 
 /// A handle to the task service. Clones share the same state.

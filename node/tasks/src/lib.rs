@@ -80,6 +80,6 @@ pub use history::{History, call_log};
 pub use host::HostedPart;
 pub use machine::Machine;
 pub use mesh30k_tasks_core::queue::GpuNeed;
-pub use requester::{NewTask, Outlook, Task, TaskError, UploadError, Uploads};
+pub use requester::{NewTask, OpenError, Outlook, Task, TaskError, UploadError, Uploads};
 pub use running::RunningParts;
 pub use services::{Services, blocking, now};

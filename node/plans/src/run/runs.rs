@@ -72,6 +72,17 @@ impl Runs {
         Ok(runs)
     }
 
+    /// Marks all stored runs, so that they are paused when they are loaded. Blocks.
+    pub(crate) fn mark_outdated(data_dir: &Path) -> io::Result<()> {
+        for entry in mesh30k_files::if_present(fs::read_dir(data_dir.join("plans/runs")))?.into_iter().flatten() {
+            let dir = entry?.path();
+            if dir.is_dir() {
+                private_file::replace(&dir.join(OUTDATED_MARKER), &[]).map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Stores a run and starts it. If a run with the same id exists, returns that run instead. `why` names the approval
     /// or the policy for the audit log.
     pub(crate) async fn start(&self, id: Hash, plan: Prepared, budget: Uftns, why: String) -> Result<Run, PlanError> {

@@ -20,6 +20,7 @@ use mesh30k_plans_core::api::{ApproveRequest, InputRow, PlanDetail, PlanRow, Run
 use mesh30k_plans_core::catalog::Catalog;
 use mesh30k_plans_core::value::Value;
 use mesh30k_runtime::supervise::spawn_restarted;
+use mesh30k_store::{Batch, Table};
 use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 
 use self::policy::Policy;
@@ -33,6 +34,7 @@ use crate::services::{Services, blocking, now};
 
 /// Maximum number of the owner's plans that are checked, simulated or started at the same time.
 const OWNER_SLOTS: usize = 4;
+const EPOCH_KEY: &[u8] = b"epoch";
 /// Maximum time that a request waits for a slot.
 const SLOT_WAIT: Duration = Duration::from_secs(60);
 
@@ -54,6 +56,19 @@ struct Shared {
     approvals: Mutex<()>,
 }
 
+/// After a restore or a repair of the node's store, keeps plans from repeating what that store has forgotten.
+fn follow_epoch(services: &Services, plans: &Store) -> io::Result<()> {
+    let store = &services.store;
+    if store.get_json(Table::Schedules, EPOCH_KEY).map_err(io::Error::other)? == Some(store.epoch()) {
+        return Ok(());
+    }
+    Runs::mark_outdated(&services.data_dir)?;
+    plans.skip_due_ticks(now())?;
+    let mut batch = Batch::default();
+    batch.put_json(Table::Schedules, EPOCH_KEY, &store.epoch()).map_err(io::Error::other)?;
+    store.write(batch).map_err(io::Error::other)
+}
+
 impl Plans {
     /// Loads the stored plans, and resumes their runs and schedules.
     ///
@@ -62,7 +77,7 @@ impl Plans {
     pub fn open(services: Services) -> io::Result<Self> {
         let services = Arc::new(services);
         let store = Store::open(&services.data_dir)?;
-        store.skip_ticks_if_restored(now())?;
+        follow_epoch(&services, &store)?;
         let runs = Runs::open(Arc::clone(&services))?;
         let [owner_slots, token_slot] = [OWNER_SLOTS, 1].map(|slots| Arc::new(Semaphore::new(slots)));
         let plans = Self(Arc::new(Shared {

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
-use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX};
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_plans_core::action::Hazard;
@@ -30,8 +29,8 @@ const PROPOSALS_MAX: usize = 32;
 const TOKEN_PROPOSALS_MAX: usize = 8;
 /// Minimum number of digits of an abbreviated hash.
 const PREFIX_DIGITS_MIN: usize = 4;
-/// Why a restored schedule skips a tick.
-pub(super) const OUTDATED_REASON: &str = "it may have run after the backup was made";
+/// Why a schedule skips a tick after a restore or a repair.
+pub(super) const OUTDATED_REASON: &str = "it may have run after the backup was made, or before the store was damaged";
 
 /// A stored plan. It holds no leases, because each run takes a new snapshot of the inputs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -131,12 +130,8 @@ impl Store {
         Ok(Self { dir, folders: folders.canonicalize()?, records: Mutex::new(records) })
     }
 
-    /// After a restore, skips the tick that each schedule would catch up with. The lost node may have run it.
-    pub(super) fn skip_ticks_if_restored(&self, now: TimeMs) -> io::Result<()> {
-        let marker = self.dir.join(OUTDATED_MARKER);
-        if !marker.try_exists()? {
-            return Ok(());
-        }
+    /// Skips the tick that each schedule would catch up with.
+    pub(super) fn skip_due_ticks(&self, now: TimeMs) -> io::Result<()> {
         for record in self.all() {
             let Some(mut timetable) = record.timetable.clone() else { continue };
             let skipped = timetable.restore(now);
@@ -148,7 +143,7 @@ impl Store {
             };
             self.update(record.definition.hash, skip).map_err(io::Error::other)?;
         }
-        mesh30k_files::remove(&marker)
+        Ok(())
     }
 
     /// Returns the path of a folder that the node creates for a plan.

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt as _};
-use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::Hash;
+use mesh30k_store::StoreError;
 use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::status::TaskState;
 use tokio::time::timeout;
@@ -18,7 +18,7 @@ use super::task::Task;
 use super::tasks::Tasks;
 use crate::services::blocking;
 
-/// Number of tasks that are ended at the same time. The file system can commit their syncs together.
+/// Number of tasks that are ended at the same time. They share their syncs.
 const ENDING_MAX: usize = 32;
 /// A task that takes longer to end, for example because of a payment, ends in the background.
 const END_WAIT: Duration = Duration::from_secs(1);
@@ -58,7 +58,7 @@ fn mark(mut tasks: Vec<Task>) -> Vec<Task> {
     tasks
 }
 
-async fn end(Task(Funding { context, task }): Task) -> Result<(), JournalError> {
+async fn end(Task(Funding { context, task }): Task) -> Result<(), StoreError> {
     context.backlog.on_cancelled(task.submission.sequence);
     _ = timeout(END_WAIT, task.wait_for(TaskRecord::ended)).await;
     task.sync().await

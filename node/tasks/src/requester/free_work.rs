@@ -2,13 +2,11 @@
 //!
 //! A task never waits for the ledger here. The [`StoredOutbox`] outlasts restarts and a lost quorum.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_chain::{SubmitError, WalletError};
-use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::features::carbon::IntensitySource;
 use mesh30k_ledger::operation::{Operation, RecordFreeWork};
 use mesh30k_ledger::outcome::Outcome;
@@ -18,6 +16,7 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, NodeId, Purpose};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::energy::Energy;
+use mesh30k_store::StoreError;
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::free_work::{Change, UNSEALED};
 use mesh30k_tasks_core::status::PartRun;
@@ -57,7 +56,7 @@ pub struct FreeAnswer {
 #[derive(Debug, thiserror::Error)]
 enum SendError {
     #[error(transparent)]
-    Journal(#[from] JournalError),
+    Store(#[from] StoreError),
     #[error(transparent)]
     State(#[from] StateError),
     #[error(transparent)]
@@ -67,10 +66,11 @@ enum SendError {
 }
 
 impl FreeWork {
-    /// Loads the outbox in `dir`, and starts to send its batches.
-    pub(super) fn start(services: Arc<Services>, dir: &Path) -> Arc<Self> {
+    /// Loads the outbox, and starts to send its batches.
+    pub(super) fn start(services: Arc<Services>) -> Arc<Self> {
         let shutdown = services.shutdown.clone();
-        let free_work = Arc::new(Self { services, outbox: Mutex::new(StoredOutbox::open(dir)), added: Notify::new() });
+        let outbox = Mutex::new(StoredOutbox::open(&services.store));
+        let free_work = Arc::new(Self { services, outbox, added: Notify::new() });
         spawn("task-free-work", shutdown.run_until_cancelled_owned(Box::pin(Arc::clone(&free_work).run())));
         free_work
     }
@@ -160,15 +160,15 @@ impl FreeWork {
     }
 
     /// Returns the first batch once it is on disk with its number.
-    fn seal_first(&self, number: u64) -> Result<Option<RecordFreeWork>, JournalError> {
+    fn seal_first(&self, number: u64) -> Result<Option<RecordFreeWork>, StoreError> {
         let mut outbox = self.outbox.lock();
         if outbox.batches().front().is_some_and(|first| first.batch == UNSEALED) {
             outbox.apply(Change::Sealed(number));
         }
         let first = outbox.batches().front().copied();
-        let written = outbox.flush()?;
+        outbox.flush()?;
         drop(outbox);
-        written.sync()?;
+        self.services.store.sync()?;
         Ok(first)
     }
 

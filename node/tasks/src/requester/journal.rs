@@ -1,22 +1,15 @@
 //! A task's journal: its submission, and then its events.
 
-use std::collections::{BTreeSet, VecDeque};
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::collections::VecDeque;
 
-use mesh30k_files::journal::{Damage, Format, Journal, JournalError, OUTDATED_MARKER, Position, Reader, Unsynced};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_store::{Batch, Epoch, Log, LogReader, Store, StoreError, Table};
 use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::spec::PartSpec;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use crate::high_water_mark::HighWaterMark;
-
-/// The file name extension of journals. The rest of the name is the task's id.
-const EXTENSION: &str = "journal";
-const FORMAT: Format = Format { name: "task", version: 1 };
-/// Maximum number of parts in one record, so that a large task stays below the size limit of a record.
+/// Maximum number of parts in one record, so that a large task is not read as one huge value.
 const PARTS_PER_RECORD: usize = 128;
 
 /// An event and its time.
@@ -25,167 +18,157 @@ pub(super) type Entry = (TimeMs, Event);
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Record {
-    Submission(Box<Submission>),
-    /// Further parts of the submission. They precede all events.
+    /// The first record. `epoch` is the one that the store had then.
+    Submission {
+        epoch: Epoch,
+        parts: usize,
+        submission: Box<Submission>,
+    },
+    /// Parts of the submission. They precede all events.
     Parts(Vec<PartSpec>),
     Event(Box<Entry>),
 }
 
-/// The journal of one task.
+/// The journal of one task, which is a log in the node's store.
 #[derive(Debug)]
-pub(super) struct TaskJournal(Mutex<Writer>);
+pub(super) struct TaskJournal {
+    store: Store,
+    /// The store's epoch when the task was submitted.
+    epoch: Epoch,
+    writer: Mutex<Writer>,
+}
 
 #[derive(Debug)]
 struct Writer {
-    journal: Journal<Record>,
-    mark: Arc<HighWaterMark>,
-    /// The file `ID.outdated`, if the journal was restored, or the check before a start has found it truncated.
-    outdated_marker: Option<PathBuf>,
+    /// `None` once the journal is removed.
+    log: Option<Log>,
     /// The events that have happened but could not be written. They precede every later one, because replaying a journal
     /// with a gap could pay a part twice. A task pays for nothing while it has a backlog.
     backlog: VecDeque<Record>,
 }
 
-/// Events that survive a crash of the process, but not yet a power loss.
-#[derive(Debug)]
-pub(super) struct UnsyncedEvents {
-    unsynced: Unsynced,
-    journal_bytes: u64,
-    mark: Arc<HighWaterMark>,
-}
-
-impl UnsyncedEvents {
-    /// Waits until these and all earlier events are on disk.
-    pub(super) fn sync(&self) -> Result<(), JournalError> {
-        self.unsynced.sync()?;
-        self.mark.raise(self.journal_bytes);
-        Ok(())
-    }
-}
-
 impl Writer {
-    fn append(&mut self, records: &[Record]) -> Result<UnsyncedEvents, JournalError> {
-        self.flush()?;
-        let unsynced = self.journal.append(records)?;
-        Ok(UnsyncedEvents { unsynced, journal_bytes: self.journal.bytes(), mark: Arc::clone(&self.mark) })
-    }
-
-    fn flush(&mut self) -> Result<(), JournalError> {
+    fn append(&mut self, records: &[Record]) -> Result<(), StoreError> {
+        let log = self.log.as_mut().ok_or(StoreError::MissingRecord { number: 0 })?;
+        // One record at a time, so that a full disk does not make each event encode the whole backlog.
         while let Some(oldest) = self.backlog.front() {
-            self.journal.append(std::slice::from_ref(oldest))?;
+            log.append(std::slice::from_ref(oldest))?;
             self.backlog.pop_front();
         }
-        Ok(())
+        log.append(records)
     }
 }
 
 impl TaskJournal {
-    /// Creates a journal in `dir`. It is durable when this function returns, and never replaces another.
-    pub(super) fn create(dir: &Path, mut submission: Submission) -> Result<(Self, Submission), JournalError> {
-        let path = dir.join(format!("{}.{EXTENSION}", submission.spec.id));
+    /// Adds a new journal to `batch`, which the caller writes before it uses the journal. It never replaces another.
+    pub(super) fn stage(store: &Store, batch: &mut Batch, submission: &mut Submission) -> Result<Self, StoreError> {
+        let log = Log::unused(store, Table::Tasks, &submission.spec.id.0)?;
         // The parts are moved into the records and back, because a copy could take tens of megabytes.
-        let parts = &mut submission.spec.parts;
-        let mut further = parts.split_off(PARTS_PER_RECORD.min(parts.len())).into_iter();
-        let mut records = vec![Record::Submission(Box::new(submission.clone()))];
-        while further.len() > 0 {
-            records.push(Record::Parts(further.by_ref().take(PARTS_PER_RECORD).collect()));
+        let mut parts = std::mem::take(&mut submission.spec.parts).into_iter();
+        let epoch = store.epoch();
+        let mut records =
+            vec![Record::Submission { epoch, parts: parts.len(), submission: Box::new(submission.clone()) }];
+        while parts.len() > 0 {
+            records.push(Record::Parts(parts.by_ref().take(PARTS_PER_RECORD).collect()));
         }
-        drop(further);
-        let mark = HighWaterMark::beside(&path);
-        let journal = Journal::create(path, FORMAT, &records)?;
-        mark.raise(journal.bytes());
+        drop(parts);
+        let log = log.stage(batch, &records)?;
         for record in records {
             if let Record::Parts(parts) = record {
                 submission.spec.parts.extend(parts);
             }
         }
-        Ok((Self::new(journal, mark, None), submission))
+        Ok(Self::new(log, epoch))
+    }
+
+    /// Returns the ids of the tasks that have any record in the store.
+    pub(super) fn ids(store: &Store) -> Result<Vec<Hash>, StoreError> {
+        let ids = Log::ids(store, Table::Tasks)?;
+        Ok(ids.into_iter().filter_map(|id| id.try_into().ok()).map(Hash).collect())
     }
 
     /// Reads a journal, and folds its events into the state that `start` returns.
     pub(super) fn replay<S>(
-        path: PathBuf,
+        store: &Store,
+        id: Hash,
         start: impl FnOnce(&Submission) -> S,
         apply: impl Fn(&mut S, Entry),
-    ) -> Result<(Self, Submission, S), JournalError> {
-        let mark = HighWaterMark::beside(&path);
-        let marker = path.with_extension(OUTDATED_MARKER);
-        let outdated_marker = marker.try_exists().unwrap_or(true).then_some(marker);
-        let mut reader = Reader::open(path, FORMAT, Position::default())?;
-        let mut submission = next_submission(&mut reader)?;
-        let mut next = reader.next_record()?;
-        while let Some(Record::Parts(parts)) = next {
-            submission.spec.parts.extend(parts);
-            next = reader.next_record()?;
+    ) -> Result<(Self, Submission, S), StoreError> {
+        let mut reader = read(store, id);
+        let Record::Submission { epoch, parts, mut submission } = reader.required_record()? else {
+            return Err(reader.misplaced());
+        };
+        while submission.spec.parts.len() < parts {
+            let Record::Parts(further) = reader.required_record()? else { return Err(reader.misplaced()) };
+            submission.spec.parts.extend(further);
         }
         let mut state = start(&submission);
-        while let Some(record) = next {
-            let Record::Event(entry) = record else { return Err(reader.damaged(Damage::Misplaced)) };
+        while let Some(record) = reader.next_record()? {
+            let Record::Event(entry) = record else { return Err(reader.misplaced()) };
             apply(&mut state, *entry);
-            next = reader.next_record()?;
         }
-        Ok((Self::new(reader.into_journal()?, mark, outdated_marker), submission, state))
+        Ok((Self::new(reader.end().clone(), epoch), *submission, state))
     }
 
-    /// Reads only the first record, which may be intact in a damaged journal.
-    pub(super) fn read_submission(path: PathBuf) -> Result<Submission, JournalError> {
-        next_submission(&mut Reader::open(path, FORMAT, Position::default())?)
+    /// Reads only the submission without its parts, which may be intact in a damaged journal.
+    pub(super) fn read_submission(store: &Store, id: Hash) -> Result<Submission, StoreError> {
+        let mut reader = read(store, id);
+        match reader.required_record()? {
+            Record::Submission { submission, .. } => Ok(*submission),
+            _ => Err(reader.misplaced()),
+        }
     }
 
-    /// Appends an event. It survives a crash of the process, and after [`UnsyncedEvents::sync`] also a power loss.
-    pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<UnsyncedEvents, JournalError> {
-        self.0.lock().append(&[Record::Event(Box::new((at, event.clone())))])
+    /// Appends an event. It survives a crash of the process, and after a sync also a power loss.
+    pub(super) fn append(&self, at: TimeMs, event: &Event) -> Result<(), StoreError> {
+        self.writer.lock().append(&[Record::Event(Box::new((at, event.clone())))])
     }
 
     /// Appends an event. If that fails, the event is written before the next one.
-    pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), JournalError> {
-        let mut writer = self.0.lock();
+    pub(super) fn append_eventually(&self, at: TimeMs, event: &Event) -> Result<(), StoreError> {
+        let mut writer = self.writer.lock();
         writer.backlog.push_back(Record::Event(Box::new((at, event.clone()))));
-        writer.flush()
+        writer.append(&[])
     }
 
     /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
-    pub(super) fn sync(&self) -> Result<(), JournalError> {
-        let written = self.0.lock().append(&[])?;
-        written.sync()
+    pub(super) fn sync(&self) -> Result<(), StoreError> {
+        self.writer.lock().append(&[])?;
+        self.store.sync()
     }
 
-    /// Returns whether the journal has ever lost records that were on disk.
+    pub(super) const fn store(&self) -> &Store {
+        &self.store
+    }
+
+    /// Returns whether the journal may have lost records that were on disk, because the store was repaired or restored.
     pub(super) fn has_lost_records(&self) -> bool {
-        self.0.lock().outdated_marker.is_some()
+        self.epoch != self.store.epoch()
     }
 
+    /// Deletes the journal. Later appends fail.
     pub(super) fn remove(&self) {
-        let writer = self.0.lock();
-        writer.mark.remove();
-        if let Err(error) = writer.journal.delete() {
+        let log = self.writer.lock().log.take();
+        if let Some(mut log) = log
+            && let Err(error) = log.delete()
+        {
             tracing::warn!(%error, "cannot remove a task's journal");
-        } else if let Some(Err(error)) = writer.outdated_marker.as_ref().map(std::fs::remove_file) {
-            tracing::warn!(%error, "cannot remove the marker of a truncated journal");
         }
     }
 
-    fn new(journal: Journal<Record>, mark: HighWaterMark, outdated_marker: Option<PathBuf>) -> Self {
-        Self(Mutex::new(Writer { journal, mark: Arc::new(mark), outdated_marker, backlog: VecDeque::new() }))
+    fn new(log: Log, epoch: Epoch) -> Self {
+        let store = log.store().clone();
+        Self { store, epoch, writer: Mutex::new(Writer { log: Some(log), backlog: VecDeque::new() }) }
     }
 }
 
-/// Returns the journals among the `files` of a directory, and those of which only the marker of a loss is left.
-pub(super) fn journals_among(files: impl Iterator<Item = PathBuf>) -> BTreeSet<PathBuf> {
-    let known = files.filter(|path| path.extension().is_some_and(|it| it == EXTENSION || it == OUTDATED_MARKER));
-    known.map(|path| path.with_extension(EXTENSION)).collect()
-}
-
-fn next_submission(reader: &mut Reader<Record>) -> Result<Submission, JournalError> {
-    match reader.next_record()? {
-        Some(Record::Submission(submission)) => Ok(*submission),
-        _ => Err(reader.damaged(Damage::Missing)),
-    }
+fn read(store: &Store, id: Hash) -> LogReader {
+    Log::new(store, Table::Tasks, &id.0).read()
 }
 
 #[cfg(test)]
 pub(super) mod tests {
-    use mesh30k_ledger::types::{AccountId, Hash, NodeId, Uftns};
+    use mesh30k_ledger::types::{AccountId, NodeId, Uftns};
     use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskOptions, TaskSpec};
 
     use super::*;
@@ -220,147 +203,125 @@ pub(super) mod tests {
         Event::FeePaid(Uftns(amount))
     }
 
-    fn load(path: PathBuf) -> Result<(TaskJournal, Submission, Vec<Entry>), JournalError> {
-        TaskJournal::replay(path, |_| Vec::new(), Vec::push)
-    }
-
-    #[test]
-    fn large_task_keeps_the_order_of_its_parts() {
-        let dir = tempfile::tempdir().unwrap();
+    fn with_parts(count: usize) -> Submission {
         let stdin = mesh30k_types::blob::BlobRef::of(b"");
         let part = |index: usize| PartSpec { name: index.to_string(), stdin, args: Vec::new(), mounts: Vec::new() };
         let mut submission = submission();
-        submission.spec.parts = (0..=2 * PARTS_PER_RECORD).map(part).collect();
-        let (journal, returned) = TaskJournal::create(dir.path(), submission.clone()).unwrap();
-        journal.sync().unwrap();
-        assert_eq!(returned, submission);
-        assert_eq!(load(dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO))).unwrap().1, submission);
+        submission.spec.parts = (0..count).map(part).collect();
+        submission
+    }
+
+    /// Returns a data directory and its store, which has one journal.
+    fn stored(submission: &Submission) -> (tempfile::TempDir, Store, TaskJournal) {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        let mut batch = Batch::default();
+        let mut returned = submission.clone();
+        let journal = TaskJournal::stage(&store, &mut batch, &mut returned).unwrap();
+        assert_eq!(&returned, submission);
+        store.write(batch).unwrap();
+        (dir, store, journal)
+    }
+
+    fn restored(store: &Store) -> (tempfile::TempDir, Store) {
+        let dir = tempfile::tempdir().unwrap();
+        store.back_up_to(dir.path()).unwrap();
+        let store = Store::open(dir.path()).unwrap();
+        (dir, store)
+    }
+
+    fn load(store: &Store) -> Result<(TaskJournal, Submission, Vec<Entry>), StoreError> {
+        TaskJournal::replay(store, Hash::ZERO, |_| Vec::new(), Vec::push)
+    }
+
+    /// Replaces the JSON of a record, or deletes the record.
+    fn harm(store: &Store, number: usize, change: impl FnOnce(String) -> Option<String>) {
+        let (key, json) = store.scan(Table::Tasks, &[]).nth(number).unwrap().unwrap();
+        let mut batch = Batch::default();
+        match change(String::from_utf8(json).unwrap()) {
+            Some(json) => batch.put(Table::Tasks, &key, json.as_bytes()),
+            None => batch.delete(Table::Tasks, &key),
+        }
+        store.write(batch).unwrap();
+    }
+
+    #[test]
+    fn large_task_keeps_the_order_of_its_parts_and_needs_all_of_them() {
+        let submission = with_parts(2 * PARTS_PER_RECORD + 1);
+        let (_dir, store, _) = stored(&submission);
+        assert_eq!(load(&store).unwrap().1, submission);
+        harm(&store, 3, |_| None);
+        assert!(matches!(load(&store), Err(StoreError::MissingRecord { number: 3 })));
     }
 
     #[test]
     fn failed_write_leaves_no_gap() {
-        let dir = tempfile::tempdir().unwrap();
         let at = TimeMs(1);
-        let journal = TaskJournal::create(dir.path(), submission()).unwrap().0;
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let away = dir.path().join("away");
-        std::fs::rename(&path, &away).unwrap();
+        let (_dir, store, journal) = stored(&submission());
+        let log = journal.writer.lock().log.take();
         journal.append_eventually(at, &fee(1)).unwrap_err();
         journal.append(at, &fee(2)).unwrap_err();
-        std::fs::rename(&away, &path).unwrap();
+        journal.writer.lock().log = log;
         journal.append(at, &fee(3)).unwrap();
-        assert_eq!(load(path).unwrap().2, [(at, fee(1)), (at, fee(3))]);
+        assert_eq!(load(&store).unwrap().2, [(at, fee(1)), (at, fee(3))]);
     }
 
     #[test]
-    fn torn_payment_is_dropped_but_a_damaged_one_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let submission = submission();
+    fn journal_with_a_gap_is_listed_as_damaged_and_keeps_its_id() {
+        let mut submission = submission();
         let at = submission.at;
-        let journal = TaskJournal::create(dir.path(), submission.clone()).unwrap().0;
+        let payer = submission.payer;
+        let (_dir, store, journal) = stored(&submission);
         journal.append(at, &fee(1)).unwrap();
         journal.append(at, &fee(2)).unwrap();
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let text = std::fs::read_to_string(&path).unwrap();
-
-        std::fs::write(&path, &text[..text.len() - 2]).unwrap();
-        load(path.clone()).unwrap().0.append(at, &fee(3)).unwrap();
-        let (_, read, events) = load(path.clone()).unwrap();
-        assert_eq!(read, submission);
-        assert_eq!(events, [(at, fee(1)), (at, fee(3))]);
-
-        let damaged = text.replacen("fee_paid", "fee_pain", 1);
-        std::fs::write(&path, &damaged).unwrap();
-        assert!(matches!(load(path.clone()), Err(JournalError::Damaged { record: 2, .. })));
-        TaskJournal::create(dir.path(), submission.clone()).unwrap_err();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), damaged);
-
         let listed = || {
-            let error = load(path.clone()).unwrap_err();
-            let task = DamagedTask::new(&path, &error, submission.payer, TimeMs(9)).unwrap();
+            assert_eq!(TaskJournal::ids(&store).unwrap(), [Hash::ZERO]);
+            let task = DamagedTask::new(&store, Hash::ZERO, &load(&store).unwrap_err(), payer, TimeMs(9));
+            assert!(task.refusal().to_string().contains("may be paid already"));
             (task.status.created, task.token)
         };
+        harm(&store, 1, |_| None);
         assert_eq!(listed(), (at, Some(Hash::of(b"ana"))));
-        std::fs::write(&path, text.replacen("label", "libel", 1)).unwrap();
+        harm(&store, 0, |_| None);
         assert_eq!(listed(), (TimeMs(9), None), "only the owner sees a task whose token is unknown");
+        let staged = TaskJournal::stage(&store, &mut Batch::default(), &mut submission);
+        assert!(matches!(staged, Err(StoreError::Exists)));
     }
 
     #[test]
-    fn intact_event_or_journal_of_a_later_version_is_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let first = serde_json::to_string(&Record::Submission(Box::new(submission()))).unwrap();
-        let known = serde_json::to_string(&Record::Event(Box::new((TimeMs(1), fee(1))))).unwrap();
-        let unknown = known.replace("fee_paid", "fee_waived");
-        let load_with = |format: Format, event: &str| {
-            let records = [first.as_str(), event].map(|text| serde_json::from_str::<serde_json::Value>(text).unwrap());
-            Journal::create(path.clone(), format, records.as_slice()).unwrap();
-            let loaded = load(path.clone()).map(|(_, _, events)| events);
-            std::fs::remove_file(&path).unwrap();
-            loaded
-        };
-        assert_eq!(load_with(FORMAT, &known).unwrap(), [(TimeMs(1), fee(1))]);
-        let loaded = load_with(FORMAT, &unknown);
-        assert!(matches!(loaded, Err(JournalError::Damaged { damage: Damage::Undecodable(_), .. })), "{loaded:?}");
-        let loaded = load_with(Format { version: FORMAT.version + 1, ..FORMAT }, &known);
-        assert!(matches!(loaded, Err(JournalError::OtherFormat { .. })), "{loaded:?}");
-    }
-
-    #[test]
-    fn mark_covers_only_synced_events_and_is_removed_with_the_journal() {
-        let dir = tempfile::tempdir().unwrap();
-        let journal = TaskJournal::create(dir.path(), submission()).unwrap().0;
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let mark = path.with_extension(HighWaterMark::EXTENSION);
-        let is_covered = || HighWaterMark::read(&mark).unwrap() == Some(path.metadata().unwrap().len());
-        assert!(is_covered());
+    fn intact_event_of_a_later_version_is_refused() {
+        let (_dir, store, journal) = stored(&submission());
         journal.append(TimeMs(1), &fee(1)).unwrap();
-        assert!(!is_covered());
-        journal.sync().unwrap();
-        assert!(is_covered());
-        let late = journal.append(TimeMs(1), &fee(2)).unwrap();
+        harm(&store, 1, |json| Some(json.replace("fee_paid", "fee_waived")));
+        assert!(matches!(load(&store), Err(StoreError::UndecodableRecord { number: 1, .. })));
+    }
+
+    #[test]
+    fn late_event_does_not_bring_a_removed_journal_back() {
+        let (_dir, store, journal) = stored(&submission());
         journal.remove();
-        late.sync().unwrap();
-        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
+        journal.append_eventually(TimeMs(1), &fee(1)).unwrap_err();
+        assert!(TaskJournal::ids(&store).unwrap().is_empty());
     }
 
     #[test]
     fn task_with_lost_records_may_not_pay_even_after_a_retry() {
-        let dir = tempfile::tempdir().unwrap();
-        TaskJournal::create(dir.path(), submission()).unwrap();
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let read = || StoredTask::read(path.clone()).unwrap();
-        read().check_may_pay().unwrap();
-        std::fs::write(path.with_extension(OUTDATED_MARKER), "").unwrap();
-        read().log(Event::Retried { max_cost: None, mandate: None, failed: false });
-        read().check_may_pay().unwrap_err();
+        let (dir, store, _) = stored(&submission());
+        let read = |store: &Store| StoredTask::read(store, dir.path(), Hash::ZERO).unwrap();
+        read(&store).check_may_pay().unwrap();
+        let (_copy, store) = restored(&store);
+        read(&store).log(Event::Retried { max_cost: None, mandate: None, failed: false });
+        read(&store).check_may_pay().unwrap_err();
     }
 
     #[test]
     fn part_of_a_truncated_at_most_once_task_may_have_started() {
-        let dir = tempfile::tempdir().unwrap();
-        let stdin = mesh30k_types::blob::BlobRef::of(b"pay");
-        let mut submission = submission();
+        let mut submission = with_parts(1);
         submission.spec.options.at_most_once = true;
-        submission.spec.parts = vec![PartSpec { name: "a".to_owned(), stdin, args: Vec::new(), mounts: Vec::new() }];
-        TaskJournal::create(dir.path(), submission).unwrap();
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let read = || StoredTask::read(path.clone()).unwrap();
-        assert!(read().sent().is_empty());
-        std::fs::write(path.with_extension(OUTDATED_MARKER), "").unwrap();
-        assert!(read().sent().contains(&0));
-        read().journal.remove();
-        assert_eq!(dir.path().read_dir().unwrap().count(), 0);
-    }
-
-    #[test]
-    fn task_whose_journal_is_lost_is_listed_as_damaged() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join(format!("{}.{EXTENSION}", Hash::ZERO));
-        let files = [path.with_extension(OUTDATED_MARKER), dir.path().join("other.json")];
-        assert_eq!(journals_among(files.into_iter()), BTreeSet::from([path.clone()]));
-        let error = load(path.clone()).unwrap_err();
-        let task = DamagedTask::new(&path, &error, submission().payer, TimeMs(9)).unwrap();
-        assert!(task.refusal().to_string().contains("may be paid already"));
+        let (dir, store, _) = stored(&submission);
+        let read = |store: &Store| StoredTask::read(store, dir.path(), Hash::ZERO).unwrap();
+        assert!(read(&store).sent().is_empty());
+        let (_copy, store) = restored(&store);
+        assert!(read(&store).sent().contains(&0));
     }
 }

@@ -59,5 +59,6 @@ pub use outlook::Outlook;
 pub(crate) use pool::PoolView;
 pub use submission::AGENT_RATE_FACTOR;
 pub use task::Task;
+pub use tasks::OpenError;
 pub(crate) use tasks::Tasks;
 pub use uploads::{UploadError, Uploads};

@@ -49,7 +49,7 @@ impl RetainedTasks {
                 tasks.iter().map(describe).collect()
             });
             let forgotten = sweep(&mut retention, retained.await, is_owner, size, monotonic());
-            // Each deletion waits for the disk, and there may be thousands.
+            // Each deletion reads its journal, and there may be thousands.
             spawn("task-retention", Arc::clone(self).forget(forgotten));
         }
         retention.admit(token, size).map_err(|full| TaskError::Unavailable(full.to_string()))

@@ -10,7 +10,7 @@ use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_types::failure::Failure;
 
-/// The directory of these files, beside the journals.
+/// The directory of these files. They are not in the store, which keeps deleted values for a while.
 const DIR: &str = "secrets";
 
 /// The location of one task's secrets. All its operations block.
@@ -18,8 +18,8 @@ const DIR: &str = "secrets";
 pub(super) struct SecretFile(PathBuf);
 
 impl SecretFile {
-    pub(super) fn new(journal_dir: &Path, task: Hash) -> Self {
-        Self(journal_dir.join(DIR).join(task.to_string()))
+    pub(super) fn new(tasks_dir: &Path, task: Hash) -> Self {
+        Self(tasks_dir.join(DIR).join(task.to_string()))
     }
 
     /// Stores the secrets with a new salt, unless there are none.
@@ -53,14 +53,14 @@ impl SecretFile {
     }
 
     /// Removes what a crash has left behind: everything but the files of the `open` tasks.
-    pub(super) fn sweep(journal_dir: &Path, open: impl Iterator<Item = Hash>) -> Result<(), FileError> {
-        let dir = journal_dir.join(DIR);
+    pub(super) fn sweep(tasks_dir: &Path, open: impl Iterator<Item = Hash>) -> Result<(), FileError> {
+        let dir = tasks_dir.join(DIR);
         let unreadable = |error| FileError::unreadable(&dir, error);
         let entries = match fs::read_dir(&dir) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
             entries => entries.map_err(unreadable)?,
         };
-        let needed: BTreeSet<_> = open.map(|task| Self::new(journal_dir, task).0).collect();
+        let needed: BTreeSet<_> = open.map(|task| Self::new(tasks_dir, task).0).collect();
         for entry in entries {
             let path = entry.map_err(unreadable)?.path();
             if !needed.contains(&path) {

@@ -1,13 +1,13 @@
 //! A task's record together with its journal and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_blobs::Lease;
-use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, NodeId, SpanMs};
+use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
 use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
@@ -50,22 +50,21 @@ pub(super) struct StoredTask {
 }
 
 impl StoredTask {
-    /// Stores a new task in `dir`. Its journal and its submission keep only the names of its secrets.
-    pub(super) fn create(dir: &Path, mut submission: Submission) -> Result<Self, Failure> {
+    /// Stores a new task durably. The values of its secrets go to a file in `dir`, and the store gets only their names.
+    pub(super) fn create(store: &Store, dir: &Path, mut submission: Submission) -> Result<Self, Failure> {
         let secret_file = SecretFile::new(dir, submission.spec.id);
         let secrets = submission.spec.options.secrets.take_values();
         let written = secret_file.write(secrets).map_err(|error| Failure::internal(error.to_string()));
-        let create = |()| TaskJournal::create(dir, submission).map_err(|error| Failure::internal(error.to_string()));
-        let (journal, submission) = written.and_then(create).inspect_err(|_| secret_file.remove())?;
+        let create = |()| create_journal(store, &mut submission).map_err(|error| Failure::internal(error.to_string()));
+        let journal = written.and_then(create).inspect_err(|_| secret_file.remove())?;
         let record = TaskRecord::new(&submission);
         Ok(Self::new(dir, journal, submission, record, BTreeSet::new()))
     }
 
-    pub(super) fn read(path: PathBuf) -> Result<Self, JournalError> {
-        let dir = path.with_file_name("");
+    pub(super) fn read(store: &Store, dir: &Path, id: Hash) -> Result<Self, StoreError> {
         let start = |submission: &Submission| (TaskRecord::new(submission), BTreeSet::new());
         let (journal, submission, (record, mut sent)) =
-            TaskJournal::replay(path, start, |(record, sent), (at, event)| {
+            TaskJournal::replay(store, id, start, |(record, sent), (at, event)| {
                 match &event {
                     Event::Sending { part } => _ = sent.insert(*part),
                     Event::NotStarted { part, .. } => _ = sent.remove(part),
@@ -77,7 +76,7 @@ impl StoredTask {
         if submission.spec.options.at_most_once && journal.has_lost_records() {
             sent.extend((0..=u32::MAX).take(submission.spec.parts.len()));
         }
-        Ok(Self::new(&dir, journal, submission, record, sent))
+        Ok(Self::new(dir, journal, submission, record, sent))
     }
 
     fn new(dir: &Path, journal: TaskJournal, submission: Submission, record: TaskRecord, sent: BTreeSet<u32>) -> Self {
@@ -154,8 +153,8 @@ impl StoredTask {
     pub(super) fn check_may_pay(&self) -> Result<(), Failure> {
         if self.journal.has_lost_records() {
             return Err(Failure::declined(
-                "the task's journal was truncated or restored from a backup, so its parts may be paid already, and it \
-                 pays no more hosts; submit the remaining parts as a new task",
+                "the node's store was repaired or restored from a backup, so the task's parts may be paid already, and \
+                 it pays no more hosts; submit the remaining parts as a new task",
             ));
         }
         Ok(())
@@ -290,16 +289,17 @@ impl StoredTask {
     }
 
     /// Applies an event only once it is on disk.
-    pub(super) async fn log_durably(&self, event: Event) -> Result<(), JournalError> {
+    pub(super) async fn log_durably(&self, event: Event) -> Result<(), StoreError> {
         let at = now();
-        let written = self.journal.append(at, &event)?;
-        blocking(move || written.sync()).await?;
+        self.journal.append(at, &event)?;
+        let store = self.journal.store().clone();
+        blocking(move || store.sync()).await?;
         self.change(|record| record.apply(at, event));
         Ok(())
     }
 
     /// Waits until all events so far are on disk. Concurrent callers share one sync (group commit).
-    pub(super) async fn sync(self: &Arc<Self>) -> Result<(), JournalError> {
+    pub(super) async fn sync(self: &Arc<Self>) -> Result<(), StoreError> {
         let wanted = *self.version.borrow();
         let mut synced = self.synced.lock().await;
         if *synced < wanted {
@@ -332,6 +332,15 @@ impl StoredTask {
         self.notify();
         value
     }
+}
+
+fn create_journal(store: &Store, submission: &mut Submission) -> Result<TaskJournal, StoreError> {
+    let mut batch = Batch::default();
+    let journal = TaskJournal::stage(store, &mut batch, submission)?;
+    store.write(batch)?;
+    // A task that was refused must not start after a restart.
+    store.sync().inspect_err(|_| journal.remove())?;
+    Ok(journal)
 }
 
 impl Owner for StoredTask {

@@ -1,7 +1,7 @@
 //! All tasks of this node: accepts new ones, and resumes stored ones.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
+use std::fs::DirBuilder;
 use std::ops::RangeInclusive;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
@@ -13,6 +13,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::rejection::HOW_TO_GET_FUNDS;
 use mesh30k_ledger::types::{Hash, Skill, Uftns};
 use mesh30k_runtime::private_file::FileError;
+use mesh30k_store::StoreError;
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::spec::{AgentQuery, Program, TaskSpec};
@@ -26,7 +27,7 @@ use super::context::Context;
 use super::damaged_task::DamagedTask;
 use super::error::TaskError;
 use super::free_work::FreeWork;
-use super::journal::journals_among;
+use super::journal::TaskJournal;
 use super::memory::Memory;
 use super::new_task::NewTask;
 use super::resume::{protect_blobs, resume, start_backlog};
@@ -47,6 +48,15 @@ use crate::wire::HostOffer;
 /// Maximum number of unfinished programs of a token without job rights.
 const PROGRAMS_MAX: usize = 32;
 
+/// Why the stored tasks cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    #[error(transparent)]
+    File(#[from] FileError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 /// The tasks of this node.
 pub(crate) struct Tasks {
     context: Arc<Context>,
@@ -60,17 +70,16 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Loads the journals in `dir`, and resumes the tasks that are not settled.
+    /// Loads the stored tasks, and resumes those that are not settled. `dir` has their secrets.
     pub(crate) fn open(
         services: Arc<Services>,
         executor: Arc<Executor>,
         verifier: Arc<Verifier>,
         dir: &Path,
-    ) -> Result<Self, FileError> {
-        let entries = DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| fs::read_dir(dir));
-        let paths = entries.map_err(|error| FileError::unwritten(dir, error))?.flatten().map(|entry| entry.path());
+    ) -> Result<Self, OpenError> {
+        DirBuilder::new().recursive(true).mode(0o700).create(dir).map_err(|error| FileError::unwritten(dir, error))?;
         let memory = Memory::open(dir)?;
-        let free_work = FreeWork::start(Arc::clone(&services), dir);
+        let free_work = FreeWork::start(Arc::clone(&services));
         let (backlog, commands) = BacklogHandle::new();
         let uploads = Uploads::open(&services);
         let context = Arc::new(Context {
@@ -89,17 +98,17 @@ impl Tasks {
         let mut damaged = BTreeMap::new();
         let mut idle = Vec::new();
         let mut next_sequence = 0;
-        for path in journals_among(paths) {
-            match StoredTask::read(path.clone()) {
+        let store = &context.services.store;
+        for id in TaskJournal::ids(store)? {
+            match StoredTask::read(store, dir, id) {
                 Ok(stored) => {
                     next_sequence = stored.submission.sequence.saturating_add(1).max(next_sequence);
                     let task = Task::new(&context, stored);
                     tasks.insert(task.0.task.id(), task);
                 }
                 Err(error) => {
-                    tracing::error!(%error, "cannot resume a task");
-                    let task = DamagedTask::new(&path, &error, context.services.account(), now());
-                    damaged.extend(task.map(|task| (task.status.id, task)));
+                    tracing::error!(task = %id.short(), %error, "cannot resume a task");
+                    damaged.insert(id, DamagedTask::new(store, id, &error, context.services.account(), now()));
                 }
             }
         }
@@ -191,12 +200,13 @@ impl Tasks {
         let admission = self.context.backlog.admit(&submission, inputs)?;
         submission.sequence = self.next_sequence.fetch_add(1, Ordering::Relaxed);
         let dir = self.dir.clone();
+        let store = self.context.services.store.clone();
         let tokens = self.context.services.tokens.clone();
         let charge = submission.token;
         let id = submission.spec.id;
         let stored = blocking(move || {
             charge.map_or(Ok(()), |(token, amount)| tokens.charge_task(token, id, amount))?;
-            match StoredTask::create(&dir, submission) {
+            match StoredTask::create(&store, &dir, submission) {
                 Ok(stored) => Ok(stored),
                 Err(error) => {
                     charge.map_or(Ok(()), |(token, _)| tokens.settle_task(token, id, Uftns::ZERO))?;

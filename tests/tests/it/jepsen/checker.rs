@@ -125,7 +125,7 @@ impl Checker<'_> {
             self.report(Anomaly::FalseAccusation, format!("{name} says that {accused_hosts} hosts lied"));
         }
         // A truncated journal may have forgotten a payment or an escrow.
-        let has_journal = !self.was_damaged(node, Duration::ZERO, |file| file.contains(&task.to_string()));
+        let has_journal = !self.was_damaged(node, Duration::ZERO, is_in_store);
         if is_settled && has_journal && (billed_uftns != paid_uftns || locked_uftns > 0) {
             let amounts = format!("{billed_uftns} uFTNS billed, {paid_uftns} paid and {locked_uftns} locked");
             self.report(Anomaly::Money, format!("{name} is settled with {amounts}"));
@@ -185,12 +185,16 @@ impl Checker<'_> {
 /// Returns whether a file may have the only copy of a request's data. The ledger is replicated, so it never counts.
 fn may_hold(file: &str, workload: Workload, id: &str) -> bool {
     match workload {
-        Workload::Wasi | Workload::Native => file.contains(id) || file.starts_with("blobs/"),
-        Workload::Plan => file.contains(id) || file.starts_with("blobs/") || file.starts_with("tasks/"),
+        Workload::Wasi | Workload::Native => is_in_store(file) || file.starts_with("blobs/"),
+        Workload::Plan => file.contains(id) || file.starts_with("blobs/") || is_in_store(file),
         Workload::Model => file.starts_with("conversations/"),
         Workload::Blob => file.contains(id),
         _ => false,
     }
+}
+
+fn is_in_store(file: &str) -> bool {
+    file.starts_with("store/")
 }
 
 fn expected_result(request: &Request, answer: &str) -> String {

@@ -71,18 +71,22 @@ fn full_queue_refuses_tasks_until_some_are_cancelled() {
 fn full_disk_refuses_a_task_and_keeps_the_others() {
     let mut ana = started("ana", "init", "lab --native-jobs none");
     ana.node = None;
-    let journals = ana.shell.home().join("data/mesh30k/lab/tasks");
-    let disk = SmallDisk::over(&journals);
+    let store = ana.shell.home().join("data/mesh30k/lab/store");
+    let disk = SmallDisk::over(&store);
     restart(&mut ana);
     let blocker = occupy_all_cores(&ana);
     let queued = ok(&ana, "mesh30k run --detach -- echo kept");
     disk.fill();
-    fs::write(journals.join("rest"), vec![0_u8; 64 << 20]).unwrap_err();
-    exits(&ana, MESH_FAILED, "mesh30k run --detach -- true", &["was not accepted", "No space left"]);
+    fs::write(store.join("rest"), vec![0_u8; 64 << 20]).unwrap_err();
+    // A small task could fit into the last page of the write-ahead log.
+    let large = "mesh30k run --detach --array 1-999 -- true {index}";
+    exits(&ana, MESH_FAILED, large, &["was not accepted", "No space left"]);
 
+    // The store accepts writes again without a restart.
     disk.make_room();
+    ok(&ana, "mesh30k run --detach -- true");
     restart(&mut ana);
-    assert_eq!(ana.api().tasks().unwrap().len(), 2);
+    assert_eq!(ana.api().tasks().unwrap().len(), 3);
     ok(&ana, &format!("mesh30k task cancel {blocker}"));
     assert_eq!(ok(&ana, &format!("mesh30k task wait {queued}")), "kept");
 }

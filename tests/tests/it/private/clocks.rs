@@ -5,6 +5,7 @@ use std::fs;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::clock::FakeClock;
+use mesh30k_tests::store::{snapshot, task_journal};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use super::Member;
@@ -111,7 +112,7 @@ fn call_can_be_retried_after_the_ledger_has_deleted_its_escrow() {
     ana.node = None;
     fs::write(gate.with_extension("open"), "").unwrap();
     wait_until("the release is signed", OUTCOME_TIMEOUT, || {
-        let journal = fs::read_to_string(ben.dir().join(format!("tasks/{task}.journal"))).unwrap();
+        let journal = task_journal(&snapshot(&ben.dir()), &task);
         if journal.contains("release_signed") { Ok(()) } else { Err(journal) }
     });
     ben.node = None;

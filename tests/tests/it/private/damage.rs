@@ -161,6 +161,9 @@ fn damage_each_file(member: Member) {
                 let is_named = scene.said().contains(path.file_name().unwrap().to_str().unwrap());
                 assert!(is_named || fs::read(&path).is_ok_and(|now| now == before), "{case}: {}", scene.said());
             }
+            if has_data && ["store/log", "store/sst", "store/CURRENT"].contains(&kind.as_str()) {
+                assert!(scene.said().contains("the store was damaged"), "{case}: {}", scene.said());
+            }
             scene.stop();
         }
     }
@@ -332,6 +335,15 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
         if said.contains("run the task again") { Ok(said) } else { Err(said) }
     });
     assert!(!said.contains("keeps the task"), "{said}");
+}
+
+#[test]
+fn only_member_reports_a_deleted_store_and_keeps_its_tokens_and_schedules() {
+    let mut scene = Scene::new(Member::init("ana"));
+    scene.member.node = None;
+    fs::remove_dir_all(scene.member.dir().join("store")).unwrap();
+    scene.restart("the loss of the store");
+    scene.member.prints("status", "the store was damaged");
 }
 
 #[test]

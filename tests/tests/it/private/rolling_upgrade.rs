@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
 
 use mesh30k_p2p::MAX_STRIKES;
+use mesh30k_store::Store;
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::program::program;
+use mesh30k_tests::store::{snapshot, task_journal};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use parking_lot::Mutex;
 
@@ -20,6 +22,8 @@ const OLD: &str = env!("CARGO_PKG_VERSION");
 const NEW: &str = "0.2.0";
 /// The redo log of the migration, in the data directory.
 const DRAFT: &str = "migration-2.part";
+/// A file that every store has.
+const STORE_FILE: &str = "store/CURRENT";
 const NEWER_DATA: &str = "has data format 2, but this program supports formats up to 1";
 /// An agent that reads a path, and answers once that file exists. It also ends if the test's files are deleted.
 const GATE: &str = r#"read -r gate
@@ -43,8 +47,8 @@ impl Task {
         assert_eq!(shell.run_ok(&format!("task wait {}", self.id)), self.output);
     }
 
-    fn journal(&self) -> String {
-        format!("tasks/{}.journal", self.id)
+    fn journal(&self, store: &Store) -> String {
+        task_journal(store, &self.id)
     }
 }
 
@@ -149,22 +153,22 @@ fn kill_during_migration(member: &Member, next: &Path, unfinished: &Task) {
         // Dropping the process sends SIGKILL.
         shell.start(&["join"]).wait_for("The migration has paused");
     };
-    let journal = member.dir().join(unfinished.journal());
-    let original = fs::read(&journal).unwrap();
+    let store_file = member.dir().join(STORE_FILE);
+    let original = unfinished.journal(&snapshot(&member.dir()));
 
     // The new files are written, but not committed, so the old binary may still use the directory.
     kill_at(&format!("{DRAFT}/obsolete"));
-    assert_eq!(fs::read(&journal).unwrap(), original);
+    assert_eq!(unfinished.journal(&snapshot(&member.dir())), original);
     Shell::new(member.shell.home()).run_ok("node identity");
 
-    // The old journal is deleted, and the new one is not in its place yet.
-    kill_at(&unfinished.journal());
-    assert!(!journal.exists());
+    // The old store is being deleted, and the new one is not in its place yet.
+    kill_at(STORE_FILE);
+    assert!(!store_file.exists());
     assert_old_binary_refuses(member);
 
     // The new files are being moved.
-    kill_at(&unfinished.journal());
-    assert!(journal.exists() && member.dir().join(DRAFT).exists());
+    kill_at(STORE_FILE);
+    assert!(store_file.exists() && member.dir().join(DRAFT).exists());
     assert_old_binary_refuses(member);
 }
 
@@ -178,8 +182,9 @@ fn check_data(member: &Member, token: &str, tasks: &[Task]) {
     assert_eq!(guest.run_ok(&command), "guest");
 
     let done = member.shell.run_ok("task list --state done --json");
+    let store = snapshot(&member.dir());
     for task in tasks {
-        assert!(read(&task.journal()).starts_with("mesh30k-journal/1 task/2\n"), "{}", task.id);
+        assert!(task.journal(&store).starts_with(r#"[{"submitted":"#), "{}", task.id);
         assert!(done.contains(&task.id), "{} is not in {done}", task.id);
     }
     assert_eq!(member.shell.run_ok(&format!("task result {}", tasks[0].id)), tasks[0].output);

@@ -8,6 +8,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Hash;
 use mesh30k_tests::audit::Audit;
 use mesh30k_tests::mesh::{RETURN_MAX, TestMesh};
+use mesh30k_tests::store::write_ahead_log;
 use mesh30k_tests::tasks::{sandbox_workers, submit, toolbox_task};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use rustix::process::{Signal, kill_process};
@@ -42,11 +43,10 @@ fn task_with_a_truncated_journal_does_not_pay_again() {
     let task = start(&mesh, &["once".to_owned()]);
     assert_eq!(owner(&mesh).wait_task(&task).unwrap().state, TaskState::Done);
     assert!(mesh.stop(REQUESTER));
-    let journal = mesh.node(REQUESTER).data_dir.join(format!("tasks/{task}.journal"));
-    let text = fs::read_to_string(&journal).unwrap();
-    fs::write(&journal, &text[..text.find(r#"{"accepted":"#).unwrap()]).unwrap();
-    // The fault test covers the check that writes this marker.
-    fs::write(journal.with_extension("outdated"), "").unwrap();
+    let log = write_ahead_log(&mesh.node(REQUESTER).data_dir);
+    let bytes = fs::read(&log).unwrap();
+    let accepted = br#"{"accepted":"#;
+    fs::write(&log, &bytes[..bytes.windows(accepted.len()).position(|it| it == accepted).unwrap()]).unwrap();
     mesh.restart(REQUESTER);
     mesh.wait_caught_up(REQUESTER, HOSTS[0]);
 

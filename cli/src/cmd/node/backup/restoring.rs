@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use mesh30k_config::{Layers, datadir};
-use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_files::{Access, TEMPORARY_SUFFIX, if_present};
 use mesh30k_keys::keystore::SealedReader;
 use mesh30k_ledger::types::{NetworkKind, TimeMs};
@@ -20,7 +19,6 @@ use super::archive::{self, Manifest, STORE_ID_FILE};
 use super::grants::{self, Grant};
 use crate::claim;
 use crate::confirm::is_confirmed;
-use crate::damage::RUNS_DIR;
 use crate::exit::{RefusedError, UsageError};
 use crate::files::read_if_present;
 use crate::joined::JoinedNode;
@@ -28,8 +26,6 @@ use crate::node_dir::NodeDir;
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
-
-const PLANS_DIR: &str = "plans/stored";
 
 pub(crate) fn restore(
     session: &Session,
@@ -123,22 +119,7 @@ fn complete(dir: &Path, manifest: &Manifest, is_alone: bool) -> Result<()> {
     if is_alone {
         mesh30k_files::create(&dir.join(datadir::ONLY_MEMBER_MARKER), &[], Access::Owner)?;
     }
-    mark_outdated(dir)?;
     Ok(mesh30k_files::create(&dir.join(datadir::CONFIG_FILE), manifest.config.as_bytes(), Access::Owner)?)
-}
-
-/// Marks the runs, schedules and tasks in `data_dir`, because the lost node may have continued them after the backup.
-fn mark_outdated(data_dir: &Path) -> io::Result<()> {
-    let runs = if_present(entries(&data_dir.join(RUNS_DIR)))?;
-    let schedules = data_dir.join(PLANS_DIR);
-    for dir in runs.iter().flatten().chain([&schedules]).filter(|dir| dir.is_dir()) {
-        mesh30k_files::replace(&dir.join(OUTDATED_MARKER), &[], Access::Owner)?;
-    }
-    let tasks = if_present(entries(&data_dir.join("tasks")))?;
-    for journal in tasks.iter().flatten().filter(|path| path.extension().is_some_and(|it| it == "journal")) {
-        mesh30k_files::replace(&journal.with_extension(OUTDATED_MARKER), &[], Access::Owner)?;
-    }
-    Ok(())
 }
 
 /// Fills a new or empty directory. A failure leaves it empty.
@@ -188,15 +169,6 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use super::*;
-
-    #[test]
-    fn restored_task_is_marked_as_outdated() {
-        let disk = tempfile::tempdir().unwrap();
-        fs::create_dir(disk.path().join("tasks")).unwrap();
-        fs::write(disk.path().join("tasks/a.journal"), "").unwrap();
-        mark_outdated(disk.path()).unwrap();
-        assert!(disk.path().join("tasks/a.outdated").exists());
-    }
 
     #[test]
     fn failed_restore_can_be_repeated() {

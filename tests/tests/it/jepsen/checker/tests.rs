@@ -152,10 +152,10 @@ fn damage_excuses_only_the_loss_of_what_the_file_held() {
             run.reads("task", result);
         });
     };
-    after_damage(&[], 1, "tasks/5f0c.journal", Err("damaged"));
-    after_damage(&[Anomaly::WrongResult], 1, "tasks/5f0c.journal", Ok("task.0\n"));
-    after_damage(&[Anomaly::Lost], 1, "tasks/81c2.journal", Err("damaged"));
-    after_damage(&[Anomaly::Lost], 2, "tasks/5f0c.journal", Err("damaged"));
+    after_damage(&[], 1, "store/000012.log", Err("damaged"));
+    after_damage(&[Anomaly::WrongResult], 1, "store/000012.log", Ok("task.0\n"));
+    after_damage(&[Anomaly::Lost], 1, "db/000012.log", Err("damaged"));
+    after_damage(&[Anomaly::Lost], 2, "store/000012.log", Err("damaged"));
 }
 
 #[test]
