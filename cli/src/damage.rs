@@ -2,7 +2,7 @@
 //!
 //! Small files have spare copies. Journals have none, and a truncated one looks like the result of a crash. So a node
 //! that stops cleanly leaves an inventory of their sizes, and the next start names each one that has shrunk.
-//! After a crash, the high-water marks of conversations give the sizes. Runs check their own marks.
+//! After a crash, runs check their own marks.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -28,9 +28,7 @@ const LOCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const INVENTORY_FILE: &str = "spare.d/inventory.json";
 const RUNS_DIR: &str = "plans/runs";
 /// The directories that the inventory covers.
-const INVENTORIED: [&str; 2] = ["conversations", RUNS_DIR];
-/// The directories whose journals have a high-water mark in bytes.
-const MARKED: [&str; 1] = ["conversations"];
+const INVENTORIED: [&str; 1] = [RUNS_DIR];
 
 /// File sizes in bytes, by path in the data directory.
 type Inventory = BTreeMap<PathBuf, u64>;
@@ -135,34 +133,12 @@ fn is_mark(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == HighWaterMark::EXTENSION)
 }
 
-/// Returns the sizes up to which the journals were synced.
-fn read_marks(dir: &Path) -> io::Result<Inventory> {
-    let mut sizes = Inventory::new();
-    for folder in MARKED {
-        for entry in if_present(fs::read_dir(dir.join(folder)))?.into_iter().flatten() {
-            let name = Path::new(folder).join(entry?.file_name());
-            if is_mark(&name)
-                && let Some(bytes) = HighWaterMark::read(&dir.join(&name))?
-            {
-                sizes.insert(name.with_extension("journal"), bytes);
-            }
-        }
-    }
-    Ok(sizes)
-}
-
 /// Reports the files that have shrunk, and deletes the inventory, which a running node makes obsolete.
 fn check_inventory(dir: &Path) -> io::Result<()> {
     let path = dir.join(INVENTORY_FILE);
-    let mut inventory = read_marks(dir)?;
+    let mut inventory = Inventory::new();
     match if_present(fs::read(&path))?.map(|bytes| serde_json::from_slice::<Inventory>(&bytes)) {
-        Some(Ok(sizes)) => {
-            for (name, bytes) in sizes {
-                // The mark is greater if the journal was truncated while the node ran.
-                let known_bytes = inventory.entry(name).or_default();
-                *known_bytes = bytes.max(*known_bytes);
-            }
-        }
+        Some(Ok(sizes)) => inventory = sizes,
         Some(Err(_)) => note(format_args!("Warning: {} is damaged, so some sizes were not checked.", path.display())),
         None => {}
     }
@@ -177,10 +153,6 @@ fn check_inventory(dir: &Path) -> io::Result<()> {
         losses::record(dir, &loss);
         if name.starts_with(RUNS_DIR) {
             if_present(mesh30k_files::replace(&dir.join(name).with_file_name(OUTDATED_MARKER), &[], Access::Owner))?;
-        } else {
-            let file = dir.join(&name);
-            // Otherwise each start would report the loss again.
-            HighWaterMark::beside(&file).remove();
         }
     }
     if_present(fs::remove_file(path)).map(drop)
@@ -203,21 +175,6 @@ mod tests {
             check_inventory(dir.path()).unwrap();
             assert_eq!(losses::warning(dir.path()).is_some(), is_lost);
             assert_eq!(run.join(OUTDATED_MARKER).exists(), is_lost);
-        }
-    }
-
-    #[test]
-    fn journal_that_is_truncated_after_a_crash_is_reported_once() {
-        for folder in MARKED {
-            let dir = tempfile::tempdir().unwrap();
-            fs::create_dir(dir.path().join(folder)).unwrap();
-            let journal = dir.path().join(folder).join("1.journal");
-            HighWaterMark::beside(&journal).raise(4);
-            for (content, is_reported) in [("a\nb\nc", false), ("a\nb\n", false), ("a\n", true), ("a\n", false)] {
-                fs::write(&journal, content).unwrap();
-                check_inventory(dir.path()).unwrap();
-                assert_eq!(fs::remove_file(dir.path().join(losses::FILE)).is_ok(), is_reported);
-            }
         }
     }
 

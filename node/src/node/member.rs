@@ -46,8 +46,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::NodeError;
 
-/// The directory of the conversations' transcripts, in the data directory.
-const CONVERSATIONS_DIR: &str = "conversations";
 /// The working directories of native jobs, in the data directory.
 const JOBS_DIR: &str = "jobs";
 /// The cached environments of native jobs, in the data directory.
@@ -105,7 +103,7 @@ pub(super) async fn start_member(
         mesh: mesh.clone(),
         arrival: arrival.clone(),
         blobs: blobs.clone(),
-        store,
+        store: store.clone(),
         sandbox,
         native,
         environments,
@@ -133,7 +131,7 @@ pub(super) async fn start_member(
         tasks,
         gateway,
         serving,
-        conversations: ConversationStore::new(data.path().join(CONVERSATIONS_DIR)),
+        conversations: ConversationStore::new(store),
         plans,
         conflicts,
         attached,

@@ -17,6 +17,8 @@ pub enum Table {
     FreeWork = 3,
     /// The epoch in which the schedules of plans were last checked.
     Schedules = 4,
+    /// One log for each conversation.
+    Conversations = 5,
 }
 
 impl Table {

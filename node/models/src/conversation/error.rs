@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use mesh30k_files::journal::JournalError;
+use mesh30k_store::StoreError;
 use mesh30k_types::failure::Failure;
 
 /// Why a request about a conversation was refused. Each variant has a complete message.
@@ -29,12 +29,12 @@ pub enum ConversationError {
     #[error("cannot read a message of the conversation: {0}")]
     Message(#[source] serde_json::Error),
     /// The transcript is damaged, or cannot be read or written.
-    #[error(transparent)]
-    Transcript(Arc<JournalError>),
+    #[error("cannot use the transcript: {0}")]
+    Transcript(Arc<StoreError>),
 }
 
-impl From<JournalError> for ConversationError {
-    fn from(error: JournalError) -> Self {
+impl From<StoreError> for ConversationError {
+    fn from(error: StoreError) -> Self {
         Self::Transcript(Arc::new(error))
     }
 }

@@ -187,7 +187,7 @@ fn may_hold(file: &str, workload: Workload, id: &str) -> bool {
     match workload {
         Workload::Wasi | Workload::Native => is_in_store(file) || file.starts_with("blobs/"),
         Workload::Plan => file.contains(id) || file.starts_with("blobs/") || is_in_store(file),
-        Workload::Model => file.starts_with("conversations/"),
+        Workload::Model => is_in_store(file),
         Workload::Blob => file.contains(id),
         _ => false,
     }

@@ -11,6 +11,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_tests::cli::{Background, Shell};
 use mesh30k_tests::guide;
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::store::write_ahead_log;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::{Value, json};
 
@@ -137,7 +138,7 @@ fn prompts(server: &StandIn) -> Vec<Vec<Value>> {
     bodies.map(|body| body["messages"].as_array().unwrap().clone()).collect()
 }
 
-/// Kills the requester while a model and an agent answer, and leaves a torn line in each transcript.
+/// Kills the requester while a model and an agent answer, and leaves a torn record in its store.
 fn crash_in_mid_turn(setup: &mut Setup) {
     let shell = setup.shell(REQUESTER);
     let runs = setup.shell(3).home().join("runs");
@@ -149,15 +150,9 @@ fn crash_in_mid_turn(setup: &mut Setup) {
     let before = changes(&setup.node(), "long");
     setup.mesh.kill(REQUESTER);
     assert_eq!([model.ended().code, agent.ended().code], [Some(3); 2]);
-    let folder = setup.mesh.node(REQUESTER).data_dir.join("conversations");
-    for file in fs::read_dir(folder).unwrap() {
-        fs::File::options()
-            .append(true)
-            .open(file.unwrap().path())
-            .unwrap()
-            .write_all(br#"00000090 0123456789abcdef {"at":17"#)
-            .unwrap();
-    }
+    let log = write_ahead_log(&setup.mesh.node(REQUESTER).data_dir);
+    // A checksum, a length of 144 bytes and the type of a whole record, and then only the start of that record.
+    fs::File::options().append(true).open(log).unwrap().write_all(b"0123\x90\x00\x01{\"at\":17").unwrap();
     setup.mesh.restart(REQUESTER);
     setup.mesh.wait_caught_up(REQUESTER, 1);
     wait_for_servers(&setup.node(), "qwen3", 1);

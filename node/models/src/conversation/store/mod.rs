@@ -1,15 +1,14 @@
 //! The conversations of a node, and the lock that allows one turn at a time.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
-use std::{fs, io};
 
 use mesh30k_api::conversations::{Change, ConversationRow, Partner, TranscriptEntry};
-use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{TimeMs, Uftns};
 use mesh30k_runtime::clock;
-use mesh30k_tasks::{HighWaterMark, gate};
+use mesh30k_store::{Log, LogReader, Store, StoreError, Table};
+use mesh30k_tasks::gate;
 use mesh30k_tokens::TokenId;
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
@@ -29,32 +28,28 @@ const SHARED_CONVERSATIONS_MAX: usize = CONVERSATIONS_MAX / 4 * 3;
 const TRANSCRIPT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of requests that wait for one conversation's current turn.
 const WAITING_MAX: usize = 4;
-const EXTENSION: &str = "journal";
-const FORMAT: Format = Format { name: "conversation", version: 2 };
-
-type Transcript = Journal<TranscriptEntry>;
 
 /// The conversations by id.
 #[derive(Default)]
 struct Slots {
     readable: BTreeMap<AgentName, Arc<Slot>>,
-    /// The transcripts that cannot be read. Their files are kept, and their names cannot be used again.
+    /// The transcripts that cannot be read. Their names cannot be used again until they are deleted.
     unreadable: BTreeMap<AgentName, Unreadable>,
     quota: Quota,
 }
 
 struct Unreadable {
-    error: Arc<JournalError>,
+    error: Arc<StoreError>,
     /// The state after the first entry, if that entry is intact.
     created: Option<Conversation>,
 }
 
-/// The conversations in one directory. They are read on first use. Clones share the same state.
+/// The conversations in the node's store. They are read on first use. Clones share the same state.
 ///
 /// In all methods, `token` is the caller's spending token, or `None` for the node's owner.
 #[derive(Clone)]
 pub struct ConversationStore {
-    folder: Arc<Path>,
+    store: Store,
     slots: Arc<Mutex<Option<Slots>>>,
     pub(super) open_answers: OpenAnswers,
 }
@@ -62,9 +57,7 @@ pub struct ConversationStore {
 struct Slot {
     state: Mutex<Arc<Conversation>>,
     /// `None` once the conversation is deleted. Only blocking threads lock it.
-    transcript: Mutex<Option<Transcript>>,
-    path: PathBuf,
-    mark: HighWaterMark,
+    transcript: Mutex<Option<Log>>,
     quota: Quota,
     turn: Arc<tokio::sync::Mutex<()>>,
     waiting: Semaphore,
@@ -78,16 +71,16 @@ pub(super) struct Locked {
 }
 
 impl ConversationStore {
-    /// Returns the store in `folder`, which is created on first use.
+    /// Returns the conversations in `store`.
     #[must_use]
-    pub fn new(folder: PathBuf) -> Self {
-        Self { folder: folder.into(), slots: Arc::default(), open_answers: OpenAnswers::default() }
+    pub fn new(store: Store) -> Self {
+        Self { store, slots: Arc::default(), open_answers: OpenAnswers::default() }
     }
 
     /// Lists the conversations that the caller may see, most recently used first.
     ///
     /// # Errors
-    /// Fails if the directory cannot be read.
+    /// Fails if the store cannot be read.
     pub async fn list(&self, token: Option<TokenId>) -> Result<Vec<ConversationRow>, ConversationError> {
         self.with_slots(move |slots| {
             let is_visible = |creator: Option<TokenId>| token.is_none() || creator == token;
@@ -112,7 +105,7 @@ impl ConversationStore {
     /// Returns the JSON of each [`TranscriptEntry`], oldest first. Parsed, it could take a hundred times its size.
     ///
     /// # Errors
-    /// Fails if the caller has no such conversation, or its file cannot be read.
+    /// Fails if the caller has no such conversation, or the store cannot be read.
     pub async fn transcript(
         &self,
         token: Option<TokenId>,
@@ -122,23 +115,20 @@ impl ConversationStore {
         blocking(move || slot.read(name)).await
     }
 
-    /// Deletes a conversation and its transcript, after its current turn.
+    /// Deletes a conversation and its transcript, after its current turn. It may be damaged.
     ///
     /// # Errors
-    /// Fails if the caller has no such conversation, or its file cannot be deleted.
+    /// Fails if the caller has no such conversation, or the store cannot be written.
     pub async fn delete(&self, token: Option<TokenId>, name: AgentName) -> Result<(), ConversationError> {
-        let locked = self.lock(token, name, None).await?;
-        self.with_slots(move |slots| {
-            let mut transcript = locked.slot.transcript.lock();
-            locked.slot.mark.remove();
-            transcript.as_ref().ok_or_else(|| not_found(name))?.delete()?;
-            *transcript = None;
-            let state = locked.slot.state();
-            slots.quota.remove(state.token, state.name);
-            slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
-            Ok(())
-        })
-        .await
+        let store = self.store.clone();
+        let deleted = match self.lock(token, name, None).await {
+            Ok(locked) => self.with_slots(move |slots| delete_readable(slots, &locked)).await?,
+            Err(ConversationError::Transcript(_)) => {
+                self.with_slots(move |slots| delete_unreadable(slots, &store, token, name)).await?
+            }
+            Err(error) => return Err(error),
+        };
+        blocking(move || Ok(deleted.purge()?)).await
     }
 
     /// Waits for the current turn to end. A missing conversation is created if `partners` is given.
@@ -148,9 +138,9 @@ impl ConversationStore {
         name: AgentName,
         partners: Option<Vec<Partner>>,
     ) -> Result<Locked, ConversationError> {
-        let folder = Arc::clone(&self.folder);
+        let store = self.store.clone();
         let slot = self.with_slots(move |slots| match (find(slots, token, name), partners) {
-            (Err(ConversationError::NotFound(_)), Some(partners)) => create(slots, &folder, token, name, partners),
+            (Err(ConversationError::NotFound(_)), Some(partners)) => create(slots, &store, token, name, partners),
             (found, _) => found,
         });
         let slot = slot.await?;
@@ -172,27 +162,18 @@ impl ConversationStore {
         let store = self.clone();
         blocking(move || match &mut *store.slots.lock() {
             Some(slots) => work(slots),
-            empty => work(empty.insert(load(&store.folder)?)),
+            empty => work(empty.insert(load(&store.store)?)),
         })
         .await
     }
 }
 
 impl Slot {
-    fn new(state: Conversation, transcript: Transcript, path: &Path, quota: Quota) -> Arc<Self> {
+    fn new(state: Conversation, transcript: Log, quota: Quota) -> Arc<Self> {
         quota.set(state.token, state.name, transcript.bytes());
         let state = Mutex::new(Arc::new(state));
         let transcript = Mutex::new(Some(transcript));
-        let mark = HighWaterMark::beside(path);
-        Arc::new(Self {
-            state,
-            transcript,
-            path: path.to_owned(),
-            mark,
-            quota,
-            turn: Arc::default(),
-            waiting: Semaphore::new(WAITING_MAX),
-        })
+        Arc::new(Self { state, transcript, quota, turn: Arc::default(), waiting: Semaphore::new(WAITING_MAX) })
     }
 
     fn state(&self) -> Arc<Conversation> {
@@ -202,17 +183,11 @@ impl Slot {
     /// Reads the transcript's entries without parsing them. Blocks.
     fn read(&self, name: AgentName) -> Result<Vec<Box<RawValue>>, ConversationError> {
         let transcript = self.transcript.lock();
-        let written_bytes = transcript.as_ref().ok_or_else(|| not_found(name))?.bytes();
-        let mut reader = Reader::<Box<RawValue>>::open(self.path.clone(), FORMAT, Position::default())?;
-        let mut entries = Vec::new();
-        while let Some(entry) = reader.next_record()? {
-            entries.push(entry);
-        }
-        let missing = reader.damaged(Damage::Missing);
-        if reader.into_journal()?.bytes() < written_bytes {
-            return Err(missing.into());
-        }
-        Ok(entries)
+        let end = transcript.as_ref().ok_or_else(|| not_found(name))?;
+        let state = self.state();
+        let mut reader = empty_transcript(end.store(), id_of(state.token, state.name)).read();
+        let entries: Result<_, StoreError> = (0..end.records()).map(|_| reader.required_record()).collect();
+        Ok(entries?)
     }
 }
 
@@ -276,15 +251,16 @@ impl Locked {
             if is_limited {
                 slot.quota.reserve(token, name, json_bytes(&entries)?)?;
             }
-            let appended = transcript.append_durably(&entries);
+            let appended = transcript.append(&entries);
             slot.quota.set(token, name, transcript.bytes());
             appended?;
-            slot.mark.raise(transcript.bytes());
+            // If the sync fails, the store still has the entries, and the state must agree with it.
+            let synced = transcript.store().sync();
             let mut state = slot.state.lock();
             for entry in entries.iter() {
                 Arc::make_mut(&mut state).apply(entry);
             }
-            Ok(())
+            Ok(synced?)
         })
         .await
     }
@@ -302,7 +278,7 @@ fn find(slots: &Slots, token: Option<TokenId>, name: AgentName) -> Result<Arc<Sl
 
 fn create(
     slots: &mut Slots,
-    folder: &Path,
+    store: &Store,
     token: Option<TokenId>,
     name: AgentName,
     partners: Vec<Partner>,
@@ -322,56 +298,77 @@ fn create(
     }
     let id = id_of(token, name);
     let first = entry(Change::Created { name, token, partners });
-    let path = folder.join(format!("{id}.{EXTENSION}"));
-    let transcript = Transcript::create(path.clone(), FORMAT, std::slice::from_ref(&first))?;
-    let bytes = transcript.bytes();
-    let slot =
-        Slot::new(Conversation::new(&first).ok_or_else(|| not_found(name))?, transcript, &path, slots.quota.clone());
-    slot.mark.raise(bytes);
+    let state = Conversation::new(&first).ok_or_else(|| not_found(name))?;
+    let mut transcript = empty_transcript(store, id);
+    transcript.append(std::slice::from_ref(&first))?;
+    let slot = Slot::new(state, transcript, slots.quota.clone());
     slots.readable.insert(id, Arc::clone(&slot));
+    store.sync()?;
     Ok(slot)
 }
 
-/// Replays all transcripts. A file that cannot be used is left alone, and does not affect the others.
-fn load(folder: &Path) -> io::Result<Slots> {
-    fs::create_dir_all(folder)?;
-    folder.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())?;
+/// Returns the transcript, which is now empty.
+fn delete_readable(slots: &mut Slots, locked: &Locked) -> Result<Log, ConversationError> {
+    let state = locked.state();
+    let mut transcript = locked.slot.transcript.lock();
+    let mut deleted = transcript.clone().ok_or_else(|| not_found(state.name))?;
+    deleted.delete()?;
+    *transcript = None;
+    slots.quota.remove(state.token, state.name);
+    slots.readable.retain(|_, slot| !Arc::ptr_eq(slot, &locked.slot));
+    Ok(deleted)
+}
+
+/// Like [`delete_readable`], for a conversation that [`find`] reports as damaged.
+fn delete_unreadable(
+    slots: &mut Slots,
+    store: &Store,
+    token: Option<TokenId>,
+    name: AgentName,
+) -> Result<Log, ConversationError> {
+    let mut ids = [id_of(token, name)].into_iter().chain(token.is_none().then_some(name));
+    let id = ids.find(|id| slots.unreadable.contains_key(id)).ok_or_else(|| not_found(name))?;
+    let mut deleted = empty_transcript(store, id);
+    deleted.delete()?;
+    slots.unreadable.remove(&id);
+    Ok(deleted)
+}
+
+fn empty_transcript(store: &Store, id: AgentName) -> Log {
+    Log::new(store, Table::Conversations, id.as_str().as_bytes())
+}
+
+/// Replays all transcripts. One that cannot be used is left alone, and does not affect the others.
+fn load(store: &Store) -> Result<Slots, StoreError> {
     let mut slots = Slots::default();
-    for file in fs::read_dir(folder)? {
-        let path = file?.path();
-        if path.extension().is_none_or(|extension| extension != EXTENSION) {
-            continue;
-        }
-        match replay(path.clone()) {
-            Ok((state, transcript)) => {
-                let id = id_of(state.token, state.name);
-                slots.readable.insert(id, Slot::new(state, transcript, &path, slots.quota.clone()));
-            }
+    for id in Log::ids(store, Table::Conversations)? {
+        let Ok(id) = String::from_utf8_lossy(&id).parse::<AgentName>() else { continue };
+        match replay(store, id) {
+            Ok((state, transcript)) => _ = slots.readable.insert(id, Slot::new(state, transcript, slots.quota.clone())),
             Err(error) => {
-                tracing::error!(%error, "cannot load a conversation");
-                let id = path.file_stem().and_then(|stem| stem.to_str()?.parse::<AgentName>().ok());
-                let created = replay_first(path).ok().map(|(state, _)| state);
-                slots.unreadable.extend(id.map(|id| (id, Unreadable { error: Arc::new(error), created })));
+                tracing::error!(%id, %error, "cannot load a conversation");
+                let created = replay_first(store, id).ok().map(|(state, _)| state);
+                slots.unreadable.insert(id, Unreadable { error: Arc::new(error), created });
             }
         }
     }
     Ok(slots)
 }
 
-fn replay_first(path: PathBuf) -> Result<(Conversation, Reader<TranscriptEntry>), JournalError> {
-    let mut reader = Reader::<TranscriptEntry>::open(path, FORMAT, Position::default())?;
-    let first = reader.next_record()?.ok_or_else(|| reader.damaged(Damage::Missing))?;
-    let mut state = Conversation::new(&first).ok_or_else(|| reader.damaged(Damage::Misplaced))?;
+fn replay_first(store: &Store, id: AgentName) -> Result<(Conversation, LogReader), StoreError> {
+    let mut reader = empty_transcript(store, id).read();
+    let first: TranscriptEntry = reader.required_record()?;
+    let mut state = Conversation::new(&first).ok_or_else(|| reader.misplaced())?;
     state.apply(&first);
     Ok((state, reader))
 }
 
-fn replay(path: PathBuf) -> Result<(Conversation, Transcript), JournalError> {
-    let (mut state, mut reader) = replay_first(path)?;
-    while let Some(entry) = reader.next_record()? {
+fn replay(store: &Store, id: AgentName) -> Result<(Conversation, Log), StoreError> {
+    let (mut state, mut reader) = replay_first(store, id)?;
+    while let Some(entry) = reader.next_record::<TranscriptEntry>()? {
         state.apply(&entry);
     }
-    Ok((state, reader.into_journal()?))
+    Ok((state, reader.end().clone()))
 }
 
 fn entry(change: Change) -> TranscriptEntry {

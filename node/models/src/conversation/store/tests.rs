@@ -4,23 +4,29 @@ use mesh30k_ledger::types::Hash;
 use super::*;
 use crate::conversation::quota::TOKEN_BYTES_MAX;
 
+fn open() -> (tempfile::TempDir, Store) {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    (dir, store)
+}
+
 async fn start(store: &ConversationStore, token: Option<TokenId>, name: &str) -> Result<Locked, ConversationError> {
     store.lock(token, name.parse().unwrap(), Some(vec![Partner::Model { name: "m".into() }])).await
 }
 
 #[tokio::test]
 async fn tokens_have_their_own_names_and_limits() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk.clone());
     let ana = Some(Hash::of(b"a"));
     let bob = Some(Hash::of(b"b"));
     for number in 0..CONVERSATIONS_PER_TOKEN_MAX {
         start(&store, ana, &number.to_string()).await.unwrap();
     }
     assert!(matches!(start(&store, ana, "more").await, Err(ConversationError::Limit(_))));
-    fs::write(folder.path().join("damaged.journal"), "{\n").unwrap();
+    empty_transcript(&disk, "damaged".parse().unwrap()).append(&["not an entry"]).unwrap();
 
-    let store = ConversationStore::new(folder.path().into());
+    let store = ConversationStore::new(disk);
     let row = store.list(ana).await.unwrap().remove(0);
     assert!(store.list(bob).await.unwrap().is_empty());
     assert!(store.row(bob, row.name).await.is_err() && store.row(bob, row.id).await.is_err());
@@ -30,8 +36,8 @@ async fn tokens_have_their_own_names_and_limits() {
 
 #[tokio::test]
 async fn tokens_leave_room_for_the_owner() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk);
     for number in 0..SHARED_CONVERSATIONS_MAX {
         start(&store, Some(Hash([number as u8; 32])), "a").await.unwrap();
     }
@@ -40,31 +46,32 @@ async fn tokens_leave_room_for_the_owner() {
 }
 
 #[tokio::test]
-async fn damaged_transcript_is_reported_and_kept() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+async fn damaged_transcript_is_reported_and_kept_until_it_is_deleted() {
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk.clone());
     start(&store, None, "intact").await.unwrap();
     start(&store, None, "harmed").await.unwrap();
-    let path = folder.path().join(format!("{}.{EXTENSION}", id_of(None, "harmed".parse().unwrap())));
-    let damaged = fs::read_to_string(&path).unwrap().replace("harmed", "farmed");
-    fs::write(&path, &damaged).unwrap();
+    let transcript = empty_transcript(&disk, id_of(None, "harmed".parse().unwrap()));
+    transcript.clone().replace(&["not an entry"]).unwrap();
 
-    let store = ConversationStore::new(folder.path().into());
+    let store = ConversationStore::new(disk);
     assert!(matches!(start(&store, None, "harmed").await, Err(ConversationError::Transcript(_))));
     let rows = store.list(None).await.unwrap();
     assert_eq!(rows.iter().map(|row| row.damage.is_some()).collect::<Vec<_>>(), [false, true]);
-    assert_eq!(fs::read_to_string(&path).unwrap(), damaged);
+    assert_eq!(transcript.read().remaining_records::<String>().unwrap(), ["not an entry"]);
+    store.delete(None, "harmed".parse().unwrap()).await.unwrap();
+    start(&store, None, "harmed").await.unwrap();
 }
 
 #[tokio::test]
 async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
-    let folder = tempfile::tempdir().unwrap();
+    let (_dir, disk) = open();
     let ana = Some(Hash::of(b"a"));
-    let row = start(&ConversationStore::new(folder.path().into()), ana, "harmed").await.unwrap().state().row();
-    let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
-    fs::write(&path, fs::read_to_string(&path).unwrap() + "not a record\n").unwrap();
+    let locked = start(&ConversationStore::new(disk.clone()), ana, "harmed").await.unwrap();
+    let row = locked.state().row();
+    locked.slot.transcript.lock().as_mut().unwrap().append(&["not an entry"]).unwrap();
 
-    let store = ConversationStore::new(folder.path().into());
+    let store = ConversationStore::new(disk);
     let listed = store.list(ana).await.unwrap().remove(0);
     assert!(listed.name == row.name && listed.damage.is_some(), "{listed:?}");
     assert_eq!(store.list(Some(Hash::of(b"b"))).await.unwrap(), []);
@@ -72,8 +79,8 @@ async fn damaged_conversation_is_listed_by_name_for_its_own_token() {
 
 #[tokio::test]
 async fn waiting_for_a_turn_is_bounded() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk);
     let running = start(&store, None, "a").await.unwrap();
     let requests = (0..=WAITING_MAX).map(|_| start(&store, None, "a").map(|locked| locked.map(drop)).boxed());
     let (first, _, waiting) = futures::future::select_all(requests).await;
@@ -83,40 +90,36 @@ async fn waiting_for_a_turn_is_bounded() {
 }
 
 #[tokio::test]
-async fn transcript_has_a_mark_until_it_is_deleted() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
-    let row = start(&store, None, "a").await.unwrap().state().row();
-    let path = folder.path().join(format!("{}.{EXTENSION}", row.id));
-    let mark = path.with_extension(HighWaterMark::EXTENSION);
-    assert_eq!(HighWaterMark::read(&mark).unwrap(), Some(path.metadata().unwrap().len()));
-    store.delete(None, row.name).await.unwrap();
-    assert!(!mark.exists());
+async fn deleted_conversation_is_gone_after_a_restart() {
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk.clone());
+    let name = start(&store, None, "a").await.unwrap().state().name;
+    store.delete(None, name).await.unwrap();
+    assert_eq!(ConversationStore::new(disk).list(None).await.unwrap(), []);
 }
 
 #[tokio::test]
 async fn transcript_is_returned_unparsed_unless_it_has_lost_entries() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk.clone());
     let locked = start(&store, None, "a").await.unwrap();
     let name = locked.state().name;
-    let created = fs::read(&locked.slot.path).unwrap();
     locked.record(Change::Delivered).await.unwrap();
     let entries = store.transcript(None, name).await.unwrap();
     assert_eq!(serde_json::from_str::<TranscriptEntry>(entries[1].get()).unwrap().change, Change::Delivered);
-    fs::write(&locked.slot.path, created).unwrap();
+    empty_transcript(&disk, id_of(None, name)).replace(&entries[..1]).unwrap();
     assert!(matches!(store.transcript(None, name).await, Err(ConversationError::Transcript(_))));
 }
 
 #[tokio::test]
 async fn transcripts_of_a_token_share_a_quota() {
-    let folder = tempfile::tempdir().unwrap();
+    let (_dir, disk) = open();
     let ana = Some(Hash::of(b"a"));
     let instruct = |bytes: u64| vec![Change::Instructed { text: "x".repeat(bytes as usize) }];
-    let store = ConversationStore::new(folder.path().into());
+    let store = ConversationStore::new(disk.clone());
     start(&store, ana, "a").await.unwrap().accept(instruct(20_000)).await.unwrap();
 
-    let store = ConversationStore::new(folder.path().into());
+    let store = ConversationStore::new(disk);
     let second = start(&store, ana, "b").await.unwrap();
     second.slot.quota.set(ana, "large".parse().unwrap(), TOKEN_BYTES_MAX - 30_000);
     assert!(matches!(second.accept(instruct(20_000)).await, Err(ConversationError::Limit(_))));
@@ -127,8 +130,8 @@ async fn transcripts_of_a_token_share_a_quota() {
 
 #[tokio::test]
 async fn lists_and_rows_wait_for_a_read_permit() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = ConversationStore::new(folder.path().into());
+    let (_dir, disk) = open();
+    let store = ConversationStore::new(disk);
     let name = start(&store, None, "a").await.unwrap().state().name;
     let limits = gate::Gate::default();
     let (finish, finished) = tokio::sync::watch::channel(());
