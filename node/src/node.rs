@@ -160,12 +160,13 @@ impl Node {
         let identity = load_identity(config, &data)?;
         let metrics = Metrics::new()?;
         // Bind before joining, so that a port conflict does not waste a registration.
-        let (listener, starting, access) = open_api(config, &data, &genesis, &identity)?;
+        let (listener, starting, hosts) = open_api(config)?;
         let disk = open_disk(&data, &config.node)?;
         let store_id = Hash(data.store_id());
         let kv = open_database(config, &data, &genesis, &identity)?;
         // The ledger's database comes first, because it starts RocksDB's threads at a low priority.
         let store = tokio::task::block_in_place(|| Store::open(data.path()))?;
+        let access = api_access(config, &listener, hosts, &data, &store, &genesis, &identity)?;
         starting.step("reading the ledger and its log");
         let mut base = BaseServices::start(BaseServicesParts {
             network: network_config(config, &genesis, identity.transport()?, &store_id, &contacts)?,
@@ -302,21 +303,32 @@ fn exclusion(ledger: &LedgerHandle) -> NodeError {
     if ledger.trust().branch().is_ledger_abandoned() { NodeError::LostFork(chain) } else { NodeError::Removed(chain) }
 }
 
-/// Binds the API's address, loads its tokens, and reports the startup progress there.
-fn open_api(
+/// Binds the API's address, and reports the startup progress there.
+fn open_api(config: &Config) -> Result<(std::net::TcpListener, Starting, AllowedHosts), NodeError> {
+    let listener = bind("api.listen", config.api.listen)?;
+    let hosts = AllowedHosts { hosts: config.api.allowed_hosts.clone(), origins: config.api.allowed_origins.clone() };
+    let starting = Starting::serve(&listener, hosts.clone(), "opening the database");
+    Ok((listener, starting.map_err(|source| unusable_api(config, source))?, hosts))
+}
+
+/// Loads the API's tokens.
+fn api_access(
     config: &Config,
+    listener: &std::net::TcpListener,
+    hosts: AllowedHosts,
     data: &DataDir,
+    store: &Store,
     genesis: &Genesis,
     identity: &NodeIdentity,
-) -> Result<(std::net::TcpListener, Starting, ApiAccess), NodeError> {
-    let unusable = |source| ListenError::Refused { key: "api.listen", address: config.api.listen, source };
-    let listener = bind("api.listen", config.api.listen)?;
-    let address = listener.local_addr().map_err(unusable)?;
-    let hosts = AllowedHosts { hosts: config.api.allowed_hosts.clone(), origins: config.api.allowed_origins.clone() };
-    let tokens = Tokens::open(&data.attached(), address)?;
+) -> Result<ApiAccess, NodeError> {
+    let address = listener.local_addr().map_err(|source| unusable_api(config, source))?;
+    let tokens = Tokens::open(&data.attached(), store.clone(), address)?;
     let member_key = genesis.kind().is_membership_closed().then(|| Arc::new(identity.account()));
-    let starting = Starting::serve(&listener, hosts.clone(), "opening the database").map_err(unusable)?;
-    Ok((listener, starting, ApiAccess { address, hosts, tokens, member_key }))
+    Ok(ApiAccess { address, hosts, tokens, member_key })
+}
+
+fn unusable_api(config: &Config, source: std::io::Error) -> ListenError {
+    ListenError::Refused { key: "api.listen", address: config.api.listen, source }
 }
 
 /// Loads the keys, and makes spare copies of them and of the other small files.

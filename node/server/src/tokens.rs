@@ -75,7 +75,7 @@ impl From<TokenError> for ApiError {
             TokenError::Unknown => Self::not_found(sentence(&error)),
             TokenError::Taken(_) | TokenError::TooMany => Self::conflict(sentence(&error)),
             TokenError::Limit { .. } => Self::refused(sentence(&error)),
-            TokenError::Randomness(_) | TokenError::File(_) => Self::internal(&error),
+            TokenError::Randomness(_) | TokenError::File(_) | TokenError::Store(_) => Self::internal(&error),
         }
     }
 }

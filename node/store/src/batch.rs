@@ -19,6 +19,8 @@ pub enum Table {
     Schedules = 4,
     /// One log for each conversation.
     Conversations = 5,
+    /// What each spending token has spent.
+    Spending = 6,
 }
 
 impl Table {

@@ -3,6 +3,9 @@
 //! A login token lets a browser use the dashboard until it expires. A spending token can spend from the node's account,
 //! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
 //! A spending token with job rights stands for a person, who may also upload files and submit tasks.
+//!
+//! What a token has spent changes with every paid call, and is in the node's store. The tokens themselves are
+//! credentials, and are in a file with a spare copy, so that damage to the store cannot undo a revocation.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 
 use std::collections::BTreeMap;
@@ -16,6 +19,7 @@ use mesh30k_api::tokens::{
 use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
 use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_store::{Batch, Store, StoreError, Table};
 use mesh30k_types::agent_name::AgentName;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -38,25 +42,45 @@ pub type TokenId = Hash;
 #[derive(Clone, Serialize, Deserialize)]
 struct Spender {
     #[serde(flatten)]
-    row: TokenRow,
+    grant: TokenRequest,
+    #[serde(skip)]
+    spending: Spending,
+}
+
+/// The part of a spending token that is in the store.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Spending {
+    spent_uftns: Uftns,
     /// The advance charges of unsettled tasks, by task id. They are part of the amount spent.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     advances: BTreeMap<Hash, Uftns>,
 }
 
 impl Spender {
-    const fn new(TokenRequest { name, limit_uftns, jobs, model_calls }: TokenRequest) -> Self {
-        Self {
-            row: TokenRow { name, limit_uftns, spent_uftns: Uftns::ZERO, jobs, model_calls },
-            advances: BTreeMap::new(),
-        }
+    fn new(grant: TokenRequest) -> Self {
+        let spending = Spending::default();
+        Self { grant, spending }
+    }
+
+    const fn row(&self) -> TokenRow {
+        let TokenRequest { name, limit_uftns, jobs, model_calls } = self.grant;
+        TokenRow { name, limit_uftns, spent_uftns: self.spending.spent_uftns, jobs, model_calls }
+    }
+
+    fn charge(&mut self, wanted: Uftns) -> Result<(), TokenError> {
+        self.spending.spent_uftns = spent_after(&self.row(), wanted)?;
+        Ok(())
+    }
+}
+
+impl Spending {
+    const fn refund(&mut self, amount: Uftns) {
+        self.spent_uftns = Uftns(self.spent_uftns.0.saturating_sub(amount.0));
     }
 
     /// Refunds a task's advance, less what the task has cost. A repetition has no effect.
     fn settle(&mut self, task: &Hash, cost: Uftns) {
         if let Some(advance) = self.advances.remove(task) {
-            let unspent = advance.0.saturating_sub(cost.0);
-            self.row.spent_uftns = Uftns(self.row.spent_uftns.0.saturating_sub(unspent));
+            self.refund(Uftns(advance.0.saturating_sub(cost.0)));
         }
     }
 }
@@ -83,12 +107,15 @@ pub enum TokenError {
     Randomness(getrandom::Error),
     #[error(transparent)]
     File(#[from] FileError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// The node's owner, login and spending tokens. Agent tokens are stored separately. Clones share the same state.
 #[derive(Clone)]
 pub struct Tokens {
     folder: PathBuf,
+    store: Store,
     owner: TokenId,
     spenders: Arc<Mutex<Spenders>>,
     /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not held during a write.
@@ -128,13 +155,30 @@ fn spent_after(row: &TokenRow, wanted: Uftns) -> Result<Uftns, TokenError> {
     })
 }
 
+/// Reads the spending tokens, and deletes the spending of those that were revoked.
+fn load_spenders(folder: &Path, store: &Store) -> Result<Spenders, TokenError> {
+    let mut spenders: Spenders = private_file::load(&folder.join(FILE))?;
+    for (id, spender) in &mut spenders {
+        spender.spending = store.get_json(Table::Spending, &id.0)?.unwrap_or_default();
+    }
+    let mut revoked = Batch::default();
+    for entry in store.scan(Table::Spending, &[]) {
+        let (key, _) = entry?;
+        if !spenders.keys().any(|id| id.0 == *key) {
+            revoked.delete(Table::Spending, &key);
+        }
+    }
+    store.write(revoked)?;
+    Ok(spenders)
+}
+
 impl Tokens {
-    /// Loads the tokens from `folder`. Creates a new owner token if none is stored, or if the stored one is for an API
-    /// address other than `api`.
+    /// Loads the tokens from `folder`, and their spending from `store`. Creates a new owner token if none is stored, or
+    /// if the stored one is for an API address other than `api`.
     ///
     /// # Errors
-    /// Returns [`TokenError`] if a token file cannot be read or written.
-    pub fn open(folder: &Path, api: SocketAddr) -> Result<Self, TokenError> {
+    /// Returns [`TokenError`] if a token file or the store cannot be read or written.
+    pub fn open(folder: &Path, store: Store, api: SocketAddr) -> Result<Self, TokenError> {
         let path = folder.join(OWNER_TOKEN_FILE);
         let owner = match private_file::load::<Option<OwnerToken>>(&path)? {
             Some(owner) if owner.api == api => owner,
@@ -144,10 +188,10 @@ impl Tokens {
                 owner
             }
         };
-        let spenders = Arc::new(Mutex::new(private_file::load(&folder.join(FILE))?));
+        let spenders = Arc::new(Mutex::new(load_spenders(folder, &store)?));
         let logins = Arc::new(Mutex::new(private_file::load(&folder.join(LOGINS_FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        Ok(Self { folder, owner: id_of(&owner.token), spenders, changing: Arc::default(), logins })
+        Ok(Self { folder, store, owner: id_of(&owner.token), spenders, changing: Arc::default(), logins })
     }
 
     #[must_use]
@@ -206,7 +250,7 @@ impl Tokens {
     /// Returns a spending token's name, limit and amount spent.
     #[must_use]
     pub fn row(&self, id: TokenId) -> Option<TokenRow> {
-        self.spenders.lock().get(&id).map(|it| it.row)
+        self.spenders.lock().get(&id).map(Spender::row)
     }
 
     /// Returns the job rights of a token, unless it has none or is revoked.
@@ -218,7 +262,7 @@ impl Tokens {
     /// Returns all spending tokens, sorted by name.
     #[must_use]
     pub fn rows(&self) -> Vec<TokenRow> {
-        let mut rows: Vec<TokenRow> = self.spenders.lock().values().map(|it| it.row).collect();
+        let mut rows: Vec<TokenRow> = self.spenders.lock().values().map(Spender::row).collect();
         rows.sort_by_key(|row| row.name);
         rows
     }
@@ -231,7 +275,7 @@ impl Tokens {
         let name = request.name;
         let token = fresh()?;
         self.change(|spenders| {
-            if spenders.values().any(|it| it.row.name == name) {
+            if spenders.values().any(|it| it.grant.name == name) {
                 return Err(TokenError::Taken(name));
             }
             spenders.insert(id_of(&token), Spender::new(request));
@@ -257,12 +301,17 @@ impl Tokens {
             return Ok(());
         }
         self.change(|spenders| {
-            if spenders.iter().any(|(other, it)| it.row.name == name && *other != id) {
+            if spenders.iter().any(|(other, it)| it.grant.name == name && *other != id) {
                 return Err(TokenError::Taken(name));
             }
             let request = TokenRequest { name, limit_uftns, jobs: None, model_calls: CallSettings::default() };
-            let row = &mut spenders.entry(id).or_insert_with(|| Spender::new(request)).row;
-            row.limit_uftns = limit_uftns;
+            if !spenders.contains_key(&id) {
+                // The store may still have the spending of a revoked limit with this name.
+                let mut batch = Batch::default();
+                batch.delete(Table::Spending, &id.0);
+                self.store.write(batch)?;
+            }
+            spenders.entry(id).or_insert_with(|| Spender::new(request)).grant.limit_uftns = limit_uftns;
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })
     }
@@ -273,7 +322,7 @@ impl Tokens {
     /// Returns [`TokenError`] if the token is unknown or the change cannot be saved.
     pub fn revoke(&self, name: AgentName) -> Result<(), TokenError> {
         self.change(|spenders| {
-            let id = *spenders.iter().find(|(_, it)| it.row.name == name).ok_or(TokenError::Unknown)?.0;
+            let id = *spenders.iter().find(|(_, it)| it.grant.name == name).ok_or(TokenError::Unknown)?.0;
             spenders.remove(&id);
             Ok(())
         })
@@ -288,11 +337,8 @@ impl Tokens {
         if wanted == Uftns::ZERO {
             return Ok(());
         }
-        self.change(|spenders| {
-            let row = &mut spenders.get_mut(&id).ok_or(TokenError::Unknown)?.row;
-            row.spent_uftns = spent_after(row, wanted)?;
-            Ok(())
-        })
+        self.spend(id, Batch::default(), |spender| spender.charge(wanted))?;
+        Ok(self.store.sync()?)
     }
 
     /// Checks that a token could be charged `wanted`.
@@ -314,62 +360,62 @@ impl Tokens {
         if amount == Uftns::ZERO {
             return Ok(());
         }
-        self.change(|spenders| {
-            let row = &mut spenders.get_mut(&id).ok_or(TokenError::Unknown)?.row;
-            row.spent_uftns = Uftns(row.spent_uftns.0.saturating_sub(amount.0));
+        self.spend(id, Batch::default(), |spender| {
+            spender.spending.refund(amount);
             Ok(())
-        })
+        })?;
+        Ok(self.store.sync()?)
     }
 
-    /// Like [`Self::charge`], but remembers the task, so that it is refunded exactly once whenever the node crashes.
+    /// Like [`Self::charge`], but atomically with the `batch` that stores the task. Remembers the task, so that it is
+    /// refunded exactly once whenever the node crashes. The caller syncs the store.
     ///
     /// # Errors
-    /// As for [`Self::charge`].
-    pub fn charge_task(&self, id: TokenId, task: Hash, advance: Uftns) -> Result<(), TokenError> {
+    /// As for [`Self::charge`]. The batch is then not written.
+    pub fn charge_task(&self, id: TokenId, task: Hash, advance: Uftns, batch: Batch) -> Result<(), TokenError> {
         if advance.is_zero() {
-            return Ok(());
+            return Ok(self.store.write(batch)?);
         }
-        self.change(|spenders| {
-            let spender = spenders.get_mut(&id).ok_or(TokenError::Unknown)?;
-            // A full disk may have prevented both the journal and the refund of an earlier submission.
-            spender.settle(&task, Uftns::ZERO);
-            spender.row.spent_uftns = spent_after(&spender.row, advance)?;
-            spender.advances.insert(task, advance);
+        self.spend(id, batch, |spender| {
+            spender.charge(advance)?;
+            spender.spending.advances.insert(task, advance);
             Ok(())
         })
     }
 
-    /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked.
+    /// Refunds a task's advance, less its `cost`. Does nothing if that has been done, or if the token is revoked. The
+    /// caller syncs the store.
     ///
     /// # Errors
-    /// Fails if the tokens cannot be saved.
+    /// Fails if the store cannot be written.
     pub fn settle_task(&self, id: TokenId, task: Hash, cost: Uftns) -> Result<(), TokenError> {
-        let has_advance = self.spenders.lock().get(&id).is_some_and(|spender| spender.advances.contains_key(&task));
-        if !has_advance {
-            return Ok(());
-        }
-        self.change(|spenders| {
-            spenders.entry(id).and_modify(|spender| spender.settle(&task, cost));
+        let settled = self.spend(id, Batch::default(), |spender| {
+            spender.spending.settle(&task, cost);
             Ok(())
-        })
+        });
+        match settled {
+            Err(TokenError::Unknown) => Ok(()),
+            settled => settled,
+        }
     }
 
-    /// Refunds the tasks that a crash interrupted between their charge and the creation of their journal. Call it
-    /// before the node accepts tasks.
-    ///
-    /// # Errors
-    /// Fails if the tokens cannot be saved.
-    pub fn refund_unstored(&self, is_stored: impl Fn(&Hash) -> bool) -> Result<(), TokenError> {
-        let spenders = self.spenders.lock().clone();
-        for (id, spender) in spenders {
-            for task in spender.advances.into_keys().filter(|task| !is_stored(task)) {
-                self.settle_task(id, task, Uftns::ZERO)?;
-            }
-        }
+    /// Changes the spending of one token. That takes effect only once it is in the store, together with `batch`.
+    fn spend(
+        &self,
+        id: TokenId,
+        mut batch: Batch,
+        change: impl FnOnce(&mut Spender) -> Result<(), TokenError>,
+    ) -> Result<(), TokenError> {
+        let _turn = self.changing.lock();
+        let mut spender = self.spenders.lock().get(&id).cloned().ok_or(TokenError::Unknown)?;
+        change(&mut spender)?;
+        batch.put_json(Table::Spending, &id.0, &spender.spending)?;
+        self.store.write(batch)?;
+        self.spenders.lock().insert(id, spender);
         Ok(())
     }
 
-    /// Applies a change. It takes effect only after it has been written to disk.
+    /// Adds, changes or removes tokens. The change takes effect only after it has been written to disk.
     fn change(&self, change: impl FnOnce(&mut Spenders) -> Result<(), TokenError>) -> Result<(), TokenError> {
         let _turn = self.changing.lock();
         let mut changed = self.spenders.lock().clone();
@@ -381,105 +427,4 @@ impl Tokens {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn logins_survive_restart_until_they_expire_or_are_revoked_or_replaced() {
-        let dir = tempfile::tempdir().unwrap();
-        let now = TimeMs(1);
-        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let logins: Vec<LoginAnswer> = (0..=LOGINS_MAX).map(|_| open().log_in(now).unwrap()).collect();
-        let valid = |at| [0, 1, 2].map(|number| open().is_login(&logins[number].token, at));
-        assert_eq!((valid(now), valid(logins[1].expires)), ([false, true, true], [false; 3]));
-        open().log_out(Some(&logins[1].token)).unwrap();
-        assert_eq!(valid(now), [false, false, true]);
-        open().log_out(None).unwrap();
-        assert_eq!(valid(now), [false; 3]);
-        let postdated = open().log_in(now.plus_ms(52 * LOGIN_MS)).unwrap();
-        assert!(!open().is_login(&postdated.token, now));
-    }
-
-    #[test]
-    fn refund_that_is_repeated_after_a_restart_counts_once() {
-        let dir = tempfile::tempdir().unwrap();
-        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let name = "poet".parse().unwrap();
-        let id = Tokens::of_agent(name);
-        open().set_agent_limit(name, Uftns(10)).unwrap();
-        for spent in [2, 4] {
-            open().charge_task(id, Hash::ZERO, Uftns(5)).unwrap();
-            for _ in 0..2 {
-                open().settle_task(id, Hash::ZERO, Uftns(2)).unwrap();
-                assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(spent));
-            }
-        }
-    }
-
-    #[test]
-    fn charge_without_a_journal_is_refunded_after_a_restart() {
-        let dir = tempfile::tempdir().unwrap();
-        let open = || Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let name = "poet".parse().unwrap();
-        let id = Tokens::of_agent(name);
-        let stored = Hash::of(b"stored");
-        open().set_agent_limit(name, Uftns(10)).unwrap();
-        open().charge_task(id, stored, Uftns(3)).unwrap();
-        open().charge_task(id, Hash::of(b"interrupted"), Uftns(4)).unwrap();
-        open().refund_unstored(|task| *task == stored).unwrap();
-        assert_eq!(open().row(id).unwrap().spent_uftns, Uftns(3));
-    }
-
-    #[test]
-    fn attaching_again_does_not_renew_an_agent_limit() {
-        let dir = tempfile::tempdir().unwrap();
-        let name = "poet".parse().unwrap();
-        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let id = Tokens::of_agent(name);
-        assert!(tokens.charge(id, Uftns(0)).is_ok() && tokens.charge(id, Uftns(1)).is_err());
-        tokens.set_agent_limit(name, Uftns(10)).unwrap();
-        tokens.charge(id, Uftns(9)).unwrap();
-        for limit in [10, 0, 12] {
-            tokens.set_agent_limit(name, Uftns(limit)).unwrap();
-        }
-        assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
-    }
-
-    #[test]
-    fn limit_survives_restart_and_secret_is_not_stored() {
-        let dir = tempfile::tempdir().unwrap();
-        let name = "editor".parse().unwrap();
-        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let model_calls = CallSettings { purpose: "education".parse().ok(), prefer: None };
-        let token = tokens.create(TokenRequest { name, limit_uftns: Uftns(10), jobs: None, model_calls }).unwrap();
-        let id = tokens.spender(&token).unwrap();
-        tokens.charge(id, Uftns(9)).unwrap();
-        tokens.refund(id, Uftns(2)).unwrap();
-        assert!(!std::fs::read_to_string(dir.path().join(FILE)).unwrap().contains(&token));
-        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        assert!(matches!(tokens.charge(id, Uftns(4)), Err(TokenError::Limit { left: Uftns(3), .. })));
-        assert_eq!(tokens.row(id).unwrap().model_calls, model_calls);
-        assert!(!tokens.is_owner(&token) && !tokens.is_owner(""));
-        tokens.revoke(name).unwrap();
-        assert_eq!(tokens.spender(&token), None);
-    }
-
-    #[test]
-    fn change_excludes_other_changes_but_not_lookups() {
-        let dir = tempfile::tempdir().unwrap();
-        let tokens = Tokens::open(dir.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
-        let changed = tokens.change(|_| {
-            assert!(tokens.spenders.try_lock().is_some());
-            assert!(tokens.changing.try_lock().is_none());
-            Ok(())
-        });
-        changed.unwrap();
-    }
-
-    #[test]
-    fn token_names_the_user_of_its_node() {
-        let token = fresh().unwrap();
-        assert!(contains_token(&token));
-        assert_eq!(mesh30k_api::tokens::issuer_uid(&token), Some(own_uid()));
-    }
-}
+mod tests;

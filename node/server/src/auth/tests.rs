@@ -22,7 +22,8 @@ use crate::tasks::detached;
 const PROXIED: &[(&str, &str)] = &[("x-forwarded-for", "192.0.2.1")];
 
 fn auth(folder: &tempfile::TempDir) -> Auth {
-    let tokens = Tokens::open(folder.path(), ([127, 0, 0, 1], 7400).into()).unwrap();
+    let store = mesh30k_store::Store::open(&tempfile::tempdir_in(folder.path()).unwrap().keep()).unwrap();
+    let tokens = Tokens::open(folder.path(), store, ([127, 0, 0, 1], 7400).into()).unwrap();
     Auth {
         tokens,
         hosts: AllowedHosts::default(),

@@ -42,7 +42,9 @@ impl TaskError {
         match self {
             Self::NotFound(_) => FailureCode::NotFound,
             Self::Invalid(_) | Self::Conflict(_) => FailureCode::Invalid,
-            Self::Token(TokenError::File(_) | TokenError::Randomness(_)) => FailureCode::Internal,
+            Self::Token(TokenError::File(_) | TokenError::Store(_) | TokenError::Randomness(_)) => {
+                FailureCode::Internal
+            }
             Self::Funds(_) | Self::Token(_) => FailureCode::Budget,
             Self::Full(_) | Self::Unavailable(_) => FailureCode::Unavailable,
         }

@@ -147,13 +147,9 @@ impl TaskJournal {
     }
 
     /// Deletes the journal. Later appends fail.
-    pub(super) fn remove(&self) {
+    pub(super) fn remove(&self) -> Result<(), StoreError> {
         let log = self.writer.lock().log.take();
-        if let Some(mut log) = log
-            && let Err(error) = log.delete()
-        {
-            tracing::warn!(%error, "cannot remove a task's journal");
-        }
+        log.map_or(Ok(()), |mut log| log.delete())
     }
 
     fn new(log: Log, epoch: Epoch) -> Self {
@@ -299,7 +295,7 @@ pub(super) mod tests {
     #[test]
     fn late_event_does_not_bring_a_removed_journal_back() {
         let (_dir, store, journal) = stored(&submission());
-        journal.remove();
+        journal.remove().unwrap();
         journal.append_eventually(TimeMs(1), &fee(1)).unwrap_err();
         assert!(TaskJournal::ids(&store).unwrap().is_empty());
     }

@@ -60,8 +60,11 @@ impl RetainedTasks {
             let Some(task) = self.lock().get(&id).cloned() else { continue };
             // A client may have retried the task since the sweep.
             let is_retried = is_needed(&task.0.task.record(), expiry_time());
-            if !is_retried && self.lock().remove(&id).is_some() {
-                blocking(move || task.0.task.journal.remove()).await;
+            if is_retried || self.lock().remove(&id).is_none() {
+                continue;
+            }
+            if let Err(error) = blocking(move || task.0.task.journal.remove()).await {
+                tracing::warn!(%error, "cannot remove a task's journal");
             }
         }
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs};
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns};
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
@@ -14,10 +14,12 @@ use mesh30k_tasks_core::record::{Event, Submission, TaskRecord};
 use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::{Stage, TaskState, TaskStatus};
+use mesh30k_tokens::{TokenError, Tokens};
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::error::TaskError;
 use super::journal::TaskJournal;
 use super::queue_state::QueueState;
 use super::secret_file::SecretFile;
@@ -50,13 +52,19 @@ pub(super) struct StoredTask {
 }
 
 impl StoredTask {
-    /// Stores a new task durably. The values of its secrets go to a file in `dir`, and the store gets only their names.
-    pub(super) fn create(store: &Store, dir: &Path, mut submission: Submission) -> Result<Self, Failure> {
+    /// Stores a new task durably, and charges its token in the same write. The values of its secrets go to a file in
+    /// `dir`, and the store gets only their names.
+    pub(super) fn create(
+        store: &Store,
+        tokens: &Tokens,
+        dir: &Path,
+        mut submission: Submission,
+    ) -> Result<Self, TaskError> {
         let secret_file = SecretFile::new(dir, submission.spec.id);
         let secrets = submission.spec.options.secrets.take_values();
-        let written = secret_file.write(secrets).map_err(|error| Failure::internal(error.to_string()));
-        let create = |()| create_journal(store, &mut submission).map_err(|error| Failure::internal(error.to_string()));
-        let journal = written.and_then(create).inspect_err(|_| secret_file.remove())?;
+        let written = secret_file.write(secrets).map_err(not_accepted);
+        let created = written.and_then(|()| create_journal(store, tokens, &mut submission));
+        let journal = created.inspect_err(|_| secret_file.remove())?;
         let record = TaskRecord::new(&submission);
         Ok(Self::new(dir, journal, submission, record, BTreeSet::new()))
     }
@@ -334,13 +342,32 @@ impl StoredTask {
     }
 }
 
-fn create_journal(store: &Store, submission: &mut Submission) -> Result<TaskJournal, StoreError> {
+fn create_journal(store: &Store, tokens: &Tokens, submission: &mut Submission) -> Result<TaskJournal, TaskError> {
+    let id = submission.spec.id;
     let mut batch = Batch::default();
-    let journal = TaskJournal::stage(store, &mut batch, submission)?;
-    store.write(batch)?;
-    // A task that was refused must not start after a restart.
-    store.sync().inspect_err(|_| journal.remove())?;
-    Ok(journal)
+    let journal = TaskJournal::stage(store, &mut batch, submission).map_err(not_accepted)?;
+    let written = match submission.token {
+        Some((token, advance)) => tokens.charge_task(token, id, advance, batch),
+        None => store.write(batch).map_err(TokenError::Store),
+    };
+    match written {
+        Ok(()) => {}
+        Err(TokenError::Store(error)) => return Err(not_accepted(error)),
+        Err(error) => return Err(error.into()),
+    }
+    let Err(error) = store.sync() else { return Ok(journal) };
+    // A task that was refused should not start after a restart. If it does, it must still have its advance.
+    let refund = |()| submission.token.map_or(Ok(()), |(token, _)| tokens.settle_task(token, id, Uftns::ZERO));
+    if let Err(error) = journal.remove().map_err(TokenError::Store).and_then(refund) {
+        tracing::warn!(task = %id.short(), %error, "cannot undo a submission that is not on disk");
+    }
+    Err(not_accepted(error))
+}
+
+fn not_accepted(error: impl std::error::Error) -> TaskError {
+    TaskError::Unavailable(format!(
+        "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and submit the task again"
+    ))
 }
 
 impl Owner for StoredTask {

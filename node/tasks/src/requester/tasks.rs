@@ -117,11 +117,6 @@ impl Tasks {
         for task in tasks.values() {
             resume(task, &mut idle, protection.clone());
         }
-        if let Err(error) =
-            context.services.tokens.refund_unstored(|id| tasks.contains_key(id) || damaged.contains_key(id))
-        {
-            tracing::warn!(%error, "cannot refund an interrupted submission; the next start tries again");
-        }
         let open = tasks.iter().filter(|(_, task)| task.0.task.record().ended().is_none());
         SecretFile::sweep(dir, open.map(|(id, _)| *id))?;
         start_backlog(Arc::clone(&context), commands, idle, protection);
@@ -200,23 +195,8 @@ impl Tasks {
         let admission = self.context.backlog.admit(&submission, inputs)?;
         submission.sequence = self.next_sequence.fetch_add(1, Ordering::Relaxed);
         let dir = self.dir.clone();
-        let store = self.context.services.store.clone();
-        let tokens = self.context.services.tokens.clone();
-        let charge = submission.token;
-        let id = submission.spec.id;
-        let stored = blocking(move || {
-            charge.map_or(Ok(()), |(token, amount)| tokens.charge_task(token, id, amount))?;
-            match StoredTask::create(&store, &dir, submission) {
-                Ok(stored) => Ok(stored),
-                Err(error) => {
-                    charge.map_or(Ok(()), |(token, _)| tokens.settle_task(token, id, Uftns::ZERO))?;
-                    Err(TaskError::Unavailable(format!(
-                        "the task was not accepted: {error}; check the node's disk with `mesh30k doctor`, and submit \
-                         the task again"
-                    )))
-                }
-            }
-        });
+        let services = Arc::clone(&self.context.services);
+        let stored = blocking(move || StoredTask::create(&services.store, &services.tokens, &dir, submission));
         let task = Task::new(&self.context, stored.await?);
         self.lock().insert(task.0.task.id(), task.clone());
         task.enqueue(admission).await;

@@ -7,10 +7,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use anyhow::{Result, bail, ensure};
-use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRow};
+use mesh30k_api::tokens::{OWNER_TOKEN_FILE, TokenRequest};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans::StoredPlans;
 use mesh30k_runtime::private_file;
+use mesh30k_store::Store;
 use mesh30k_tasks::attached::{detach_stored_agents, unsaved_agents};
 use mesh30k_tokens::Tokens;
 use mesh30k_types::agent_name::AgentName;
@@ -125,8 +126,8 @@ fn select(grants: &mut [Grant], keep: &[String]) -> Result<()> {
 fn list(dir: &Path, now: TimeMs) -> Result<Vec<Grant>> {
     let folder = dir.join(ATTACHED_DIR);
     let mut grants = Vec::new();
-    let tokens: BTreeMap<Hash, TokenRow> = private_file::load(&folder.join(TOKENS_FILE))?;
-    for (id, TokenRow { name, jobs, .. }) in tokens {
+    let tokens: BTreeMap<Hash, TokenRequest> = private_file::load(&folder.join(TOKENS_FILE))?;
+    for (id, TokenRequest { name, jobs, .. }) in tokens {
         // An agent's spending limit has no secret.
         if id != Tokens::of_agent(name) {
             let rights = if jobs.is_some() { "can run jobs" } else { "can make calls" };
@@ -152,7 +153,7 @@ fn revoke_others(dir: &Path, grants: &[Grant]) -> Result<()> {
         return Ok(());
     }
     let folder = dir.join(ATTACHED_DIR);
-    let tokens = Tokens::open(&folder, SocketAddr::from(([127, 0, 0, 1], 0)))?;
+    let tokens = Tokens::open(&folder, Store::open(dir)?, SocketAddr::from(([127, 0, 0, 1], 0)))?;
     // The node creates the owner token for its real address.
     mesh30k_files::remove(&folder.join(OWNER_TOKEN_FILE))?;
     let plans = StoredPlans::open(dir)?;
