@@ -21,6 +21,8 @@ pub enum Table {
     Conversations = 5,
     /// What each spending token has spent.
     Spending = 6,
+    /// The log of recent model calls.
+    ModelCalls = 7,
 }
 
 impl Table {

@@ -90,7 +90,7 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     if services.kind().is_membership_closed() {
         spawn_restarted("holdings", Arc::clone(tasks.context()), |context| Box::pin(context.follow_holdings()));
     }
-    let (writer, calls) = Writer::open(dir, now())?;
+    let (writer, calls) = Writer::open(&services.store, now());
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
     let contexts = start_contexts(&services, &executor);

@@ -1,18 +1,17 @@
 //! Tests of the log of model calls and its journal.
 
-use std::fs;
-use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use mesh30k_ledger::types::{AccountId, NodeId, Uftns};
+use mesh30k_store::{Store, Table};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::writer::FILE;
+use super::writer::empty_journal;
 use super::*;
 use crate::history::ALL_IDS;
 
@@ -23,8 +22,12 @@ fn listed(log: &CallLog) -> Vec<TaskStatus> {
     log.within(&ALL_IDS).iter().map(|call| TaskStatus { version: 0, ..call.status(AccountId([1; 20])) }).collect()
 }
 
-fn restarted(dir: &Path) -> CallLog {
-    Writer::open(dir, NOW.plus_ms(1_000)).unwrap().1
+fn restarted(store: &Store) -> CallLog {
+    Writer::open(store, NOW.plus_ms(1_000)).1
+}
+
+fn stored_text(store: &Store) -> String {
+    store.scan(Table::ModelCalls, &[]).map(|entry| String::from_utf8(entry.unwrap().1).unwrap()).collect()
 }
 
 fn complete(log: &CallLog, model: &str) {
@@ -34,7 +37,8 @@ fn complete(log: &CallLog, model: &str) {
 #[test]
 fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (mut writer, log) = Writer::open(&store, NOW);
     let token = Some(Hash::of(b"ana"));
     let running = log.begin(token, "tiny", NOW);
     writer.write().unwrap();
@@ -42,7 +46,7 @@ fn restart_fails_a_running_call_and_keeps_its_token_host_and_cost() {
     running.update(|call| call.cost = Uftns(70));
     writer.write().unwrap();
 
-    let after = restarted(dir.path());
+    let after = restarted(&store);
     let [call] = after.within(&ALL_IDS).try_into().unwrap();
     assert_eq!((call.token, call.served.host, call.cost), (token, Some(NodeId(3)), Uftns(70)));
     assert!(call.version > log.within(&ALL_IDS)[0].version);
@@ -70,28 +74,30 @@ fn rejected_answer_fails_its_call_before_or_after_the_end() {
 #[test]
 fn error_that_quotes_the_prompt_is_not_stored() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (mut writer, log) = Writer::open(&store, NOW);
     let failure = Failure::invalid("cannot parse `my secret`");
     log.begin(None, "tiny", NOW).update(|call| call.fail(&failure, NOW));
     writer.write().unwrap();
     assert_eq!(listed(&log)[0].failure, Some(failure));
-    assert!(!fs::read_to_string(dir.path().join(FILE)).unwrap().contains("secret"));
-    assert_eq!(listed(&restarted(dir.path())).remove(0).failure.unwrap().code, FailureCode::Invalid);
+    assert!(!stored_text(&store).contains("secret"));
+    assert_eq!(listed(&restarted(&store)).remove(0).failure.unwrap().code, FailureCode::Invalid);
 }
 
 #[test]
 fn flood_of_calls_is_bounded_and_does_not_evict_a_running_call() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (mut writer, log) = Writer::open(&store, NOW);
     let _running = log.begin(None, "slow", NOW);
     let longest_in_json = "\"".repeat(10_000);
     let ids = |log: &CallLog| listed(log).iter().map(|call| call.id).collect::<Vec<_>>();
     for _ in 0..6 {
         (0..CALLS_MAX).for_each(|_| complete(&log, &longest_in_json));
         writer.write().unwrap();
-        assert!(fs::metadata(dir.path().join(FILE)).unwrap().len() < 6 << 20);
+        assert!(stored_text(&store).len() < 6 << 20);
     }
-    assert_eq!(ids(&restarted(dir.path())), ids(&log));
+    assert_eq!(ids(&restarted(&store)), ids(&log));
     assert_eq!(ids(&log).len(), CALLS_MAX);
     assert_eq!(listed(&log).pop().unwrap().label, "slow");
 }
@@ -111,32 +117,28 @@ fn flood_by_one_token_evicts_only_its_own_calls() {
 #[test]
 fn calls_continue_without_a_disk_and_are_written_when_it_returns() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (mut writer, log) = Writer::open(&store, NOW);
     complete(&log, "before");
     writer.write().unwrap();
-    fs::remove_dir_all(dir.path()).unwrap();
+    writer.journal = Some(empty_journal(&Store::open_read_only(dir.path()).unwrap().unwrap()));
     complete(&log, "during");
     writer.write().unwrap_err();
 
-    fs::create_dir(dir.path()).unwrap();
-    fs::write(dir.path().join(FILE).with_extension("next"), "left by a crash").unwrap();
     writer.write().unwrap();
     assert_eq!(listed(&log).len(), 2);
-    assert_eq!(listed(&restarted(dir.path())), listed(&log));
+    assert_eq!(listed(&restarted(&store)), listed(&log));
 }
 
 #[test]
-fn damaged_journal_is_kept_and_not_read() {
+fn damaged_journal_is_not_read() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (mut writer, log) = Writer::open(&store, NOW);
     complete(&log, "intact");
-    complete(&log, "harmed");
     writer.write().unwrap();
-    let path = dir.path().join(FILE);
-    let damaged = fs::read_to_string(&path).unwrap().replace("harmed", "farmed");
-    fs::write(&path, &damaged).unwrap();
-    assert_eq!(listed(&restarted(dir.path())), []);
-    assert_eq!(fs::read_to_string(path.with_extension("damaged")).unwrap(), damaged);
+    writer.journal.unwrap().append(&["not a call"]).unwrap();
+    assert_eq!(listed(&restarted(&store)), []);
 }
 
 #[test]
@@ -154,11 +156,12 @@ fn long_poll_ends_only_when_its_own_call_changes() {
 #[tokio::test]
 async fn writer_stores_changes_in_the_background() {
     let dir = tempfile::tempdir().unwrap();
-    let (writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (writer, log) = Writer::open(&store, NOW);
     let mut writing = pin!(timeout(Duration::from_secs(60), writer.run(CancellationToken::new())));
     for model in ["first", "second"] {
         complete(&log, model);
-        while listed(&restarted(dir.path())) != listed(&log) {
+        while listed(&restarted(&store)) != listed(&log) {
             timeout(Duration::from_millis(20), &mut writing).await.expect_err("the change was never written");
         }
     }
@@ -167,7 +170,8 @@ async fn writer_stores_changes_in_the_background() {
 #[tokio::test]
 async fn flush_waits_until_the_call_is_on_disk() {
     let dir = tempfile::tempdir().unwrap();
-    let (writer, log) = Writer::open(dir.path(), NOW).unwrap();
+    let store = Store::open(dir.path()).unwrap();
+    let (writer, log) = Writer::open(&store, NOW);
     complete(&log, "answered");
     let mut flushed = pin!(log.flush());
     assert!(flushed.as_mut().now_or_never().is_none());
@@ -177,5 +181,5 @@ async fn flush_waits_until_the_call_is_on_disk() {
         _ = changes.wait_for(|calls| calls.stored == Some(calls.awaited)) => {}
     }
     assert!(flushed.now_or_never().is_some());
-    assert_eq!(listed(&restarted(dir.path())), listed(&log));
+    assert_eq!(listed(&restarted(&store)), listed(&log));
 }

@@ -1,22 +1,16 @@
 //! Copies the log of model calls to its journal, and compacts the journal.
 
-use std::path::{Path, PathBuf};
 use std::time::Duration;
-use std::{fs, io};
 
-use mesh30k_files::journal::{Format, Journal, JournalError};
 use mesh30k_ledger::types::TimeMs;
-use mesh30k_runtime::private_file::FileError;
+use mesh30k_store::{Log, Store, StoreError, Table};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{CallLog, Numbered};
 use crate::services::blocking;
 
-/// The journal's file name. It lacks the extension of the tasks' journals, which are in the same directory.
-pub(super) const FILE: &str = "model-calls";
-const FORMAT: Format = Format { name: "model-calls", version: 1 };
-/// A journal of this size is compacted. One write adds at most 2 MiB, so the file stays below 6 MiB.
+/// A journal of this size is compacted. One write adds at most 2 MiB, so it stays below 6 MiB.
 const COMPACT_BYTES: u64 = 4 << 20;
 /// Changes are collected for this long, and then written together, unless a call waits for them.
 const BATCH_DELAY: Duration = Duration::from_millis(250);
@@ -26,30 +20,31 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(10);
 /// The only writer of a [`CallLog`]'s journal.
 pub(crate) struct Writer {
     log: CallLog,
-    path: PathBuf,
-    /// `None` at the start and after a failed write. The next write then replaces the file.
-    journal: Option<Journal<Numbered>>,
+    store: Store,
+    /// `None` at the start and after a failed write. The next write then replaces the journal.
+    pub(super) journal: Option<Log>,
     /// The version of the log that the journal has.
     written: u64,
 }
 
+/// Returns the start of the journal.
+pub(super) fn empty_journal(store: &Store) -> Log {
+    Log::new(store, Table::ModelCalls, &[])
+}
+
 impl Writer {
-    /// Reads the log in `dir`. An unreadable journal is reported and renamed, and the log then starts empty.
-    pub(crate) fn open(dir: &Path, now: TimeMs) -> Result<(Self, CallLog), FileError> {
-        let path = dir.join(FILE);
-        let stored = match Journal::open(path.clone(), FORMAT) {
-            Ok((_, stored)) => stored,
-            Err(error) if error.is_not_found() => Vec::new(),
+    /// Reads the log. An unreadable journal is reported, and the log then starts empty.
+    pub(crate) fn open(store: &Store, now: TimeMs) -> (Self, CallLog) {
+        let stored = match empty_journal(store).read().remaining_records::<Numbered>() {
+            Ok(stored) => stored,
             Err(error) => {
-                let moved_to = path.with_extension("damaged");
-                fs::rename(&path, &moved_to).map_err(|error| FileError::unwritten(&moved_to, error))?;
-                tracing::error!(%error, moved_to = %moved_to.display(), "the history of model calls starts empty");
+                tracing::error!(%error, "the history of model calls starts empty");
                 Vec::new()
             }
         };
         let log = CallLog::restore(stored, now);
         let written = log.0.borrow().version;
-        Ok((Self { log: log.clone(), path, journal: None, written }, log))
+        (Self { log: log.clone(), store: store.clone(), journal: None, written }, log)
     }
 
     /// Writes changes until the process ends. After `shutdown`, it writes them without delay.
@@ -71,7 +66,7 @@ impl Writer {
     }
 
     /// Brings the journal up to date. This function blocks, but holds no lock while it does.
-    pub(super) fn write(&mut self) -> Result<(), JournalError> {
+    pub(super) fn write(&mut self) -> Result<(), StoreError> {
         let Some(mut journal) = self.journal.take().filter(|journal| journal.bytes() < COMPACT_BYTES) else {
             return self.compact();
         };
@@ -83,17 +78,10 @@ impl Writer {
     }
 
     /// Atomically replaces the journal by one that has a single record for each call.
-    fn compact(&mut self) -> Result<(), JournalError> {
+    fn compact(&mut self) -> Result<(), StoreError> {
         let (all, version) = self.log.changes_after(0);
-        let failed = |error| JournalError::Io { action: "compact", path: self.path.clone(), error };
-        let next = self.path.with_extension("next");
-        match fs::remove_file(&next) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(failed(error)),
-            _ => {}
-        }
-        Journal::create(next.clone(), FORMAT, &all)?;
-        fs::rename(&next, &self.path).map_err(failed)?;
-        let (journal, _) = Journal::open(self.path.clone(), FORMAT)?;
+        let mut journal = empty_journal(&self.store);
+        journal.replace(&all)?;
         self.journal = Some(journal);
         self.written = version;
         Ok(())
