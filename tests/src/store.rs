@@ -27,6 +27,12 @@ pub fn task_journal(store: &Store, task: &str) -> String {
     Value::from(records.expect("the journal is intact")).to_string()
 }
 
+/// Returns the key of one of a run's values in [`Table::RunItems`], such as its `summary`.
+#[must_use]
+pub fn run_item_key(run: Hash, name: &str) -> Vec<u8> {
+    [run.0.as_slice(), name.as_bytes()].concat()
+}
+
 /// Returns the path of the store's newest write-ahead log.
 ///
 /// # Panics

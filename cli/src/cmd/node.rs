@@ -418,13 +418,6 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
         ended
     });
     flush_log();
-    // Tasks may write to their journals until the runtime has stopped.
-    drop(runtime);
-    if ended.is_ok()
-        && let Err(error) = damage::write_inventory(&config.node.data_dir)
-    {
-        note(format_args!("Warning: the next start cannot check the sizes of the journals: {error}"));
-    }
     ended
 }
 

@@ -13,13 +13,12 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_files::{Access, AtomicFile, TEMPORARY_SUFFIX, if_present};
-use mesh30k_tasks::HighWaterMark;
 
 const OBSOLETE_FILE: &str = "obsolete";
 const NEW_DIR: &str = "new";
 
 /// The changes of a migration step, which take effect together after it returns. Each `name` is relative to the data
-/// directory. The spare copy and the high-water mark of a changed file are renewed automatically.
+/// directory. The spare copy of a changed file is renewed automatically, and so is the high-water mark of the store.
 #[derive(Debug)]
 pub struct Draft {
     dir: PathBuf,
@@ -42,7 +41,7 @@ impl Draft {
         mesh30k_files::create(&self.replace(name)?, bytes, Access::Owner)
     }
 
-    /// Returns the path at which the step creates the replacement of a file or of a whole directory, such as a journal
+    /// Returns the path at which the step creates the replacement of a file or of a whole directory, such as the store
     /// or the database.
     ///
     /// # Errors
@@ -66,9 +65,8 @@ impl Draft {
     /// `name` is absolute.
     pub fn remove(&mut self, name: &Path) -> io::Result<()> {
         require_relative(name)?;
-        // With its old mark, a shorter journal would look truncated. It is named `ID.journal`, or `journal` in a run.
-        let is_journal = name.extension().or_else(|| name.file_name()).is_some_and(|kind| kind == "journal");
-        let mark = is_journal.then(|| name.with_extension(HighWaterMark::EXTENSION));
+        // With its old mark, a store with fewer writes would look damaged.
+        let mark = (name == Path::new(mesh30k_store::DIR)).then(|| PathBuf::from(mesh30k_store::MARK_FILE));
         for name in mark.as_deref().into_iter().chain([name]) {
             self.obsolete.extend_from_slice(name.as_os_str().as_bytes());
             self.obsolete.push(0);

@@ -19,9 +19,9 @@ const CHECKPOINT: &str = "checkpoints/own/1";
 const TWO_STEPS: [Step; 2] = [Step { summary: "first", write: first }, Step { summary: "second", write: second }];
 /// The data in formats 1, 2 and 3.
 const DATA: [&[(&str, &str)]; 3] = [
-    &[(CHECKPOINT, "a"), ("db/1", "x"), ("db/2", "y"), ("tasks/1.journal", "long"), ("tasks/1.synced", "4")],
-    &[(CHECKPOINT, "a+"), ("db/2", "xy"), ("tasks/1.journal", "l")],
-    &[(CHECKPOINT, "a++"), ("db/2", "xy"), ("tasks/1.journal/log", "l")],
+    &[(CHECKPOINT, "a"), ("db/1", "x"), ("db/2", "y"), ("store", "long"), ("store.synced", "4")],
+    &[(CHECKPOINT, "a+"), ("db/2", "xy"), ("store", "l")],
+    &[(CHECKPOINT, "a++"), ("db/2", "xy"), ("store/log", "l")],
 ];
 
 fn extend_checkpoint(draft: &mut Draft) -> io::Result<()> {
@@ -35,14 +35,14 @@ fn first(draft: &mut Draft) -> io::Result<()> {
     let database = draft.replace(Path::new("db"))?;
     fs::create_dir(&database)?;
     fs::write(database.join("2"), merged)?;
-    draft.write(Path::new("tasks/1.journal"), b"l")
+    draft.write(Path::new("store"), b"l")
 }
 
 fn second(draft: &mut Draft) -> io::Result<()> {
     extend_checkpoint(draft)?;
-    let journal = fs::read(draft.old_dir().join("tasks/1.journal"))?;
-    draft.remove(Path::new("tasks/1.journal"))?;
-    draft.write(Path::new("tasks/1.journal/log"), &journal)
+    let journal = fs::read(draft.old_dir().join("store"))?;
+    draft.remove(Path::new("store"))?;
+    draft.write(Path::new("store/log"), &journal)
 }
 
 fn snapshot(dir: &Path) -> Snapshot {
@@ -91,7 +91,7 @@ fn assert_data(dir: &Path, version: usize) {
     assert!(spare::repair(dir).unwrap().is_empty());
     let mut found = snapshot(dir);
     found.retain(|name, content| {
-        content.is_some() && ["checkpoints", "db", "tasks"].iter().any(|top| name.starts_with(top))
+        content.is_some() && ["checkpoints", "db", "store", "store.synced"].iter().any(|top| name.starts_with(top))
     });
     let expected = DATA[version - 1].iter().map(|&(name, text)| (PathBuf::from(name), Some(text.as_bytes().to_vec())));
     assert_eq!(found, expected.collect::<Snapshot>());
@@ -146,18 +146,14 @@ fn no_version_accepts_a_half_migrated_directory() {
 }
 
 #[test]
-fn replaced_journal_of_a_run_loses_its_old_mark() {
-    fn shorten(draft: &mut Draft) -> io::Result<()> {
-        draft.write(Path::new("plans/runs/1/journal"), b"l")
+fn replaced_store_loses_its_old_mark() {
+    fn empty(draft: &mut Draft) -> io::Result<()> {
+        fs::create_dir(draft.replace(Path::new(mesh30k_store::DIR))?)
     }
     let dir = old_directory();
-    let run = dir.path().join("plans/runs/1");
-    fs::create_dir_all(&run).unwrap();
-    fs::write(run.join("journal"), "long").unwrap();
-    fs::write(run.join("journal.synced"), 4_u64.to_le_bytes()).unwrap();
-    Migration::new(dir.path(), &[Step { summary: "shorten", write: shorten }]).run(&|_| {}).unwrap();
-    assert_eq!(fs::read(run.join("journal")).unwrap(), b"l");
-    assert!(!run.join("journal.synced").exists());
+    Migration::new(dir.path(), &[Step { summary: "empty", write: empty }]).run(&|_| {}).unwrap();
+    assert!(dir.path().join(mesh30k_store::DIR).is_dir());
+    assert!(!dir.path().join(mesh30k_store::MARK_FILE).exists());
 }
 
 #[test]

@@ -23,6 +23,10 @@ pub enum Table {
     Spending = 6,
     /// The log of recent model calls.
     ModelCalls = 7,
+    /// One log for each run of a plan, which is also its audit log.
+    Runs = 8,
+    /// The other values of each run, such as its plan and its results.
+    RunItems = 9,
 }
 
 impl Table {

@@ -76,6 +76,7 @@ impl Log {
         self.bytes
     }
 
+    /// Returns the store that has this log.
     #[must_use]
     pub const fn store(&self) -> &Store {
         &self.store

@@ -48,7 +48,6 @@ mod executor;
 pub mod gate;
 mod gpu_readings;
 mod handle;
-mod high_water_mark;
 mod history;
 mod host;
 mod kill_switch;
@@ -75,7 +74,6 @@ pub mod engine {
 
 pub use executor::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub use handle::{StartError, TaskHandle, start};
-pub use high_water_mark::HighWaterMark;
 pub use history::{History, call_log};
 pub use host::HostedPart;
 pub use machine::Machine;

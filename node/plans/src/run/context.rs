@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
@@ -15,13 +14,16 @@ use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 
 use super::cache::Cache;
+use super::stored_run::StoredRun;
 use crate::actions::{Output, reuse_key};
 use crate::services::Services;
+
+/// The directory of the results that later runs may reuse, in the data directory.
+pub(super) const CACHE_DIR: &str = "plans/cache";
 
 /// The shared state of all runs. The methods that use blobs block.
 pub(super) struct Context {
     pub(super) services: Arc<Services>,
-    pub(super) dir: PathBuf,
     /// Held from reading a file until the outcome of its write is in the journal. Recovery compares hashes, so no other
     /// write may come in between. There is one lock, because folders may overlap.
     pub(super) writing: Arc<tokio::sync::Mutex<()>>,
@@ -30,12 +32,12 @@ pub(super) struct Context {
 
 impl Context {
     pub(super) fn new(services: Arc<Services>) -> Self {
-        let dir = services.data_dir.join("plans/runs");
-        Self { services, writing: Arc::default(), cache: Mutex::new(Cache::new(&dir)), dir }
+        let cache = Mutex::new(Cache::new(&services.data_dir.join(CACHE_DIR)));
+        Self { services, writing: Arc::default(), cache }
     }
 
-    pub(super) fn dir_of(&self, run: Hash) -> PathBuf {
-        self.dir.join(run.to_string())
+    pub(super) fn stored(&self, id: Hash) -> StoredRun {
+        StoredRun { store: self.services.store.clone(), id }
     }
 
     /// Adds the leases of a value's blobs to `leases`. Returns `false` if a blob is missing.

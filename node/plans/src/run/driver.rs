@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_blobs::Lease;
-use mesh30k_files::journal::OUTDATED_MARKER;
 use mesh30k_ledger::features::freeze::FreezeRecord;
 use mesh30k_ledger::types::{Hash, Uftns, visible};
 use mesh30k_plans_core::api::{AnswerRequest, RunState};
@@ -129,8 +128,8 @@ impl Driver {
             }
         }
         let view = self.view.borrow().clone();
-        let dir = self.worker.context.dir_of(self.id);
-        match blocking(move || view.save(&dir)).await {
+        let stored = self.worker.context.stored(self.id);
+        match blocking(move || view.save(&stored)).await {
             Ok(view) => _ = self.view.send_replace(view),
             Err(error) => tracing::warn!(run = %self.id.short(), %error, "cannot store the summary of a run"),
         }
@@ -156,12 +155,7 @@ impl Driver {
             "paused, because the journal was restored or truncated; later steps may already have run",
             Event::Paused,
         );
-        let marker = self.worker.context.dir_of(self.id).join(OUTDATED_MARKER);
-        self.after_commit.push(Box::new(move || {
-            if let Err(error) = mesh30k_files::if_present(std::fs::remove_file(&marker)) {
-                tracing::warn!(path = %marker.display(), %error, "cannot delete the file; a restart will pause the run again");
-            }
-        }));
+        self.journal.adopt_epoch();
     }
 
     /// Hides secrets, and the answers that a person has typed in this run.

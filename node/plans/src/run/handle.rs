@@ -1,13 +1,12 @@
 //! A client's handle to one run.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh30k_blobs::Lease;
-use mesh30k_files::journal::JournalError;
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{AnswerRequest, AuditEntry, ResumeRequest, RunDetail, RunRow, RunState};
 use mesh30k_plans_core::value::Value;
+use mesh30k_store::StoreError;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
@@ -15,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::context::Context;
 use super::journal::{AuditReader, Cursor};
 use super::message::{Command, Message};
+use super::stored_run::StoredRun;
 use super::view::View;
 use crate::error::PlanError;
 use crate::services::blocking;
@@ -74,7 +74,7 @@ impl Run {
         let view = self.view.borrow().clone();
         let run = self.clone();
         blocking(move || {
-            let results = view.results(&run.dir()).map_err(|error| PlanError::Unavailable(error.to_string()))?;
+            let results = view.results(&run.stored()).map_err(|error| PlanError::Unavailable(error.to_string()))?;
             let step = step.unwrap_or(results.last_step);
             match results.steps.get(&step) {
                 Some(Value::Directory(_)) => {
@@ -127,7 +127,7 @@ impl Run {
         self.cancel.cancel();
         let flushed = self.command(Command::Flush).await;
         let mut view = self.view.borrow().clone();
-        let dir = self.dir();
+        let stored = self.stored();
         match view.detail.run.state {
             RunState::Cancelled => Ok(view.detail.run),
             RunState::Done => Err(PlanError::Conflict("the run is already done".to_owned())),
@@ -135,7 +135,7 @@ impl Run {
             RunState::Failed => {
                 view.detail.run.state = RunState::Cancelled;
                 view.detail.run.version += 1;
-                let saved = blocking(move || view.save(&dir)).await;
+                let saved = blocking(move || view.save(&stored)).await;
                 self.view.send_replace(saved.map_err(|error| PlanError::Unavailable(error.to_string()))?);
                 Ok(self.row())
             }
@@ -150,7 +150,8 @@ impl Run {
         cancel: CancellationToken,
     ) -> Self {
         let id = view.borrow().detail.run.id;
-        Self { id, context, view, driver, cancel, cursor: Arc::new(Mutex::new(Cursor::start(id))) }
+        let cursor = Arc::new(Mutex::new(Cursor::start(&context.stored(id))));
+        Self { id, context, view, driver, cancel, cursor }
     }
 
     /// See [`View::order`].
@@ -174,10 +175,10 @@ impl Run {
         }
     }
 
-    fn read_log(&self, after: u64) -> Result<Vec<AuditEntry>, JournalError> {
+    fn read_log(&self, after: u64) -> Result<Vec<AuditEntry>, StoreError> {
         let mut cursor = self.cursor.lock();
-        let start = if cursor.number <= after { *cursor } else { Cursor::start(self.id) };
-        let mut reader = AuditReader::open(&self.dir(), start)?;
+        let start = if cursor.number() <= after { cursor.clone() } else { Cursor::start(&self.stored()) };
+        let mut reader = AuditReader::new(start);
         let mut entries = Vec::new();
         while entries.len() < PAGE_ENTRIES_MAX {
             match reader.next() {
@@ -191,7 +192,7 @@ impl Run {
         Ok(entries)
     }
 
-    fn dir(&self) -> PathBuf {
-        self.context.dir_of(self.id)
+    fn stored(&self) -> StoredRun {
+        self.context.stored(self.id)
     }
 }

@@ -2,24 +2,15 @@
 //!
 //! Each record has an [`AuditEntry`] and the full [`Event`]. The entry has the hash of the event and of the entry before
 //! it. Clients get only the entries, because events contain results and therefore secrets.
-//!
-//! A truncated journal looks like one whose last write never happened, and its run would repeat effects. So a second
-//! file holds a high-water mark: the number of entries that have been synced.
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
-
-use mesh30k_files::if_present;
-use mesh30k_files::journal::{Damage, Format, Journal, JournalError, Position, Reader};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::AuditEntry;
 use mesh30k_plans_core::record::Event;
-use mesh30k_tasks::HighWaterMark;
+use mesh30k_store::{Batch, Log, LogReader, StoreError};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 
-const FILE: &str = "journal";
-const FORMAT: Format = Format { name: "run", version: 2 };
+use super::stored_run::{Item, StoredRun};
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Record {
@@ -29,66 +20,66 @@ pub(super) struct Record {
 }
 
 /// The end of an entry in the audit log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 pub(super) struct Cursor {
-    pub(super) number: u64,
     hash: Hash,
-    position: Position,
+    end: Log,
 }
 
 /// A run's journal that is open for appending.
 pub(super) struct RunJournal {
-    journal: Journal<Record>,
-    /// The number and hash of the last entry, which may still be in `pending`.
-    number: u64,
+    run: StoredRun,
+    log: Log,
+    /// The hash of the last entry, which may still be in `pending`.
     hash: Hash,
     pending: Vec<Record>,
-    mark: HighWaterMark,
+    /// The values that are written atomically with the pending entries.
+    pending_items: Vec<(Item, Box<RawValue>)>,
 }
 
 /// Reads entries and verifies their chain.
 pub(super) struct AuditReader {
-    reader: Reader<Record>,
+    reader: LogReader,
     pub(super) cursor: Cursor,
 }
 
 impl Cursor {
     /// Returns the cursor before the first entry of a run.
-    pub(super) fn start(run: Hash) -> Self {
-        Self { number: 0, hash: run, position: Position::default() }
+    pub(super) fn start(run: &StoredRun) -> Self {
+        Self { hash: run.id, end: run.journal() }
     }
-}
 
-/// Returns the path of the journal's mark. Migrations and backups recognise a mark by this form of name.
-fn mark_path(dir: &Path) -> PathBuf {
-    dir.join(FILE).with_extension(HighWaterMark::EXTENSION)
+    /// Returns the number of the entry. Entries count from 1.
+    pub(super) const fn number(&self) -> u64 {
+        self.end.records()
+    }
 }
 
 impl RunJournal {
-    /// Creates an empty journal in `dir`.
-    pub(super) fn create(dir: &Path, run: Hash) -> Result<Self, JournalError> {
-        let journal = Journal::create(dir.join(FILE), FORMAT, &[])?;
-        Ok(Self { journal, number: 0, hash: run, pending: Vec::new(), mark: HighWaterMark::new(mark_path(dir)) })
+    /// Returns an empty journal. Its first commit also stores the run's `plan`.
+    pub(super) fn create(run: StoredRun, plan: Box<RawValue>) -> Self {
+        let start = Cursor::start(&run);
+        let mut journal = Self::at(run, start);
+        journal.pending_items.push((Item::Plan, plan));
+        journal.adopt_epoch();
+        journal
     }
 
-    /// Opens the journal in `dir`, and passes its events to `apply`.
-    pub(super) fn open(dir: &Path, run: Hash, apply: impl FnMut(TimeMs, Event)) -> Result<Self, JournalError> {
-        let mut audit = AuditReader::open(dir, Cursor::start(run))?;
+    /// Opens the journal of a run, and passes its events to `apply`.
+    pub(super) fn open(run: &StoredRun, apply: impl FnMut(TimeMs, Event)) -> Result<Self, StoreError> {
+        let mut audit = AuditReader::new(Cursor::start(run));
         audit.replay(apply)?;
-        let Cursor { number, hash, .. } = audit.cursor;
-        let journal = audit.reader.into_journal()?;
-        Ok(Self { journal, number, hash, pending: Vec::new(), mark: HighWaterMark::new(mark_path(dir)) })
+        Ok(Self::at(run.clone(), audit.cursor))
     }
 
-    /// Returns whether the journal in `dir` once had more than `entries` entries on disk. A missing or incomplete mark
-    /// proves nothing, because a power loss can leave one.
-    pub(super) fn was_longer(dir: &Path, entries: u64) -> io::Result<bool> {
-        Ok(HighWaterMark::read(&mark_path(dir))?.is_some_and(|synced| synced > entries))
+    fn at(run: StoredRun, Cursor { hash, end }: Cursor) -> Self {
+        Self { run, log: end, hash, pending: Vec::new(), pending_items: Vec::new() }
     }
 
-    pub(super) fn remove(dir: &Path) -> io::Result<()> {
-        if_present(fs::remove_file(mark_path(dir)))?;
-        if_present(fs::remove_file(dir.join(FILE))).map(drop)
+    /// Makes the next commit record that the run is no longer outdated.
+    pub(super) fn adopt_epoch(&mut self) {
+        // A number can always be encoded.
+        self.pending_items.push((Item::Epoch, to_raw_value(&self.run.store.epoch()).unwrap_or_default()));
     }
 
     pub(super) const fn last_hash(&self) -> Hash {
@@ -99,94 +90,97 @@ impl RunJournal {
     pub(super) fn push(&mut self, at: TimeMs, text: String, event: &Event) {
         // An event has only string keys, so it can always be encoded.
         let event = to_raw_value(event).unwrap_or_default();
-        self.number += 1;
+        let number = self.log.records() + self.pending.len() as u64 + 1;
         let event_hash = Hash::of(event.get().as_bytes());
-        let mut entry = AuditEntry { number: self.number, at, text, event: event_hash, hash: Hash::ZERO };
+        let mut entry = AuditEntry { number, at, text, event: event_hash, hash: Hash::ZERO };
         entry.hash = entry.chain(&self.hash);
         self.hash = entry.hash;
         self.pending.push(Record { entry, event });
     }
 
     /// Writes the pending entries, so that they survive a crash, and with `is_durable` also a power loss. After an
-    /// error, the next call writes them again.
-    pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), JournalError> {
-        if is_durable {
-            self.journal.append_durably(&self.pending)?;
-            self.mark.raise(self.number);
-        } else if !self.pending.is_empty() {
-            self.journal.append(&self.pending)?;
+    /// error, the next call repeats what has failed.
+    pub(super) fn commit(&mut self, is_durable: bool) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        let end = self.log.stage(&mut batch, &self.pending)?;
+        for (item, json) in &self.pending_items {
+            self.run.stage(&mut batch, *item, json)?;
         }
+        self.run.store.write(batch)?;
+        self.log = end;
         self.pending = Vec::new();
-        Ok(())
+        self.pending_items = Vec::new();
+        if is_durable { self.run.store.sync() } else { Ok(()) }
     }
 }
 
 impl AuditReader {
-    pub(super) fn open(dir: &Path, cursor: Cursor) -> Result<Self, JournalError> {
-        Ok(Self { reader: Reader::open(dir.join(FILE), FORMAT, cursor.position)?, cursor })
+    pub(super) fn new(cursor: Cursor) -> Self {
+        Self { reader: cursor.end.read(), cursor }
     }
 
     /// Passes all remaining events to `apply`.
-    pub(super) fn replay(&mut self, mut apply: impl FnMut(TimeMs, Event)) -> Result<(), JournalError> {
+    pub(super) fn replay(&mut self, mut apply: impl FnMut(TimeMs, Event)) -> Result<(), StoreError> {
         while let Some(Record { entry, event }) = self.next()? {
-            let event = serde_json::from_str(event.get());
-            apply(entry.at, event.map_err(|error| self.reader.damaged(Damage::Undecodable(error)))?);
+            let undecodable = |error| StoreError::UndecodableRecord { number: entry.number - 1, error };
+            apply(entry.at, serde_json::from_str(event.get()).map_err(undecodable)?);
         }
         Ok(())
     }
 
-    /// Returns the next record, or `None` if no complete one follows.
-    pub(super) fn next(&mut self) -> Result<Option<Record>, JournalError> {
-        let Some(record) = self.reader.next_record()? else { return Ok(None) };
+    /// Returns the next record, or `None` after the last one.
+    pub(super) fn next(&mut self) -> Result<Option<Record>, StoreError> {
+        let Some(record) = self.reader.next_record::<Record>()? else { return Ok(None) };
         let entry = &record.entry;
-        let is_chained = entry.number == self.cursor.number + 1
+        let is_chained = entry.number == self.cursor.number() + 1
             && entry.event == Hash::of(record.event.get().as_bytes())
             && entry.hash == entry.chain(&self.cursor.hash);
         if !is_chained {
-            return Err(self.reader.damaged(Damage::Misplaced));
+            return Err(self.reader.misplaced());
         }
-        self.cursor = Cursor { number: entry.number, hash: entry.hash, position: self.reader.position() };
+        self.cursor = Cursor { hash: entry.hash, end: self.reader.end().clone() };
         Ok(Some(record))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use mesh30k_store::Store;
 
-    const RUN: Hash = Hash::ZERO;
+    use super::*;
+    use crate::run::stored_run::tests::empty_run;
 
     fn answer(question: u64) -> Event {
         Event::Answered { question, answer: "\t\n".to_owned() }
     }
 
     #[test]
-    fn mark_counts_only_synced_entries() {
-        let dir = tempfile::tempdir().unwrap();
-        let was_longer = |entries| RunJournal::was_longer(dir.path(), entries).unwrap();
-        let mut journal = RunJournal::create(dir.path(), RUN).unwrap();
-        assert!(!was_longer(0));
-        for is_durable in [true, true, false] {
-            journal.push(TimeMs(1), String::new(), &answer(1));
-            journal.commit(is_durable).unwrap();
-        }
-        assert!(was_longer(1) && !was_longer(2));
-        RunJournal::remove(dir.path()).unwrap();
-        assert!(!was_longer(0));
+    fn restored_run_is_outdated_until_it_adopts_the_epoch() {
+        let (_dir, run) = empty_run();
+        RunJournal::create(run.clone(), Box::default()).commit(true).unwrap();
+        assert!(!run.is_outdated().unwrap());
+        let backup = tempfile::tempdir().unwrap();
+        run.store.back_up_to(backup.path()).unwrap();
+        let restored = StoredRun { store: Store::open(backup.path()).unwrap(), id: run.id };
+        let mut journal = RunJournal::open(&restored, |_, _| ()).unwrap();
+        journal.adopt_epoch();
+        assert!(restored.is_outdated().unwrap());
+        journal.commit(false).unwrap();
+        assert!(!restored.is_outdated().unwrap());
     }
 
     #[test]
     fn chain_continues_after_a_restart_and_belongs_to_one_run() {
-        let dir = tempfile::tempdir().unwrap();
-        RunJournal::create(dir.path(), RUN).unwrap();
+        let (_dir, run) = empty_run();
         for question in 1..=3 {
             let mut replayed = 0;
-            let mut journal = RunJournal::open(dir.path(), RUN, |_, _| replayed += 1).unwrap();
+            let mut journal = RunJournal::open(&run, |_, _| replayed += 1).unwrap();
             assert_eq!(replayed, question - 1);
             journal.push(TimeMs(1), "x\ty\nz".to_owned(), &answer(question));
             journal.commit(false).unwrap();
         }
-        let other_run = RunJournal::open(dir.path(), Hash::of(b"another run"), |_, _| ());
-        assert!(matches!(other_run, Err(JournalError::Damaged { record: 1, damage: Damage::Misplaced, .. })));
+        let other = StoredRun { id: Hash::of(b"another run"), ..run.clone() };
+        other.journal().append(&run.journal().read().remaining_records::<Record>().unwrap()).unwrap();
+        assert!(matches!(RunJournal::open(&other, |_, _| ()), Err(StoreError::MisplacedRecord { number: 0 })));
     }
 }

@@ -1,6 +1,6 @@
 //! Durable execution of plans, by event sourcing and replay.
 //!
-//! Each run has a directory with its plan and a journal. After a restart, a new interpreter gets the outcomes of the
+//! The store has the plan and a journal of each run. After a restart, a new interpreter gets the outcomes of the
 //! finished calls from the journal, and so reaches the point where the old one stopped.
 //!
 //! # Data flow
@@ -30,6 +30,7 @@ mod journal;
 mod message;
 mod request;
 mod runs;
+mod stored_run;
 mod task;
 mod view;
 mod worker;

@@ -1,31 +1,30 @@
 //! All runs of this node: starts new ones, restores stored ones, and forgets old ones.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File};
+use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
-use std::path::Path;
 use std::sync::Arc;
 
-use mesh30k_files::journal::{JournalError, OUTDATED_MARKER};
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{RunRow, RunState};
 use mesh30k_plans_core::program::Program;
 use mesh30k_plans_core::record::{Event, PastEffects, RunRecord, Status};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_runtime::private_file;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::sync::{OwnedMutexGuard, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-use super::context::Context;
+use super::context::{CACHE_DIR, Context};
 use super::debug_log::run_span;
 use super::driver::{Driver, MESSAGES_MAX};
 use super::handle::Run;
 use super::journal::{AuditReader, Cursor, RunJournal};
 use super::message::Message;
+use super::stored_run::{Item, StoredRun};
 use super::view::View;
 use super::worker::Worker;
 use crate::actions::describe_argument;
@@ -37,9 +36,6 @@ use crate::services::{Services, blocking, now};
 const ACTIVE_MAX: usize = 100;
 /// The node remembers at most this many runs. The oldest ones that have ended are deleted first.
 const RUNS_MAX: usize = 500;
-const PLAN_FILE: &str = "plan.json";
-/// A run cannot continue without its plan and the snapshot of its inputs, so they are stored twice.
-const PLAN_COPY_FILE: &str = "plan.copy.json";
 
 /// The runs of this node. Clones share the same state.
 #[derive(Clone)]
@@ -54,33 +50,20 @@ impl Runs {
     /// Loads the stored runs, and continues those that have not ended. Blocks.
     pub(crate) fn open(services: Arc<Services>) -> io::Result<Self> {
         let runs = Self { context: Arc::new(Context::new(services)), runs: Arc::default(), starting: Arc::default() };
-        DirBuilder::new().recursive(true).mode(0o700).create(&runs.context.dir)?;
+        let services = &runs.context.services;
+        DirBuilder::new().recursive(true).mode(0o700).create(services.data_dir.join(CACHE_DIR))?;
         let writing = Arc::new(Arc::clone(&runs.context.writing).try_lock_owned().map_err(io::Error::other)?);
-        for entry in fs::read_dir(&runs.context.dir)? {
-            let entry = entry?;
-            let Some(id) = entry.file_name().to_str().and_then(|name| name.parse::<Hash>().ok()) else { continue };
-            match View::load(&entry.path()) {
-                Ok(view) => runs.add_ended(view),
+        for id in StoredRun::ids(&services.store).map_err(io::Error::other)? {
+            match View::load(&runs.context.stored(id)) {
+                Ok(Some(view)) => runs.add_ended(view),
+                Ok(None) => runs.restore(id, &writing),
                 Err(error) => {
-                    if error.kind() != io::ErrorKind::NotFound {
-                        tracing::warn!(run = %id.short(), %error, "cannot read the summary of a run; replaying it");
-                    }
+                    tracing::warn!(run = %id.short(), %error, "cannot read the summary of a run; replaying it");
                     runs.restore(id, &writing);
                 }
             }
         }
         Ok(runs)
-    }
-
-    /// Marks all stored runs, so that they are paused when they are loaded. Blocks.
-    pub(crate) fn mark_outdated(data_dir: &Path) -> io::Result<()> {
-        for entry in mesh30k_files::if_present(fs::read_dir(data_dir.join("plans/runs")))?.into_iter().flatten() {
-            let dir = entry?.path();
-            if dir.is_dir() {
-                private_file::replace(&dir.join(OUTDATED_MARKER), &[]).map_err(io::Error::other)?;
-            }
-        }
-        Ok(())
     }
 
     /// Stores a run and starts it. If a run with the same id exists, returns that run instead. `why` names the approval
@@ -94,8 +77,8 @@ impl Runs {
             }
             runs.make_room()?;
             runs.create(id, plan, budget, &why).map_err(|error| {
-                drop(fs::remove_dir_all(runs.context.dir_of(id)));
-                PlanError::Unavailable(format!("cannot store the run in {}: {error}", runs.context.dir.display()))
+                runs.forget(id);
+                PlanError::Unavailable(format!("cannot store the run: {error}"))
             })
         })
         .await
@@ -137,11 +120,11 @@ impl Runs {
 
     fn compare_effects(&self, id: Hash, program: &Program) -> Result<Vec<String>, Failure> {
         let run = self.lock().get(&id).map(Run::row).ok_or_else(|| Failure::not_found("this node does not have it"))?;
-        let dir = self.context.dir_of(id);
-        let (definition, _) = load_definition(&dir)?;
+        let stored = self.context.stored(id);
+        let (definition, _) = load_definition(&stored)?;
         let mut past = PastEffects::default();
-        AuditReader::open(&dir, Cursor::start(id))
-            .and_then(|mut reader| reader.replay(|_, event| past.apply(&event)))
+        AuditReader::new(Cursor::start(&stored))
+            .replay(|_, event| past.apply(&event))
             .map_err(|error| Failure::internal(error.to_string()))?;
         let mut warnings = past.warnings(&definition.compile()?, program);
         if run.ended.is_none() {
@@ -152,13 +135,10 @@ impl Runs {
     }
 
     fn create(&self, id: Hash, plan: Prepared, budget: Uftns, why: &str) -> io::Result<Run> {
-        let dir = self.context.dir_of(id);
-        let bytes = serde_json::to_vec(&*plan.definition)?;
+        let json = to_raw_value(&*plan.definition)?;
+        let definition = Hash::of(json.get().as_bytes());
         self.context.sync(&plan.leases).map_err(io::Error::other)?;
-        DirBuilder::new().mode(0o700).create(&dir)?;
-        let journal = RunJournal::create(&dir, id).map_err(io::Error::other)?;
-        save_definition(&dir, &bytes)?;
-        File::open(&self.context.dir)?.sync_all()?;
+        let journal = RunJournal::create(self.context.stored(id), json);
         let mut text = format!(
             "started plan {} ({}) with a budget of {budget}: {why}",
             plan.definition.name, plan.definition.hash
@@ -168,49 +148,46 @@ impl Runs {
         }
         let (mut driver, inbox) = self.driver(id, plan, (journal, RunRecord::default()), false);
         let sequence = self.lock().values().map(|run| run.order().0).fold(0, u64::max).saturating_add(1);
-        driver.log(&text, Event::Started { definition: Hash::of(&bytes), budget, sequence });
+        driver.log(&text, Event::Started { definition, budget, sequence });
         driver.commit();
         driver.disk_problem().map_err(io::Error::other)?;
         Ok(self.launch(driver, inbox, None))
     }
 
-    /// Continues a stored run. If its files are damaged, it is listed as failed and left as it is.
+    /// Continues a stored run. If it is damaged, it is listed as failed and left as it is.
     fn restore(&self, id: Hash, writing: &Arc<OwnedMutexGuard<()>>) {
-        let dir = self.context.dir_of(id);
+        let run = self.context.stored(id);
         let mut record = RunRecord::default();
         let mut expected = None;
-        let mut entries = 0;
-        let journal = RunJournal::open(&dir, id, |at, event| {
+        let journal = RunJournal::open(&run, |at, event| {
             if let Event::Started { definition, .. } = event {
                 expected = Some(definition);
             }
             record.apply(at, event);
-            entries += 1;
         });
-        let may_be_truncated = !matches!(RunJournal::was_longer(&dir, entries), Ok(false));
-        let is_readable_or_missing = journal.as_ref().err().is_none_or(JournalError::is_not_found);
-        if is_readable_or_missing && expected.is_none() && !may_be_truncated {
-            // The node stopped before the run had started, or while it deleted the run.
-            return drop(fs::remove_dir_all(dir));
-        }
-        let stored = load_definition(&dir);
+        let stored = load_definition(&run);
         let (hash, name) = stored.as_ref().map(|(it, _)| (it.hash, it.name.clone())).unwrap_or_default();
         let restored = journal.map_err(|error| Failure::internal(error.to_string())).and_then(|journal| {
-            let (definition, file_hash) = stored?;
+            let (definition, stored_hash) = stored?;
             let expected = expected.ok_or_else(|| Failure::internal("its journal has lost all records"))?;
-            if expected != file_hash {
-                return Err(Failure::internal(format!("{PLAN_FILE} is damaged")));
+            if expected != stored_hash {
+                return Err(Failure::internal("its plan is not the one that it started with"));
             }
-            Ok((journal, Prepared::restore(&self.context.services, definition)?))
+            let is_outdated = run.is_outdated().map_err(|error| Failure::internal(error.to_string()))?;
+            Ok((journal, Prepared::restore(&self.context.services, definition)?, is_outdated))
         });
         match restored {
-            Ok((journal, plan)) => {
+            Ok((journal, plan, is_outdated)) => {
                 let (mut driver, inbox) = self.driver(id, plan, (journal, record), true);
-                pause_if_outdated(&mut driver, &dir, may_be_truncated);
+                driver.is_outdated = is_outdated;
+                if is_outdated && must_pause_at_once(&driver.record) {
+                    driver.pause_as_outdated();
+                    driver.commit();
+                }
                 self.launch(driver, inbox, Some(Arc::clone(writing)));
             }
             Err(failure) => {
-                tracing::warn!(dir = %dir.display(), %failure, "cannot restore a run");
+                tracing::warn!(run = %id.short(), %failure, "cannot restore a run");
                 let reason = format!("the run cannot be restored: {failure}; check its effects, and cancel it");
                 record.apply(now(), Event::Changed(Status::stopped(RunState::Failed, failure).because(reason)));
                 let mut view = View::new(id, (hash, &name), &record, now());
@@ -264,7 +241,7 @@ impl Runs {
                     active.push((state, run));
                 }
             } else if surplus > 0 && state != RunState::Failed {
-                // A failed run without a driver could not be restored. Its files stay until a person cancels it.
+                // A failed run without a driver could not be restored. It stays until a person cancels it.
                 tracing::debug!(parent: &run_span(id), runs_max = RUNS_MAX, "deleting an old run to make room");
                 self.forget(id);
                 surplus -= 1;
@@ -288,10 +265,10 @@ impl Runs {
         Ok(())
     }
 
-    /// Deletes a run. The journal goes first, so that a crash in between cannot leave a run that is replayed.
     fn forget(&self, id: Hash) {
-        let dir = self.context.dir_of(id);
-        drop(RunJournal::remove(&dir).and_then(|()| fs::remove_dir_all(dir)));
+        if let Err(error) = self.context.stored(id).delete() {
+            tracing::warn!(run = %id.short(), %error, "cannot delete a run");
+        }
         self.lock().remove(&id);
     }
 
@@ -300,43 +277,18 @@ impl Runs {
     }
 }
 
-/// Pauses a run whose journal may lack its last records, because it would repeat their effects.
-fn pause_if_outdated(driver: &mut Driver, dir: &Path, may_be_truncated: bool) {
-    let marker = dir.join(OUTDATED_MARKER);
-    if must_pause(&driver.record, &marker, may_be_truncated) {
-        driver.pause_as_outdated();
-        driver.commit();
-    } else {
-        driver.is_outdated = !matches!(marker.try_exists(), Ok(false));
-    }
+/// Returns whether an outdated run is paused when it is loaded, because it would repeat effects. A failed one is not: all
+/// runs become outdated together, and old failures would then hold up their schedules. Its first `resume` pauses it.
+const fn must_pause_at_once(record: &RunRecord) -> bool {
+    record.ended.is_none()
 }
 
-/// A failed run can be resumed, so its lost records count too. The marker alone does not pause it: a restore marks every
-/// run, and old failures would then hold up their schedules. Its first `resume` pauses it instead.
-fn must_pause(record: &RunRecord, marker: &Path, may_be_truncated: bool) -> bool {
-    let is_marked = !matches!(marker.try_exists(), Ok(false));
-    (may_be_truncated && !record.is_final()) || (is_marked && record.ended.is_none())
-}
-
-fn save_definition(dir: &Path, bytes: &[u8]) -> io::Result<()> {
-    for name in [PLAN_FILE, PLAN_COPY_FILE] {
-        private_file::replace(&dir.join(name), bytes).map_err(io::Error::other)?;
-    }
-    Ok(())
-}
-
-/// Returns a run's stored plan and the hash of its file.
-fn load_definition(dir: &Path) -> Result<(Definition, Hash), Failure> {
-    read_definition(dir, PLAN_FILE).or_else(|failure| {
-        tracing::warn!(dir = %dir.display(), %failure, "cannot read the plan of a run; trying its copy");
-        read_definition(dir, PLAN_COPY_FILE).or(Err(failure))
-    })
-}
-
-fn read_definition(dir: &Path, name: &'static str) -> Result<(Definition, Hash), Failure> {
-    let bytes = fs::read(dir.join(name)).map_err(|error| Failure::from(error).context(name))?;
-    let damaged = |error| Failure::internal(format!("{name} is damaged: {error}"));
-    Ok((serde_json::from_slice(&bytes).map_err(damaged)?, Hash::of(&bytes)))
+/// Returns a run's stored plan and the hash of its JSON.
+fn load_definition(run: &StoredRun) -> Result<(Definition, Hash), Failure> {
+    let json = run.load::<Box<RawValue>>(Item::Plan).map_err(|error| Failure::internal(error.to_string()))?;
+    let json = json.ok_or_else(|| Failure::internal("its plan is missing from the store"))?;
+    let damaged = |error| Failure::internal(format!("its plan is damaged: {error}"));
+    Ok((serde_json::from_str(json.get()).map_err(damaged)?, Hash::of(json.get().as_bytes())))
 }
 
 #[cfg(test)]
@@ -344,25 +296,20 @@ mod tests {
     use mesh30k_plans_core::value::Value;
 
     use super::*;
+    use crate::run::stored_run::tests::empty_run;
 
     #[test]
-    fn failed_run_with_a_truncated_journal_is_paused() {
-        let dir = tempfile::tempdir().unwrap();
-        let missing = dir.path().join(OUTDATED_MARKER);
-        let cases =
-            [(RunState::Running, true, true), (RunState::Failed, true, false), (RunState::Cancelled, false, false)];
-        for (state, if_truncated, if_restored) in cases {
+    fn only_an_unfinished_outdated_run_is_paused_at_once() {
+        for (state, is_paused) in [(RunState::Running, true), (RunState::Failed, false), (RunState::Cancelled, false)] {
             let mut record = RunRecord::default();
             record.apply(now(), Event::Changed(Status::of(state)));
-            assert!(!must_pause(&record, &missing, false));
-            assert_eq!(must_pause(&record, &missing, true), if_truncated);
-            assert_eq!(must_pause(&record, dir.path(), false), if_restored);
+            assert_eq!(must_pause_at_once(&record), is_paused);
         }
     }
 
     #[test]
-    fn run_survives_the_loss_of_its_plan_file() {
-        let dir = tempfile::tempdir().unwrap();
+    fn plan_is_stored_with_the_first_commit_and_keeps_its_hash() {
+        let (_dir, run) = empty_run();
         let definition = Definition {
             hash: Hash::ZERO,
             name: "report".to_owned(),
@@ -373,12 +320,11 @@ mod tests {
             schedule: None,
             arguments: BTreeMap::from([("count".to_owned(), Value::Number(0.1))]),
         };
-        let bytes = serde_json::to_vec(&definition).unwrap();
-        let expected = (definition, Hash::of(&bytes));
-        save_definition(dir.path(), &bytes).unwrap();
-        fs::write(dir.path().join(PLAN_FILE), "{").unwrap();
-        assert_eq!(load_definition(dir.path()).unwrap(), expected);
-        fs::remove_file(dir.path().join(PLAN_FILE)).unwrap();
-        assert_eq!(load_definition(dir.path()).unwrap(), expected);
+        let json = to_raw_value(&definition).unwrap();
+        let expected = (definition, Hash::of(json.get().as_bytes()));
+        let mut journal = RunJournal::create(run.clone(), json);
+        load_definition(&run).unwrap_err();
+        journal.commit(false).unwrap();
+        assert_eq!(load_definition(&run).unwrap(), expected);
     }
 }

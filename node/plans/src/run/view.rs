@@ -1,23 +1,16 @@
-//! What clients see of a run, and the files that keep it after the run has ended.
+//! What clients see of a run, and the values that keep it after the run has ended.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::path::Path;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_plans_core::api::{RunDetail, RunRow};
 use mesh30k_plans_core::interpreter::Observer;
 use mesh30k_plans_core::record::{RunRecord, SHOWN_MAX};
 use mesh30k_plans_core::value::Fields;
-use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_store::{Batch, StoreError};
 use serde::{Deserialize, Serialize};
 
-/// A run that has this file has ended, and is not replayed.
-const SUMMARY_FILE: &str = "summary.json";
-const RESULTS_FILE: &str = "results.json";
-/// A replay needs blobs that may have been evicted, so the results are stored twice.
-const RESULTS_COPY_FILE: &str = "results.copy.json";
+use super::stored_run::{Item, StoredRun};
 
 /// The state of a run after its driver's last turn.
 #[derive(Clone)]
@@ -29,7 +22,7 @@ pub(super) struct View {
     sequence: u64,
 }
 
-/// The content of [`SUMMARY_FILE`].
+/// The content of [`Item::Summary`].
 #[derive(Serialize, Deserialize)]
 struct Summary {
     #[serde(flatten)]
@@ -53,25 +46,15 @@ pub(super) struct Results {
 }
 
 impl Results {
-    fn save(&self, dir: &Path) -> Result<(), FileError> {
-        private_file::save(&dir.join(RESULTS_FILE), self)?;
-        private_file::save(&dir.join(RESULTS_COPY_FILE), self)
-    }
-
-    /// A run that could not be restored has neither file, and no results.
-    fn load(dir: &Path) -> Result<Self, FileError> {
-        let read = |name: &str| private_file::load::<Option<Self>>(&dir.join(name));
-        match read(RESULTS_FILE) {
-            Ok(Some(results)) => Ok(results),
-            Ok(None) => Ok(read(RESULTS_COPY_FILE)?.unwrap_or_default()),
-            Err(error) => read(RESULTS_COPY_FILE)?.ok_or(error),
-        }
+    /// A run that could not be restored has no results.
+    fn load(run: &StoredRun) -> Result<Self, StoreError> {
+        Ok(run.load(Item::Results)?.unwrap_or_default())
     }
 
     /// Adds the results that were stored when the run ended. They take precedence, because a run that has lost its
     /// summary is replayed, and the replay may lack blobs.
-    fn with_stored(mut self, dir: &Path) -> Self {
-        match Self::load(dir) {
+    fn with_stored(mut self, run: &StoredRun) -> Self {
+        match Self::load(run) {
             Ok(stored) => self.steps.extend(stored.steps),
             Err(error) => tracing::warn!(%error, "cannot read the stored results of a run; using those of its replay"),
         }
@@ -109,10 +92,9 @@ impl View {
         }
     }
 
-    /// Reads the view of a run that has ended.
-    pub(super) fn load(dir: &Path) -> io::Result<Self> {
-        let Summary { detail, sequence } = serde_json::from_slice(&fs::read(dir.join(SUMMARY_FILE))?)?;
-        Ok(Self { detail, live: None, sequence })
+    /// Reads the view of a run, if it has ended.
+    pub(super) fn load(run: &StoredRun) -> Result<Option<Self>, StoreError> {
+        Ok(run.load(Item::Summary)?.map(|Summary { detail, sequence }| Self { detail, live: None, sequence }))
     }
 
     /// Returns a key that sorts runs in the order of their starts. The time only breaks a tie.
@@ -121,13 +103,16 @@ impl View {
     }
 
     /// Stores the view of a run that has ended, and drops its interpreter's state. Blocks.
-    pub(super) fn save(self, dir: &Path) -> Result<Self, FileError> {
+    pub(super) fn save(self, run: &StoredRun) -> Result<Self, StoreError> {
+        let mut batch = Batch::default();
         if self.live.is_some() {
-            self.results(dir)?.save(dir)?;
+            run.stage(&mut batch, Item::Results, &self.results(run)?)?;
         }
         let sequence = self.sequence;
         let summary = Summary { detail: self.into_detail(), sequence };
-        private_file::save(&dir.join(SUMMARY_FILE), &summary)?;
+        run.stage(&mut batch, Item::Summary, &summary)?;
+        run.store.write(batch)?;
+        run.store.sync()?;
         Ok(Self { detail: summary.detail, live: None, sequence })
     }
 
@@ -141,13 +126,13 @@ impl View {
     }
 
     /// Blocks.
-    pub(super) fn results(&self, dir: &Path) -> Result<Results, FileError> {
+    pub(super) fn results(&self, run: &StoredRun) -> Result<Results, StoreError> {
         match &self.live {
             Some(live) => {
                 let results = Results { last_step: live.last_step.clone(), steps: live.observer.results() };
-                Ok(results.with_stored(dir))
+                Ok(results.with_stored(run))
             }
-            None => Results::load(dir),
+            None => Results::load(run),
         }
     }
 }
@@ -165,15 +150,16 @@ mod tests {
     use mesh30k_types::blob::BlobRef;
 
     use super::*;
+    use crate::run::stored_run::tests::empty_run;
 
     #[test]
     fn order_of_runs_ignores_the_clock_and_survives_a_restart() {
-        let dir = tempfile::tempdir().unwrap();
+        let (_dir, run) = empty_run();
         let order = |sequence: u64, at: TimeMs| {
             let mut record = RunRecord::default();
             record.apply(at, Event::Started { definition: Hash::ZERO, budget: Uftns::ZERO, sequence });
-            View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at).save(dir.path()).unwrap();
-            View::load(dir.path()).unwrap().order()
+            View::new(Hash::ZERO, (Hash::ZERO, "report"), &record, at).save(&run).unwrap();
+            View::load(&run).unwrap().unwrap().order()
         };
         assert!(order(1, TimeMs(9_000)) < order(2, TimeMs(5)));
     }
@@ -188,9 +174,12 @@ mod tests {
 
     #[test]
     fn incomplete_replay_keeps_the_stored_results() {
-        let dir = tempfile::tempdir().unwrap();
+        let (_dir, run) = empty_run();
         let steps = Fields::from([("report".to_owned(), Value::Bool(true))]);
-        Results { last_step: "report".to_owned(), steps: steps.clone() }.save(dir.path()).unwrap();
+        let mut batch = Batch::default();
+        run.stage(&mut batch, Item::Results, &Results { last_step: "report".to_owned(), steps: steps.clone() })
+            .unwrap();
+        run.store.write(batch).unwrap();
 
         let program = Program {
             name: None,
@@ -203,19 +192,7 @@ mod tests {
         let observer = Interpreter::new(Arc::new(program), Arc::new(EmptyFiles), Fields::new()).observer();
         let mut view = View::new(Hash::ZERO, (Hash::ZERO, "plan"), &RunRecord::default(), TimeMs(0));
         view.live = Some(Live { observer, last_step: "report".to_owned(), unconfirmed: BTreeMap::new() });
-        view.save(dir.path()).unwrap();
-        assert_eq!(Results::load(dir.path()).unwrap().steps, steps);
-    }
-
-    #[test]
-    fn results_survive_the_loss_of_their_file() {
-        let dir = tempfile::tempdir().unwrap();
-        let last_step = || Results::load(dir.path()).unwrap().last_step;
-        assert_eq!(last_step(), "");
-        Results { last_step: "report".to_owned(), ..Results::default() }.save(dir.path()).unwrap();
-        fs::write(dir.path().join(RESULTS_FILE), "{").unwrap();
-        assert_eq!(last_step(), "report");
-        fs::remove_file(dir.path().join(RESULTS_FILE)).unwrap();
-        assert_eq!(last_step(), "report");
+        view.save(&run).unwrap();
+        assert_eq!(Results::load(&run).unwrap().steps, steps);
     }
 }

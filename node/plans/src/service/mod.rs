@@ -56,13 +56,12 @@ struct Shared {
     approvals: Mutex<()>,
 }
 
-/// After a restore or a repair of the node's store, keeps plans from repeating what that store has forgotten.
+/// After a restore or a repair of the node's store, keeps schedules from repeating a run that it has forgotten.
 fn follow_epoch(services: &Services, plans: &Store) -> io::Result<()> {
     let store = &services.store;
     if store.get_json(Table::Schedules, EPOCH_KEY).map_err(io::Error::other)? == Some(store.epoch()) {
         return Ok(());
     }
-    Runs::mark_outdated(&services.data_dir)?;
     plans.skip_due_ticks(now())?;
     let mut batch = Batch::default();
     batch.put_json(Table::Schedules, EPOCH_KEY, &store.epoch()).map_err(io::Error::other)?;

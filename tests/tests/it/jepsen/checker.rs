@@ -185,8 +185,7 @@ impl Checker<'_> {
 /// Returns whether a file may have the only copy of a request's data. The ledger is replicated, so it never counts.
 fn may_hold(file: &str, workload: Workload, id: &str) -> bool {
     match workload {
-        Workload::Wasi | Workload::Native => is_in_store(file) || file.starts_with("blobs/"),
-        Workload::Plan => file.contains(id) || file.starts_with("blobs/") || is_in_store(file),
+        Workload::Wasi | Workload::Native | Workload::Plan => is_in_store(file) || file.starts_with("blobs/"),
         Workload::Model => is_in_store(file),
         Workload::Blob => file.contains(id),
         _ => false,

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_runtime::clock::wall_ms;
+use mesh30k_store::{Batch, Store, Table};
 use mesh30k_tests::mesh::TestMesh;
+use mesh30k_tests::store::{run_item_key, snapshot};
 use mesh30k_tests::wait::wait_until;
 use serde_json::{Value, json};
 
@@ -285,15 +287,19 @@ fn first_resume_pauses_a_restored_failure(scene: &mut Scene) {
     scene.approve(&plan);
     let run = scene.run(&plan);
     let id = run["id"].as_str().unwrap();
-    let marker = scene.plans.join(format!("runs/{id}/outdated"));
+    let data_dir = scene.mesh.node(1).data_dir.clone();
+    let epoch_key = run_item_key(id.parse().unwrap(), "epoch");
     scene.mesh.kill(1);
-    fs::write(&marker, "").unwrap();
+    let mut batch = Batch::default();
+    batch.put(Table::RunItems, &epoch_key, b"0");
+    Store::open(&data_dir).unwrap().write(batch).unwrap();
     scene.mesh.restart(1);
     assert_eq!(scene.ended(&run)["state"], "failed");
     let resume = format!("/v1/runs/{id}/resume");
     refused(&scene.owner, &resume, &json!({}), "later steps may already have run");
     assert_eq!(scene.ended(&run)["state"], "paused");
-    assert!(!marker.exists());
+    let store = snapshot(&data_dir);
+    assert_eq!(store.get_json(Table::RunItems, &epoch_key).unwrap(), Some(store.epoch()));
     post(&scene.owner, &resume, &json!({}));
 }
 

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_api::members::MemberList;
+use mesh30k_store::{Log, Table};
 use mesh30k_tests::cli::{Shell, unwrapped};
+use mesh30k_tests::store::snapshot;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 
 use super::recovery::{assert_revoked, intruder_with};
@@ -139,6 +141,10 @@ fn files_by_kind(dir: &Path) -> BTreeMap<String, PathBuf> {
     files
 }
 
+fn count_runs(data_dir: &Path) -> usize {
+    Log::ids(&snapshot(data_dir), Table::Runs).unwrap().len()
+}
+
 fn damage_each_file(member: Member) {
     let mut scene = Scene::new(member);
     let dir = scene.member.dir();
@@ -154,9 +160,8 @@ fn damage_each_file(member: Member) {
             println!("{case}");
             damage.apply(&path);
             scene.restart(&case);
-            let user_data = ["agents", "checkpoints/own", "keys", "plans/runs", "plans/stored", "tasks"];
-            // A high-water mark holds no data.
-            let has_data = !before.is_empty() && path.extension().is_none_or(|extension| extension != "synced");
+            let user_data = ["agents", "checkpoints/own", "keys", "plans/stored", "tasks"];
+            let has_data = !before.is_empty();
             if has_data && user_data.iter().any(|folder| kind.starts_with(*folder)) {
                 let is_named = scene.said().contains(path.file_name().unwrap().to_str().unwrap());
                 assert!(is_named || fs::read(&path).is_ok_and(|now| now == before), "{case}: {}", scene.said());
@@ -215,7 +220,7 @@ fn only_member_survives_damaged_files_and_a_lost_disk() {
     scene.check("a restore");
     assert_revoked(intruder);
     assert_leaked_grants_are_revoked(&scene.member, &kept, &leaked);
-    assert!(files_by_kind(&dir).contains_key("plans/runs/journal"));
+    assert!(count_runs(&dir) > 0);
     // The new member replays rounds that have the same validator key.
     scene.member.add("ben");
     scene.member.prints("plan list", "its journal was restored");
@@ -417,10 +422,9 @@ fn restored_schedule_does_not_repeat_a_run() {
     let scheduled = ana.shell.run(&["plan", "run", "work/nightly.plan", "--cron", "* * * * *", "--yes"]);
     assert_eq!(scheduled.code, Some(0), "{scheduled:?}");
     ana.shell.run_ok("node backup --out ana.backup");
-    let count_runs = || ana.dir().join("plans/runs").read_dir().unwrap().count();
-    let backed_up = count_runs();
+    let backed_up = count_runs(&ana.dir());
     wait_until("a scheduled run", OUTCOME_TIMEOUT + Duration::from_secs(60), || {
-        if count_runs() > backed_up { Ok(()) } else { Err("none has started".to_owned()) }
+        if count_runs(&ana.dir()) > backed_up { Ok(()) } else { Err("none has started".to_owned()) }
     });
     ana.node = None;
     fs::remove_dir_all(ana.dir()).unwrap();

@@ -11,7 +11,6 @@ use mesh30k_files::{TEMPORARY_SUFFIX, if_present, spare};
 use mesh30k_keys::identity::NodeIdentity;
 use mesh30k_node::data_format::MARKER_PREFIX;
 use mesh30k_runtime::losses;
-use mesh30k_tasks::HighWaterMark;
 use mesh30k_tasks::checkpoints::{Checkpoints, OWN_CHECKPOINT_DIR, REPLICA_DIR};
 
 use super::archive::ArchiveWriter;
@@ -129,9 +128,7 @@ impl Selection<'_> {
         let is_left_out = LEFT_OUT.contains(&text.as_str())
             || ["abandoned-", "recover-", "signlog", MARKER_PREFIX].iter().any(|prefix| text.starts_with(*prefix))
             || [TEMPORARY_SUFFIX, ".damaged"].iter().any(|suffix| text.ends_with(*suffix))
-            || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)))
-            // A mark that is copied after its journal could exceed that copy.
-            || name.extension().is_some_and(|extension| extension == HighWaterMark::EXTENSION);
+            || (!text.contains('/') && [".backup", ".log"].iter().any(|suffix| text.ends_with(*suffix)));
         if is_left_out {
             return None;
         }
@@ -153,13 +150,13 @@ mod tests {
             Selection { dir: Path::new(""), replacements: BTreeMap::new(), unadopted: BTreeSet::new() }
                 .stored_as(Path::new(name))
         };
-        for name in ["attached/tokens.json", "conversations/a", "plans/runs/a/journal", "plans/folders/a/b.log"] {
+        for name in ["attached/tokens.json", "plans/stored/a.plan", "plans/folders/a/b.log"] {
             assert_eq!(stored(name), Some(PathBuf::from(name)));
         }
         for name in ["attached/contexts/a/cells.damaged", "plans/folders/a/1.part"] {
             assert_eq!(stored(name), Some(PathBuf::from(name)));
         }
-        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "tasks/a.synced", "old.backup"] {
+        for name in ["signlog", "db", "db.damaged", "tasks/secrets", "store", "store.synced", "old.backup"] {
             assert_eq!(stored(name), None);
         }
         assert!(stored("keys/validator.key").is_some());

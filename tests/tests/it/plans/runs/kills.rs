@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::fs;
 use std::thread::sleep;
 use std::time::Duration;
 
 use mesh30k_ledger::types::{Hash, Uftns};
 use mesh30k_plans_core::api::{Question, RunRow, RunState};
+use mesh30k_store::{Batch, Store, Table};
+use mesh30k_tests::store::{run_item_key, snapshot};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 use serde_json::json;
 
@@ -50,32 +51,48 @@ pub(super) fn survive(scene: &mut Scene, rounds: u32, kills: u32) {
 
 /// A random kill rarely hits a write, so this cuts the journals of finished runs where such a kill would.
 pub(super) fn interrupted_writes_are_recognised(scene: &mut Scene) {
-    let runs = ["done", "undone", "changed", "damaged", "truncated"].map(|path| {
+    let data_dir = scene.mesh.node(NODE).data_dir.clone();
+    let paths = ["done", "undone", "changed", "damaged", "truncated"];
+    let runs = paths.map(|path| {
         scene.user.write(path, "old,");
         let run = scene.run(&format!(r#"file.write(from="new", path="{path}", append=true);"#), Uftns::ZERO);
-        let dir = scene.mesh.node(NODE).config.with_file_name(format!("data/plans/runs/{run}"));
-        let summary = dir.join("summary.json");
-        wait_until("the run has ended", OUTCOME_TIMEOUT, || fs::remove_file(&summary).map_err(|it| it.to_string()));
-        // The header and the first two records. The truncated journal has also lost the start of its write.
-        let lines = if path == "truncated" { 2 } else { 3 };
-        let kept: String = fs::read_to_string(dir.join("journal")).unwrap().split_inclusive('\n').take(lines).collect();
-        fs::write(dir.join("journal"), if path == "damaged" { kept.replacen("budget", "gadget", 1) } else { kept })
-            .unwrap();
-        // A kill never leaves a high-water mark beyond the end of the journal.
-        if path != "truncated" {
-            fs::remove_file(dir.join("journal.synced")).unwrap();
-        }
+        wait_until("the run has ended", OUTCOME_TIMEOUT, || {
+            let summary = snapshot(&data_dir).get(Table::RunItems, &run_item_key(run, "summary")).unwrap();
+            summary.ok_or_else(|| "it has no summary".to_owned())
+        });
         run
     });
+    scene.mesh.kill(NODE);
+    let store = Store::open(&data_dir).unwrap();
+    for (path, run) in paths.into_iter().zip(runs) {
+        let mut batch = Batch::default();
+        batch.delete(Table::RunItems, &run_item_key(run, "summary"));
+        // The first two records stay. The truncated journal has also lost the start of its write, and is outdated.
+        let kept = if path == "truncated" { 1 } else { 2 };
+        if path == "truncated" {
+            batch.delete(Table::RunItems, &run_item_key(run, "epoch"));
+        }
+        let records = store.scan(Table::Runs, &[[32].as_slice(), &run.0].concat()).map(Result::unwrap);
+        for (number, (key, json)) in records.enumerate() {
+            if number >= kept {
+                batch.delete(Table::Runs, &key);
+            } else if number == 0 && path == "damaged" {
+                let json = String::from_utf8(json).unwrap().replacen("budget", "gadget", 1);
+                batch.put(Table::Runs, &key, json.as_bytes());
+            }
+        }
+        store.write(batch).unwrap();
+    }
+    drop(store);
     scene.user.write("undone", "old,");
     scene.user.write("changed", "other");
-    scene.crash();
+    scene.restart();
 
     let states = [RunState::Done, RunState::Done, RunState::Waiting, RunState::Failed, RunState::Paused];
     let rows: Vec<_> = runs.into_iter().zip(states).map(|(run, state)| scene.wait_for(run, state).run).collect();
     assert_eq!(["done", "undone", "changed"].map(|path| scene.read(path)), ["old,new", "old,new", "other"]);
     assert_eq!(scene.read("truncated"), "old,new");
-    assert!(rows[3].reason.as_ref().unwrap().contains("record 1 of the journal"), "{rows:?}");
+    assert!(rows[3].reason.as_ref().unwrap().contains("its record 0 in the store"), "{rows:?}");
     assert_eq!(scene.command(runs[3], "cancel", &json!({})).unwrap().state, RunState::Cancelled);
     scene.command(runs[4], "cancel", &json!({})).unwrap();
 }

@@ -111,6 +111,10 @@ impl Scene {
     /// Kills the node, and waits until it serves its runs again.
     fn crash(&mut self) {
         self.mesh.kill(NODE);
+        self.restart();
+    }
+
+    fn restart(&mut self) {
         self.mesh.restart(NODE);
         wait_until("the node serves its runs", RETURN_MAX, || {
             let api = ApiClient::new(&self.mesh.node(NODE).api_url());
