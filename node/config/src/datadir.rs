@@ -9,13 +9,15 @@
 //! DIR/store_id      32 random bytes (hex), created once; registered on the ledger to detect a wiped disk
 //! DIR/db/           RocksDB
 //! DIR/db_made       empty marker, created with the database to detect its loss
+//! DIR/store/        a second RocksDB database: tasks, runs of plans, conversations and the spending of tokens
+//! DIR/store.synced  the number of the store's writes that are on disk, to detect their loss
 //! DIR/keys/         the node's unencrypted keys
 //! DIR/signlog       votes signed by this validator; never part of a backup
 //! DIR/spare.d/      checksummed copies of the small, irreplaceable files, and of a private mesh's ledger state
 //! DIR/branch.json   the recoveries of a private mesh that this node follows
 //! DIR/blobs/        files named by their hash: programs, inputs, results and replicas
 //! DIR/checkpoints/  encrypted checkpoints of attached agents, and replicas held for other nodes
-//! DIR/tasks/        one journal per task, the trust in hosts and the pinned agent names
+//! DIR/tasks/        the secrets of open tasks, the trust in hosts and the pinned agent names
 //! DIR/conflicts/    a voter's copy of each sector's conflict log, for the sector's next voters
 //! DIR/compiled/     cache of compiled WebAssembly modules
 //! DIR/rpc/          Unix sockets of models that are split over several members
@@ -244,7 +246,7 @@ impl DataDir {
         self.path.join("conflicts")
     }
 
-    /// Returns the directory that stores the journals of this node's tasks.
+    /// Returns the directory of the task service's files that are not in the store.
     #[must_use]
     pub fn tasks(&self) -> PathBuf {
         self.path.join("tasks")

@@ -4,7 +4,7 @@
 //! bytes, a checksum, and the record. `tail -n +2 FILE | cut -d ' ' -f 3- | jq` prints the records.
 //!
 //! ```text
-//! mesh30k-journal/1 task/1
+//! mesh30k-journal/1 fees/1
 //! 00000011 5f0c8a21d47be903 {"fee":200}
 //! ```
 //!
@@ -39,9 +39,6 @@ pub use self::error::{Damage, JournalError};
 use self::line::Checksum;
 pub use self::reader::Reader;
 use crate::{Access, directory_of};
-
-/// The name of an empty file that is put beside a journal whose last records may be missing, as after a restore.
-pub const OUTDATED_MARKER: &str = "outdated";
 
 /// Maximum size of one record's JSON, in bytes.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
