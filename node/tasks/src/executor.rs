@@ -1,7 +1,7 @@
 //! Runs work on this machine, for another node, for this node itself, or to check a receipt.
 
+mod archive;
 mod calls;
-mod holds;
 mod jobs;
 mod listings;
 mod live_logs;
@@ -29,15 +29,14 @@ use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
 use mesh30k_tasks_core::reservations::Reservations;
 use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::blob::Tree;
+use mesh30k_types::blob::{BlobRef, Tree};
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
 use parking_lot::Mutex;
 
+pub(crate) use self::archive::Archive;
 use self::calls::WaitingCalls;
-use self::holds::Holds;
-pub(crate) use self::jobs::UnrecordedRun;
 pub use self::jobs::{JobTable, ListedJob, NewJob};
 pub(crate) use self::listings::check_task_listings;
 use self::listings::{ListingBudget, Listings, check_listings};
@@ -71,7 +70,7 @@ pub(crate) struct Origin {
     pub(crate) token: Option<AgentName>,
     /// The grant whose resources the run takes over.
     pub(crate) reservation: Option<ReservationId>,
-    /// True if the run prepares everything, and then waits for [`Executor::start_at`].
+    /// True if the run prepares everything, and then waits for a start time.
     pub(crate) is_held: bool,
 }
 
@@ -119,9 +118,9 @@ pub(crate) type TreeLoader = Arc<dyn Fn(&Hash) -> Result<(Tree, BTreeMap<Hash, P
 
 /// A finished run.
 #[derive(Clone, Debug)]
-pub(crate) struct Finished {
+pub(crate) struct Finished<Output = Archive> {
     /// The output archive.
-    pub(crate) output: Lease,
+    pub(crate) output: Output,
     pub(crate) exit: Exit,
     pub(crate) fuel: u64,
     /// The billed token counts. Set only for language models.
@@ -142,9 +141,16 @@ pub struct Executor {
     energy: EnergyMeter,
     live: LiveLogs,
     calls: WaitingCalls,
-    holds: Holds,
     listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
+}
+
+impl Finished<Lease> {
+    async fn with_archive(self) -> Result<Finished, Failure> {
+        let Self { output, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } = self;
+        let output = Archive::of_blob(output).await?;
+        Ok(Finished { output, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy })
+    }
 }
 
 impl Inputs {
@@ -158,6 +164,12 @@ impl Inputs {
     /// Returns the work's own files, such as its stdin, and then each mount's listing and files. A blob may repeat.
     pub(crate) fn leases(&self) -> impl Iterator<Item = &Lease> {
         self.files.iter().chain(self.trees.iter().flat_map(|tree| tree.leases()))
+    }
+
+    /// Returns the blobs of `stdin` and of the mounts after the first `shared_mounts`. They differ between parts.
+    pub(crate) fn of_part(&self, stdin: BlobRef, shared_mounts: usize) -> impl Iterator<Item = &Lease> {
+        let stdin = self.files.iter().find(move |lease| lease.blob() == stdin);
+        stdin.into_iter().chain(self.trees.iter().skip(shared_mounts).flat_map(|tree| tree.leases()))
     }
 
     fn paths(&self) -> BTreeMap<Hash, PathBuf> {
@@ -193,7 +205,6 @@ impl Executor {
             energy: EnergyMeter::new(),
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),
-            holds: Holds::default(),
             listings: Listings::default(),
             reservations: Mutex::default(),
         }
@@ -275,7 +286,7 @@ impl Executor {
         Ok(trees)
     }
 
-    /// Runs work that [`Self::list_run`] has listed. Dropping the future stops the run.
+    /// Runs work that [`Self::list_run`] has listed. Dropping the future kills the run at once.
     pub(crate) async fn run(
         &self,
         mut listed: ListedJob,
@@ -291,8 +302,8 @@ impl Executor {
         }
         let registration = self.live.register((inputs.requester, id));
         let logs = Logs::clone(&registration.logs);
-        let held_gate = options.origin.is_held.then(|| options.gate.clone());
-        let run = Box::pin(async {
+        let gate = options.gate.clone();
+        let mut run = Box::pin(async {
             match work {
                 Work::Job(job) => {
                     // A token's job holds its listings while it is queued. With a reservation, the cores bound them.
@@ -303,21 +314,31 @@ impl Executor {
                         None
                     };
                     let trees = self.trees(&job.mounts, inputs).await?;
-                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate).await
+                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate).await?.with_archive().await
                 }
                 Work::Native(job) => self.run_native(job, inputs, &options, logs).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
-        let run = self.kill_switch.unless_denied(work.module(), listed.unless_interrupted(run));
-        let finished = match held_gate {
-            Some(gate) => Box::pin(self.run_held((inputs.requester, id), &gate, run)).await,
-            None => run.await,
+        let interruptible = async {
+            let reason = tokio::select! {
+                biased;
+                reason = listed.interrupted() => reason,
+                finished = &mut run => return finished,
+            };
+            // A native program gets its grace period, although its part runs again elsewhere.
+            if matches!(work, Work::Native(_)) && gate.has_started() {
+                gate.stop();
+                drop((&mut run).await);
+            }
+            Err(reason)
         };
+        let finished = self.kill_switch.unless_denied(work.module(), interruptible).await;
         let (outcome, wall_us, energy_mj) = match &finished {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)
             }
+            Ok(Finished { exit: Exit::Stopped, wall_us, energy, .. }) => (TaskOutcome::Stopped, *wall_us, energy.energy_mj),
             Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
             Err(Failure { code: FailureCode::Preempted, .. }) => (TaskOutcome::Stopped, 0, 0),
             Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),
@@ -351,7 +372,7 @@ impl Executor {
         inputs: &Inputs,
         fuel_max: u64,
         origin: Origin,
-    ) -> Result<Option<Finished>, Failure> {
+    ) -> Result<Option<Finished<Lease>>, Failure> {
         let _permit = inputs.count_listings(&self.listings.checks, &job.mounts).await;
         let trees = self.trees(&job.mounts, inputs).await?;
         loop {
@@ -421,7 +442,7 @@ impl Executor {
         meter: FuelMeter,
         origin: Origin,
         gate: StartGate,
-    ) -> Result<Finished, Failure> {
+    ) -> Result<Finished<Lease>, Failure> {
         let services = &self.services;
         let output = self.services.blobs.temp_file();
         let run = Run {
@@ -446,7 +467,7 @@ impl Executor {
         let blobs = services.blobs.clone();
         let me = services.me();
         Ok(Finished {
-            output: blocking(move || blobs.import(me, output.path())).await?,
+            output: blocking(move || blobs.import_result(me, output.path())).await?,
             exit: execution.exit,
             fuel: execution.fuel,
             usage: None,

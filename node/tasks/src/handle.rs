@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_api::agents::ContextRow;
 use mesh30k_api::diagnosis::Finding;
 use mesh30k_api::pool::PoolUsage;
@@ -37,11 +38,11 @@ use crate::machine::Machine;
 use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
-use crate::wire::{MESSAGE_BYTES_MAX, OfferFor, TaskAnswer, TaskCall};
+use crate::wire::{AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;
-/// The same in a private mesh, where every member may have a long poll open for each of its queued parts.
+/// The same in a private mesh, where every member may have a long poll open for each of its reservations.
 pub(crate) const PRIVATE_REQUESTS_MAX: usize = 4_096;
 
 /// An error from starting the task service.
@@ -82,11 +83,11 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     }
     let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?));
     services.attached.set_kill_switch(&executor.kill_switch);
-    let host = Arc::new(Host::new(Arc::clone(&services), Arc::clone(&executor)));
-    spawn_restarted("free-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
+    let host = Host::open(Arc::clone(&services), Arc::clone(&executor));
+    spawn_restarted("host-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
     spawn_restarted("output-keys", Arc::clone(&host), |host| Box::pin(host.reveal_keys()));
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
-    let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&executor), Arc::clone(&verifier), dir)?);
+    let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&host), Arc::clone(&verifier), dir)?);
     if services.kind().is_membership_closed() {
         spawn_restarted("holdings", Arc::clone(tasks.context()), |context| Box::pin(context.follow_holdings()));
     }
@@ -310,15 +311,15 @@ impl TaskHandle {
             });
             let Inbound { peer, reply: Some(reply), .. } = inbound else { continue };
             match permit {
-                Err(reason) => reply.send(encode(&TaskAnswer::Refused(Failure::busy(reason))).into()),
+                Err(reason) => reply.send(refuse(Failure::busy(reason)).into()),
                 Ok(permit) => {
                     let handle = self.clone();
                     spawn("task-request", async move {
                         let answer = Box::pin(handle.answer(peer, call)).await.unwrap_or_else(|refusal| {
                             tracing::debug!(%peer, %refusal, "task request refused");
-                            TaskAnswer::Refused(refusal)
+                            refuse(refusal)
                         });
-                        reply.send(encode(&answer).into());
+                        reply.send(answer.into());
                         drop(permit);
                     });
                 }
@@ -326,56 +327,64 @@ impl TaskHandle {
         }
     }
 
-    async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<TaskAnswer, Failure> {
+    /// Returns the encoded answer to a request.
+    async fn answer(&self, peer: PeerId, call: TaskCall) -> Result<Vec<u8>, Failure> {
         let from = self.services.ledger.reader().roster().node_of(&peer).and_then(|node| self.services.node(node));
         let from = from.ok_or_else(|| Failure::unavailable("the requester is not registered"))?;
         if self.services.is_leaving(from.id)? {
             return Err(Failure::declined("the requester was removed from the mesh"));
         }
-        match call {
-            TaskCall::Offer { program, mounts } => {
-                self.host.offer(from.id, program, mounts).await.map(TaskAnswer::Offer)
+        Ok(match call {
+            TaskCall::Offer(request) => {
+                let OfferRequest { program, mounts } = *request;
+                accept::<OfferRequest>(self.host.offer(from.id, program, mounts).await?)
             }
-            TaskCall::Run(request) => self.host.run(&from, *request).await,
-            TaskCall::Cancel(id) => {
-                self.host.cancel(from.id, id);
-                Ok(TaskAnswer::Cancelled)
+            TaskCall::Commands(batch) => accept::<Commands<RunOrder>>(self.host.apply(peer, &from, *batch).await?),
+            TaskCall::Watch(watch) => accept::<Watch>(self.host.watch(from.id, *watch).await),
+            TaskCall::StartTimes(times) => {
+                self.host.set_start_times(from.id, *times);
+                accept::<StartTimes>(())
             }
-            TaskCall::Reserve(reservation) => self.host.reserve(&from, &reservation).await,
-            TaskCall::Release(id) => {
-                self.executor.release(from.id, id);
-                Ok(TaskAnswer::Cancelled)
-            }
-            TaskCall::Withdraw(id) => self.host.withdraw(from.id, id),
-            TaskCall::Log { run, stream, offset } => {
-                self.executor.log((from.id, run), stream, offset).await.map(TaskAnswer::Log)
-            }
-            TaskCall::LogTails(run) => self.executor.log_tails((from.id, run)).await.map(TaskAnswer::LogTails),
-            TaskCall::AwaitReady(run) => {
-                let is_ready = self.executor.await_ready((from.id, run)).await?;
-                Ok(if is_ready { TaskAnswer::Ready } else { TaskAnswer::NotYet })
-            }
-            TaskCall::StartAt { run, at } => self.executor.start_at((from.id, run), at).map(|()| TaskAnswer::Ready),
-            TaskCall::AwaitStart(run) => {
-                let started = self.executor.await_start((from.id, run)).await?;
-                Ok(started.map_or(TaskAnswer::NotYet, TaskAnswer::Started))
-            }
-            TaskCall::Contexts(digests) => {
-                Ok(TaskAnswer::Contexts(self.contexts.news(from.id, from.account, &digests)))
-            }
-            TaskCall::ContextTicket(event) => self.contexts.grant(from.id, &event).await,
-            TaskCall::ContextList => Ok(TaskAnswer::ContextList(self.contexts.list(from.account))),
-            TaskCall::Usage => self.pool.answer(from.id).await.map(TaskAnswer::Usage),
-            TaskCall::Holdings => {
-                self.pool.check_member(from.id)?;
-                Ok(TaskAnswer::Holdings(self.services.sandbox.pool().holdings()))
-            }
-            TaskCall::Key { release } => self.host.key(&from, release).await.map(TaskAnswer::Key),
-            TaskCall::Attest { receipt, evidence, ticket } => {
+            TaskCall::Key(request) => accept::<KeyRequest>(self.host.key(&from, request.release).await?),
+            TaskCall::Attest(request) => {
+                let AttestRequest { receipt, evidence, ticket } = *request;
                 let permit = self.services.control.admit(peer, &access::TASK_ATTEST.quota);
                 let _permit = permit.map_err(|error| Failure::busy(error.to_string()))?;
-                self.verifier.attest(from.id, &receipt, evidence, &ticket).await.map(TaskAnswer::Attestation)
+                accept::<AttestRequest>(self.verifier.attest(from.id, &receipt, evidence, &ticket).await?)
             }
-        }
+            TaskCall::Log(request) => {
+                let LogRequest { run, stream, offset } = *request;
+                accept::<LogRequest>(self.executor.log((from.id, run), stream, offset).await?)
+            }
+            TaskCall::LogTails(request) => {
+                accept::<LogTailsRequest>(self.executor.log_tails((from.id, request.0)).await?)
+            }
+            TaskCall::Reserve(reservation) => accept::<Reservation>(self.host.reserve(&from, &reservation).await?),
+            TaskCall::Unreserve(request) => {
+                self.executor.release(from.id, request.0);
+                accept::<UnreserveRequest>(())
+            }
+            TaskCall::Holdings(_) => {
+                self.pool.check_member(from.id)?;
+                accept::<HoldingsRequest>(self.services.sandbox.pool().holdings())
+            }
+            TaskCall::Usage(_) => accept::<UsageRequest>(self.pool.answer(from.id).await?),
+            TaskCall::Contexts(request) => {
+                accept::<ContextsRequest>(self.contexts.news(from.id, from.account, &request.0))
+            }
+            TaskCall::ContextTicket(request) => {
+                accept::<ContextTicketRequest>(self.contexts.grant(from.id, &request.0).await?)
+            }
+            TaskCall::ContextList(_) => accept::<ContextListRequest>(self.contexts.list(from.account)),
+        })
     }
+}
+
+fn accept<R: Request>(answer: R::Answer) -> Vec<u8> {
+    encode(&Ok::<_, Failure>(answer))
+}
+
+/// A refusal has the same encoding for every type of answer.
+fn refuse(refusal: Failure) -> Vec<u8> {
+    encode(&Err::<(), _>(refusal))
 }

@@ -25,14 +25,14 @@
 //!   release the slot (ledger)
 //!   decrypt and store the output         <--  sends the key
 //! ```
-//! A part that runs on the requester's own node skips all of this and is free. Native parts, and parts at the rate 0
-//! in a private mesh, have *free orders*: they need no transaction, and their output is not encrypted. The host keeps
-//! such a run and its result while the requester is away.
+//! Every part takes this path, whose protocol is [`mesh30k_tasks_core::run`]. A part on the requester's own node, a native
+//! part, and a part at the rate 0 in a private mesh are *free*: they skip the escrow, the encryption and the payment.
 //!
 //! # Invariants
 //! - A host starts a paid part only if an open, final escrow covers the order.
 //! - A host starts another node's native part only with its owner's consent.
 //! - A withdrawn part never starts.
+//! - A host stores a result until its requester releases it or pays for it, for at most 7 days.
 //! - A paid output stays encrypted until the ledger shows that it was paid for.
 //! - The requester pays only for an output that is on its disk, and pays each accepted execution once.
 //! - A task never spends more than its limit.

@@ -29,9 +29,9 @@ impl Machine {
         let is_draining = self.executor.is_draining();
         let jobs = self.executor.jobs();
         let at_risk = self.host.runs_at_risk();
-        let is_idle = jobs.is_empty() && at_risk.is_empty() && !self.executor.job_table.has_unrecorded_runs();
+        let is_idle = jobs.is_empty() && at_risk.is_empty();
         let mut counts = BTreeMap::new();
-        for run in at_risk.iter().filter(|run| run.has_ended) {
+        for run in at_risk.iter().filter(|run| run.has_ended && run.requester != self.host.me()) {
             *counts.entry(run.requester).or_default() += 1;
         }
         let uncollected = counts.into_iter().map(|(requester, count)| UncollectedResults { requester, count });

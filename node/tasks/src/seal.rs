@@ -42,7 +42,7 @@ pub(crate) fn apply_to_blob(key: &Hash, blobs: &Blobs, me: NodeId, input: &Lease
     blobs.make_disk_room(input.blob().size)?;
     let output = blobs.temp_file();
     apply_keystream(key, File::open(input.path())?, File::create(output.path())?)?;
-    Ok(blobs.import(me, output.path())?)
+    Ok(blobs.import_result(me, output.path())?)
 }
 
 /// Returns whether `sealed` decrypts to something else than the bytes with the hash `output`. A blob that this node's

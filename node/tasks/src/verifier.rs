@@ -140,7 +140,7 @@ impl Verifier {
         job: Job,
         ticket: &Ticket,
         fuel_max: u64,
-    ) -> Result<Option<Finished>, Failure> {
+    ) -> Result<Option<Finished<Lease>>, Failure> {
         check_owner(ticket, sender)?;
         // On a public network, checks are a duty: a proof needs a quorum of the validators.
         if self.services.kind().trusts_reports() && sender != self.services.me() {

@@ -1,10 +1,14 @@
 //! Messages on the task lane.
+//!
+//! A request is a [`TaskCall`]. Its answer is a `Result` with a [`Failure`] or the [`Request::Answer`] of its type.
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_arrival_core::event::SignedEvent;
 use mesh30k_blobs::Ticket;
-use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt};
-use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId, Uftns};
+use mesh30k_ledger::codec::decode;
+use mesh30k_ledger::features::escrow::{Attestation, TaskReceipt, TaskReport};
+use mesh30k_ledger::keys::Signature;
+use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TxId};
 use mesh30k_runtime::lanes;
 use mesh30k_tasks_core::attached::{CallChain, Usage};
 use mesh30k_tasks_core::contexts::Version;
@@ -12,63 +16,148 @@ pub use mesh30k_tasks_core::order::ReservationId;
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Work};
 use mesh30k_tasks_core::pool::UsageReport;
 use mesh30k_tasks_core::queue::Holding;
+use mesh30k_tasks_core::run::{Applied, Changes, Commands, StartTimes, Superseded, Watch};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use mesh30k_types::native::Requirements;
 use mesh30k_types::output::LogStream;
-use mesh30k_types::time::MeshTimeUs;
 
 /// Maximum size of a request or response on the task lane, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
-/// Inputs and outputs of up to this many bytes travel inside the message, which saves a blob transfer.
-pub(crate) const INLINE_BYTES_MAX: u64 = 64 << 10;
-/// Maximum size of a [`TaskAnswer::Log`], in bytes.
+/// Maximum number of input blobs that travel in one order.
+pub(crate) const INLINE_INPUTS_MAX: usize = 16;
+/// Maximum size of the answer to a [`LogRequest`], in bytes.
 pub(crate) const LOG_BYTES_MAX: usize = 64 << 10;
 
-/// A request to a host or a validator.
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum TaskCall {
-    /// Asks for the price and the expected delay of parts that use this program and these mounts.
-    Offer { program: OfferFor, mounts: Vec<BlobRef> },
-    /// Starts a run and waits briefly for its result. The requester repeats the request to keep waiting.
-    Run(Box<RunRequest>),
-    /// Stops a run, which is then not paid. For a free run that has ended, it acknowledges the result.
-    Cancel(RunId),
-    /// Asks for the key of the output that the transaction `release` paid for.
-    Key { release: TxId },
-    /// Asks a validator to check the evidence and to confirm that the receipt is false.
-    Attest { receipt: Box<TaskReceipt>, evidence: Evidence, ticket: Box<Ticket> },
-    /// Cancels a free run unless it has started. After the answer `Cancelled`, the run never starts. Otherwise the
-    /// answer is `Running`.
-    Withdraw(RunId),
-    /// Reads what a native run has written to a stream so far, from the byte `offset`.
-    Log { run: RunId, stream: LogStream, offset: u64 },
-    /// Takes a place in the host's queue, and waits for its turn. The answer is `Granted`, or `Queued` if the requester
-    /// must repeat the request to keep the place.
-    Reserve(Reservation),
-    /// Gives up a reservation, unless a run has taken it over. The answer is `Cancelled`.
-    Release(ReservationId),
-    /// Asks a member what each person holds there, for fair shares across the pool.
-    Holdings,
-    /// Asks a member of a private mesh for its resources and its jobs by person.
-    Usage,
-    /// Reads the ends of both streams of a native run that has no result.
-    LogTails(RunId),
-    /// Waits briefly until a held run needs only its start time. The answer is `Ready` or `NotYet`.
-    AwaitReady(RunId),
-    /// Gives a ready run its start time. It may be repeated with the same time. The answer is `Ready`.
-    StartAt { run: RunId, at: MeshTimeUs },
-    /// Waits briefly until a held run has started. The answer is `Started`, even if the run has ended, or `NotYet`.
-    AwaitStart(RunId),
-    /// Asks which context switches the caller's agents have missed.
-    Contexts(Vec<ContextDigest>),
-    /// Asks the sender of a context for permission to fetch it.
-    ContextTicket(Box<SignedEvent>),
-    /// Asks for the context of each agent that the caller may use.
-    ContextList,
+/// A request with the type of its answer.
+pub trait Request: Into<TaskCall> {
+    type Answer: BorshSerialize + BorshDeserialize;
+
+    /// Decodes another node's answer.
+    ///
+    /// # Errors
+    /// Returns the node's refusal as a claim, or says that the answer is malformed.
+    fn decode_answer(bytes: &[u8]) -> Result<Self::Answer, Failure> {
+        match decode::<Result<Self::Answer, Failure>>(bytes, MESSAGE_BYTES_MAX) {
+            Ok(answer) => answer.map_err(|refusal| refusal.claimed_by_peer(false)),
+            Err(error) => Err(Failure::declined(format!("malformed answer: {error}"))),
+        }
+    }
 }
+
+macro_rules! requests {
+    ($($(#[$doc:meta])* $variant:ident($request:ty) -> $answer:ty;)*) => {
+        /// A request to a host or a validator.
+        #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+        pub enum TaskCall {
+            $($(#[$doc])* $variant(Box<$request>),)*
+        }
+
+        $(
+            impl From<$request> for TaskCall {
+                fn from(request: $request) -> Self {
+                    Self::$variant(Box::new(request))
+                }
+            }
+
+            impl Request for $request {
+                type Answer = $answer;
+            }
+        )*
+    };
+}
+
+// The position of a row is its encoding, so new rows go at the end.
+requests! {
+    /// Asks for the price and the expected delay of parts.
+    Offer(OfferRequest) -> HostOffer;
+    /// Orders, stops and releases runs.
+    Commands(Commands<RunOrder>) -> Result<Applied, Superseded>;
+    /// Waits for changes of the caller's runs.
+    Watch(Watch) -> Result<Changes<Delivery>, Superseded>;
+    StartTimes(StartTimes) -> ();
+    /// Asks for the key of a paid output.
+    Key(KeyRequest) -> Hash;
+    /// Asks a validator to check the evidence and to confirm that a receipt is false.
+    Attest(AttestRequest) -> Attestation;
+    /// Reads what a native run has written to a stream so far. The answer is empty if there is nothing new.
+    Log(LogRequest) -> Vec<u8>;
+    /// Reads the ends of both streams of a native run that has no result, if the host has them.
+    LogTails(LogTailsRequest) -> Option<LogTails>;
+    /// Takes a place in the host's queue, and waits for its turn.
+    Reserve(Reservation) -> ReservationState;
+    /// Gives up a reservation, unless a run has taken it over.
+    Unreserve(UnreserveRequest) -> ();
+    /// Asks a member what each person holds there, for fair shares across the pool.
+    Holdings(HoldingsRequest) -> Vec<Holding>;
+    /// Asks a member of a private mesh for its resources and its jobs by person.
+    Usage(UsageRequest) -> UsageReport;
+    /// Asks which context switches the caller's agents have missed.
+    Contexts(ContextsRequest) -> ContextNews;
+    /// Asks the sender of a context for permission to fetch it. It gives none if it has cancelled the switch.
+    ContextTicket(ContextTicketRequest) -> Option<Ticket>;
+    /// Asks for the context of each agent that the caller may use.
+    ContextList(ContextListRequest) -> Vec<(AgentId, AgentName, Option<Hash>)>;
+}
+
+/// The program and the shared mounts of the parts that an offer is for.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct OfferRequest {
+    pub program: OfferFor,
+    pub mounts: Vec<BlobRef>,
+}
+
+/// Names the transaction that has paid for an output.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct KeyRequest {
+    pub release: TxId,
+}
+
+/// A receipt, the evidence against it, and the permission to fetch that.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct AttestRequest {
+    pub receipt: TaskReceipt,
+    pub evidence: Evidence,
+    pub ticket: Ticket,
+}
+
+/// Selects a stream of a run, from the byte `offset`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LogRequest {
+    pub run: RunId,
+    pub stream: LogStream,
+    pub offset: u64,
+}
+
+/// See [`TaskCall::LogTails`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct LogTailsRequest(pub RunId);
+
+/// See [`TaskCall::Unreserve`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct UnreserveRequest(pub ReservationId);
+
+/// See [`TaskCall::Holdings`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct HoldingsRequest;
+
+/// See [`TaskCall::Usage`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct UsageRequest;
+
+/// See [`TaskCall::Contexts`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ContextsRequest(pub Vec<ContextDigest>);
+
+/// See [`TaskCall::ContextTicket`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ContextTicketRequest(pub SignedEvent);
+
+/// See [`TaskCall::ContextList`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct ContextListRequest;
 
 /// What shows that a receipt is false.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -101,85 +190,45 @@ pub struct Reservation {
     pub purpose: Purpose,
 }
 
-/// An order with everything that a host needs to carry it out.
+/// The answer to a [`Reservation`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum ReservationState {
+    /// The requester must repeat the request to keep the place.
+    Queued,
+    /// The host briefly holds the resources, for a run that names the reservation.
+    Granted,
+}
+
+/// Everything that a host needs to carry out a run.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct RunRequest {
-    pub order: Signed<Order>,
+pub struct RunOrder {
     pub work: Work,
-    /// The host's own quote. Required for a paid job.
-    pub quote: Option<Signed<Quote>>,
-    /// Permission to fetch the work's blobs.
-    pub ticket: Ticket,
-    /// The content of stdin, if it is small.
-    pub stdin: Option<Vec<u8>>,
+    /// The agent under which the work runs, and which signs the receipt. Only a node's own job may have none.
+    pub agent: Option<AgentId>,
+    /// `None` for a free run, which needs no transaction.
+    pub payment: Option<OrderPayment>,
+    /// Permission to fetch the work's blobs. A node's own run needs none.
+    pub ticket: Option<Ticket>,
+    /// The contents of the part's own inputs, if they are small.
+    pub inputs: Vec<Vec<u8>>,
     /// For an attached agent: who waits for the result, and for how long.
     pub chain: CallChain,
-    /// Determines the priority of a free order. A paid order has the purpose of its escrow.
+    /// Determines the priority of a free run. A paid run has the purpose of its escrow.
     pub purpose: Purpose,
     /// The named token that submitted the task, or `None` for the node's owner.
     pub token: Option<AgentName>,
-    /// The grant whose resources the run takes over. The host ignores an unknown id.
+    /// The grant whose resources a free run takes over. The host ignores an unknown id.
     pub reservation: Option<ReservationId>,
-    /// True if the host has accepted this run before. A host that has lost it refuses, instead of starting it again.
-    pub is_poll: bool,
-    /// True if the run prepares everything, and then waits for [`TaskCall::StartAt`].
+    /// True if the run prepares everything, and then waits for [`StartTimes`].
     pub is_held: bool,
 }
 
-impl RunRequest {
-    /// Checks that the request may start a run which the host does not have.
-    pub(crate) fn check_may_start(&self) -> Result<(), Failure> {
-        if self.is_poll {
-            return Err(Failure::unavailable("the run was lost; the host may have restarted"));
-        }
-        self.chain.check_depth()
-    }
-}
-
-/// A response to a [`TaskCall`].
-#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub enum TaskAnswer {
-    Offer(HostOffer),
-    /// The run is in progress and has used about this much fuel.
-    Running {
-        fuel: u64,
-    },
-    /// The run has reached the order's limit. It continues with an order whose limit is at least this amount.
-    NeedsFunds(Uftns),
-    Done(Box<Delivery>),
-    Cancelled,
-    Key(Hash),
-    Attestation(Attestation),
-    Refused(Failure),
-    /// The free run is accepted, but has not started. It waits for its inputs, its environment or resources.
-    Queued,
-    /// A piece of a log. It is empty if there is nothing new.
-    Log(Vec<u8>),
-    /// The host briefly holds the resources of a reservation, for a run that names it.
-    Granted,
-    Holdings(Vec<Holding>),
-    Usage(UsageReport),
-    /// `None` if the run never started, or the host no longer has its logs.
-    LogTails(Option<LogTails>),
-    /// The held run is prepared, or has accepted its start time.
-    Ready,
-    Started(Started),
-    /// The long poll for a held run has timed out.
-    NotYet,
-    Contexts(ContextNews),
-    ContextTicket(Box<Ticket>),
-    /// The sender gives no ticket, because it has cancelled the switch.
-    ContextCancelled,
-    ContextList(Vec<(AgentId, AgentName, Option<Hash>)>),
-}
-
-/// The start of a held run, as its host observed it.
+/// The promise to pay for a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
-pub struct Started {
-    /// The observed start minus the requested one, on the host's mesh clock.
-    pub error_us: i64,
-    /// The error bound of that clock, if it is known.
-    pub clock_bound_us: Option<u32>,
+pub struct OrderPayment {
+    pub order: Signed<Order>,
+    /// The host's own quote. Required for a WASI job.
+    pub quote: Option<Signed<Quote>>,
 }
 
 /// What a host knows about the context of one of its agents.
@@ -232,10 +281,13 @@ pub struct HostOffer {
     pub fingerprint: Option<Hash>,
 }
 
-/// A finished run: its receipt and its output.
+/// A finished run: its report and its output.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Delivery {
-    pub receipt: TaskReceipt,
+    pub report: TaskReport,
+    /// The signatures of the host and the agent. Only a paid run and another node's WASI job have them, because only
+    /// their receipts can be paid or refuted.
+    pub signatures: Option<(Signature, Signature)>,
     /// The billed token counts. Set only for language models.
     pub usage: Option<Usage>,
     pub output: DeliveredOutput,
@@ -253,6 +305,15 @@ pub enum DeliveredOutput {
     Inline(Vec<u8>),
     /// A blob that the requester fetches from the host.
     Blob(BlobRef, Ticket),
+}
+
+impl Delivery {
+    /// Returns the signed report.
+    #[must_use]
+    pub fn receipt(&self) -> Option<TaskReceipt> {
+        let (host_signature, agent_signature) = self.signatures?;
+        Some(TaskReceipt { report: self.report, host_signature, agent_signature })
+    }
 }
 
 impl DeliveredOutput {

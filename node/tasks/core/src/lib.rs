@@ -6,13 +6,13 @@
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and [`schedule`] assigns
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
-//! - [`dispatch`] combines these into the next action of a running task. [`silence`] tells when a host is gone.
+//! - [`dispatch`] combines these into the next action of a running task.
+//! - [`run`]: the state machines of one run, on its requester and on its host.
 //! - [`group`]: tasks that run everywhere or start together, and the [`minimum`] of parts that they need.
 //! - [`backlog`] holds the tasks that have not started, and decides which one starts next.
 //! - [`order`]: quotes, orders and prices. [`funds`] decides which escrows a task opens.
-//! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native jobs it runs, and
-//!   [`free_runs`] how long it keeps free runs and their results. [`reservations`] limits the places that requesters
-//!   hold in the queue.
+//! - [`queue`] packs a host's jobs and shares the host fairly. [`consent`] decides whose native jobs it runs.
+//!   [`reservations`] limits the places that requesters hold in the queue.
 //! - [`pool`]: the usage that a node reports to the other members.
 //! - [`free_work`] sums the parts that had no escrow into batches for the ledger.
 //! - [`payer`] opens, releases and cancels the escrows of tasks and model calls.
@@ -45,7 +45,6 @@ pub mod credit;
 pub mod deferral;
 pub mod dispatch;
 pub mod filter;
-pub mod free_runs;
 pub mod free_work;
 pub mod funds;
 pub mod group;
@@ -66,10 +65,10 @@ pub mod record;
 pub mod reservations;
 pub mod retention;
 pub mod retries;
+pub mod run;
 pub mod run_energy;
 pub mod schedule;
 pub mod secrets;
-pub mod silence;
 pub mod spec;
 pub mod sse;
 pub mod stall;

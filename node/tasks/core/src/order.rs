@@ -21,6 +21,10 @@ const FUEL_PER_RATE: u64 = 1_000_000_000;
 const START_FUEL: u64 = 100_000_000;
 /// The memory of a decoded string beyond its text: its header and the allocator's smallest block.
 const STRING_OVERHEAD_BYTES: usize = 56;
+/// The size of an order's ids, options and signatures.
+const ORDER_OVERHEAD_BYTES: usize = 768;
+/// Inputs and outputs of up to this many bytes travel inside a message, which saves a blob transfer.
+pub const INLINE_BYTES_MAX: u64 = 64 << 10;
 
 /// What a host is asked to do.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -72,8 +76,7 @@ pub struct Slot {
 pub struct RunId {
     pub task: Hash,
     pub part: u32,
-    /// Differs for each placement of the part, so that a new run gets neither an old result nor a late cancellation. A
-    /// host refuses the id of a free run that was recently cancelled or withdrawn.
+    /// Differs for each placement of the part, so that a new run never gets the outcome of an earlier one.
     pub attempt: u32,
     /// The result of [`Work::hash`].
     pub work: Hash,
@@ -83,7 +86,7 @@ pub struct RunId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, std::hash::Hash, BorshSerialize, BorshDeserialize)]
 pub struct ReservationId(pub u64);
 
-/// A request for one run, with a promise to pay for it. A later order for the same run replaces the slot and the limit.
+/// A promise to pay for one run. A later order for the same run replaces the slot and the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct Order {
     pub run: RunId,
@@ -93,16 +96,7 @@ pub struct Order {
     pub rate: Uftns,
     /// The highest price that the requester pays. The host pauses a job that reaches it.
     pub limit: Uftns,
-    /// `None` for a free order, which needs no transaction. Its rate and limit are 0.
-    pub slot: Option<Slot>,
-}
-
-impl Order {
-    /// Returns the index that the receipt carries: that of the slot, or that of the part if the order is free.
-    #[must_use]
-    pub fn receipt_part(&self) -> u32 {
-        self.slot.map_or(self.run.part, |slot| slot.index)
-    }
+    pub slot: Slot,
 }
 
 /// A message with its own signature domain.
@@ -177,6 +171,14 @@ impl Work {
         let (Self::Job(Job { args, env, .. }) | Self::Native(NativeJob { args, env, .. })) = self else { return 0 };
         let strings = args.iter().chain(env.keys()).chain(env.values());
         strings.map(|string| string.len().saturating_add(STRING_OVERHEAD_BYTES)).fold(0, usize::saturating_add)
+    }
+
+    /// Estimates the size of an order for this work, without the inputs that travel in it.
+    #[must_use]
+    pub fn order_bytes(&self) -> usize {
+        // The ticket names each mount again.
+        let work_bytes = borsh::object_length(self).unwrap_or(usize::MAX).saturating_mul(2);
+        work_bytes.saturating_add(ORDER_OVERHEAD_BYTES)
     }
 
     /// Returns the blob that the program reads on stdin.

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-/// A host answers the poll for a running job within this time, so the job may have run for that long unseen.
+/// A job may have run for this long after it was last seen to run.
 const UNSEEN_MS: u64 = 2_000;
 /// No run draws more than this many watts. A server with eight GPUs draws about half as much.
 const POWER_W_MAX: u64 = 20_000;

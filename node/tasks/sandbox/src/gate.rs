@@ -1,4 +1,5 @@
-//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze and its start time.
+//! Decides the race between starting a run and withdrawing it, and tells the run about a freeze, a stop and its
+//! start time.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -13,7 +14,9 @@ use crate::error::SandboxError;
 #[derive(Clone, Debug, Default)]
 pub struct StartGate {
     stage: Arc<Mutex<Stage>>,
+    started: watch::Sender<bool>,
     frozen: watch::Sender<bool>,
+    stopping: watch::Sender<bool>,
     is_parked: Arc<AtomicBool>,
     progress: Arc<OnceLock<watch::Sender<Progress>>>,
 }
@@ -44,7 +47,12 @@ impl StartGate {
         if *stage == Stage::Withdrawn {
             return Err(SandboxError::Busy("the run was withdrawn before it started".to_owned()));
         }
-        Ok(start().inspect(|_| *stage = Stage::Started))
+        let outcome = start();
+        if outcome.is_ok() {
+            *stage = Stage::Started;
+            self.started.send_replace(true);
+        }
+        Ok(outcome)
     }
 
     /// Keeps the run from ever starting. Returns `false` if it has started.
@@ -61,6 +69,22 @@ impl StartGate {
     #[must_use]
     pub fn has_started(&self) -> bool {
         *self.stage.lock() == Stage::Started
+    }
+
+    /// Waits until the run has started.
+    pub async fn started(&self) {
+        drop(self.started.subscribe().wait_for(|has_started| *has_started).await);
+    }
+
+    /// Asks a native program to stop. Other work ignores it.
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
+    }
+
+    /// Returns a receiver that becomes `true` at [`Self::stop`].
+    #[must_use]
+    pub fn stopping(&self) -> watch::Receiver<bool> {
+        self.stopping.subscribe()
     }
 
     /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.

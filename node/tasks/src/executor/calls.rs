@@ -22,7 +22,7 @@ use mesh30k_types::output::{Exit, archive};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::{Executor, Finished, Inputs, RunOptions};
+use super::{Archive, Executor, Finished, Inputs, RunOptions};
 use crate::attached::{self, Pending};
 use crate::running::RunningParts;
 use crate::services::{blocking, now};
@@ -133,11 +133,9 @@ impl Executor {
             None if call.skill == Skill::Review => Energy { energy_mj: 0, method: EnergyMethod::ClassDefault },
             None => Energy::of_class(call.skill.class(), done.wall_us),
         };
-        let blobs = self.services.blobs.clone();
-        let me = self.services.me();
         let bytes = archive(exit.clone(), &done.output, stderr.as_bytes());
         Ok(Finished {
-            output: blocking(move || blobs.put(me, &bytes)).await?,
+            output: Archive::of_bytes(bytes, &self.services.blobs, self.services.me()).await?,
             exit,
             fuel: 0,
             usage,

@@ -45,7 +45,6 @@ pub struct JobTable {
     state: Mutex<State>,
     /// Stores whether the node is draining. The lock orders the changes.
     file: Mutex<PathBuf>,
-    unrecorded: Arc<()>,
 }
 
 #[derive(Default)]
@@ -70,11 +69,6 @@ pub struct ListedJob {
     interruption: oneshot::Receiver<Failure>,
 }
 
-/// Keeps a drain from completing while the outcome of one of this node's own runs is not in its task's journal.
-pub(crate) struct UnrecordedRun {
-    _count: Arc<()>,
-}
-
 impl JobTable {
     /// Creates an empty table, which is draining if it was before the restart.
     pub(crate) fn open(dir: &Path) -> Result<Arc<Self>, FileError> {
@@ -83,7 +77,7 @@ impl JobTable {
         if state.is_draining {
             tracing::warn!("the node is draining, and takes no jobs until `mesh30k node resume`");
         }
-        Ok(Arc::new(Self { state: Mutex::new(state), file: Mutex::new(file), unrecorded: Arc::default() }))
+        Ok(Arc::new(Self { state: Mutex::new(state), file: Mutex::new(file) }))
     }
 
     /// Fails if the owner does not want a run to start here.
@@ -141,14 +135,6 @@ impl JobTable {
             state.bans = Bans::default();
         }
         Ok(())
-    }
-
-    pub(crate) fn begin_own_run(&self) -> UnrecordedRun {
-        UnrecordedRun { _count: Arc::clone(&self.unrecorded) }
-    }
-
-    pub(crate) fn has_unrecorded_runs(&self) -> bool {
-        Arc::strong_count(&self.unrecorded) > 1
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -219,6 +205,14 @@ impl ListedJob {
         state.is_draining || state.entries.get(&self.id).is_none_or(|entry| entry.interrupt.is_none())
     }
 
+    /// Returns once the owner stops the job or a drain hands it back. Do not call it again after that.
+    pub(super) async fn interrupted(&mut self) -> Failure {
+        match (&mut self.interruption).await {
+            Ok(reason) => reason,
+            Err(_) => std::future::pending().await,
+        }
+    }
+
     /// Drives `run`, unless the owner stops the job or a drain hands it back. Do not call it again after an error.
     ///
     /// # Errors
@@ -226,7 +220,7 @@ impl ListedJob {
     pub async fn unless_interrupted<T>(&mut self, run: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         tokio::select! {
             biased;
-            Ok(reason) = &mut self.interruption => Err(reason),
+            reason = self.interrupted() => Err(reason),
             finished = run => finished,
         }
     }

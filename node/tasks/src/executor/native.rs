@@ -14,7 +14,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
 use tokio::sync::watch;
 
-use super::{Executor, Finished, Inputs, RunOptions, check_listings};
+use super::{Archive, Executor, Finished, Inputs, RunOptions, check_listings};
 use crate::meter::with_machine_usage;
 use crate::services::blocking;
 
@@ -144,7 +144,7 @@ impl Executor {
         let blobs = services.blobs.clone();
         let me = services.me();
         Ok(Finished {
-            output: blocking(move || blobs.import(me, output.path())).await?,
+            output: Archive::of_blob(blocking(move || blobs.import_result(me, output.path())).await?).await?,
             exit: execution.exit,
             fuel: 0,
             usage: None,

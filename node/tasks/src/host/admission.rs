@@ -1,118 +1,291 @@
-//! Admission control. A host uses only its own copy of the ledger to decide whether an order will be paid.
+//! Admission control: the checks of an order that need the ledger or the machine. The table of runs has its own limits.
 
-use mesh30k_ledger::features::escrow::{Escrow, EscrowStatus};
-use mesh30k_ledger::query;
-use mesh30k_ledger::state::{StateError, StateRead};
-use mesh30k_ledger::types::{AccountId, EscrowId, TimeMs};
-use mesh30k_tasks_core::order::{Order, Slot, Work};
+use mesh30k_api::resources::OfferState;
+use mesh30k_ledger::features::escrow::Escrow;
+use mesh30k_ledger::features::topology::NodeRecord;
+use mesh30k_ledger::types::{AccountId, AgentId, EscrowId, SpanMs, Uftns};
+use mesh30k_p2p::PeerId;
+use mesh30k_runtime::access;
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
+use mesh30k_tasks_core::order::{AgentCall, INLINE_BYTES_MAX, RunId, Work};
+use mesh30k_tasks_core::placement::PlacementError;
+use mesh30k_tasks_core::run::{Admitted, Billing, Terms};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use tokio::time::timeout;
 
-/// An escrow as of the host's last final block.
-#[derive(Clone, Debug)]
-pub(super) struct Backing {
-    pub(super) escrow: Escrow,
-    /// The escrow's deadline, extended by global freezes.
-    deadline: TimeMs,
-    /// The time of the last final block.
-    now: TimeMs,
+use super::backing::Backing;
+use super::payment::PaymentTerms;
+use super::{Host, LEDGER_WAIT};
+use crate::attached::check_delegate;
+use crate::executor::Origin;
+use crate::kill_switch::before_start;
+use crate::services::now;
+use crate::wire::{INLINE_INPUTS_MAX, OrderPayment, RunOrder};
+
+/// An order with what its admission has found out.
+pub(super) struct AcceptedOrder {
+    pub(super) order: RunOrder,
+    pub(super) admission: Admission,
 }
 
-impl Backing {
-    /// Reads an escrow. Returns `None` if it is not final on this node.
-    pub(super) fn read(state: &dyn StateRead, id: &EscrowId) -> Result<Option<Self>, StateError> {
-        let Some(escrow) = query::escrow(state, id)? else { return Ok(None) };
-        let now = query::tip(state)?.time;
-        let deadline = query::globals(state)?.time_of(escrow.deadline, now);
-        Ok(Some(Self { escrow, deadline, now }))
-    }
+/// Whom an order runs for, and who pays.
+#[derive(Clone, Copy)]
+pub(super) struct Admission {
+    pub(super) origin: Origin,
+    /// `None` for a free run.
+    pub(super) payment: Option<PaymentTerms>,
+    is_own: bool,
+}
 
-    /// Checks that the account `requester` can pay for this order.
-    pub(super) fn covers(&self, order: &Order, work: &Work, requester: AccountId) -> Result<(), Failure> {
-        let escrow = &self.escrow;
-        let Slot { escrow: id, index } = slot_of(order)?;
-        let problem = if escrow.status != EscrowStatus::Open || self.deadline <= self.now {
-            "is closed".to_owned()
-        } else if ![escrow.manager, escrow.opener].contains(&requester) {
-            format!("is not managed by the requester's account {requester}")
-        } else if index >= escrow.parts || escrow.is_released(index) {
-            format!("has no unpaid part {index}")
-        } else if (escrow.module, escrow.capability) != (work.module(), work.capability()) {
-            "was opened for another program".to_owned()
-        } else if order.limit > escrow.amount_per_part {
-            format!("pays at most {}, but the order's limit is {}", escrow.amount_per_part, order.limit)
-        } else {
-            return Ok(());
+impl Admission {
+    /// This node has checked its own order when it chose itself.
+    pub(super) const fn own(origin: Origin) -> Self {
+        Self { origin, payment: None, is_own: true }
+    }
+}
+
+impl AcceptedOrder {
+    pub(super) fn admitted(order: RunOrder, admission: Admission) -> Admitted<Box<Self>> {
+        let billing = match admission.payment {
+            Some(payment) => payment.billing(),
+            None if admission.is_own => Billing::Own,
+            None => Billing::Free,
         };
-        Err(Failure::declined(format!("escrow {id} {problem}")))
+        let input_bytes: usize = order.inputs.iter().map(Vec::len).sum();
+        let argument_bytes = order.work.argument_bytes().saturating_add(input_bytes);
+        let terms = Terms { billing, token: order.token, argument_bytes, is_held: order.is_held };
+        Admitted { order: Box::new(Self { order, admission }), terms }
     }
 }
 
-/// Returns the slot that pays for an order.
-pub(super) fn slot_of(order: &Order) -> Result<Slot, Failure> {
-    order.slot.ok_or_else(|| Failure::declined("the order names no escrow"))
-}
-
-#[cfg(test)]
-mod tests {
-    use mesh30k_ledger::features::pricing::ChargeTerms;
-    use mesh30k_ledger::records::Deadline;
-    use mesh30k_ledger::types::{AgentId, Hash, Purpose, Skill, Uftns};
-    use mesh30k_tasks_core::order::{AgentCall, RunId};
-    use mesh30k_types::blob::BlobRef;
-
-    use super::*;
-
-    const REQUESTER: AccountId = AccountId([1; 20]);
-    const OTHER: AccountId = AccountId([3; 20]);
-
-    type Change = fn(&mut Backing, &mut Order);
-
-    fn admit(change: Change) -> Result<(), Failure> {
-        let agent = AgentId(5);
-        let skill = Skill::Run;
-        let work = Work::Call(AgentCall { agent, name: "shout".parse().unwrap(), skill, input: BlobRef::of(b"") });
-        let escrow = Escrow {
-            opener: REQUESTER,
-            manager: REQUESTER,
-            mandate: None,
-            listing: None,
-            purpose: Purpose::default(),
-            task: Hash::ZERO,
-            module: skill.module(),
-            parts: 8,
-            capability: skill.capability(),
-            amount_per_part: Uftns(10),
-            reserve_per_part: Uftns(1),
-            terms: ChargeTerms::default(),
-            locked: Uftns(88),
-            released: vec![0],
-            released_parts: 0,
-            locked_parts: 0,
-            deadline: Deadline { planned: TimeMs(2_000), frozen_before_ms: 0 },
-            status: EscrowStatus::Open,
-        };
-        let mut backing = Backing { escrow, deadline: TimeMs(2_000), now: TimeMs(1_000) };
-        let run = RunId { task: Hash::ZERO, part: 0, attempt: 0, work: work.hash() };
-        let slot = Some(Slot { escrow: Hash::ZERO, index: 3 });
-        let mut order = Order { run, agent, rate: Uftns(10), limit: Uftns(10), slot };
-        change(&mut backing, &mut order);
-        backing.covers(&order, &work, REQUESTER)
-    }
-
-    #[test]
-    fn admits_only_orders_that_the_ledger_would_pay() {
-        assert_eq!(admit(|_, _| ()), Ok(()));
-        let unpayable: [(Change, &str); 7] = [
-            (|backing, _| backing.escrow.status = EscrowStatus::Refunded, "closed"),
-            (|backing, _| backing.now = backing.deadline, "closed"),
-            (|backing, _| (backing.escrow.opener, backing.escrow.manager) = (OTHER, OTHER), "not managed"),
-            (|_, order| order.slot.as_mut().unwrap().index = 8, "no unpaid part"),
-            (|backing, _| backing.escrow.released = vec![0b1000], "no unpaid part"),
-            (|backing, _| backing.escrow.module = Hash::ZERO, "another program"),
-            (|_, order| order.limit = Uftns(11), "pays at most"),
-        ];
-        for (change, words) in unpayable {
-            assert!(admit(change).unwrap_err().to_string().contains(words), "{words}");
+impl Host {
+    /// Checks another node's order. If the run exists, only the new funds matter.
+    pub(super) async fn admit(
+        &self,
+        peer: PeerId,
+        from: &NodeRecord,
+        id: RunId,
+        order: &RunOrder,
+    ) -> Result<Admission, Failure> {
+        // Each order of a batch counts as a request.
+        drop(self.services.control.admit(peer, &access::TASK.quota).map_err(|error| Failure::busy(error.to_string()))?);
+        let is_new = self.table.lock().machine.find(from.id, id).is_none();
+        if is_new {
+            order.chain.check_depth()?;
+            self.executor.job_table.check((from.id, id), order.chain.is_nested())?;
+            self.check_enabled()?;
         }
+        let agent = self.check_order(from, id, order, is_new)?;
+        let origin = |payer, purpose, reservation| {
+            let foreign = Origin::foreign(self.executor.priority(&payer, purpose)?);
+            Ok::<_, Failure>(Origin { token: order.token, reservation, is_held: order.is_held, ..foreign })
+        };
+        let Some(payment) = &order.payment else {
+            self.check_free(from, order).await?;
+            let origin = origin(from.account, order.purpose, order.reservation)?;
+            return Ok(Admission { origin, payment: None, is_own: false });
+        };
+
+        let promise = payment.order.message;
+        if !payment.order.is_signed_by(&from.host_key, &self.services.ledger.reader().context()) {
+            return Err(Failure::unavailable("the order is not signed with the requester's current key"));
+        }
+        if (promise.run, promise.agent) != (id, agent) {
+            return Err(Failure::declined("the order promises to pay for another run"));
+        }
+        let backing = self.backing(&promise.slot.escrow).await?;
+        backing.covers(&promise, &order.work, from.account)?;
+        let Escrow { task, opener: payer, purpose, .. } = backing.escrow;
+        // An existing run keeps the rate of its first order.
+        let rate = if is_new { self.check_paid(from.account, order, payment, payer)? } else { promise.rate };
+        let is_job = matches!(order.work, Work::Job(_));
+        let payment = PaymentTerms { order: promise, task, rate, account: from.account, is_job };
+        Ok(Admission { origin: origin(payer, purpose, None)?, payment: Some(payment), is_own: false })
+    }
+
+    /// Checks what must hold for paid and free orders alike. Returns the order's agent.
+    fn check_order(&self, from: &NodeRecord, id: RunId, order: &RunOrder, is_new: bool) -> Result<AgentId, Failure> {
+        let services = &self.services;
+        let work = &order.work;
+        let agent = order.agent.ok_or_else(|| Failure::declined("the order names no agent"))?;
+        let roster = services.ledger.reader().roster();
+        let is_able = roster.agents.get(&agent).is_some_and(|it| it.node == services.me() && it.capabilities.contains(work.capability()));
+        let is_consistent = id.work == work.hash()
+            && order.ticket.as_ref().is_some_and(|ticket| ticket.owner == from.id)
+            && !matches!(work, Work::Call(call) if call.agent != agent);
+        if !is_able || !is_consistent {
+            return Err(Failure::declined(format!("agent {agent} on this host cannot do this work")));
+        }
+        let input_bytes: u64 = order.inputs.iter().map(|input| input.len() as u64).sum();
+        if order.inputs.len() > INLINE_INPUTS_MAX || input_bytes > INLINE_BYTES_MAX {
+            return Err(Failure::declined(format!(
+                "the order carries {} inputs of {input_bytes} bytes, but the limits are {INLINE_INPUTS_MAX} and \
+                 {INLINE_BYTES_MAX}",
+                order.inputs.len()
+            )));
+        }
+        if services.mesh.sectors().registry().quarantined().contains(&agent) {
+            return Err(Failure::unavailable(format!("agent {agent} is quarantined")));
+        }
+        match self.executor.kill_switch.check_agent(agent) {
+            // A run that exists has its own kill switch.
+            Err(PlacementError::Frozen(_)) if !is_new => {}
+            Err(obstacle) if order.chain.at_most_once => return Err(before_start(obstacle.into())),
+            checked => checked?,
+        }
+        self.executor.kill_switch.check_module(work.module())?;
+        Ok(agent)
+    }
+
+    /// Checks that this host does the work for nothing.
+    async fn check_free(&self, from: &NodeRecord, order: &RunOrder) -> Result<(), Failure> {
+        if !matches!(order.work, Work::Native(_)) && self.services.kind().is_work_paid() {
+            return Err(Failure::declined("this work is not free, but the order names no escrow"));
+        }
+        if self.is_removed(from.id)? {
+            return Err(Failure::declined("the requester was removed from the mesh"));
+        }
+        match &order.work {
+            Work::Native(job) => {
+                self.executor.check_native(job, from.id).await?;
+                self.check_offering().map(drop)
+            }
+            Work::Job(job) => {
+                self.check_accepting()?;
+                self.executor.check_limits(job)?;
+                self.check_offering()?;
+                self.check_free_rate()
+            }
+            Work::Call(call) => {
+                self.check_accepting()?;
+                self.agree_on_call(call, (order, Uftns::ZERO), from.account).map(drop)
+            }
+        }
+    }
+
+    pub(super) fn check_free_rate(&self) -> Result<(), Failure> {
+        match self.base_rate()? {
+            Uftns(0) => Ok(()),
+            rate => Err(Failure::unavailable(format!("the order is free, but the host's rate is {rate}"))),
+        }
+    }
+
+    /// Checks that this host starts a paid run for the node with the account `requester`. Returns the rate that it charges.
+    fn check_paid(
+        &self,
+        requester: AccountId,
+        order: &RunOrder,
+        payment: &OrderPayment,
+        payer: AccountId,
+    ) -> Result<Uftns, Failure> {
+        self.check_accepting()?;
+        let rate = self.agree_on_rate(order, payment, payer)?;
+        let least = order.work.price(rate, 0, None);
+        let limit = payment.order.message.limit;
+        if limit < least {
+            return Err(Failure::declined(format!("the price is at least {least}, but the limit is {limit}")));
+        }
+        // Where work is free, unpaid work has no limit, so that cancelling a task never locks a member out.
+        let takes_cores = matches!(order.work, Work::Job(_)) || order.is_held;
+        let wait_ms = self.table.lock().credit.wait_ms(&requester, monotonic());
+        if wait_ms > 0 && takes_cores && self.services.kind().is_work_paid() {
+            return Err(Failure::declined(format!(
+                "account {requester} has left too much work on this host unpaid; try again in {}",
+                SpanMs(wait_ms)
+            )));
+        }
+        Ok(rate)
+    }
+
+    /// Checks that this host does the work at the order's rate. Returns the rate that it charges.
+    fn agree_on_rate(&self, order: &RunOrder, payment: &OrderPayment, payer: AccountId) -> Result<Uftns, Failure> {
+        let services = &self.services;
+        let offered = payment.order.message.rate;
+        match &order.work {
+            Work::Job(job) => {
+                self.executor.check_limits(job)?;
+                self.check_offering()?;
+                let key = services.host_key.get().public();
+                let quote = payment.quote.filter(|quote| quote.is_signed_by(&key, &services.ledger.reader().context()));
+                let quoted = quote.filter(|quote| now() < quote.message.expires).map(|quote| quote.message.rate);
+                let agreed = quoted.filter(|rate| *rate == offered);
+                agreed.ok_or_else(|| Failure::unavailable("the order has no valid quote"))
+            }
+            Work::Call(call) => self.agree_on_call(call, (order, offered), payer),
+            Work::Native(_) => Err(Failure::declined("native jobs are free, but the order names an escrow")),
+        }
+    }
+
+    /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it charges.
+    fn agree_on_call(&self, call: &AgentCall, (order, offered): (&RunOrder, Uftns), caller: AccountId) -> Result<Uftns, Failure> {
+        let services = &self.services;
+        // The requester's registry may be a few seconds old, and another program may now have this agent id.
+        let row = services.attached.row(call.agent);
+        let row = row.filter(|row| (row.name, row.skill) == (call.name, call.skill) && row.price_uftns <= offered);
+        let absent = || Failure::absent(format!("{} is no longer attached at this price", call.name));
+        let row = row.ok_or_else(absent)?;
+        self.check_caller(call.agent, call.name, caller)?;
+        if order.chain.is_delegated {
+            // A requester would send a forbidden order again.
+            check_delegate(&row, &caller).map_err(|refusal| Failure::declined(refusal.detail))?;
+        }
+        if call.input.size > INPUT_BYTES_MAX as u64 {
+            return Err(Failure::invalid(format!("the input is larger than {INPUT_BYTES_MAX} bytes")));
+        }
+        Ok(row.price_uftns)
+    }
+
+    /// Reads an escrow. If it is missing, waits briefly, because this node may be a block behind the requester.
+    async fn backing(&self, id: &EscrowId) -> Result<Backing, Failure> {
+        let ledger = &self.services.ledger;
+        let mut finals = self.services.ledger.reader().finals();
+        let found = timeout(LEDGER_WAIT, async {
+            loop {
+                let backing = ledger.reader().read(|state| Backing::read(state, id))?;
+                if backing.is_some() || finals.changed().await.is_err() {
+                    return Ok::<_, Failure>(backing);
+                }
+            }
+        });
+        let missing = || Failure::unavailable(format!("escrow {id} is not final on the host's ledger"));
+        found.await.unwrap_or(Ok(None))?.ok_or_else(missing)
+    }
+
+    /// Checks that an agent takes tasks from `caller`.
+    pub(super) fn check_caller(&self, agent: AgentId, name: AgentName, caller: AccountId) -> Result<(), Failure> {
+        let refusal = || Failure::declined(format!("the owner of {name} does not allow calls from account {caller}"));
+        self.services.attached.allows(agent, &caller).then_some(()).ok_or_else(refusal)?;
+        self.services.attached.check_answers_text(agent)
+    }
+
+    pub(super) fn check_enabled(&self) -> Result<(), Failure> {
+        let disabled = || Failure::declined("the host does not accept tasks (`tasks.enabled` is false)");
+        self.services.settings.enabled.then_some(()).ok_or_else(disabled)
+    }
+
+    /// Checks that this host takes other nodes' work.
+    ///
+    /// # Errors
+    /// Fails with the reason why it takes none.
+    pub fn check_accepting(&self) -> Result<(), Failure> {
+        self.check_enabled()?;
+        self.services.ledger.disk().refusal().map_or(Ok(()), |full| Err(Failure::unavailable(full)))
+    }
+
+    /// Fails while the owner's settings or a full disk allow no new jobs.
+    pub(super) fn check_offering(&self) -> Result<OfferState, Failure> {
+        let offer = self.services.resources.latest().offer;
+        if offer.slots == 0 {
+            return Err(Failure::unavailable(format!("paused by its owner's settings: {}", offer.reason)));
+        }
+        self.executor.check_disk()?;
+        Ok(offer.state)
+    }
+
+    /// Returns the rate of this host when it is idle.
+    pub(super) fn base_rate(&self) -> Result<Uftns, Failure> {
+        Ok(Uftns(self.services.reference_rate()?.0.saturating_mul(self.services.settings.price_percent) / 100))
     }
 }

@@ -1,28 +1,29 @@
-//! Signs the receipt of a finished run, and encrypts its output unless the run is free.
+//! Turns a finished run into its report, and that into a delivery: signed if it must be, and encrypted if it is paid.
 
-use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::harness::Fault;
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::features::escrow::{Seal, TaskReceipt, TaskReport};
-use mesh30k_ledger::types::{Hash, NodeId};
+use mesh30k_ledger::types::{AgentId, NodeId, Uftns};
 use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::Work;
-use mesh30k_types::blob::BlobRef;
+use mesh30k_tasks_core::run::KEEP_MS;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, archive};
 
 use super::agent_keys::AgentKeys;
-use super::run::{Run, Terms};
-use crate::executor::Finished;
+use super::payment::PaymentTerms;
+use super::results::RunResult;
+use super::run::Run;
+use crate::executor::{Archive, Finished};
 use crate::seal::{apply_keystream, apply_to_blob, output_key};
 use crate::services::{Services, blocking};
-use crate::wire::{DeliveredOutput, Delivery, INLINE_BYTES_MAX};
+use crate::wire::{DeliveredOutput, Delivery, RunOrder};
 
-/// How long a requester may fetch an output.
-const TICKET_VALID: Duration = Duration::from_secs(6 * 3_600);
+/// A requester may fetch an output for as long as this host keeps it.
+const TICKET_VALID: Duration = Duration::from_millis(KEEP_MS);
 
 /// Builds the [`Delivery`] of a finished run.
 pub(super) struct DeliveryBuilder {
@@ -35,82 +36,77 @@ impl DeliveryBuilder {
         Self { agent_keys: AgentKeys::new(Arc::clone(&services.identity)), services }
     }
 
-    /// Returns the delivery of a paid run under `terms`, and the lease of the encrypted output if that is a blob.
-    pub(super) async fn deliver(
-        &self,
-        run: &Run,
-        terms: &Terms,
-        finished: &Finished,
-        fetch_us: u64,
-    ) -> Result<(Delivery, Option<Lease>), Failure> {
-        let (report, sent) = self.report(run, terms, finished)?;
-        let payment = report.payment_id(&self.services.ledger.reader().context());
-        let key = output_key(&self.services.identity.transport_key(), &payment);
-        let (output, lease) = self.seal(run.key.0, key, sent).await?;
-        let seal = Some(Seal { ciphertext: output.hash(), lock: Seal::lock_of(&key) });
-        let receipt = self.sign(TaskReport { seal, ..report })?;
-        let Finished { usage, compile_us, cpu_us, .. } = *finished;
-        Ok((Delivery { receipt, usage, output, fetch_us, compile_us, cpu_us }, lease))
+    /// Returns the result of a run. It is the true one unless the test harness has injected a fault.
+    pub(super) fn result(&self, run: &Run, order: &RunOrder, finished: Finished, fetch_us: u64) -> RunResult {
+        let services = &self.services;
+        let Finished { output: truth, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } = finished;
+        let is_refutable = matches!(order.work, Work::Job(_)) && run.key.requester != services.me();
+        let has = |fault| is_refutable && services.arrival.harness().has_any(fault);
+        let lie = || Archive::Small(archive(Exit::Code(0), b"a false result\n", b""));
+        let reported = if has(Fault::WrongOutput) { lie().blob() } else { truth.blob() };
+        let output = if has(Fault::WrongOutput) || has(Fault::Forge) { lie() } else { truth };
+        let rate = run.payment.as_ref().map_or(Uftns::ZERO, |payment| payment.terms().rate);
+        let report = TaskReport {
+            task: run.key.id.task,
+            part: run.key.id.part,
+            module: order.work.module(),
+            input: run.key.id.work,
+            output: reported.hash,
+            seal: None,
+            exit_code: exit.code().into(),
+            fuel,
+            tokens: usage.map_or(0, Usage::tokens),
+            price: order.work.price(rate, fuel, usage),
+            wall_us,
+            peak_memory_bytes,
+            energy_mj: energy.energy_mj,
+            energy_method: energy.method,
+            intensity_mg_per_kwh: services.live_mg_per_kwh(),
+            host: services.me(),
+            agent: order.agent.unwrap_or(AgentId(0)),
+        };
+        RunResult { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output }
     }
 
-    /// Returns the output of a free run, with a fresh ticket if it is a blob, and its lease.
-    pub(super) async fn plain_output(
+    /// Returns what the requester of a finished run gets.
+    pub(super) fn delivery(&self, run: &Run) -> Result<Delivery, Failure> {
+        let unfinished = || Failure::internal("the run has no result");
+        if let Some(payment) = &run.payment {
+            return payment.delivery().ok_or_else(unfinished);
+        }
+        let result = run.result.get().ok_or_else(unfinished)?;
+        let receipt = result.is_refutable.then(|| self.sign(result.report)).transpose()?;
+        Ok(delivery(result, receipt, self.offer(run.key.requester, &result.output)))
+    }
+
+    /// Returns the delivery of a paid result under `terms`, and the lease of the encrypted output if that is a blob.
+    pub(super) async fn seal(
         &self,
         requester: NodeId,
-        blob: BlobRef,
-    ) -> Result<(DeliveredOutput, Lease), Failure> {
-        let blobs = self.services.blobs.clone();
-        let me = self.services.me();
-        blocking(move || {
-            let evicted =
-                || Failure::unavailable("the host no longer has the output; its owner can raise `blobs.quota_mib`");
-            let lease = blobs.get(me, &blob).ok_or_else(evicted)?;
-            let output = if blob.size <= INLINE_BYTES_MAX {
-                DeliveredOutput::Inline(fs::read(lease.path())?)
-            } else {
-                DeliveredOutput::Blob(blob, blobs.ticket(requester, &[blob], &[], TICKET_VALID))
-            };
-            Ok((output, lease))
-        })
-        .await
-    }
-
-    /// Returns the output to sign and the output to send. They are the true output unless the test harness has injected
-    /// a fault.
-    fn outputs(&self, run: &Run, finished: &Finished) -> Result<(Lease, Lease), Failure> {
+        result: &RunResult,
+        terms: &PaymentTerms,
+    ) -> Result<(Delivery, Option<Lease>), Failure> {
         let services = &self.services;
-        let truth = finished.output.clone();
-        let has = |fault| matches!(run.work, Work::Job(_)) && services.arrival.harness().has_any(fault);
-        if !has(Fault::WrongOutput) && !has(Fault::Forge) {
-            return Ok((truth.clone(), truth));
-        }
-        let lie = services.blobs.put(services.me(), &archive(Exit::Code(0), b"a false result\n", b""))?;
-        Ok((if has(Fault::WrongOutput) { lie.clone() } else { truth }, lie))
-    }
-
-    /// Returns the unsigned report of a run, and the output to send.
-    pub(super) fn report(&self, run: &Run, terms: &Terms, finished: &Finished) -> Result<(TaskReport, Lease), Failure> {
-        let (signed, sent) = self.outputs(run, finished)?;
-        let report = TaskReport {
-            task: terms.task,
-            part: terms.order.receipt_part(),
-            module: run.work.module(),
-            input: terms.order.run.work,
-            output: signed.blob().hash,
-            seal: None,
-            exit_code: finished.exit.code().into(),
-            fuel: finished.fuel,
-            tokens: finished.usage.map_or(0, Usage::tokens),
-            price: run.price(finished),
-            wall_us: finished.wall_us,
-            peak_memory_bytes: finished.peak_memory_bytes,
-            energy_mj: finished.energy.energy_mj,
-            energy_method: finished.energy.method,
-            intensity_mg_per_kwh: self.services.live_mg_per_kwh(),
-            host: self.services.me(),
-            agent: terms.order.agent,
+        let report = TaskReport { task: terms.task, part: terms.order.slot.index, ..result.report };
+        let key = output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.reader().context()));
+        let sealed = match &result.output {
+            Archive::Small(plain) => {
+                let mut sealed = Vec::new();
+                apply_keystream(&key, plain.as_slice(), &mut sealed)?;
+                Archive::Small(sealed)
+            }
+            Archive::Large(plain) => {
+                let blobs = services.blobs.clone();
+                let me = services.me();
+                let plain = plain.clone();
+                Archive::Large(blocking(move || apply_to_blob(&key, &blobs, me, &plain)).await?)
+            }
         };
-        Ok((report, sent))
+        let output = self.offer(requester, &sealed);
+        let seal = Some(Seal { ciphertext: output.hash(), lock: Seal::lock_of(&key) });
+        let receipt = self.sign(TaskReport { seal, ..report })?;
+        let lease = if let Archive::Large(lease) = sealed { Some(lease) } else { None };
+        Ok((delivery(result, Some(receipt), output), lease))
     }
 
     /// Signs a report with the keys that are on the ledger now. The ledger would not pay for a receipt that was signed
@@ -124,24 +120,25 @@ impl DeliveryBuilder {
         Ok(report.sign(&services.ledger.reader().context(), &services.host_key.get(), &key))
     }
 
-    async fn seal(
-        &self,
-        requester: NodeId,
-        key: Hash,
-        output: Lease,
-    ) -> Result<(DeliveredOutput, Option<Lease>), Failure> {
-        let blobs = self.services.blobs.clone();
-        let me = self.services.me();
-        blocking(move || {
-            if output.blob().size <= INLINE_BYTES_MAX {
-                let mut sealed = Vec::new();
-                apply_keystream(&key, File::open(output.path())?, &mut sealed)?;
-                return Ok((DeliveredOutput::Inline(sealed), None));
+    fn offer(&self, requester: NodeId, output: &Archive) -> DeliveredOutput {
+        match output {
+            Archive::Small(bytes) => DeliveredOutput::Inline(bytes.clone()),
+            Archive::Large(lease) => {
+                let blob = lease.blob();
+                DeliveredOutput::Blob(blob, self.services.blobs.ticket(requester, &[blob], &[], TICKET_VALID))
             }
-            let sealed = apply_to_blob(&key, &blobs, me, &output)?;
-            let ticket = blobs.ticket(requester, &[sealed.blob()], &[], TICKET_VALID);
-            Ok((DeliveredOutput::Blob(sealed.blob(), ticket), Some(sealed)))
-        })
-        .await
+        }
+    }
+}
+
+fn delivery(result: &RunResult, receipt: Option<TaskReceipt>, output: DeliveredOutput) -> Delivery {
+    Delivery {
+        report: receipt.map_or(result.report, |receipt| receipt.report),
+        signatures: receipt.map(|receipt| (receipt.host_signature, receipt.agent_signature)),
+        usage: result.usage,
+        output,
+        fetch_us: result.fetch_us,
+        compile_us: result.compile_us,
+        cpu_us: result.cpu_us,
     }
 }

@@ -5,15 +5,15 @@ use mesh30k_ledger::types::AgentId;
 use mesh30k_types::failure::Failure;
 
 use super::Host;
-use crate::wire::{OfferFor, Reservation, TaskAnswer};
+use crate::wire::{OfferFor, Reservation, ReservationState};
 
 impl Host {
     /// Creates or renews a reservation, and waits for its turn.
-    pub(crate) async fn reserve(&self, from: &NodeRecord, reservation: &Reservation) -> Result<TaskAnswer, Failure> {
+    pub(crate) async fn reserve(&self, from: &NodeRecord, reservation: &Reservation) -> Result<ReservationState, Failure> {
         let admitted = self.admit_reservation(from, &reservation.program);
         admitted.inspect_err(|_| self.executor.release(from.id, reservation.id))?;
         let is_granted = self.executor.reserve(from.id, reservation).await?;
-        Ok(if is_granted { TaskAnswer::Granted } else { TaskAnswer::Queued })
+        Ok(if is_granted { ReservationState::Granted } else { ReservationState::Queued })
     }
 
     fn admit_reservation(&self, from: &NodeRecord, program: &OfferFor) -> Result<(), Failure> {

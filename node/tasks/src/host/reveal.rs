@@ -3,6 +3,7 @@
 //!
 //! The loop needs no storage: the ledger lists the payments that wait, and each key is derived from its payment's id.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::harness::Fault;
@@ -28,14 +29,14 @@ const STOP_WAIT: Duration = Duration::from_secs(5);
 
 impl Host {
     /// Returns the key of the output that `release` paid for. Only the node that made the payment gets it.
-    pub(crate) async fn key(&self, from: &NodeRecord, release: TxId) -> Result<Hash, Failure> {
+    pub(crate) async fn key(self: &Arc<Self>, from: &NodeRecord, release: TxId) -> Result<Hash, Failure> {
         let services = &self.services;
         let paid = self.payment(from.account, release).await?;
         let report = &paid.receipt.report;
         if services.lock_status(report)? == Some(LockStatus::Refunded) {
             return Err(Failure::declined(format!("the payment in transaction {release} was refunded")));
         }
-        self.runs().on_paid(Slot { escrow: paid.escrow, index: report.part }, report.input);
+        self.on_paid(from.id, Slot { escrow: paid.escrow, index: report.part }, report.input);
         if services.arrival.harness().has_any(Fault::WithholdKey) {
             return Err(Failure::unavailable("the test harness withholds the key"));
         }
@@ -59,7 +60,7 @@ impl Host {
 
     /// Publishes the remaining keys of a node that is stopping.
     pub(crate) async fn reveal_last_keys(&self) -> Result<(), Failure> {
-        let expects_release = self.runs().has_unpaid_delivery();
+        let expects_release = self.has_unpaid_delivery();
         let reveal = async {
             if expects_release {
                 sleep(RELEASE_WAIT).await;

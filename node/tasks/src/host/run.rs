@@ -1,188 +1,244 @@
-//! One run on a host, from the first order until it is paid or abandoned.
+//! Executes one order, and tells the table of runs what happens.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::convert::Infallible;
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{AccountId, Hash, NetworkKind, NodeId, Purpose, SpanMs, TimeMs, Uftns};
-use mesh30k_runtime::clock::monotonic;
+use mesh30k_blobs::{Lease, Ticket};
+use mesh30k_membership_core::conflict::{Observation, Suspicion};
+use mesh30k_runtime::clock::{monotonic, monotonic_us};
+use mesh30k_runtime::supervise::spawn;
 use mesh30k_sandbox::{FuelMeter, StartGate};
-use mesh30k_tasks_core::order::{Order, ReservationId, Work, fuel_for};
-use mesh30k_types::agent_name::AgentName;
-use mesh30k_types::failure::{Failure, FailureCode, Retry};
-use mesh30k_types::job::Job;
-use mesh30k_types::native::NativeJob;
-use parking_lot::Mutex;
-use tokio::sync::watch;
+use mesh30k_tasks_core::order::Work;
+use mesh30k_tasks_core::run::{RunEvent, RunRef};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::output::Exit;
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::executor::Finished;
-use crate::wire::{Delivery, RunKey};
+use super::admission::AcceptedOrder;
+use super::hold::Hold;
+use super::payment::{Payment, PaymentTerms};
+use super::results::RunResult;
+use super::{Host, HostedPart};
+use crate::executor::{Finished, Inputs, Origin, RunOptions};
+use crate::services::blocking;
+use crate::wire::RunOrder;
 
-/// A held run occupies resources, so it waits only this long for a silent requester. This allows for a restart.
-const HOLD_SILENCE_MAX: SpanMs = SpanMs(60_000);
-/// Nobody pays for the wait of a ready run, so on a public network it is at most this long.
-const PUBLIC_HOLD_MAX: SpanMs = SpanMs(60_000);
+/// Interval at which a WASI job's fuel is reported. Its requester gives up on a job that makes no progress.
+const PROGRESS_EVERY: Duration = Duration::from_secs(10);
+/// The exits of a job that SIGTERM has ended, directly or through a shell.
+const TERMINATED: [Exit; 2] = [Exit::Signal(15), Exit::Code(143)];
+/// Slurm and systemd send SIGTERM to the node and its jobs together. Such a result is held back for this long, so that
+/// a stopping node never reports it and the job runs again.
+const TERMINATED_HOLD: Duration = Duration::from_secs(5);
+/// Interval at which a run whose inputs could not be fetched looks for its requester.
+const FETCH_RETRY: Duration = Duration::from_millis(250);
+/// A fetch that fails is the requester's fault only if that was heard this shortly before.
+const PRESENT_MS: u64 = 6_000;
+/// A run fails after this many failed fetches from a requester that was present.
+const FETCH_FAILURES_MAX: u32 = 2;
 
-/// The result of a run, and the time spent fetching its inputs in microseconds.
-pub(super) type Outcome = Result<(Finished, u64), Failure>;
-
-/// The latest order for a run, as the host accepted it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
-    pub(super) order: Order,
-    /// The task id in the order's escrow, or in the order if it is free.
-    pub(super) task: Hash,
-    /// The account that funds the escrow, and the purpose that it declared. They determine a job's priority.
-    pub(super) payer: AccountId,
-    pub(super) purpose: Purpose,
-    /// The named token that submitted the task on the requester's node.
-    pub(super) token: Option<AgentName>,
-    /// The grant that a free order takes over.
-    pub(super) reservation: Option<ReservationId>,
-    /// True if the run waits for a start time.
-    pub(super) is_held: bool,
-    /// When the requester last asked about the run.
-    pub(super) heard: TimeMs,
-}
-
-/// A run that would be repeated if this host restarted now.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RunAtRisk {
-    pub(crate) requester: NodeId,
-    pub(crate) has_ended: bool,
-}
-
-/// A run on this host.
+/// A run that is in progress or has a result. It does not keep its order, whose arguments can take over 1 MiB.
 pub(super) struct Run {
-    pub(super) key: RunKey,
-    /// The account of the requester's node.
-    pub(super) account: AccountId,
-    /// The work without its arguments and environment. Only the running job holds those, because they can take over
-    /// 1 MiB of memory, and an ended run may stay for days.
-    pub(super) work: Work,
-    /// The rate is fixed by the first order.
-    pub(super) rate: Uftns,
-    pub(super) meter: FuelMeter,
+    pub(super) key: RunRef,
     pub(super) gate: StartGate,
-    pub(super) outcome: watch::Sender<Option<Outcome>>,
-    /// The delivery for the latest order, with the lease of its encrypted output.
-    pub(super) delivery: tokio::sync::Mutex<Option<(Order, Delivery, Option<Lease>)>>,
-    /// Number of deliveries so far.
-    pub(super) deliveries: AtomicU32,
-    /// The time during which the owner's programs used every core, or the run was frozen, in milliseconds.
-    pub(super) starved_ms: AtomicU64,
-    /// The time during which a paid run was ready and waited for its start, in milliseconds.
-    pub(super) held_ms: AtomicU64,
-    pub(super) started: TimeMs,
-    pub(super) ended: OnceLock<TimeMs>,
-    /// Cancelled when the host forgets the run.
+    pub(super) meter: FuelMeter,
+    /// Set if the run waits for a start time.
+    pub(super) hold: Option<Hold>,
+    /// Set if the run is paid.
+    pub(super) payment: Option<Payment>,
+    pub(super) result: OnceLock<RunResult>,
+    /// Cancelled when the table no longer has the run.
     pub(super) forgotten: CancellationToken,
-    terms: Mutex<Terms>,
 }
 
 impl Run {
-    pub(super) fn new(key: RunKey, account: AccountId, work: Work, rate: Uftns, terms: Terms) -> Self {
-        let run = Self {
+    pub(super) fn new(key: RunRef, payment: Option<PaymentTerms>, is_held: bool) -> Self {
+        let gate = StartGate::default();
+        Self {
             key,
-            account,
-            work: without_arguments(work),
-            rate,
-            meter: FuelMeter::new(0),
-            gate: StartGate::default(),
-            outcome: watch::Sender::new(None),
-            delivery: tokio::sync::Mutex::default(),
-            deliveries: AtomicU32::new(0),
-            starved_ms: AtomicU64::new(0),
-            held_ms: AtomicU64::new(0),
-            started: monotonic(),
-            ended: OnceLock::new(),
+            meter: payment.map_or_else(FuelMeter::unlimited, |terms| FuelMeter::new(terms.fuel())),
+            hold: is_held.then(|| Hold::new(&gate)),
+            gate,
+            payment: payment.map(Payment::new),
+            result: OnceLock::new(),
             forgotten: CancellationToken::new(),
-            terms: Mutex::new(terms),
-        };
-        run.set_terms(terms);
-        run
-    }
-
-    pub(super) fn terms(&self) -> Terms {
-        *self.terms.lock()
-    }
-
-    /// Replaces the order, and lets a paused job continue if the new limit pays for more fuel.
-    pub(super) fn set_terms(&self, terms: Terms) {
-        *self.terms.lock() = terms;
-        self.meter.grant(fuel_for(self.rate, terms.order.limit));
-    }
-
-    /// Returns how long the requester has been silent, in milliseconds.
-    pub(super) fn silent_ms(&self) -> u64 {
-        monotonic().since_ms(self.terms().heard)
-    }
-
-    /// Returns a failure if the requester of a held run falls silent before it has sent the start time.
-    pub(super) async fn hold_abandoned(&self) -> Option<Failure> {
-        while self.terms().is_held && self.gate.progress().is_none_or(|progress| progress.borrow().at.is_none()) {
-            let left_ms = HOLD_SILENCE_MAX.0.saturating_sub(self.silent_ms());
-            if left_ms == 0 {
-                let reason = format!("the job did not start, because its requester was silent for {HOLD_SILENCE_MAX}");
-                return Some(Failure::unavailable(reason));
-            }
-            tokio::time::sleep(Duration::from_millis(left_ms)).await;
-        }
-        None
-    }
-
-    /// Counts `elapsed_ms` as held time if the run waits for its start. Fails if a stranger has held it for too long.
-    pub(super) fn count_hold(&self, elapsed_ms: u64, kind: NetworkKind) -> Result<(), Failure> {
-        let Some(progress) = self.gate.progress().map(|progress| *progress.borrow()) else { return Ok(()) };
-        if !progress.is_ready || progress.at.is_some_and(|at| at.remaining().is_zero()) {
-            return Ok(());
-        }
-        let held_ms = self.held_ms.fetch_add(elapsed_ms, Ordering::Relaxed).saturating_add(elapsed_ms);
-        if kind.is_membership_closed() || progress.at.is_some() || held_ms <= PUBLIC_HOLD_MAX.0 {
-            return Ok(());
-        }
-        Err(Failure::unavailable(format!("the job got no start time within {PUBLIC_HOLD_MAX} of being ready")))
-    }
-
-    /// Returns the size of the output that waits for payment, in bytes.
-    pub(super) fn output_bytes(&self) -> u64 {
-        if let Some(Ok((finished, _))) = &*self.outcome.borrow() { finished.output.blob().size } else { 0 }
-    }
-
-    /// Returns the time that a job has occupied this host, in milliseconds. It includes compiling and pauses, but not
-    /// the time while other programs used every core. Calls to attached agents do not count, because a person may
-    /// take hours.
-    pub(super) fn occupied_ms(&self) -> u64 {
-        match (&self.work, &*self.outcome.borrow()) {
-            (Work::Call(_), _) | (_, Some(Err(Failure { code: FailureCode::Busy, .. }))) => 0,
-            (_, Some(Err(Failure { code: FailureCode::Draining | FailureCode::Preempted, .. }))) => 0,
-            (Work::Job(_) | Work::Native(_), _) => {
-                let wall_ms = self.ended.get().copied().unwrap_or_else(monotonic).since_ms(self.started);
-                wall_ms.saturating_sub(self.starved_ms.load(Ordering::Relaxed)).max(1)
-            }
         }
     }
 
-    /// Describes the run, given its `outcome` so far. Returns `None` if a restart of this host would lose no work.
-    pub(super) fn at_risk<T>(&self, outcome: Option<&Result<T, Failure>>) -> Option<RunAtRisk> {
-        let was_interrupted = matches!(outcome, Some(Err(failure)) if failure.code.retry() == Retry::Later);
-        let run = RunAtRisk { requester: self.key.0, has_ended: outcome.is_some() };
-        (self.gate.has_started() && !was_interrupted).then_some(run)
-    }
-
-    /// Returns the price of a finished run.
-    pub(super) fn price(&self, finished: &Finished) -> Uftns {
-        self.work.price(self.rate, finished.fuel, finished.usage)
+    /// Replaces the order of a paid run, and lets a paused job continue if the new limit pays for more fuel.
+    pub(super) fn amend(&self, new: PaymentTerms) {
+        let Some(payment) = &self.payment else { return };
+        let terms = PaymentTerms { rate: payment.terms().rate, ..new };
+        self.meter.grant(terms.fuel());
+        payment.set_terms(terms);
     }
 }
 
-fn without_arguments(mut work: Work) -> Work {
-    if let Work::Job(Job { args, env, .. }) | Work::Native(NativeJob { args, env, .. }) = &mut work {
-        // `clear` would keep the allocation.
-        *args = Vec::new();
-        env.clear();
+impl Host {
+    pub(super) fn spawn_run(self: &Arc<Self>, key: RunRef, accepted: AcceptedOrder) -> Arc<Run> {
+        let run = Arc::new(Run::new(key, accepted.admission.payment, accepted.order.is_held));
+        let host = Arc::clone(self);
+        let supervised = Arc::clone(&run);
+        let supervise = Box::pin(async move {
+            let outcome = Box::pin(host.supervise(&supervised, accepted)).await;
+            host.conclude(&supervised, outcome).await;
+        });
+        spawn("task-run", self.services.shutdown.clone().run_until_cancelled_owned(supervise));
+        run
     }
-    work
+
+    /// Executes an order, unless the run is forgotten, denied or will not be paid.
+    async fn supervise(self: &Arc<Self>, run: &Run, accepted: AcceptedOrder) -> Result<RunResult, Failure> {
+        let AcceptedOrder { mut order, admission } = accepted;
+        let inline = std::mem::take(&mut order.inputs);
+        let work = &order.work;
+        let _running = order.agent.map(|agent| self.services.running.enter(agent));
+        let forgotten = async {
+            run.forgotten.cancelled().await;
+            // A native program gets its grace period, although nobody wants its files.
+            if matches!(work, Work::Native(_)) && !run.gate.withdraw() {
+                run.gate.stop();
+                pending::<()>().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = forgotten => Err(Failure::unavailable("the run was cancelled")),
+            refusal = self.executor.kill_switch.enforce(order.agent, work, &run.gate) => Err(refusal),
+            refusal = Box::pin(self.unpaid(run, work)) => Err(refusal),
+            result = Box::pin(self.execute(run, &order, inline, admission.origin)) => result,
+            never = Box::pin(self.report_progress(run, work)) => match never {},
+        }
+    }
+
+    /// Reports how a run has ended. A paid result is then sealed for each order, until the run is forgotten.
+    async fn conclude(self: &Arc<Self>, run: &Run, outcome: Result<RunResult, Failure>) {
+        // A short run ends before its start is reported.
+        if let Some(start) = run.hold.as_ref().and_then(Hold::started) {
+            self.report(run, RunEvent::Running);
+            self.report(run, RunEvent::Started(start));
+        }
+        if let Some(payment) = &run.payment {
+            payment.on_ended(outcome.as_ref().err());
+        }
+        let result = match outcome {
+            Ok(result) => run.result.get_or_init(|| result),
+            Err(failure) => return self.report(run, RunEvent::Failed(failure)),
+        };
+        if run.payment.is_none() && run.key.requester != self.me() {
+            let part = run.key.id.part;
+            self.note_hosted(HostedPart { escrow: None, part, price: result.report.price, is_paid: false });
+        }
+        self.report(run, RunEvent::Finished { output_bytes: result.output.size() });
+        self.seal_for_each_order(run).await;
+    }
+
+    /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during both steps.
+    async fn execute(&self, run: &Run, order: &RunOrder, inline: Vec<Vec<u8>>, origin: Origin) -> Result<RunResult, Failure> {
+        let RunRef { requester, id, .. } = run.key;
+        let work = &order.work;
+        let _claimed = self.executor.claim(requester, origin.reservation);
+        let options = RunOptions {
+            meter: run.meter.clone(),
+            origin,
+            chain: order.chain.clone(),
+            gate: run.gate.clone(),
+            is_withdrawable: run.payment.is_none(),
+        };
+        let mut listed = self.executor.list_run((requester, id), work, &options)?;
+        let started_us = monotonic_us();
+        let _inline = self.store_inputs(run, inline).await?;
+        let inputs = match &order.ticket {
+            Some(ticket) => listed.unless_interrupted(Box::pin(self.fetch(run, work, ticket, origin))).await?,
+            None => self.executor.stored(work, requester).await?,
+        };
+        let fetch_us = monotonic_us().saturating_sub(started_us);
+
+        let execution = Box::pin(self.executor.run(listed, id, work, &inputs, options));
+        let finished = match &run.hold {
+            Some(hold) => self.run_held(hold, execution).await,
+            None => execution.await,
+        };
+        self.note_reliability(run, order, &finished);
+        let finished = finished?;
+        if matches!(work, Work::Native(_)) && TERMINATED.contains(&finished.exit) {
+            sleep(TERMINATED_HOLD).await;
+        }
+        Ok(self.builder.result(run, order, finished, fetch_us))
+    }
+
+    /// Stores the inputs that came with the order, so that they need not be fetched.
+    async fn store_inputs(&self, run: &Run, inputs: Vec<Vec<u8>>) -> Result<Vec<Lease>, Failure> {
+        let blobs = &self.services.blobs;
+        let requester = run.key.requester;
+        let stored = inputs.iter().map(|bytes| blobs.get_if_verified(requester, &BlobRef::of(bytes)));
+        if let Some(leases) = stored.collect() {
+            return Ok(leases);
+        }
+        let blobs = blobs.clone();
+        blocking(move || inputs.iter().map(|bytes| Ok(blobs.put(requester, bytes)?)).collect()).await
+    }
+
+    /// Fetches the inputs. After a failure, waits until the requester is heard again, because it may have gone to sleep.
+    async fn fetch(&self, run: &Run, work: &Work, ticket: &Ticket, origin: Origin) -> Result<Inputs, Failure> {
+        let silent_ms = || self.silent_ms(run);
+        let mut failures = 0;
+        loop {
+            let failure = match self.executor.fetch(work, ticket, origin.reservation.is_some()).await {
+                Ok(inputs) => return Ok(inputs),
+                Err(failure) => failure,
+            };
+            failures += u32::from(silent_ms() < PRESENT_MS);
+            if failures >= FETCH_FAILURES_MAX {
+                return Err(failure);
+            }
+            let failed_at = monotonic();
+            while silent_ms() >= monotonic().since_ms(failed_at) {
+                sleep(FETCH_RETRY).await;
+            }
+        }
+    }
+
+    /// Reports the start of a run, and what it does until it ends.
+    async fn report_progress(self: &Arc<Self>, run: &Run, work: &Work) -> Infallible {
+        run.gate.started().await;
+        self.report(run, RunEvent::Running);
+        let fuel = async {
+            while matches!(work, Work::Job(_)) {
+                sleep(PROGRESS_EVERY).await;
+                self.report(run, RunEvent::Progress { fuel: run.meter.used() });
+            }
+        };
+        let barrier = async {
+            let Some(hold) = &run.hold else { return };
+            hold.ready().await;
+            self.report(run, RunEvent::Ready);
+            self.report(run, RunEvent::Started(hold.start().await));
+        };
+        tokio::join!(fuel, barrier, self.report_pauses(run));
+        pending().await
+    }
+
+    /// Any requester can send a job that fails, or an input that a program refuses. Neither counts against the agent.
+    fn note_reliability(&self, run: &Run, order: &RunOrder, finished: &Result<Finished, Failure>) {
+        let Some(agent) = order.agent.filter(|_| run.key.requester != self.me()) else { return };
+        match (finished, &order.work) {
+            (Ok(_), Work::Job(_)) => self.services.arrival.note_outcome(agent, true),
+            (Err(Failure { code: FailureCode::Failed, .. }), Work::Call(_)) => {
+                // A free order has no escrow, so its task identifies the failure.
+                let escrow = run.payment.as_ref().map_or(run.key.id.task, |payment| payment.terms().order.slot.escrow);
+                self.services.arrival.suspect(Suspicion::new(agent, Observation::Failure { escrow }));
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns for how long the requester of a run has been silent, in milliseconds.
+    pub(super) fn silent_ms(&self, run: &Run) -> u64 {
+        self.table.lock().machine.silent_ms(run.key, monotonic()).unwrap_or(u64::MAX)
+    }
 }

@@ -1,43 +1,38 @@
 //! One attempt to get a part's output from one candidate, including its verification.
 
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
+use std::io::{self, ErrorKind, Read, Seek as _, SeekFrom};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh30k_backoff::Backoff;
 use mesh30k_blobs::{BlobError, Blobs, Lease};
 use mesh30k_ledger::features::carbon::counted_energy_mj;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns, plain_line};
-use mesh30k_sandbox::{FuelMeter, StartGate};
-use mesh30k_tasks_core::attached::Usage;
-use mesh30k_tasks_core::dispatch::Phase;
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs, TimeMs, Uftns, plain_line};
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::record::{Accepted, Event};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
 use mesh30k_tasks_core::trust::CERTAIN_PPM;
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, OutputIndex, archive};
 use tokio::time::sleep;
 
-use super::attempt_state::AttemptState;
+use super::attempt_state::{AttemptError, AttemptState};
 use super::backlog::HeldReservation;
-use super::context::CallError;
+use super::follow::Ordered;
 use super::funding::{Funding, HeldSlot};
-use super::remote_run::{AttemptError, RemoteRun};
+use super::links::RunHandle;
 use super::survey::Target;
-use crate::attached::check_delegate;
-use crate::executor::{Finished, Inputs, Origin, RunOptions};
+use crate::executor::Inputs;
 use crate::services::blocking;
 use crate::verifier::FUEL_MARGIN;
-use crate::wire::{DeliveredOutput, Delivery, INLINE_BYTES_MAX};
+use crate::wire::{DeliveredOutput, Delivery};
 
-/// Interval at which a queued run on this node is checked for its start.
-const START_CHECK: Duration = Duration::from_millis(100);
 /// Delay before an output that could not be stored is fetched again.
 const STORE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 /// How much of the end of stderr the timeline shows for a failed run.
@@ -53,19 +48,19 @@ pub(super) enum Obtained {
 pub(super) struct FreeResult {
     pub(super) result: Box<PartResult>,
     pub(super) output: Lease,
-    pub(super) run: Option<Box<RemoteRun>>,
+    pub(super) run: Option<RunHandle>,
 }
 
-/// An execution to pay for. Dropping it cancels the run and frees the slot.
+/// An execution to pay for. Dropping it releases the run and frees the slot.
 pub(super) struct Payable {
     pub(super) execution: Box<Accepted>,
     pub(super) output: Lease,
     pub(super) slot: HeldSlot,
-    pub(super) run: Box<RemoteRun>,
+    pub(super) run: RunHandle,
 }
 
 impl Obtained {
-    fn free(output: Lease, exit: Exit, measured: PartRun, run: Option<Box<RemoteRun>>) -> Self {
+    fn free(output: Lease, exit: Exit, measured: PartRun, run: Option<RunHandle>) -> Self {
         let result = Box::new(PartResult { output: output.blob(), exit, run: Some(measured) });
         Self::Free(FreeResult { result, output, run })
     }
@@ -96,8 +91,8 @@ pub(super) struct Attempt {
     /// True if no other candidate can run the part.
     pub(super) is_last_host: bool,
     pub(super) is_free: bool,
-    /// True if the host may have this run from before a restart of this node.
-    pub(super) is_resumed: bool,
+    /// Set if the host may have this run already, for example from before a restart of this node.
+    pub(super) ordered_at: Option<TimeMs>,
     /// True if the part has tried this candidate before.
     pub(super) is_repeating: bool,
     /// The resources that the host holds for this run.
@@ -108,7 +103,7 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
-        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| !self.is_resumed) {
+        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| self.ordered_at.is_none()) {
             context.uploads.check_outputs(token).map_err(|error| AttemptError::Fatal(error.into()))?;
         }
         let inputs = context.executor.stored(&self.work, context.services.me()).await.map_err(|error| {
@@ -116,9 +111,7 @@ impl Attempt {
                 error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
             )
         })?;
-        self.sync_placement().await?;
-        let obtained =
-            if self.target.candidate.is_local { self.run_here(&inputs).await } else { self.run_there(&inputs).await };
+        let obtained = Box::pin(self.obtain(&inputs)).await;
         let obtained =
             match obtained {
                 Err(AttemptError::Call(CallError::Refused(Failure {
@@ -128,185 +121,93 @@ impl Attempt {
             };
         self.grant.iter().for_each(HeldReservation::mark_gone);
         if let Obtained::Free(free) = &obtained
-            && free.result.exit.code() != 0
+            && !matches!(free.result.exit, Exit::Code(0) | Exit::Stopped)
         {
             self.note_failure(free).await;
         }
         Ok(obtained)
     }
 
-    async fn run_here(&self, inputs: &Inputs) -> Result<Obtained, AttemptError> {
-        let services = &self.funding.context.services;
-        let executor = &self.funding.context.executor;
-        // The agent may have been attached again with another allowlist since the survey.
-        if self.funding.task.submission.is_delegated()
-            && let Some(row) = self.target.agent.and_then(|agent| services.attached.row(agent))
-        {
-            check_delegate(&row, &row.owner).map_err(|refusal| Failure::declined(refusal.detail))?;
-        }
-        self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
-        self.state.own_run.get_or_init(|| executor.job_table.begin_own_run());
-        let gate = StartGate::default();
-        let chain = self.funding.task.chain();
-        let reservation = self.grant.as_ref().map(|grant| grant.id);
-        let is_held = self.funding.task.submission.spec.options.together;
-        let options = RunOptions {
-            meter: FuelMeter::unlimited(),
-            origin: Origin { reservation, is_held, ..executor.admit_local(&self.funding.task.submission, &self.work)? },
-            chain,
-            gate: gate.clone(),
-            is_withdrawable: true,
+    async fn obtain(&self, inputs: &Inputs) -> Result<Obtained, AttemptError> {
+        let mut ordered = Box::pin(self.order(inputs)).await?;
+        let mut delivery = Box::pin(self.follow(&mut ordered)).await?;
+        // The ledger bounds the figures of a paid run.
+        let bounded = |delivery: &Delivery| if self.is_free { self.funding.bounded(&delivery.report) } else { delivery.report };
+        let report = bounded(&delivery);
+        self.note_run(delivery.fetch_us, delivery.compile_us, report.wall_us, report.fuel);
+        let reported = (report.energy_mj, report.energy_method);
+        let energy_mj = counted_energy_mj(report.fuel, report.tokens, if self.is_free { delivery.cpu_us } else { 0 }, reported);
+        self.state.set_energy_mj(energy_mj);
+
+        let (output, is_verified) = match (&self.work, delivery.receipt()) {
+            (Work::Job(job), Some(receipt)) if self.is_sampled(&receipt)? => {
+                (Box::pin(self.verify(job, inputs, &receipt)).await?, true)
+            }
+            _ => (Box::pin(self.collect(&mut ordered, &mut delivery)).await?, false),
         };
-        let listed = executor.list_run((services.me(), self.id), &self.work, &options)?;
-        let run = async {
-            tokio::select! {
-                finished = executor.run(listed, self.id, &self.work, inputs, options) => Ok(finished?),
-                () = self.withdrawn(&gate) => Err(AttemptError::Withdrawn),
+        let Ordered { run, paid } = ordered;
+        let report = bounded(&delivery);
+        if let Some(((slot, _), receipt)) = paid.zip(delivery.receipt()) {
+            let deficit_ug = self.funding.task.record().bill().deficit_ug();
+            let execution = Box::new(Accepted {
+                slot: slot.slot,
+                receipt,
+                usage: delivery.usage,
+                output: output.blob(),
+                is_verified,
+                footprint: self.funding.footprint(report.host, energy_mj),
+                deficit_ug,
+                extra_ug: self.funding.task.take_extra_ug(),
+            });
+            return Ok(Obtained::Payable(Payable { execution, output, slot, run }));
+        }
+
+        let exit = match &delivery.output {
+            DeliveredOutput::Inline(bytes) if !is_verified => read_exit(&mut bytes.as_slice())?,
+            _ => {
+                let path = output.path().to_owned();
+                blocking(move || read_exit(&mut File::open(path)?)).await?
             }
         };
-        let _running = self.target.agent.map(|agent| services.running.enter(agent));
-        let finished = tokio::select! {
-            biased;
-            refusal = executor.kill_switch.enforce(self.target.agent, &self.work, &gate) => Err(refusal.into()),
-            finished = self.with_barrier(Box::pin(run)) => finished,
-        }?;
-        self.note_run(0, finished.compile_us, finished.wall_us, finished.fuel);
-        let Finished { output, exit, fuel, usage, wall_us, cpu_us, peak_memory_bytes, energy, .. } = finished;
-        let reported_energy_mj = energy.energy_mj;
-        let energy_method = energy.method;
-        let tokens = usage.map_or(0, Usage::tokens);
-        let energy_mj = counted_energy_mj(fuel, tokens, cpu_us, (reported_energy_mj, energy_method));
-        self.state.set_energy_mj(energy_mj);
-        let footprint = self.funding.footprint(services.me(), energy_mj);
-        let run = PartRun {
-            fuel,
-            wall_us,
-            cpu_us,
-            peak_memory_bytes,
-            reported_energy_mj,
-            energy_method,
-            footprint,
-            usage,
-            ..self.free_run()
-        };
-        Ok(Obtained::free(output, exit, run, None))
-    }
-
-    /// Reports the phase of a run on this node. Returns only if the run is withdrawn before it starts.
-    async fn withdrawn(&self, gate: &StartGate) {
-        while !gate.has_started() {
-            self.state.set_phase(Phase::Queued);
-            let is_asked = tokio::time::timeout(START_CHECK, self.state.withdrawal.notified()).await.is_ok();
-            if is_asked && gate.withdraw() {
-                return;
-            }
-        }
-        self.state.set_phase(Phase::Running);
-        self.note_start();
-        std::future::pending().await
-    }
-
-    async fn run_there(&self, inputs: &Inputs) -> Result<Obtained, AttemptError> {
-        let stdin = inputs
-            .leases()
-            .find(|lease| lease.blob() == self.work.stdin() && lease.blob().size <= INLINE_BYTES_MAX)
-            .cloned();
-        let stdin =
-            blocking(move || stdin.map(|lease| fs::read(lease.path())).transpose()).await.map_err(Failure::from)?;
-        let run = RemoteRun::new(self.funding.clone(), self.target, self.id, self.work.clone(), self.is_free);
-        let run = Box::new(run.with_reservation(self.grant.as_ref().map(|grant| grant.id)));
-        if self.is_free {
-            return self.run_free(run, stdin, inputs).await;
-        }
-        // The host of a paid run does not say when it starts.
-        self.state.set_phase(Phase::Running);
-        let followed = run.follow(stdin, self.fuel_seen, self.is_last_host, self.is_resumed, || self.note_start());
-        let (Delivery { receipt, usage, output, fetch_us, compile_us, .. }, slot) =
-            self.with_barrier(Box::pin(followed)).await?;
-        self.note_run(fetch_us, compile_us, receipt.report.wall_us, receipt.report.fuel);
-        let reported = (receipt.report.energy_mj, receipt.report.energy_method);
-        let energy_mj = counted_energy_mj(receipt.report.fuel, receipt.report.tokens, 0, reported);
-        self.state.set_energy_mj(energy_mj);
-        let (output, is_verified) = match &self.work {
-            Work::Job(job) if self.is_sampled(&receipt)? => (self.verify(job, inputs, &receipt).await?, true),
-            _ => (self.store(output).await?, false),
-        };
-        let footprint = self.funding.footprint(receipt.report.host, energy_mj);
-        let deficit_ug = self.funding.task.record().bill().deficit_ug();
-        let execution = Box::new(Accepted {
-            slot: slot.slot,
-            receipt,
-            usage,
-            output: output.blob(),
-            is_verified,
-            footprint,
-            deficit_ug,
-            extra_ug: self.funding.task.take_extra_ug(),
-        });
-        Ok(Obtained::Payable(Payable { execution, output, slot, run }))
-    }
-
-    async fn run_free(
-        &self,
-        run: Box<RemoteRun>,
-        stdin: Option<Vec<u8>>,
-        inputs: &Inputs,
-    ) -> Result<Obtained, AttemptError> {
-        self.funding.task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
-        let mut delivery = self.with_barrier(Box::pin(self.follow_free(&run, stdin, self.is_resumed))).await?;
-        let first = self.funding.bounded(&delivery.receipt.report);
-        self.note_run(delivery.fetch_us, delivery.compile_us, first.wall_us, first.fuel);
-        let energy_mj =
-            counted_energy_mj(first.fuel, first.tokens, delivery.cpu_us, (first.energy_mj, first.energy_method));
-        self.state.set_energy_mj(energy_mj);
-        let (output, is_verified) = match &self.work {
-            Work::Job(job) if self.is_sampled(&delivery.receipt)? => {
-                (self.verify(job, inputs, &delivery.receipt).await?, true)
-            }
-            _ => (self.collect(&run, &mut delivery).await?, false),
-        };
-        let Delivery { receipt, usage, cpu_us, .. } = delivery;
-        let report = self.funding.bounded(&receipt.report);
-        let path = output.path().to_owned();
-        let exit = blocking(move || read_exit(&path)).await?;
         if output.blob().hash != report.output || i32::from(exit.code()) != report.exit_code {
             return Err(Failure::failed("the output does not match the receipt").into());
         }
-        let services = &self.funding.context.services;
+        // The stop was asked for before a restart. Its reason no longer holds, so the part must run again.
+        if exit == Exit::Stopped && !self.state.stop.is_cancelled() {
+            return Err(Failure::unavailable("the run was stopped before it had finished").into());
+        }
         let grid = (report.host, report.intensity_mg_per_kwh);
-        let footprint = services.footprint(energy_mj, grid, &self.funding.task.submission.payer);
         let measured = PartRun {
-            agent: Some(report.agent),
+            agent: if self.target.candidate.is_local { self.target.candidate.id.agent } else { Some(report.agent) },
             fuel: report.fuel,
             wall_us: report.wall_us,
-            cpu_us,
+            cpu_us: delivery.cpu_us,
             peak_memory_bytes: report.peak_memory_bytes,
             reported_energy_mj: report.energy_mj,
             energy_method: report.energy_method,
-            footprint,
-            usage,
+            footprint: self.funding.context.services.footprint(energy_mj, grid, &self.funding.task.submission.payer),
+            usage: delivery.usage,
             is_verified,
             ..self.free_run()
         };
         Ok(Obtained::free(output, exit, measured, Some(run)))
     }
 
-    /// Stores a free output. A patient attempt keeps trying, so that a full disk or a sleeping host loses no result.
-    async fn collect(&self, run: &RemoteRun, delivery: &mut Delivery) -> Result<Lease, AttemptError> {
+    /// Stores an output. A patient attempt keeps trying, so that a full disk or a sleeping host loses no result.
+    async fn collect(&self, ordered: &mut Ordered, delivery: &mut Arc<Delivery>) -> Result<Lease, AttemptError> {
         let mut retries = 0_u32;
         loop {
-            self.state.set_phase(Phase::Collecting);
-            let stored = tokio::select! {
-                stored = self.store(delivery.output.clone()) => stored,
-                never = self.keep_alive(run) => match never {},
+            let obstacle = match self.store(&delivery.output).await {
+                Ok(output) => return Ok(output),
+                Err(obstacle) => obstacle,
             };
-            match stored {
-                Err(obstacle) if self.is_patient() => self.state.set_obstacle(obstacle),
-                stored => return Ok(stored?),
+            let is_patient = self.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
+            self.state.set_obstacle(obstacle.clone());
+            if !is_patient || self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+                return Err(obstacle.into());
             }
-            sleep(STORE_RETRY.delay(retries)).await;
             retries = retries.saturating_add(1);
-            *delivery = self.follow_free(run, None, true).await?;
+            *delivery = self.follow_again(ordered).await?;
         }
     }
 
@@ -377,15 +278,22 @@ impl Attempt {
     }
 
     /// Puts an output into this node's blob store.
-    async fn store(&self, output: DeliveredOutput) -> Result<Lease, Failure> {
+    async fn store(&self, output: &DeliveredOutput) -> Result<Lease, Failure> {
         let services = &self.funding.context.services;
-        let host = self.target.candidate.id.host;
+        let host = self.host();
         let blobs = services.blobs.clone();
         let me = services.me();
         let stored = match output {
-            DeliveredOutput::Inline(bytes) => blocking(move || blobs.put(me, &bytes)).await,
+            DeliveredOutput::Inline(bytes) => match blobs.get_if_verified(me, &BlobRef::of(bytes)) {
+                Some(lease) => Ok(lease),
+                None => {
+                    let bytes = bytes.clone();
+                    blocking(move || blobs.put(me, &bytes)).await
+                }
+            },
+            DeliveredOutput::Blob(blob, _) if host == me => blobs.keep_result(me, blob).ok_or(BlobError::Missing(blob.hash)),
             DeliveredOutput::Blob(blob, ticket) if ticket.owner == host => {
-                match blobs.fetch(&ticket, blob, &[host]).await {
+                match blobs.fetch(ticket, *blob, &[host]).await {
                     Ok(fetched) if self.is_free => blocking(move || adopt(&blobs, me, &fetched)).await,
                     fetched => fetched,
                 }
@@ -471,8 +379,8 @@ pub(super) fn adopt(blobs: &Blobs, me: NodeId, fetched: &Lease) -> Result<Lease,
     blobs.import(me, file.path())
 }
 
-fn read_exit(archive: &Path) -> Result<Exit, Failure> {
-    match OutputIndex::read(&mut File::open(archive)?) {
+fn read_exit(archive: &mut impl Read) -> Result<Exit, Failure> {
+    match OutputIndex::read(archive) {
         Ok(index) => Ok(index.exit),
         Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
             Err(Failure::failed(error.to_string()))

@@ -1,30 +1,61 @@
-//! The state that a driver shares with one of its attempts.
+//! What a driver and one of its attempts tell each other.
 
-use std::sync::OnceLock;
-
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::dispatch::Phase;
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::run_energy::RunEnergy;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
-use crate::executor::UnrecordedRun;
+/// The reason why an attempt ended without a result.
+#[derive(Debug)]
+pub(super) enum AttemptError {
+    Call(CallError),
+    /// The part has no slot in an escrow.
+    Funding(Failure),
+    /// The receipt was false.
+    Lie,
+    /// The run had not started, and never will.
+    Withdrawn,
+    /// The task cannot continue on any host.
+    Fatal(Failure),
+}
 
-/// Carries an attempt's phase to the driver, and a request for its withdrawal back.
+impl AttemptError {
+    /// Returns whether an at-most-once call has certainly not started. Other refusals can also interrupt a call.
+    pub(super) const fn has_not_started(&self) -> bool {
+        match self {
+            Self::Funding(_) => true,
+            Self::Call(CallError::Refused(failure)) => failure.code.has_not_started(),
+            _ => false,
+        }
+    }
+}
+
+impl<E: Into<CallError>> From<E> for AttemptError {
+    fn from(error: E) -> Self {
+        Self::Call(error.into())
+    }
+}
+
+/// Carries an attempt's phase to the driver, and the driver's requests back.
 #[derive(Default)]
 pub(super) struct AttemptState {
+    /// Asks to end the run unless it has started.
     pub(super) withdrawal: Notify,
-    /// Set for a run on this node. The driver drops it once it has recorded the outcome.
-    pub(super) own_run: OnceLock<UnrecordedRun>,
+    /// Asks to stop a native run, and to collect its files.
+    pub(super) stop: CancellationToken,
     observed: Mutex<Observed>,
 }
 
 #[derive(Default)]
 struct Observed {
     phase: Phase,
+    /// For how long the run had run, and when that was.
+    ran: (u64, TimeMs),
     has_started: bool,
-    is_ready: bool,
     obstacle: Option<Failure>,
     energy: RunEnergy,
 }
@@ -35,7 +66,22 @@ impl AttemptState {
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
-        self.observed.lock().phase = phase;
+        let mut observed = self.observed.lock();
+        if observed.phase == Phase::Running {
+            observed.energy.on_running(monotonic());
+        }
+        observed.phase = phase;
+    }
+
+    /// Returns for how long the run has run, as far as its host has been heard, in milliseconds.
+    pub(super) fn running_ms(&self, now: TimeMs) -> u64 {
+        let observed = self.observed.lock();
+        let (running_ms, at) = observed.ran;
+        if observed.phase == Phase::Running { running_ms.saturating_add(now.since_ms(at)) } else { running_ms }
+    }
+
+    pub(super) fn set_running_ms(&self, running_ms: u64) {
+        self.observed.lock().ran = (running_ms, monotonic());
     }
 
     /// Returns whether the run has been seen to start, whatever its phase is now.
@@ -51,21 +97,16 @@ impl AttemptState {
     }
 
     pub(super) fn energy(&self) -> RunEnergy {
-        self.observed.lock().energy
+        let mut observed = self.observed.lock();
+        if observed.phase == Phase::Running {
+            observed.energy.on_running(monotonic());
+        }
+        observed.energy
     }
 
     /// Records the energy of the finished run.
     pub(super) fn set_energy_mj(&self, energy_mj: u64) {
         self.observed.lock().energy = RunEnergy::Finished { energy_mj };
-    }
-
-    /// Returns whether a gang's run waits only for its start time, on a host that still answers.
-    pub(super) fn is_ready(&self) -> bool {
-        self.observed.lock().is_ready
-    }
-
-    pub(super) fn set_ready(&self, is_ready: bool) {
-        self.observed.lock().is_ready = is_ready;
     }
 
     /// Returns why a finished run's output could not be stored yet.

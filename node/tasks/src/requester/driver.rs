@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_tasks_core::run::{CallError, Phase};
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Phase, Verdict};
+use mesh30k_tasks_core::dispatch::{Action, Dispatcher, Verdict};
 use mesh30k_tasks_core::group::Barrier;
 use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
 use mesh30k_tasks_core::retention::is_recent_failure;
@@ -25,13 +26,11 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::attempt::{Attempt, FreeResult, Obtained, Payable};
-use super::attempt_state::AttemptState;
+use super::attempt_state::{AttemptError, AttemptState};
 use super::backlog::{Admission, HeldTurn};
-use super::context::CallError;
 use super::deferral::wait_for_clean_power;
 use super::funding::Funding;
 use super::payment::Payment;
-use super::remote_run::AttemptError;
 use super::resume::take_cached_results;
 use super::retention::keep_inputs_for_retry;
 use super::stored_task::StoredTask;
@@ -56,12 +55,12 @@ enum Step {
 }
 
 struct Running {
-    stop: AbortHandle,
+    abort: AbortHandle,
     state: Arc<AttemptState>,
     agent: Option<AgentId>,
     fingerprint: Option<Hash>,
     is_free: bool,
-    /// The placement of a repeated at-most-once call, until its host accepts it. Such a call cannot queue, so its
+    /// The placement of a repeated at-most-once call, until it starts. Such a call cannot queue, so its
     /// refusals would grow the journal. It is never resumed, so it is the only run that may start before it is logged.
     unlogged: Option<Event>,
 }
@@ -179,17 +178,24 @@ impl<'a> Driver<'a> {
         task.record().failure_of_parts().map_or(Ok(TaskState::Done), Err)
     }
 
-    /// Stops all runs. An accepted execution is paid even if the task is cancelled, because its host has delivered.
+    /// Stops all runs. A native program that has started delivers its files so far. An accepted execution is paid even
+    /// if the task is cancelled, because its host has delivered.
     async fn wind_down(mut self) {
-        self.attempts.values().for_each(|running| running.stop.abort());
-        // This also reaches the runs that were placed before a restart.
+        let is_native = self.task.submission.is_native();
+        for running in self.attempts.values() {
+            if is_native { running.state.stop.cancel() } else { running.abort.abort() }
+        }
         let waiting = self.task.record().waiting().clone();
         for part in waiting {
-            self.cancel_unfollowed_run(part);
+            self.release_unfollowed_runs(part);
         }
         while !self.dispatcher.paying().is_empty() || !self.attempts.is_empty() || self.is_syncing {
             match self.steps.next().await {
                 Some(Step::Paid(part, ..)) => self.dispatcher.on_payment_ended(part),
+                Some(Step::Attempted(part, on, Some(Ok(Obtained::Free(free))))) if self.is_open(part) => {
+                    self.attempts.remove(&(part, on));
+                    self.finish(part, free);
+                }
                 Some(Step::Attempted(part, on, _)) => {
                     self.count_lost_attempt(part, on);
                     self.attempts.remove(&(part, on));
@@ -217,7 +223,8 @@ impl<'a> Driver<'a> {
             self.dispatcher.on_freeze(*part, *on, freeze.as_ref(), at);
             let phase = running.state.phase();
             self.dispatcher.on_phase(*part, *on, phase, at);
-            if let Some(placed) = running.unlogged.take_if(|_| phase != Phase::Sent) {
+            self.dispatcher.on_running_time(*part, *on, running.state.running_ms(at));
+            if let Some(placed) = running.unlogged.take_if(|_| phase.has_started()) {
                 self.task.log(placed);
             }
         }
@@ -238,24 +245,41 @@ impl<'a> Driver<'a> {
             let context = &self.funding.context;
             let next = self.dispatcher.next_action(&self.task.record(), &context.recent_failures(), monotonic());
             let Some((part, action)) = next else { return Ok(()) };
-            let running = |on| self.attempts.get(&(part, on)).into_iter();
             match action {
                 Action::Start(placement) => self.place(part, placement, "")?,
                 Action::Hedge(placement) => self.place(part, placement, "second attempt for a straggler; ")?,
+                Action::Replace(placement) => {
+                    self.note_silent_hosts(part);
+                    self.place(part, placement, "")?;
+                }
                 Action::Resume(candidate, FreeOrder { agent, name, fingerprint }) => {
                     let target = Target { candidate, agent, name, quote: None, fingerprint };
                     self.start_attempt(part, &target, format!("on node {}, as before the restart", candidate.id.host))?;
                 }
-                Action::Withdraw(on) => running(on).for_each(|running| running.state.withdrawal.notify_one()),
+                Action::Withdraw(on) => {
+                    if let Some(running) = self.attempts.get(&(part, on)) {
+                        running.state.withdrawal.notify_one();
+                    }
+                }
                 Action::Stop(on) => {
-                    running(on).for_each(|running| running.stop.abort());
-                    self.task.note(part, Stage::Retried, format!("node {} has stopped answering", on.host));
+                    if let Some(running) = self.attempts.get(&(part, on)) {
+                        running.abort.abort();
+                    }
+                    let detail = format!("stopped the run on node {}, because another has run longer", on.host);
+                    self.task.note(part, Stage::Retried, detail);
                 }
-                Action::Abandon => {
-                    self.cancel_unfollowed_run(part);
-                    self.task.log(Event::Abandoned { part });
+                Action::Abandon(on) => {
+                    let run = self.task.record().run_on(part, on).copied();
+                    if let Some(run) = run {
+                        context.release(on.host, run.id);
+                    }
+                    self.task.log(Event::Abandoned { part, on });
                 }
-                Action::Accept => self.held.remove(&part).into_iter().for_each(|held| self.finish(part, held)),
+                Action::Accept => {
+                    if let Some(held) = self.held.remove(&part) {
+                        self.finish(part, held);
+                    }
+                }
                 Action::Fail(failure) => self.fail(part, failure),
             }
         }
@@ -276,6 +300,9 @@ impl<'a> Driver<'a> {
                 if let Some(placed) = running.unlogged.take_if(|_| matches!(outcome, Some(Ok(_)))) {
                     self.task.log(placed);
                 }
+                // A paid run that is ordered again after a silence keeps its id, so that its work is not lost.
+                let is_interrupted = matches!(outcome, Some(Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_))));
+                let keeps_id = is_interrupted && !running.is_free && !self.is_group();
                 match outcome {
                     Some(Ok(obtained)) if self.is_premature(&obtained) => {
                         self.fail(part, Failure::failed("the host delivered a result before it had a start time"));
@@ -284,8 +311,8 @@ impl<'a> Driver<'a> {
                     Some(Err(error)) => self.on_failed((part, on), error, total_ms, running.state.has_started())?,
                     None => {}
                 }
-                if (running.is_free || self.is_group()) && running.unlogged.is_none() && self.is_open(part) {
-                    self.task.log(Event::Abandoned { part });
+                if !keeps_id && running.unlogged.is_none() && self.is_open(part) {
+                    self.task.log(Event::Abandoned { part, on });
                 }
             }
             Step::Paid(part, on, outcome) => {
@@ -398,8 +425,21 @@ impl<'a> Driver<'a> {
 
     fn stop_attempts(&mut self, part: u32) {
         self.funding.count_discarded(self.held.remove(&part));
-        let losers = self.attempts.iter().filter(|((of, _), it)| *of == part && it.state.phase() != Phase::Verifying);
-        losers.for_each(|(_, running)| running.stop.abort());
+        for (_, running) in self.attempts_of(part).filter(|(_, it)| it.state.phase() != Phase::Verifying) {
+            running.abort.abort();
+        }
+    }
+
+    fn attempts_of(&self, part: u32) -> impl Iterator<Item = (CandidateId, &Running)> {
+        let first = (part, CandidateId { host: NodeId(0), agent: None });
+        let attempts = self.attempts.range(first..).take_while(move |((of, _), _)| *of == part);
+        attempts.map(|((_, on), running)| (*on, running))
+    }
+
+    fn note_silent_hosts(&self, part: u32) {
+        for (on, _) in self.attempts_of(part) {
+            self.task.note(part, Stage::Retried, format!("node {} has stopped answering", on.host));
+        }
     }
 
     fn count_lost_attempt(&self, part: u32, on: CandidateId) {
@@ -408,10 +448,11 @@ impl<'a> Driver<'a> {
         }
     }
 
-    fn cancel_unfollowed_run(&self, part: u32) {
-        let run = self.task.record().current_run(part);
-        if let Some((on, run)) = run.filter(|(on, _)| !self.attempts.contains_key(&(part, *on))) {
-            self.funding.context.cancel(on.host, run);
+    /// Releases the runs of a part that were placed before a restart, and have no attempt.
+    fn release_unfollowed_runs(&self, part: u32) {
+        let runs = self.task.record().runs_of(part).to_vec();
+        for run in runs.iter().filter(|run| !self.attempts.contains_key(&(part, run.on))) {
+            self.funding.context.release(run.on.host, run.id);
         }
     }
 
@@ -425,22 +466,23 @@ impl<'a> Driver<'a> {
         let on = target.candidate.id;
         let work = target.work(&self.task.submission, part).map(|work| self.secrets.added_to(work));
         let work = work.ok_or_else(|| Failure::internal(format!("cannot order part {part} {detail}")))?;
-        let mut id = self.task.record().run_id(part, work.hash());
+        let mut id = self.task.record().run_id(part, on, work.hash());
         let is_free = self.dispatcher.is_free(&target.candidate);
         let is_repeating = self.dispatcher.retries().is_repeating(part, on);
         let is_logged_late = is_repeating && self.task.is_at_most_once();
-        if is_free && is_logged_late {
-            // The host refuses a cancelled id, and a count that is not in the journal would repeat after a restart.
+        if is_logged_late {
+            // Each run needs a new id, but the record does not count runs that are not logged.
             id.attempt = now().0 as u32;
         }
-        let is_resumed = self.task.record().current_run(part) == Some((on, id));
+        let ordered_at = self.task.record().run_on(part, on).filter(|run| run.id == id).map(|run| run.at);
+        let is_resumed = ordered_at.is_some();
         let is_shown = !is_repeating && !self.task.record().is_timeline_full();
         let detail = if is_shown { detail } else { String::new() };
         let free =
             is_free.then_some(FreeOrder { agent: target.agent, name: target.name, fingerprint: target.fingerprint });
         let placed = Event::Placed { part, on, work: id.work, attempt: id.attempt, free, detail };
         let unlogged = if is_logged_late {
-            is_free.then_some(placed)
+            Some(placed)
         } else if is_repeating && is_resumed {
             None
         } else {
@@ -460,16 +502,16 @@ impl<'a> Driver<'a> {
             fuel_seen: self.fuel_seen,
             is_last_host: self.dispatcher.is_last_host(part, on),
             is_free,
-            is_resumed,
+            ordered_at,
             is_repeating,
             grant: self.turn.as_mut().and_then(|turn| turn.grant.take()).filter(|grant| grant.on == on),
             state: Arc::clone(&state),
         };
-        let (stop, registration) = AbortHandle::new_pair();
+        let (abort, registration) = AbortHandle::new_pair();
         let attempt = Abortable::new(attempt.run(), registration);
         self.steps.push(attempt.map(move |outcome| Step::Attempted(part, on, outcome.ok())).boxed());
         let Target { agent, fingerprint, .. } = *target;
-        self.attempts.insert((part, on), Running { stop, state, agent, fingerprint, is_free, unlogged });
+        self.attempts.insert((part, on), Running { abort, state, agent, fingerprint, is_free, unlogged });
         // A run that is followed again after a restart may be frozen, and must not look thawed until the next tick.
         let freeze = self.funding.context.executor.kill_switch.freeze_of(agent);
         self.dispatcher.on_freeze(part, on, freeze.as_ref(), monotonic());

@@ -28,13 +28,7 @@ impl Funding {
             // Run time says nothing about the work of an attached program.
             Program::Agent(_) => 0,
         };
-        let now = monotonic();
-        let mut energy = state.energy();
-        // This node does not poll its own runs.
-        if host == self.context.services.me() && state.has_started() {
-            energy.on_running(now);
-        }
-        if let Some(energy_mj) = energy.energy_mj(cores * UNKNOWN_CORE_MW, now) {
+        if let Some(energy_mj) = state.energy().energy_mj(cores * UNKNOWN_CORE_MW, monotonic()) {
             self.task.log(Event::ExtraRun { footprint: self.footprint(host, energy_mj) });
         }
     }

@@ -13,7 +13,7 @@ use mesh30k_tasks_core::queue::{HOLDINGS_MAX, Holding};
 
 use super::context::Context;
 use super::remote_run::CALL_TIMEOUT;
-use crate::wire::{TaskAnswer, TaskCall};
+use crate::wire::HoldingsRequest;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
@@ -50,8 +50,8 @@ impl Context {
     async fn holdings_of(&self, node: NodeId) -> Option<Vec<Holding>> {
         let services = &self.services;
         services.ledger.reader().roster().peer_of(node).filter(|peer| services.control.is_connected(peer))?;
-        match self.call(node, &TaskCall::Holdings, CALL_TIMEOUT).await {
-            Ok(TaskAnswer::Holdings(holdings)) if holdings.len() <= HOLDINGS_MAX => Some(holdings),
+        match self.call(node, HoldingsRequest, CALL_TIMEOUT).await {
+            Ok(holdings) if holdings.len() <= HOLDINGS_MAX => Some(holdings),
             other => {
                 tracing::debug!(%node, error = ?other.err(), "a member did not report its holdings");
                 None

@@ -17,8 +17,8 @@ use mesh30k_tasks_core::sybil::{Standing, shortlist};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
-use super::context::{CallError, Context};
-use crate::wire::{HostOffer, OfferFor, TaskAnswer, TaskCall};
+use super::context::Context;
+use crate::wire::{HostOffer, OfferFor, OfferRequest};
 
 pub(super) const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a private mesh waits for a fresh registry.
@@ -129,11 +129,7 @@ impl Context {
         program: OfferFor,
         mounts: Vec<BlobRef>,
     ) -> Result<HostOffer, Failure> {
-        let offer = match self.call(host, &TaskCall::Offer { program, mounts }, OFFER_TIMEOUT).await {
-            Ok(TaskAnswer::Offer(offer)) => Ok(offer),
-            answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
-        };
-        offer.map_err(Failure::from)
+        Ok(self.call(host, OfferRequest { program, mounts }, OFFER_TIMEOUT).await?)
     }
 
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.

@@ -6,6 +6,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::time::Duration;
 
+use mesh30k_tasks_core::record::PlacedRun;
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{LogChunk, LogSource, PartRow, StoppedLog, StoppedLogs, StreamTail};
@@ -19,11 +20,10 @@ use mesh30k_types::output::{LogStream, OutputIndex};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::context::CallError;
 use super::error::TaskError;
 use super::task::Task;
 use crate::services::blocking;
-use crate::wire::{LOG_BYTES_MAX, LogTail, LogTails, TaskAnswer, TaskCall};
+use crate::wire::{LOG_BYTES_MAX, LogTail, LogTails, LogRequest, LogTailsRequest};
 
 /// Timeout of a request for a log. It is short, because a sleeping host delays the client's other requests.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,7 +60,7 @@ impl Task {
         if record.state() != TaskState::Running {
             return Vec::new();
         }
-        let placed = record.waiting().iter().copied().filter(|part| record.current_run(*part).is_some());
+        let placed = record.waiting().iter().copied().filter(|part| !record.runs_of(*part).is_empty());
         let placed: Vec<u32> = placed.take(limit).collect();
         drop(record);
         placed.into_iter().flat_map(|part| self.parts(part, 1)).collect()
@@ -73,7 +73,7 @@ impl Task {
     pub async fn log(&self, part: u32, stream: LogStream, offset: u64) -> Result<LogChunk, TaskError> {
         let (is_running, run) = {
             let record = self.0.task.record();
-            (record.state() == TaskState::Running, record.current_run(part))
+            (record.state() == TaskState::Running, record.runs_of(part).last().copied())
         };
         let row =
             self.parts(part, 1).pop().ok_or_else(|| TaskError::NotFound(format!("part {part} does not exist")))?;
@@ -84,7 +84,7 @@ impl Task {
             return Ok(LogChunk { source: None, has_ended: true, data: Content::new(bytes) });
         }
         let has_ended = !is_running || row.failure.is_some();
-        let Some((on, run)) = run.filter(|_| !has_ended) else {
+        let Some(PlacedRun { on, id: run, .. }) = run.filter(|_| !has_ended) else {
             return Ok(LogChunk { source: None, has_ended, data: Content::default() });
         };
         let bytes = self.live_log(on.host, run, stream, offset).await;
@@ -101,15 +101,7 @@ impl Task {
             return answer;
         }
         let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);
-        let newest_first: Vec<_> = {
-            let record = task.record();
-            // The result of a stopped part has the whole log of its last run.
-            let has_result = |(host, run): &(NodeId, RunId)| {
-                record.parts().get(run.part as usize).is_some_and(|state| state.result().is_some())
-                    && record.latest_run(run.part).is_some_and(|(on, latest)| on.host == *host && latest == *run)
-            };
-            record.stopped_runs().rev().filter(is_selected).filter(|run| !has_result(run)).collect()
-        };
+        let newest_first: Vec<_> = task.record().stopped_runs().rev().filter(is_selected).collect();
         answer.omitted = newest_first.len().saturating_sub(STOPPED_MAX);
         let mut by_host: BTreeMap<NodeId, BTreeSet<RunId>> = BTreeMap::new();
         for (host, run) in newest_first.into_iter().take(STOPPED_MAX) {
@@ -152,9 +144,9 @@ impl Task {
         let tails = if host == context.services.me() {
             context.executor.log_tails((host, run)).await?
         } else {
-            match context.call(host, &TaskCall::LogTails(run), LOG_TIMEOUT).await {
-                Ok(TaskAnswer::LogTails(tails)) if tails.as_ref().is_none_or(is_bounded) => tails,
-                Ok(_) => return Err(CallError::unexpected_answer().into_failure(host)),
+            match context.call(host, LogTailsRequest(run), LOG_TIMEOUT).await {
+                Ok(tails) if tails.as_ref().is_none_or(is_bounded) => tails,
+                Ok(_) => return Err(too_long(host)),
                 Err(error) => return Err(error.into_failure(host)),
             }
         };
@@ -172,12 +164,16 @@ impl Task {
         if host == context.services.me() {
             return context.executor.log((host, run), stream, offset).await;
         }
-        match context.call(host, &TaskCall::Log { run, stream, offset }, LOG_TIMEOUT).await {
-            Ok(TaskAnswer::Log(bytes)) if bytes.len() <= LOG_BYTES_MAX => Ok(bytes),
-            Ok(_) => Err(CallError::unexpected_answer().into_failure(host)),
+        match context.call(host, LogRequest { run, stream, offset }, LOG_TIMEOUT).await {
+            Ok(bytes) if bytes.len() <= LOG_BYTES_MAX => Ok(bytes),
+            Ok(_) => Err(too_long(host)),
             Err(error) => Err(error.into_failure(host)),
         }
     }
+}
+
+fn too_long(host: NodeId) -> Failure {
+    Failure::declined(format!("node {host} has sent more of a log than it may"))
 }
 
 /// Runs a `read` of stopped attempts' logs once its queue has room.

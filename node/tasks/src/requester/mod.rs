@@ -1,9 +1,9 @@
 //! The requester's side of a task.
 //!
 //! Each task has a journal. It waits in the backlog until a host has room for it, and then gets one driver.
-//! The driver surveys candidates and starts an attempt for each waiting part. An
-//! attempt follows the run and checks its receipt. A paid run needs an escrow slot, and goes on to payment. A free run
-//! needs no ledger: its result is stored, and then acknowledged to its host.
+//! The driver surveys candidates and starts an attempt for each waiting part. An attempt orders a run over the link to its
+//! host, which may be this node, follows it, and checks its result. A paid run needs an escrow slot, and goes on to
+//! payment. A free run needs no ledger: its result is stored, and then released on its host.
 //! When the task ends, the driver closes its escrows. Clients only read the task and send it commands, so they may come
 //! and go at any time.
 
@@ -18,13 +18,13 @@ mod driver;
 mod error;
 mod expansion;
 mod extra_runs;
-mod free_run;
+mod follow;
 mod free_work;
 mod funding;
-mod held_run;
 mod holdings;
 mod hosts;
 mod journal;
+mod links;
 mod logs;
 mod memory;
 mod new_task;
@@ -35,7 +35,7 @@ mod pool;
 mod proof;
 mod queue_state;
 mod refund;
-mod remote_run;
+mod run_funds;
 mod resume;
 mod retention;
 mod secret_file;

@@ -14,7 +14,7 @@ use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Record};
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::free_runs::IN_PROGRESS_MAX;
+use mesh30k_tasks_core::run::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
 use mesh30k_tasks_core::spec::{Prefer, Program};

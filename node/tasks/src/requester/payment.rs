@@ -21,11 +21,10 @@ use mesh30k_types::output::OutputIndex;
 use tokio::time::sleep;
 
 use super::attempt::Payable;
-use super::context::CallError;
 use super::funding::Funding;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
-use crate::wire::{TaskAnswer, TaskCall};
+use crate::wire::KeyRequest;
 
 /// While at least this many parts wait, releases are sent together at this interval. They then share a block, and most of
 /// the cost of a payment is per block.
@@ -107,8 +106,8 @@ impl Payment {
             Some(output) if execution.is_verified => {
                 // The key is not needed, but the request tells the host that it was paid.
                 let context = self.funding.context.clone();
-                let call = TaskCall::Key { release: tx };
-                spawn("task-key", async move { context.call(report.host, &call, KEY_TIMEOUT).await.is_ok() });
+                let request = KeyRequest { release: tx };
+                spawn("task-key", async move { context.call(report.host, request, KEY_TIMEOUT).await.is_ok() });
                 Ok(output)
             }
             Some(sealed) => self.decrypt(execution, tx, sealed).await,
@@ -213,9 +212,10 @@ impl Payment {
                 }
                 Some(LockStatus::Unrevealed) | None => {}
             }
-            let error = match context.call(report.host, &TaskCall::Key { release: tx }, KEY_TIMEOUT).await {
-                Ok(TaskAnswer::Key(key)) if lock == Some(Seal::lock_of(&key)) => return Ok(key),
-                answer => answer.err().unwrap_or_else(CallError::unexpected_answer),
+            let error = match context.call(report.host, KeyRequest { release: tx }, KEY_TIMEOUT).await {
+                Ok(key) if lock == Some(Seal::lock_of(&key)) => return Ok(key),
+                Ok(_) => Failure::declined("the key does not open the receipt's lock"),
+ Err(error) => error.into(),
             };
             if monotonic().since_ms(started) > wait_ms || self.funding.task.record().is_cancelling() {
                 return Err(Failure::unavailable(format!("node {} did not send the key: {error}", report.host)));

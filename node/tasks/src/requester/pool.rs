@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_tasks_core::run::CallError;
 use futures::future::join_all;
 use mesh30k_api::jobs::{JobRow, JobState};
 use mesh30k_api::pool::{MachineRow, PersonRow, PoolUsage};
@@ -19,11 +20,10 @@ use mesh30k_types::native::Capacity;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::context::CallError;
 use super::tasks::Tasks;
 use crate::gate;
 use crate::services::blocking;
-use crate::wire::{TaskAnswer, TaskCall};
+use crate::wire::UsageRequest;
 
 /// How long a member has to answer. All members are asked at once.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -152,8 +152,8 @@ impl PoolView {
         if !services.ledger.reader().roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer)) {
             return Err(NoUsage::Offline);
         }
-        match context.call(node, &TaskCall::Usage, USAGE_TIMEOUT).await {
-            Ok(TaskAnswer::Usage(report)) if report.is_plausible() => Ok(report),
+        match context.call(node, UsageRequest, USAGE_TIMEOUT).await {
+            Ok(report) if report.is_plausible() => Ok(report),
             Ok(_) => Err(NoUsage::Invalid),
             Err(CallError::Unreachable(_)) => Err(NoUsage::Silent),
             Err(CallError::Refused(_)) => Err(NoUsage::Refused),

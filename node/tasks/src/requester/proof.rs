@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mesh30k_tasks_core::run::CallError;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_api::tasks::ProofRow;
 use mesh30k_blobs::Ticket;
@@ -18,10 +19,10 @@ use mesh30k_tasks_core::record::FalseReceipt;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
-use super::context::{CallError, Context};
+use super::context::Context;
 use crate::payer::of_wallet;
 use crate::verifier::CHECK_TIMEOUT;
-use crate::wire::{Evidence, TaskAnswer, TaskCall};
+use crate::wire::{Evidence, AttestRequest};
 
 /// How long validators and the coordinator may fetch the job's files.
 const TICKET_VALID: Duration = Duration::from_secs(900);
@@ -114,11 +115,7 @@ async fn ask(
     let attestation = if node == services.me() {
         context.verifier.attest(node, receipt, evidence, &ticket).await.map_err(CallError::from)
     } else {
-        let call = TaskCall::Attest { receipt: Box::new(*receipt), evidence, ticket: Box::new(ticket) };
-        match context.call(node, &call, CHECK_TIMEOUT).await {
-            Ok(TaskAnswer::Attestation(attestation)) => Ok(attestation),
-            answer => Err(answer.err().unwrap_or_else(CallError::unexpected_answer)),
-        }
+        context.call(node, AttestRequest { receipt: *receipt, evidence, ticket }, CHECK_TIMEOUT).await
     };
     let attestation = attestation.map_err(|error| error.into_failure(node))?;
     let is_valid = attestation.validator == node

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mesh30k_blobs::{Lease, Protection};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
-use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::record::{Event, PartState, PlacedRun, TaskRecord};
 use mesh30k_tasks_core::status::{PartResult, Stage, TaskState};
 use mesh30k_types::failure::Failure;
 
@@ -16,8 +16,8 @@ use super::submission::{inputs_of, lease_remaining_inputs};
 use super::task::Task;
 use crate::services::blocking;
 
-/// After a restart, this many of a running task's latest results are acknowledged again.
-const UNACKNOWLEDGED_MAX: usize = 1_024;
+/// After a restart, this many of a running task's latest results are released again.
+const UNRELEASED_MAX: usize = 1_024;
 
 /// Protects the inputs and unread outputs of stored tasks until they are leased. The first lease after a start hashes
 /// its blob, so a long queue needs more than the minute for which the store keeps everything.
@@ -95,19 +95,18 @@ pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec
 fn abandon_lost_runs(Funding { context, task }: &Funding) {
     let is_gathering = task.is_gathering();
     let record = task.record();
-    let runs =
-        record.waiting().iter().filter_map(|part| record.current_run(*part)).filter(|_| record.ended().is_none());
-    let lost: Vec<_> = runs.filter(|(on, _)| is_gathering || on.host == task.submission.requester).collect();
+    let runs = record.placed_runs().filter(|_| record.ended().is_none());
+    let lost: Vec<_> = runs.filter(|run| is_gathering || run.on.host == task.submission.requester).copied().collect();
     drop(record);
-    for (on, run) in lost {
+    for PlacedRun { on, id: run, .. } in lost {
         let part = run.part;
         if task.submission.spec.options.is_group() && !is_gathering {
             let failure = Failure::incomplete("this node restarted; the part may have run, so it is not repeated");
             task.log(Event::PartFailed { part, failure });
         } else {
-            context.cancel(on.host, run);
+            context.release(on.host, run);
             task.note(part, Stage::Retried, "the attempt was lost, because this node restarted".to_owned());
-            task.log(Event::Abandoned { part });
+            task.log(Event::Abandoned { part, on });
         }
     }
 }
@@ -115,14 +114,14 @@ fn abandon_lost_runs(Funding { context, task }: &Funding) {
 /// Returns whether a task has a run on a host, or money to look after.
 fn is_in_progress(record: &TaskRecord) -> bool {
     let is_paying = |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
-    record.waiting().iter().any(|part| record.current_run(*part).is_some())
+    record.placed_runs().next().is_some()
         || record.parts().iter().any(is_paying)
         || !record.funds.locked().is_zero()
 }
 
 /// Returns whether a free task with several parts has yet to place some.
 fn is_half_placed(record: &TaskRecord) -> bool {
-    let has_unplaced = record.waiting().iter().any(|part| record.current_run(*part).is_none());
+    let has_unplaced = record.waiting().iter().any(|part| record.runs_of(*part).is_empty());
     has_unplaced && record.waiting().len() > 1 && record.ended().is_none() && record.funds.locked().is_zero()
 }
 
@@ -134,7 +133,7 @@ async fn restore_results(funding: &Funding) {
     let restored = blocking(move || {
         lease_unread_outputs(&funding);
         let is_settled = funding.task.record().is_settled();
-        if is_settled { Ok(()) } else { acknowledge_latest(&funding) }
+        if is_settled { Ok(()) } else { release_latest(&funding) }
     });
     if let Err(error) = restored.await {
         tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
@@ -159,9 +158,9 @@ pub(super) fn take_cached_results(funding: &Funding) {
     let waiting = task.record().waiting().clone();
     for part in waiting {
         let Some((result, output)) = cached_result(funding, part) else { continue };
-        let earlier = task.record().current_run(part);
-        if let Some((on, run)) = earlier {
-            context.cancel(on.host, run);
+        let earlier = task.record().runs_of(part).to_vec();
+        for run in earlier {
+            context.release(run.on.host, run.id);
         }
         funding.keep_output(part, output);
         task.log(Event::Finished { part, result });
@@ -198,22 +197,22 @@ fn lease_unread_outputs(funding: &Funding) {
     }
 }
 
-/// Repeats the acknowledgements that the restart may have interrupted.
-fn acknowledge_latest(Funding { context, task }: &Funding) -> Result<(), Failure> {
+/// Repeats the releases that the restart may have interrupted.
+fn release_latest(Funding { context, task }: &Funding) -> Result<(), Failure> {
     let record = task.record();
     let ended = record.ended_parts(0).count();
     let is_free = |part: &u32| {
         let run = record.parts().get(*part as usize).and_then(|state| state.result()?.run);
         run.is_some_and(|run| run.payment.is_none())
     };
-    let latest = record.ended_parts(ended.saturating_sub(UNACKNOWLEDGED_MAX)).filter(is_free);
-    let runs: Vec<_> = latest.filter_map(|part| record.latest_run(part)).collect();
+    let latest = record.ended_parts(ended.saturating_sub(UNRELEASED_MAX)).filter(is_free);
+    let runs: Vec<_> = latest.filter_map(|part| record.latest_run(part).copied()).collect();
     drop(record);
-    let outputs: Vec<_> = runs.iter().filter_map(|(_, run)| task.outputs().get(&run.part).cloned()).collect();
+    let outputs: Vec<_> = runs.iter().filter_map(|run| task.outputs().get(&run.id.part).cloned()).collect();
     context.services.blobs.sync_all(&outputs)?;
     task.journal.sync().map_err(|error| Failure::internal(error.to_string()))?;
-    for (on, run) in runs {
-        context.cancel(on.host, run);
+    for run in runs {
+        context.release(run.on.host, run.id);
     }
     Ok(())
 }

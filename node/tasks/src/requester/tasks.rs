@@ -28,6 +28,7 @@ use super::damaged_task::DamagedTask;
 use super::error::TaskError;
 use super::free_work::FreeWork;
 use super::journal::TaskJournal;
+use super::links::Links;
 use super::memory::Memory;
 use super::new_task::NewTask;
 use super::resume::{protect_blobs, resume, start_backlog};
@@ -39,7 +40,8 @@ use super::task::Task;
 use super::token_rights::{advance, authorize, lease_own_inputs};
 use super::turns::Turns;
 use super::uploads::Uploads;
-use crate::executor::{Executor, check_task_listings};
+use crate::executor::check_task_listings;
+use crate::host::Host;
 use crate::gate;
 use crate::services::{Services, blocking, now};
 use crate::verifier::Verifier;
@@ -73,7 +75,7 @@ impl Tasks {
     /// Loads the stored tasks, and resumes those that are not settled. `dir` has their secrets.
     pub(crate) fn open(
         services: Arc<Services>,
-        executor: Arc<Executor>,
+        host: Arc<Host>,
         verifier: Arc<Verifier>,
         dir: &Path,
     ) -> Result<Self, OpenError> {
@@ -85,11 +87,12 @@ impl Tasks {
         let context = Arc::new(Context {
             backlog,
             services,
-            executor,
+            executor: Arc::clone(host.executor()),
+            host,
             verifier,
             memory,
             recent_failures: Mutex::default(),
-            permits: Mutex::default(),
+            links: Links::default(),
             proof_turn: tokio::sync::Mutex::default(),
             free_work,
             uploads,

@@ -2,16 +2,17 @@
 
 use mesh30k_ledger::types::{TimeMs, Uftns};
 
-use super::{Action, Attempt, Dispatcher, Phase};
+use super::{Action, Attempt, Dispatcher, Role};
 use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
+use crate::run::Phase;
 use crate::schedule::{Candidate, CandidateId, Placement};
 
 /// Maximum number of parts that are placed or being paid, on a public network and in a private mesh.
 const ACTIVE_MAX: usize = 256;
 const PRIVATE_ACTIVE_MAX: usize = 8_192;
 /// Maximum number of waiting parts that are considered when the first ones cannot be placed.
-const LOOKAHEAD: usize = 16;
+pub(super) const LOOKAHEAD: usize = 16;
 /// After a restart, a part waits this long for its host. It waits longer if a second run may do harm.
 const RETURN_MS: u64 = 5_000;
 pub(super) const UNREPEATABLE_RETURN_MS: u64 = 60_000;
@@ -33,22 +34,28 @@ impl Dispatcher<'_> {
                 .or_else(|| self.give_up_review(now))
                 .or_else(|| self.finish_move(record, now))
                 .or_else(|| self.place(record, recent, now))
-                .or_else(|| self.leave_silent_host(recent, now))
+                .or_else(|| self.stop_younger_run())
+                .or_else(|| self.replace_silent_run(recent, now))
                 .or_else(|| self.withdraw(now))
                 .or_else(|| self.hedge(record, recent, now))?
         };
-        self.returning.remove(&part);
         match &action {
-            Action::Start(placement) | Action::Hedge(placement) => self.on_started(part, &placement.candidate, now),
-            Action::Resume(candidate, _) => self.on_started(part, candidate, now),
+            Action::Start(placement) | Action::Replace(placement) => {
+                self.on_started(part, &placement.candidate, Role::Sole, now);
+            }
+            Action::Hedge(placement) => self.on_started(part, &placement.candidate, Role::Hedge, now),
+            Action::Resume(candidate, _) => self.on_started(part, candidate, Role::Sole, now),
+            Action::Stop(on) => _ = self.attempts.entry((part, *on)).and_modify(|it| it.role = Role::Stopped),
+            Action::Abandon(on) => _ = self.returning.remove(&(part, *on)),
             Action::Accept | Action::Fail(_) => self.on_part_ended(part),
-            Action::Withdraw(_) | Action::Stop(_) | Action::Abandon => {}
+            Action::Withdraw(_) => {}
         }
         Some((part, action))
     }
 
-    fn on_started(&mut self, part: u32, candidate: &Candidate, now: TimeMs) {
+    fn on_started(&mut self, part: u32, candidate: &Candidate, role: Role, now: TimeMs) {
         let on = candidate.id;
+        self.returning.remove(&(part, on));
         let is_free = self.is_free(candidate);
         let was_granted = self.grant.take() == Some(on);
         let was_moved = self.moving.remove(&part).is_some();
@@ -57,6 +64,8 @@ impl Dispatcher<'_> {
             phase: Phase::Sent,
             phase_since: now,
             frozen_since: None,
+            running_ms: 0,
+            role,
             is_free,
             was_moved,
             was_granted,
@@ -67,12 +76,12 @@ impl Dispatcher<'_> {
         *peak = self.scheduler.placed(on).max(*peak);
     }
 
-    /// A host that takes no new work still answers polls, so a free run needs no offer. The first survey only tells
+    /// A host that takes no new work still reports its runs, so a free run needs no offer. The first survey only tells
     /// whether there are other hosts.
     fn resume_free_run(&self, record: &TaskRecord) -> Option<(u32, Action)> {
         self.coverage.as_ref()?;
         let (part, id, order) =
-            self.returning.iter().find_map(|(part, on)| Some((*part, *on, record.free_order(*part)?)))?;
+            self.returning.iter().find_map(|(part, on)| Some((*part, *on, record.run_on(*part, *on)?.free?)))?;
         let candidate = Candidate {
             id,
             is_local: false,
@@ -95,13 +104,13 @@ impl Dispatcher<'_> {
         let is_late = !self.is_survey_partial() && now.since_ms(self.started) > wait_ms;
         self.returning.iter().find_map(|(part, on)| match self.placement_on(*part, *on, now) {
             Some(placement) => Some((*part, Action::Start(placement))),
-            None if is_late => self.choose(*part, 0, |_| true, recent, now).map(|_| (*part, Action::Abandon)),
+            None if is_late => self.choose(*part, 0, |_| true, recent, now).map(|_| (*part, Action::Abandon(*on))),
             None => None,
         })
     }
 
     fn finish_move(&self, record: &TaskRecord, now: TimeMs) -> Option<(u32, Action)> {
-        let is_ready = |part: u32| self.attempt_count(part) == 0 && record.waiting().contains(&part);
+        let is_ready = |part: u32| self.heard_count(part) == 0 && record.waiting().contains(&part);
         let mut ready = self.moving.iter().filter(|(part, _)| is_ready(**part));
         ready.find_map(|(part, to)| Some((*part, Action::Start(self.placement_on(*part, *to, now)?))))
     }
@@ -112,7 +121,7 @@ impl Dispatcher<'_> {
             return None;
         }
         let backlog = record.waiting().len().saturating_sub(self.attempts.len()).saturating_sub(1);
-        let parts = self.unplaced(record).filter(|part| !self.returning.contains_key(part));
+        let parts = self.unplaced(record).filter(|part| self.returning_to(*part).is_none());
         parts.take(LOOKAHEAD).find_map(|part| {
             let action = match self.retries.failure_of(part) {
                 _ if self.doubted.contains_key(&part) && !self.may_get_review(part) => Action::Accept,
@@ -121,19 +130,6 @@ impl Dispatcher<'_> {
             };
             Some((part, action))
         })
-    }
-
-    /// Gives up a run on a silent host, but only for a free slot elsewhere. Until then the host may come back.
-    fn leave_silent_host(&mut self, recent: &RecentFailures, now: TimeMs) -> Option<(u32, Action)> {
-        let silent = self.movable().filter(|(.., attempt)| attempt.phase == Phase::Silent && !attempt.is_frozen());
-        let (part, from, placement) = silent.take(LOOKAHEAD).find_map(|(part, from, _)| {
-            // A host that is full of other members' parts still gives this task its share.
-            let is_unused = |on| self.scheduler.placed(on) == 0 && self.arriving(on) == 0;
-            let is_wanted = |on| on != from && (self.free_slots(on) > 0 || is_unused(on));
-            Some((part, from, self.choose(part, 0, is_wanted, recent, now)?))
-        })?;
-        self.moving.insert(part, placement.candidate.id);
-        Some((part, Action::Stop(from)))
     }
 
     fn withdraw(&mut self, now: TimeMs) -> Option<(u32, Action)> {
@@ -166,6 +162,7 @@ impl Dispatcher<'_> {
             && self.scheduler.is_worth_moving(from, to, self.input_bytes(part), waited_ms);
         (is_faster || attempt.is_frozen() && !attempt.was_moved)
             && self.retries.is_untried(part, to)
+            && !self.attempts.contains_key(&(part, to))
             && !self.avoidance.has_refused(part, to)
             && self.admits(part, to)
     }
@@ -179,7 +176,7 @@ impl Dispatcher<'_> {
         let mut stragglers = self.attempts.iter().filter(|((part, _), attempt)| {
             self.scheduler.is_straggler(now.since_ms(attempt.started))
                 && !attempt.is_frozen()
-                && !matches!(attempt.phase, Phase::Collecting | Phase::Verifying)
+                && !matches!(attempt.phase, Phase::Silent | Phase::Collecting | Phase::Verifying)
                 && self.has_single_attempt(*part)
                 && record.waiting().contains(part)
         });
@@ -190,11 +187,14 @@ impl Dispatcher<'_> {
     fn movable(&self) -> impl Iterator<Item = (u32, CandidateId, &Attempt)> {
         let may_repeat = !self.submission.spec.options.at_most_once;
         let attempts = self.attempts.iter().map(|((part, on), attempt)| (*part, *on, attempt));
-        attempts.filter(move |(part, _, attempt)| may_repeat && attempt.is_free && self.has_single_attempt(*part))
+        attempts.filter(move |(part, _, attempt)| {
+            may_repeat && attempt.is_free && attempt.role != Role::Stopped && self.has_single_attempt(*part)
+        })
     }
 
+    /// Attempts on silent hosts do not count.
     fn has_single_attempt(&self, part: u32) -> bool {
-        self.attempt_count(part) == 1 && !self.moving.contains_key(&part) && !self.paying.contains(&part)
+        self.heard_count(part) == 1 && !self.moving.contains_key(&part) && !self.paying.contains(&part)
     }
 
     pub(super) fn choose(
@@ -231,11 +231,11 @@ impl Dispatcher<'_> {
         self.is_survey_partial() || self.reviewers(part).next().is_some()
     }
 
-    fn free_slots(&self, on: CandidateId) -> u32 {
+    pub(super) fn free_slots(&self, on: CandidateId) -> u32 {
         self.scheduler.free_slots(on).saturating_sub(self.arriving(on))
     }
 
-    fn arriving(&self, on: CandidateId) -> u32 {
+    pub(super) fn arriving(&self, on: CandidateId) -> u32 {
         self.moving.values().map(|to| u32::from(*to == on)).sum()
     }
 

@@ -9,7 +9,7 @@ use crate::recent_failures::RecentFailures;
 use crate::record::TaskRecord;
 use crate::schedule::{Candidate, CandidateId};
 
-/// Maximum number of a gang's parts on one candidate. Each needs two of the requests that the host's lane carries.
+/// Maximum number of a gang's parts on one candidate.
 const GANG_SLOTS_MAX: u32 = 64;
 
 impl Dispatcher<'_> {
@@ -63,8 +63,8 @@ impl Dispatcher<'_> {
         // A host gets a second survey in any case, so that one lost message does not leave it out.
         let is_patient = self.is_first_survey || self.awaits_absent_hosts(record);
         self.unplaced(record).find_map(|part| {
-            let action = if let Some(on) = self.returning.get(&part) {
-                self.follow_paid_run(part, *on, now)?
+            let action = if let Some(on) = self.returning_to(part) {
+                self.follow_paid_run(part, on, now)?
             } else if let Some(obstacle) = record.obstacle_to_new_run(part) {
                 Action::Fail(obstacle)
             } else if let Some(absence) = self.absence_of(part) {
@@ -80,7 +80,7 @@ impl Dispatcher<'_> {
         })
     }
 
-    /// After a restart, a paid run can be polled only with a new offer.
+    /// After a restart, a paid run can be followed only with a new offer.
     fn follow_paid_run(&self, part: u32, on: CandidateId, now: TimeMs) -> Option<Action> {
         let is_late = now.since_ms(self.started) > UNREPEATABLE_RETURN_MS;
         let give_up = || Action::Fail(Failure::incomplete("its host does not answer; it may or may not have run"));

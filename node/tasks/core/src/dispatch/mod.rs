@@ -5,13 +5,15 @@
 //! probation. Nothing here is stored: after a restart, the dispatcher starts again from the [`TaskRecord`].
 //!
 //! A host gets more parts than it has slots, so that it never waits for the network. A part that has not started is
-//! withdrawn when another host has a free slot (late binding). Only an idempotent part has two attempts at once.
+//! withdrawn when another host has a free slot (late binding). An idempotent straggler gets a second attempt, and so
+//! does any part whose host is silent. When that host answers again, the run that has run longer survives.
 
 mod actions;
 mod freeze;
 mod group;
 mod outcomes;
 mod progress;
+mod silence;
 mod turn;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,43 +27,28 @@ use crate::preemption::Avoidance;
 use crate::probation::ProbationHandle;
 use crate::record::{FreeOrder, Submission, TaskRecord};
 use crate::retries::Retries;
+use crate::run::Phase;
 use crate::schedule::{Candidate, CandidateId, Placement, Scheduler};
 use crate::spec::Program;
 use crate::stall::Stalls;
-
-/// How far an attempt has got.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Phase {
-    /// The host has not answered yet.
-    #[default]
-    Sent,
-    Queued,
-    Running,
-    /// The host has missed the latest poll.
-    Unanswered,
-    /// The host has not answered for so long that the part may move.
-    Silent,
-    /// The run has ended, and this node fetches its output.
-    Collecting,
-    /// This node checks the receipt. The attempt runs to its end, so that a hedge does not hide a lie.
-    Verifying,
-}
 
 /// What the driver must do for a part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Start an attempt.
     Start(Placement),
-    /// Poll the free run that was placed before a restart.
+    /// Follow the free run that was placed before a restart.
     Resume(Candidate, FreeOrder),
     /// Start a second attempt for a straggler.
     Hedge(Placement),
+    /// Start another attempt, because the hosts of the others are silent. Those continue.
+    Replace(Placement),
     /// End an attempt unless its program has started.
     Withdraw(CandidateId),
-    /// End an attempt whose host is silent.
+    /// End an attempt, because another one of the same part has run longer.
     Stop(CandidateId),
     /// Cancel the run that was placed before a restart, because its host has not come back.
-    Abandon,
+    Abandon(CandidateId),
     /// End the part with the result that was held back, because no other host can review it.
     Accept,
     /// End the part without a result.
@@ -114,8 +101,8 @@ pub struct Dispatcher<'a> {
     paying: BTreeSet<u32>,
     /// The parts whose failed result is held back for a second opinion, with its host and time.
     doubted: BTreeMap<u32, (CandidateId, TimeMs)>,
-    /// The parts that were placed before a restart, and their hosts.
-    returning: BTreeMap<u32, CandidateId>,
+    /// The runs that were placed before a restart, and are not followed yet.
+    returning: BTreeSet<(u32, CandidateId)>,
     /// The parts that are being moved, and the candidates that are reserved for them.
     moving: BTreeMap<u32, CandidateId>,
     started: TimeMs,
@@ -129,9 +116,23 @@ struct Attempt {
     phase: Phase,
     phase_since: TimeMs,
     frozen_since: Option<TimeMs>,
+    /// For how long the run has run, as far as its host has been heard.
+    running_ms: u64,
+    role: Role,
     is_free: bool,
     was_moved: bool,
     was_granted: bool,
+}
+
+/// How an attempt relates to the other attempts of its part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    /// It is meant to be the only one that runs.
+    Sole,
+    /// It races against a straggler.
+    Hedge,
+    /// The driver was told to end it.
+    Stopped,
 }
 
 impl<'a> Dispatcher<'a> {
@@ -139,11 +140,16 @@ impl<'a> Dispatcher<'a> {
     #[must_use]
     pub fn new(submission: &'a Submission, record: &TaskRecord, kind: NetworkKind, now: TimeMs) -> Self {
         let options = &submission.spec.options;
-        let placed = record.waiting().iter().filter_map(|part| Some((*part, record.current_run(*part)?.0)));
+        let placed = record.placed_runs().map(|run| (run.id.part, run.on));
+        let has_batches = match submission.spec.program {
+            Program::Native(_) => true,
+            Program::Wasm(_) => !kind.is_work_paid(),
+            Program::Agent(_) => false,
+        };
         Self {
             submission,
             kind,
-            scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()),
+            scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()).with_batches(has_batches),
             retries: Retries::default(),
             stalls: Stalls::default(),
             avoidance: Avoidance::default(),
@@ -195,6 +201,13 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
+    /// Records for how long an attempt's run has run, as far as its host has been heard. The driver repeats this.
+    pub fn on_running_time(&mut self, part: u32, on: CandidateId, running_ms: u64) {
+        if let Some(attempt) = self.attempts.get_mut(&(part, on)) {
+            attempt.running_ms = running_ms;
+        }
+    }
+
     /// Records that a part is being paid, so that it is not placed again.
     pub fn on_paying(&mut self, part: u32) {
         self.paying.insert(part);
@@ -240,8 +253,17 @@ impl<'a> Dispatcher<'a> {
     }
 
     fn attempt_count(&self, part: u32) -> usize {
-        let first = (part, CandidateId { host: NodeId(0), agent: None });
-        self.attempts.range(first..).take_while(|((of, _), _)| *of == part).count()
+        self.attempts_of(part).count()
+    }
+
+    fn attempts_of(&self, part: u32) -> impl Iterator<Item = (CandidateId, &Attempt)> {
+        let attempts = self.attempts.range(first_of(part)..).take_while(move |((of, _), _)| *of == part);
+        attempts.map(|((_, on), attempt)| (*on, attempt))
+    }
+
+    /// Returns the candidate of a run from before a restart that is not followed yet.
+    fn returning_to(&self, part: u32) -> Option<CandidateId> {
+        self.returning.range(first_of(part)..).next().filter(|(of, _)| *of == part).map(|(_, on)| *on)
     }
 
     /// A WASI program fails in the same way on every host, and a single part gives evidence only with its class.
@@ -261,6 +283,11 @@ impl<'a> Dispatcher<'a> {
         let is_complete = self.coverage.as_ref().is_some_and(|coverage| !coverage.is_partial && !coverage.can_widen);
         is_complete && !self.scheduler.candidates().is_empty() && self.usable(part).next().is_none()
     }
+}
+
+/// Returns the lowest key that an attempt of a part can have.
+const fn first_of(part: u32) -> (u32, CandidateId) {
+    (part, CandidateId { host: NodeId(0), agent: None })
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use mesh30k_ledger::types::TimeMs;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::output::Exit;
 
-use super::Dispatcher;
+use super::{Dispatcher, Role, first_of};
 use crate::probation::Credibility;
 use crate::recent_failures::RecentFailures;
 use crate::retries::Penalty;
@@ -41,7 +41,12 @@ impl Dispatcher<'_> {
         self.progressed = now;
         self.stalls.on_result(on);
         self.moving.remove(&part);
-        if self.has_probation() && exit.is_some_and(|exit| self.may_be_fault_of_host(exit)) {
+        let may_be_fault_of_host = exit.is_some_and(|exit| self.may_be_fault_of_host(exit));
+        if may_be_fault_of_host && self.awaits_older_run(part, now) {
+            self.doubted.entry(part).or_insert((on, now));
+            return Verdict::Doubted;
+        }
+        if may_be_fault_of_host && self.has_probation() {
             self.probation.on_failure(part, on, if run_ms == 0 { total_ms } else { run_ms });
             let is_final = if self.doubted.contains_key(&part) {
                 self.probation.credibility(on) == Credibility::Proven
@@ -118,6 +123,12 @@ impl Dispatcher<'_> {
         if is_declined || self.has_probation() && matches!(penalty, Penalty::Failed | Penalty::PartDeclined) {
             self.probation.on_failure(part, on, total_ms);
         }
+        if self.attempt_count(part) > 0 {
+            // The part's other run decides its outcome, so this one only rules out its own candidate.
+            let penalty = if penalty == Penalty::BadInput { Penalty::PartDeclined } else { penalty };
+            drop(self.retries.on_failure(part, on, penalty, failure));
+            return Ok(());
+        }
         self.retries.on_failure(part, on, penalty, failure).inspect_err(|_| self.on_part_ended(part))?;
         // The task may now wait for an absent host, which must not keep the others under suspicion.
         if is_declined && self.usable(part).next().is_none() {
@@ -138,6 +149,11 @@ impl Dispatcher<'_> {
 
     pub(super) fn on_part_ended(&mut self, part: u32) {
         self.doubted.remove(&part);
+        self.returning.retain(|(of, _)| *of != part);
+        let losers = self.attempts.range_mut(first_of(part)..).take_while(|((of, _), _)| *of == part);
+        for (_, attempt) in losers {
+            attempt.role = Role::Stopped;
+        }
         self.avoidance.on_part_ended(part);
         self.moving.remove(&part);
         self.probation.on_bad_input(part);

@@ -7,8 +7,9 @@ use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_membership_core::registry::{Breadth, Shortage};
 use mesh30k_types::failure::{Failure, FailureCode};
 
-use super::{Dispatcher, Phase};
+use super::Dispatcher;
 use crate::record::TaskRecord;
+use crate::run::Phase;
 use crate::sybil::CANDIDATES_MAX;
 
 /// A task fails if no candidate has been available for this long, unless it may wait for its hosts or its agent.
@@ -58,7 +59,7 @@ impl Dispatcher<'_> {
         let has_candidates = !self.scheduler.candidates().is_empty();
         if self.usable(*part).next().is_some() && !self.returning.is_empty() && self.attempts.is_empty() {
             self.progressed = now;
-            return Progress::Silent(self.returning.values().map(|on| on.host).collect());
+            return Progress::Silent(self.returning.iter().map(|(_, on)| on.host).collect());
         }
         let spec = &self.submission.spec;
         let is_patient =

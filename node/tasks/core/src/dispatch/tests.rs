@@ -216,7 +216,8 @@ fn part_leaves_a_silent_host_only_for_another_host() {
     assert_eq!(pool.action(), None);
     assert_eq!(pool.dispatcher.progress(&pool.record, TimeMs(HOUR_MS)), Progress::Silent([on.host].into()));
     pool.dispatcher.on_survey(vec![host(1, 1)], Coverage::default());
-    assert_eq!(pool.action(), Some((0, Action::Stop(on))));
+    assert!(matches!(pool.action(), Some((0, Action::Replace(placement))) if placement.candidate == host(1, 1)));
+    assert_eq!(pool.action(), None, "the silent run continues");
 }
 
 #[test]
@@ -243,7 +244,7 @@ fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
     let free = Some(FreeOrder::default());
     let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 77, free, detail: String::new() };
     pool.record.apply(TimeMs(0), placed);
-    assert_eq!(pool.record.run_id(0, Hash::ZERO).attempt, 77);
+    assert_eq!(pool.record.run_id(0, on, Hash::ZERO).attempt, 77);
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
     pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
     assert!(matches!(pool.action(), Some((0, Action::Resume(candidate, _))) if candidate.id == on));

@@ -2,9 +2,10 @@
 
 use mesh30k_ledger::types::TimeMs;
 
-use super::{Action, Dispatcher, Phase};
+use super::{Action, Dispatcher};
 use crate::probation::ProbationHandle;
 use crate::record::TaskRecord;
+use crate::run::Phase;
 use crate::schedule::CandidateId;
 
 /// A single task waits this long for a second opinion to start, unless its host keeps failing.
@@ -50,7 +51,7 @@ impl Dispatcher<'_> {
     pub fn skip_survey(&mut self, record: &TaskRecord, now: TimeMs) -> bool {
         let may_hedge = self.submission.spec.program.is_idempotent();
         let is_running = self.attempts.values().all(|attempt| {
-            attempt.phase == Phase::Running
+            matches!(attempt.phase, Phase::Running | Phase::Ready)
                 && !(may_hedge && self.scheduler.is_straggler(now.since_ms(attempt.started)))
         });
         // Quotes expire, so a task that may have to pay keeps them fresh.
@@ -86,17 +87,5 @@ impl Dispatcher<'_> {
         let mut placement = self.placement_on(part, on, now)?;
         placement.compared = self.scheduler.ready(now).len();
         Some((part, Action::Start(placement)))
-    }
-}
-
-impl Phase {
-    /// Returns whether the host has said that the program has started.
-    #[must_use]
-    pub const fn has_started(self) -> bool {
-        matches!(self, Self::Running | Self::Collecting | Self::Verifying)
-    }
-
-    const fn is_accepted(self) -> bool {
-        self.has_started() || matches!(self, Self::Queued)
     }
 }

@@ -101,6 +101,12 @@ impl Submission {
         matches!(self.spec.program, Program::Native(_))
     }
 
+    /// Returns whether the task's free runs outlast a silent host and a full disk.
+    #[must_use]
+    pub const fn is_patient(&self, kind: NetworkKind) -> bool {
+        kind.is_membership_closed() && self.spec.is_patient() && !self.spec.options.at_most_once
+    }
+
     /// Returns whether a run on this candidate needs no escrow.
     #[must_use]
     pub fn is_free_on(&self, candidate: &Candidate, kind: NetworkKind) -> bool {
@@ -169,6 +175,7 @@ pub enum Event {
     },
     /// The task is no longer held up by a freeze.
     Thawed,
+    /// A run was ordered. The part's free runs on other candidates continue.
     Placed {
         part: u32,
         on: CandidateId,
@@ -191,9 +198,10 @@ pub enum Event {
         part: u32,
         start: PartStart,
     },
-    /// A part's run was withdrawn or has failed. The next run gets a new id, so that a late cancellation cannot hit it.
+    /// A part's run on a candidate was withdrawn, was stopped or has failed. The next run there gets a new id.
     Abandoned {
         part: u32,
+        on: CandidateId,
     },
     /// A part has ended without a result. The other parts go on.
     PartFailed {

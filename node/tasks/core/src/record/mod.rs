@@ -31,7 +31,7 @@ pub use self::disputes::Dispute;
 pub use self::event::{Accepted, Event, Settlement, Submission};
 use self::group::Group;
 use self::parts::PartHistory;
-pub use self::parts::{FreeOrder, PartState};
+pub use self::parts::{FreeOrder, PartState, PlacedRun};
 use crate::funds::Funds;
 use crate::order::RunId;
 use crate::status::{Bill, PartResult, Stage, TaskState, TaskStatus, TimelineEntry};
@@ -62,8 +62,6 @@ pub struct TaskRecord {
     group: Option<Box<Group>>,
     waiting: BTreeSet<u32>,
     parts_done: u32,
-    /// The latest order of each part, if it was free.
-    free_orders: BTreeMap<u32, FreeOrder>,
     histories: Vec<PartHistory>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
@@ -104,10 +102,9 @@ impl TaskRecord {
             id: spec.id,
             requester: submission.requester,
             group: Group::of(spec),
-            parts: vec![PartState::Waiting { placed: None }; spec.parts.len()],
+            parts: vec![PartState::Waiting { runs: Vec::new() }; spec.parts.len()],
             waiting: (0..).take(spec.parts.len()).collect(),
             parts_done: 0,
-            free_orders: BTreeMap::new(),
             histories: vec![PartHistory::default(); spec.parts.len()],
             given_up: VecDeque::new(),
             failed: BTreeSet::new(),
@@ -142,9 +139,9 @@ impl TaskRecord {
             Event::Scheduled { start_at } => self.on_scheduled(at, start_at),
             Event::PartStarted { part, start } => self.on_part_started(part, start),
             Event::Placed { part, on, work, attempt, free, detail } => {
-                self.on_placed(at, on, RunId { task: self.id, part, work, attempt }, free, detail);
+                self.on_placed(PlacedRun { on, id: RunId { task: self.id, part, work, attempt }, at, free }, detail);
             }
-            Event::Abandoned { part } if self.waiting.contains(&part) => self.run_again(part),
+            Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
             Event::OutputLost { part } => self.on_output_lost(at, part),
@@ -171,9 +168,10 @@ impl TaskRecord {
             Event::FeePaid(fee) => add(&mut self.bill.fees_uftns.0, fee.0),
             Event::Accepted { part, execution } if self.waiting.contains(&part) => {
                 self.funds.on_promised(&execution.slot);
+                self.keep_winner(part, execution.receipt.report.host, None);
                 self.set(part, PartState::Accepted { execution, releases: Vec::new() });
             }
-            Event::Accepted { .. } | Event::Abandoned { .. } => {}
+            Event::Accepted { .. } => {}
             Event::ReleaseSigned { part, tx } => {
                 if let Some(PartState::Accepted { releases, .. }) = self.parts.get_mut(part as usize) {
                     releases.push(tx);
@@ -402,6 +400,9 @@ impl TaskRecord {
                 self.bill.verified_parts = self.bill.verified_parts.saturating_add(is_newly_verified.into());
             }
             None => self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned()),
+        }
+        if let Some(run) = result.run {
+            self.keep_winner(part, run.host, run.agent);
         }
         self.set(part, PartState::Done(Box::new(result)));
         self.discard_if_doubtful(at, part);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs, TxId};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::Exit;
 use serde::{Deserialize, Serialize};
 
 use super::{Accepted, Event, Settlement, TaskRecord};
@@ -21,9 +22,9 @@ const GIVEN_UP_MAX: usize = 1_024;
 /// The state of one part.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartState {
-    /// The part has no accepted execution. It may be running; `placed` is where it was last sent.
+    /// The part has no accepted execution. These runs may be in progress, in the order in which they were placed.
     Waiting {
-        placed: Option<CandidateId>,
+        runs: Vec<PlacedRun>,
     },
     /// The output is stored. Any of `releases` may have paid for it.
     Accepted {
@@ -41,7 +42,7 @@ pub enum PartState {
     Failed(Box<Failure>),
 }
 
-/// What a free order took from its host's offer. With it, the run can be polled while the host makes no offers.
+/// What a free order took from its host's offer. With it, the run can be followed while the host makes no offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FreeOrder {
     pub agent: Option<AgentId>,
@@ -50,13 +51,24 @@ pub struct FreeOrder {
     pub fingerprint: Option<Hash>,
 }
 
+/// A run that was ordered for a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlacedRun {
+    pub on: CandidateId,
+    pub id: RunId,
+    /// When it was ordered.
+    pub at: TimeMs,
+    /// `None` for a paid run.
+    pub free: Option<FreeOrder>,
+}
+
 /// What a part keeps across its states.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct PartHistory {
-    /// Changes whenever a run is given up.
-    attempt: u32,
-    /// The latest placement, and the hash of its work.
-    latest: Option<(CandidateId, Hash)>,
+    /// The attempt number of the part's next run.
+    next_attempt: u32,
+    /// The run that has given the result, or else the one that was placed last.
+    latest: Option<Box<PlacedRun>>,
     /// Number of placements since the task was submitted or retried.
     placements: u16,
     is_in_end_order: bool,
@@ -76,6 +88,11 @@ impl PartState {
     #[must_use]
     pub fn failure(&self) -> Option<&Failure> {
         if let Self::Failed(failure) = self { Some(failure) } else { None }
+    }
+
+    /// Returns whether the part was stopped while it ran. It has the files so far, but must run again.
+    fn is_stopped(&self) -> bool {
+        self.result().is_some_and(|result| result.exit == Exit::Stopped)
     }
 
     const fn has_ended(&self) -> bool {
@@ -116,7 +133,8 @@ impl TaskRecord {
     /// Returns why the task fails if some parts have ended without a result. It has the code of the first one.
     #[must_use]
     pub fn failure_of_parts(&self) -> Option<Failure> {
-        let first = self.parts.iter().find_map(PartState::failure)?.clone();
+        let stopped = || self.parts.iter().any(PartState::is_stopped).then(|| Failure::incomplete("a part was stopped"));
+        let first = self.parts.iter().find_map(PartState::failure).cloned().or_else(stopped)?;
         if let Some(group) = self.group_status() {
             let detail = format!(
                 "{} of {} parts succeeded, but the minimum is {}",
@@ -142,32 +160,44 @@ impl TaskRecord {
         })
     }
 
-    /// Returns the id with which a part orders `work` now.
+    /// Returns the id with which a part orders `work` from a candidate now.
     #[must_use]
-    pub fn run_id(&self, part: u32, work: Hash) -> RunId {
-        let attempt = self.histories.get(part as usize).map_or(0, |history| history.attempt);
-        RunId { task: self.id, part, work, attempt }
+    pub fn run_id(&self, part: u32, on: CandidateId, work: Hash) -> RunId {
+        let attempt = self.histories.get(part as usize).map_or(0, |history| history.next_attempt);
+        let placed = self.run_on(part, on).map(|run| run.id).filter(|id| id.work == work);
+        placed.unwrap_or(RunId { task: self.id, part, work, attempt })
     }
 
-    /// Returns where a part was last sent, and the id that a run there has now.
+    /// Returns the run that has given a part its result, or else the one that was placed last.
     #[must_use]
-    pub fn latest_run(&self, part: u32) -> Option<(CandidateId, RunId)> {
-        let (on, work) = self.histories.get(part as usize)?.latest?;
-        Some((on, self.run_id(part, work)))
+    pub fn latest_run(&self, part: u32) -> Option<&PlacedRun> {
+        self.histories.get(part as usize)?.latest.as_deref()
     }
 
-    /// Returns the run that may be in progress for a part.
+    /// Returns the runs that may be in progress for a part, in the order in which they were placed.
     #[must_use]
-    pub fn current_run(&self, part: u32) -> Option<(CandidateId, RunId)> {
-        let is_placed = matches!(self.parts.get(part as usize)?, PartState::Waiting { placed: Some(_) });
-        self.latest_run(part).filter(|_| is_placed)
+    pub fn runs_of(&self, part: u32) -> &[PlacedRun] {
+        match self.parts.get(part as usize) {
+            Some(PartState::Waiting { runs }) => runs,
+            _ => &[],
+        }
+    }
+
+    /// Returns the run that may be in progress for a part on a candidate.
+    #[must_use]
+    pub fn run_on(&self, part: u32, on: CandidateId) -> Option<&PlacedRun> {
+        self.runs_of(part).iter().find(|run| run.on == on)
+    }
+
+    /// Returns the runs of all waiting parts.
+    pub fn placed_runs(&self) -> impl DoubleEndedIterator<Item = &PlacedRun> {
+        self.waiting.iter().flat_map(|part| self.runs_of(*part))
     }
 
     /// Returns the runs that ended without a result, with their hosts, oldest first. Some may never have started.
     pub fn stopped_runs(&self) -> impl DoubleEndedIterator<Item = (NodeId, RunId)> {
-        let interrupted = self.waiting.iter().filter(|_| self.ended.is_some());
-        let interrupted = interrupted.filter_map(|part| self.current_run(*part)).map(|(on, run)| (on.host, run));
-        self.given_up.iter().copied().chain(interrupted)
+        let interrupted = self.placed_runs().filter(|_| self.ended.is_some());
+        self.given_up.iter().copied().chain(interrupted.map(|run| (run.on.host, run.id)))
     }
 
     /// Returns the number of parts that wait to be sent to a host.
@@ -176,31 +206,38 @@ impl TaskRecord {
         if self.ended.is_some() {
             return 0;
         }
-        let unplaced = self.waiting.iter().filter(|part| self.current_run(**part).is_none());
+        let unplaced = self.waiting.iter().filter(|part| self.runs_of(**part).is_empty());
         u32::try_from(unplaced.count()).unwrap_or(u32::MAX)
     }
 
-    fn give_up_run(&mut self, part: u32) {
-        let Some((on, run)) = self.current_run(part) else { return };
-        if self.given_up.len() >= GIVEN_UP_MAX {
-            self.given_up.pop_front();
+    /// Removes the selected runs of a waiting part, and remembers them for their logs.
+    pub(super) fn give_up_runs(&mut self, part: u32, is_selected: impl Fn(&PlacedRun) -> bool) {
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        for run in runs.extract_if(.., |run| is_selected(run)) {
+            if self.given_up.len() >= GIVEN_UP_MAX {
+                self.given_up.pop_front();
+            }
+            self.given_up.push_back((run.on.host, run.id));
         }
-        self.given_up.push_back((on.host, run));
     }
 
-    /// Returns the order of [`Self::current_run`] if it is free.
-    #[must_use]
-    pub fn free_order(&self, part: u32) -> Option<FreeOrder> {
-        self.current_run(part)?;
-        self.free_orders.get(&part).copied()
+    /// Gives up all runs of a part but the one on `host` that has given the result.
+    pub(super) fn keep_winner(&mut self, part: u32, host: NodeId, agent: Option<AgentId>) {
+        let is_winner = |run: &PlacedRun| run.on.host == host && run.on.agent.zip(agent).is_none_or(|(a, b)| a == b);
+        self.give_up_runs(part, |run| !is_winner(run));
+        if let Some(&winner) = self.runs_of(part).first()
+            && let Some(history) = self.histories.get_mut(part as usize)
+        {
+            history.latest = Some(Box::new(winner));
+        }
     }
 
-    /// Returns the host of a part's result, or else of its latest placement.
+    /// Returns the host of a part's result, or else of its latest run.
     #[must_use]
     pub fn host_of(&self, part: u32) -> Option<NodeId> {
         match self.parts.get(part as usize)?.result() {
             Some(result) => result.run.map(|run| run.host),
-            None => self.latest_run(part).map(|(on, _)| on.host),
+            None => self.runs_of(part).last().or_else(|| self.latest_run(part)).map(|run| run.on.host),
         }
     }
 
@@ -223,7 +260,7 @@ impl TaskRecord {
         let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
         match *event {
             Event::Placed { part, .. } => self.can_store_placement(part),
-            Event::Abandoned { part } => placements(part) <= STORED_PLACEMENTS_MAX,
+            Event::Abandoned { part, .. } => placements(part) <= STORED_PLACEMENTS_MAX,
             // Hosts can fail runs without end. A restart forgets the emissions of those beyond this limit.
             Event::ExtraRun { .. } => {
                 (self.bill.extra_runs as usize) < self.parts.len().saturating_mul(STORED_PLACEMENTS_MAX.into())
@@ -236,30 +273,23 @@ impl TaskRecord {
         self.histories.get(part as usize).is_none_or(|history| history.placements < STORED_PLACEMENTS_MAX)
     }
 
-    pub(super) fn on_placed(
-        &mut self,
-        at: TimeMs,
-        on: CandidateId,
-        run: RunId,
-        free: Option<FreeOrder>,
-        detail: String,
-    ) {
-        let RunId { part, work, attempt, .. } = run;
-        if self.current_run(part) != Some((on, run)) {
-            self.give_up_run(part);
-        }
-        if let Some(PartState::Waiting { placed }) = self.parts.get_mut(part as usize)
+    pub(super) fn on_placed(&mut self, placed: PlacedRun, detail: String) {
+        let part = placed.id.part;
+        let is_new = self.run_on(part, placed.on).is_none_or(|run| run.id != placed.id);
+        // A paid run cannot be followed without its slot, so a later placement replaces it.
+        self.give_up_runs(part, |run| is_new && (run.on == placed.on || run.free.is_none()));
+        if let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize)
             && let Some(history) = self.histories.get_mut(part as usize)
         {
-            *placed = Some(on);
-            history.latest = Some((on, work));
-            history.attempt = attempt;
+            if is_new {
+                runs.push(placed);
+                history.next_attempt = placed.id.attempt.wrapping_add(1);
+            }
+            history.latest = Some(Box::new(placed));
             history.placements = history.placements.saturating_add(1);
-            self.free_orders.remove(&part);
-            self.free_orders.extend(free.map(|order| (part, order)));
         }
         if !detail.is_empty() {
-            self.note(at, Some(part), Stage::Placed, detail);
+            self.note(placed.at, Some(part), Stage::Placed, detail);
         }
     }
 
@@ -269,7 +299,7 @@ impl TaskRecord {
             if self.parts.len() > 1 {
                 self.note(at, Some(part), Stage::Failed, failure.to_string());
             }
-            self.give_up_run(part);
+            self.give_up_runs(part, |_| true);
             self.set(part, PartState::Failed(Box::new(failure)));
         }
     }
@@ -281,18 +311,17 @@ impl TaskRecord {
     }
 
     pub(super) fn on_output_lost(&mut self, at: TimeMs, part: u32) {
-        let placed = self.latest_run(part).map(|(on, _)| on);
-        self.set(part, PartState::Waiting { placed });
+        let runs = self.latest_run(part).copied().into_iter().collect();
+        self.set(part, PartState::Waiting { runs });
         self.note(at, Some(part), Stage::Retried, "the output was missing after a restart".to_owned());
     }
 
     /// Makes a part wait for a run with a new id.
     pub(super) fn run_again(&mut self, part: u32) {
-        self.give_up_run(part);
+        self.give_up_runs(part, |_| true);
         let Some(history) = self.histories.get_mut(part as usize) else { return };
-        history.attempt = history.attempt.wrapping_add(1);
         history.is_read = false;
-        self.set(part, PartState::Waiting { placed: None });
+        self.set(part, PartState::Waiting { runs: Vec::new() });
     }
 
     /// Prepares the parts for a retry of the task.
@@ -300,6 +329,7 @@ impl TaskRecord {
         for part in (0..).take(self.parts.len()) {
             match self.parts.get(part as usize) {
                 Some(PartState::Waiting { .. } | PartState::Failed(_)) => self.run_again(part),
+                Some(state) if state.is_stopped() => self.run_again(part),
                 _ if includes_exits && self.failed.contains(&part) => self.run_again(part),
                 // The store may have evicted an earlier output since. That is no reason to run its part again.
                 Some(PartState::Done(_)) if self.is_read => self.on_output_read(part),
@@ -320,11 +350,11 @@ impl TaskRecord {
             let weight = |state: &PartState| u32::from(state.result().is_some_and(is_counted));
             *count = count.saturating_add(weight(&state)).saturating_sub(weight(old));
         };
-        recount(&mut self.parts_done, &|_| true);
+        recount(&mut self.parts_done, &|result| result.exit != Exit::Stopped);
         recount(&mut self.bill.cached_parts, &|result| result.run.is_none());
         recount(&mut self.bill.local_parts, &|result| result.run.is_some_and(|run| run.host == self.requester));
         let is_waiting = matches!(state, PartState::Waiting { .. });
-        let has_failed = state.has_ended() && state.result().is_none_or(|result| result.exit.code() != 0);
+        let has_failed = state.has_ended() && !state.is_stopped() && state.result().is_none_or(|result| result.exit.code() != 0);
         for (index, is_member) in [(&mut self.waiting, is_waiting), (&mut self.failed, has_failed)] {
             if is_member {
                 index.insert(part);

@@ -262,7 +262,7 @@ fn runs_without_a_result_are_remembered_and_placed_parts_leave_the_backlog() {
     for (event, unplaced, stopped) in [
         (placed(0), 2, vec![]),
         (placed(0), 2, vec![]),
-        (Event::Abandoned { part: 0 }, 3, vec![0]),
+        (Event::Abandoned { part: 0, on }, 3, vec![0]),
         (placed(1), 2, vec![0]),
         (Event::Ended { state: TaskState::Cancelled, failure: None }, 0, vec![0, 1]),
         (Event::Retried { max_cost: None, mandate: None, failed: false }, 3, vec![0, 1]),
@@ -277,12 +277,22 @@ fn runs_without_a_result_are_remembered_and_placed_parts_leave_the_backlog() {
 fn run_id_changes_only_when_a_run_is_given_up() {
     let on = CandidateId { host: HOST, agent: None };
     let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt: 0, free: None, detail: String::new() };
-    let attempt = |events: &[Event]| replay(events.to_vec()).current_run(0).map(|(_, run)| run.attempt);
+    let attempt = |events: &[Event]| replay(events.to_vec()).runs_of(0).last().map(|run| run.id.attempt);
     assert_eq!(attempt(&[placed.clone(), exited(0, 0), Event::OutputLost { part: 0 }]), Some(0));
-    for end in [Event::Abandoned { part: 0 }, Event::Retried { max_cost: None, mandate: None, failed: false }] {
+    for end in [Event::Abandoned { part: 0, on }, Event::Retried { max_cost: None, mandate: None, failed: false }] {
         assert_eq!(attempt(&[placed.clone(), end.clone()]), None);
-        assert_eq!(replay([placed.clone(), end]).run_id(0, Hash::ZERO).attempt, 1);
+        assert_eq!(replay([placed.clone(), end]).run_id(0, on, Hash::ZERO).attempt, 1);
     }
+}
+
+#[test]
+fn stopped_part_keeps_its_files_but_is_never_taken_for_done() {
+    let result = PartResult { output: BlobRef::of(b""), exit: Exit::Stopped, run: None };
+    let mut record = replay([exited(0, 0), exited(1, 0), Event::Finished { part: 2, result }]);
+    assert_eq!((record.results().count(), record.parts_left(), record.parts_failed()), (3, 1, 0));
+    assert_eq!(record.failure_of_parts().unwrap().code, FailureCode::Incomplete);
+    record.apply(AT, Event::Retried { max_cost: None, mandate: None, failed: false });
+    assert_eq!(record.waiting(), &BTreeSet::from([2]));
 }
 
 #[test]
@@ -312,7 +322,7 @@ fn endless_interruptions_do_not_grow_the_journal() {
     let mut stored = 0;
     for attempt in 0..3_000 {
         let placed = Event::Placed { part: 0, on, work: Hash::ZERO, attempt, free: None, detail: String::new() };
-        for event in [placed, Event::Abandoned { part: 0 }] {
+        for event in [placed, Event::Abandoned { part: 0, on }] {
             stored += usize::from(record.must_store(&event));
             record.apply(TimeMs(1), event);
         }

@@ -10,7 +10,7 @@ use std::fmt;
 use mesh30k_ledger::types::{AgentId, NodeId, SpanMs, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
-use crate::free_runs::IN_PROGRESS_MAX;
+use crate::run::IN_PROGRESS_MAX;
 use crate::spec::Prefer;
 
 /// The assumed run time of a part until one has finished.
@@ -33,6 +33,9 @@ const PAUSE_MS_MAX: u64 = 5_000;
 const QUEUE_WAIT_MS: u64 = 1_000;
 /// A task waits this long for a preferred candidate that only refuses, and then also uses the next best.
 const PREFERENCE_WAIT_MS: u64 = 10_000;
+/// A slot gets short parts for about this much time, but at most this many.
+const BATCH_MS: u64 = 100;
+const BATCH_PARTS_MAX: u64 = 32;
 
 /// Identifies a candidate: a host's sandbox, or one attached agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -82,6 +85,7 @@ pub struct Placement {
 pub struct Scheduler {
     prefer: Prefer,
     has_deadline: bool,
+    has_batches: bool,
     candidates: Vec<Candidate>,
     loads: BTreeMap<CandidateId, Load>,
     /// The longest time that a finished part took.
@@ -103,13 +107,20 @@ impl Scheduler {
     /// Creates a scheduler without candidates.
     #[must_use]
     pub const fn new(prefer: Prefer) -> Self {
-        Self { prefer, has_deadline: false, candidates: Vec::new(), loads: BTreeMap::new(), slowest_ms: None }
+        Self { prefer, has_deadline: false, has_batches: false, candidates: Vec::new(), loads: BTreeMap::new(), slowest_ms: None }
     }
 
     /// Sets whether the task has a deadline. Such a task does not queue on its preferred host while another has a free slot.
     #[must_use]
     pub const fn with_deadline(mut self, has_deadline: bool) -> Self {
         self.has_deadline = has_deadline;
+        self
+    }
+
+    /// Sets whether a candidate that works for free may get many short parts at once.
+    #[must_use]
+    pub const fn with_batches(mut self, has_batches: bool) -> Self {
+        self.has_batches = has_batches;
         self
     }
 
@@ -150,9 +161,7 @@ impl Scheduler {
         // A slower candidate is useful if it finishes one part before the best one could work through the backlog.
         let rounds = (backlog as u64).checked_div(best.candidate.slots.into()).unwrap_or(0);
         let useful_ms = nearly(best.finish_ms).saturating_add(self.part_ms(&best.candidate).saturating_mul(rounds));
-        // Each slot gets a second part, whose input is fetched while the first one runs.
-        let room = |it: &Candidate| it.slots.saturating_mul(2).min(it.slots.max(IN_PROGRESS_MAX as u32));
-        let has_room = |candidate: &&Candidate| self.load(candidate).running < room(candidate);
+        let has_room = |candidate: &&Candidate| self.load(candidate).running < self.room(candidate);
         let free = || ready().filter(has_room).map(place).filter(|placement| placement.finish_ms <= useful_ms);
         let earliest_ms = free().map(|placement| placement.finish_ms).min()?;
         let order = |it: &Candidate| (it.rate, !it.is_attested, it.mg_per_kwh, !it.is_local);
@@ -236,6 +245,15 @@ impl Scheduler {
         let staying_ms = self.find(from).map_or(u64::MAX, |from| self.part_ms(from).saturating_mul(2));
         // Parts may differ widely in length, so a real wait outweighs the prediction.
         setup_ms.saturating_add(self.part_ms(to)) < staying_ms || waited_ms > setup_ms.saturating_add(QUEUE_WAIT_MS)
+    }
+
+    /// Returns how many parts a candidate may have. Each slot gets a second part, whose input is fetched while the
+    /// first one runs. It gets more short parts, so that they can be ordered, synced and released in batches.
+    fn room(&self, candidate: &Candidate) -> u32 {
+        let part_ms = self.load(candidate).part_ms.filter(|_| self.has_batches && candidate.rate.is_zero());
+        let batch = part_ms.and_then(|part_ms| BATCH_MS.checked_div(part_ms.max(1))).unwrap_or(0);
+        let per_slot = batch.clamp(2, BATCH_PARTS_MAX) as u32;
+        candidate.slots.saturating_mul(per_slot).min(candidate.slots.max(IN_PROGRESS_MAX as u32))
     }
 
     fn find(&self, id: CandidateId) -> Option<&Candidate> {

@@ -22,7 +22,7 @@ use mesh30k_types::failure::Failure;
 use tokio::time::timeout;
 
 use super::error::ContextError;
-use crate::wire::{MESSAGE_BYTES_MAX, TaskAnswer, TaskCall};
+use crate::wire::{ContextTicketRequest, Request, TaskCall};
 
 /// Maximum number of hosts that one round asks.
 const ASKED_MAX: usize = 8;
@@ -104,15 +104,11 @@ impl Peers {
         namesakes.iter().map(|it| it.host).filter(|host| seen.insert(*host)).take(ASKED_MAX).collect()
     }
 
-    pub(super) async fn ask(&self, node: NodeId, call: &TaskCall, wait: Duration) -> Result<TaskAnswer, Failure> {
+    pub(super) async fn ask<R: Request>(&self, node: NodeId, request: R, wait: Duration) -> Result<R::Answer, Failure> {
         let peer =
             self.ledger.reader().roster().peer_of(node).ok_or_else(|| Failure::unavailable("it is not registered"))?;
-        let answer = self.control.request(peer, lanes::TASK, encode(call).into(), wait).await;
-        let answer = answer.map_err(|error| Failure::unavailable(error.to_string()))?;
-        match decode(&answer, MESSAGE_BYTES_MAX) {
-            Ok(TaskAnswer::Refused(failure)) => Err(failure.claimed_by_peer(false)),
-            answer => answer.map_err(|error| Failure::declined(format!("malformed answer: {error}"))),
-        }
+        let answer = self.control.request(peer, lanes::TASK, encode::<TaskCall>(&request.into()).into(), wait).await;
+        R::decode_answer(&answer.map_err(|error| Failure::unavailable(error.to_string()))?)
     }
 
     /// Asks the sender for a ticket. Another node's ticket also shows that it has not cancelled the switch.
@@ -122,11 +118,10 @@ impl Peers {
         if source == self.mesh.me() {
             return self.grant(source, signed).await.map_err(refused);
         }
-        let call = TaskCall::ContextTicket(Box::new(signed.clone()));
-        match self.ask(source, &call, TICKET_TIMEOUT).await.map_err(refused)? {
-            TaskAnswer::ContextTicket(ticket) if ticket.owner == source => Ok(*ticket),
-            TaskAnswer::ContextCancelled => Err(ContextError::Cancelled),
-            _ => Err(refused(Failure::declined("unexpected answer"))),
+        match self.ask(source, ContextTicketRequest(signed.clone()), TICKET_TIMEOUT).await.map_err(refused)? {
+            Some(ticket) if ticket.owner == source => Ok(ticket),
+            Some(_) => Err(refused(Failure::declined("the ticket is not the sender's"))),
+            None => Err(ContextError::Cancelled),
         }
     }
 

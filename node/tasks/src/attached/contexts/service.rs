@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_blobs::Ticket;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_api::agents::ContextRow;
@@ -23,7 +24,7 @@ use super::error::ContextError;
 use super::handle::{Contexts, Missed, PreparedContext};
 use super::peers::Peers;
 use crate::kill_switch::KillSwitch;
-use crate::wire::{ContextDigest, ContextNews, TaskAnswer, TaskCall};
+use crate::wire::{ContextDigest, ContextNews, ContextListRequest, ContextsRequest};
 
 const TICK: Duration = Duration::from_millis(250);
 const ROUND_RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -59,12 +60,13 @@ impl ContextService {
         service
     }
 
-    /// Gives `host` a ticket for a context that this node has sent to one of its agents.
-    pub(crate) async fn grant(&self, host: NodeId, signed: &SignedEvent) -> Result<TaskAnswer, Failure> {
+    /// Gives `host` a ticket for a context that this node has sent to one of its agents, unless the switch
+    /// was cancelled.
+    pub(crate) async fn grant(&self, host: NodeId, signed: &SignedEvent) -> Result<Option<Ticket>, Failure> {
         if self.contexts.state().registers.is_cancelled(signed.event.id) {
-            return Ok(TaskAnswer::ContextCancelled);
+            return Ok(None);
         }
-        Ok(TaskAnswer::ContextTicket(Box::new(self.peers.grant(host, signed).await?)))
+        self.peers.grant(host, signed).await.map(Some)
     }
 
     /// Tells `host`, whose account is `caller`, which switches its agents have missed.
@@ -99,10 +101,7 @@ impl ContextService {
         let listed = if host == self.peers.mesh.me() {
             self.list(self.peers.ledger.wallet().account())
         } else {
-            match self.peers.ask(host, &TaskCall::ContextList, ANSWER_TIMEOUT).await? {
-                TaskAnswer::ContextList(listed) => listed,
-                _ => return Err(Failure::declined("unexpected answer")),
-            }
+            self.peers.ask(host, ContextListRequest, ANSWER_TIMEOUT).await?
         };
         let roster = self.peers.ledger.reader().roster();
         let rows = listed.into_iter().map(|(agent, name, context)| ContextRow { agent, name, context });
@@ -163,14 +162,14 @@ impl ContextService {
         // One event may name several agents of this host, of which only some have switched.
         let own = self.news(self.peers.mesh.me(), self.peers.ledger.wallet().account(), &digests);
         let mut is_complete = self.learn(own.missed);
-        let call = TaskCall::Contexts(digests);
+        let request = ContextsRequest(digests);
         let hosts = self.peers.choose(&names, round).await;
         let asked = monotonic();
         let mut answers: FuturesUnordered<_> =
-            hosts.into_iter().map(|host| self.peers.ask(host, &call, ANSWER_TIMEOUT)).collect();
+            hosts.into_iter().map(|host| self.peers.ask(host, request.clone(), ANSWER_TIMEOUT)).collect();
         let mut elsewhere = Vec::new();
         while let Some(answer) = answers.next().await {
-            let Ok(TaskAnswer::Contexts(news)) = answer else {
+            let Ok(news) = answer else {
                 is_complete = false;
                 continue;
             };

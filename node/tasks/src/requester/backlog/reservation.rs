@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::reservations::LONG_POLL_MS;
@@ -12,11 +13,11 @@ use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
-use crate::requester::context::{CallError, Context};
+use crate::requester::context::Context;
 use crate::requester::funding::Funding;
-use crate::requester::remote_run::CALL_TIMEOUT;
-use crate::wire::{OfferFor, Reservation, ReservationId, TaskAnswer, TaskCall};
+use crate::wire::{OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest};
 
+const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_TIMEOUT: Duration = Duration::from_millis(LONG_POLL_MS).saturating_add(CALL_TIMEOUT);
 /// The shortest interval between two polls, for a host that does not hold them.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
@@ -52,8 +53,8 @@ impl Drop for HeldReservation {
         }
         // One try is enough, because a reservation that is not polled expires.
         let context = Arc::clone(&self.context);
-        let call = TaskCall::Release(self.id);
-        spawn("task-release", async move { context.call(host, &call, CALL_TIMEOUT).await.is_ok() });
+        let request = UnreserveRequest(self.id);
+        spawn("task-release", async move { context.call(host, request, CALL_TIMEOUT).await.is_ok() });
     }
 }
 
@@ -88,9 +89,5 @@ async fn poll(context: &Context, host: NodeId, reservation: &Reservation) -> Res
     if host == context.services.me() {
         return Ok(context.executor.reserve(host, reservation).await?);
     }
-    match context.call(host, &TaskCall::Reserve(reservation.clone()), POLL_TIMEOUT).await? {
-        TaskAnswer::Granted => Ok(true),
-        TaskAnswer::Queued => Ok(false),
-        _ => Err(CallError::unexpected_answer()),
-    }
+    Ok(context.call(host, reservation.clone(), POLL_TIMEOUT).await? == ReservationState::Granted)
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_tasks_core::run::CallError;
 use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::TimeMs;
@@ -16,7 +17,7 @@ use tokio::time::sleep;
 
 use super::reservation::{HeldReservation, wait_for_grant};
 use super::{Admission, Command, Commands, HeldTurn};
-use crate::requester::context::{CallError, Context};
+use crate::requester::context::Context;
 use crate::requester::funding::Funding;
 use crate::requester::queue_state::{QueueState, SharedReason};
 use crate::requester::stored_task::StoredTask;

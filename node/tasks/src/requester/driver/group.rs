@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::group::{Decision, start_time};
@@ -13,8 +14,7 @@ use mesh30k_types::failure::Failure;
 
 use super::Driver;
 use crate::requester::attempt::Obtained;
-use crate::requester::context::CallError;
-use crate::requester::remote_run::AttemptError;
+use crate::requester::attempt_state::AttemptError;
 
 impl Driver<'_> {
     /// Applies a group's timeout and a gang's barrier. Fails if the gang cannot start.
@@ -33,7 +33,7 @@ impl Driver<'_> {
         let ready: BTreeSet<_> = self.ready_runs().map(|(part, _)| part).collect();
         let open = self.task.record().waiting().len();
         let random = getrandom::u64().map_err(|error| Failure::internal(format!("no random numbers: {error}")))?;
-        let ordered = self.attempts.values().filter(|running| !running.stop.is_aborted()).count();
+        let ordered = self.attempts.values().filter(|running| !running.abort.is_aborted()).count();
         let decision = self.barrier.poll(ready.len(), ordered.saturating_sub(ready.len()), open, random, monotonic());
         self.dispatcher.set_yielding(decision == Decision::Yield);
         match decision {
@@ -93,7 +93,7 @@ impl Driver<'_> {
     }
 
     fn ready_runs(&self) -> impl Iterator<Item = (u32, CandidateId)> {
-        self.attempts.iter().filter(|(_, it)| it.state.is_ready() && !it.stop.is_aborted()).map(|(run, _)| *run)
+        self.attempts.iter().filter(|(_, it)| it.state.phase() == Phase::Ready && !it.abort.is_aborted()).map(|(run, _)| *run)
     }
 
     /// The stragglers end first, so that in the journal the start time applies to every part that is left.
@@ -107,8 +107,8 @@ impl Driver<'_> {
 
     /// The other runs keep their places in the hosts' queues.
     fn yield_resources(&self) {
-        for ((part, _), running) in self.attempts.iter().filter(|(_, running)| running.state.is_ready()) {
-            running.stop.abort();
+        for ((part, _), running) in self.attempts.iter().filter(|(_, running)| running.state.phase() == Phase::Ready) {
+            running.abort.abort();
             self.task.note(*part, Stage::Queued, "freed its resources, because too few parts are ready".to_owned());
         }
     }
@@ -117,7 +117,7 @@ impl Driver<'_> {
         let waiting = self.task.record().waiting().clone();
         for &part in waiting.difference(kept) {
             if self.is_open(part) {
-                self.cancel_unfollowed_run(part);
+                self.release_unfollowed_runs(part);
                 self.fail(part, self.dispatcher.absence_of(part).unwrap_or_else(|| failure.clone()));
             }
         }

@@ -1,0 +1,143 @@
+//! How a requester treats one run: how long it waits for a silent host, and how slow the run may be.
+
+use mesh30k_ledger::types::{AgentId, NetworkKind};
+
+use crate::order::{Work, fuel_for};
+use crate::record::Submission;
+use crate::run::protocol::Funds;
+use crate::schedule::Candidate;
+
+/// The shortest patience with the host of a WASI job, which can run twice without harm.
+const JOB_PATIENCE_MS: u64 = 3_000;
+/// The same for a call to an attached agent. This is twice the usual lease, so the agent's program has stopped by then.
+const CALL_PATIENCE_MS: u64 = 30_000;
+/// The same for a native job, and for a part of a group, which cannot move.
+pub(super) const NATIVE_PATIENCE_MS: u64 = 60_000;
+/// The patience grows to this share of the time for which the run has run, up to a maximum.
+const AGE_DIVISOR: u64 = 2;
+const AGED_PATIENCE_MS_MAX: u64 = 3_600_000;
+/// The shortest patience of a requester that reaches no other node, if a second run may do harm.
+const ISOLATED_PATIENCE_MS: u64 = 300_000;
+/// The time that a host gets for queueing and compiling a job.
+const SETUP_MS: u64 = 600_000;
+/// The slowest progress that is accepted from a host: 100 kB of input and 10^8 fuel per second.
+const BYTES_PER_MS_MIN: u64 = 100;
+const FUEL_PER_MS_MIN: u64 = 100_000;
+
+/// What a [`Link`](super::Link) must know about a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// `None` for a free run.
+    pub funds: Option<Funds>,
+    /// About the encoded size of the order.
+    pub order_bytes: usize,
+    pub patience: Patience,
+    /// `None` if the run may take any time.
+    pub pace: Option<Pace>,
+    /// The agent whose freeze suspends the run. Frozen time does not count against the host.
+    pub suspended_with: Option<AgentId>,
+}
+
+/// How long a host may be silent, and what happens then.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Patience {
+    /// The patience with a young run, in milliseconds. With 0, the first request without an answer ends it.
+    pub base_ms: u64,
+    pub on_silence: OnSilence,
+    /// True if the requester needs to know quickly that the host is gone. A slow host then looks silent sooner.
+    pub is_urgent: bool,
+    /// True if a second run does no harm.
+    pub is_repeatable: bool,
+}
+
+/// What becomes of a run whose host is silent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnSilence {
+    /// The link keeps the run, and repeats its order. The dispatcher may start a second run.
+    Wait,
+    /// The same, except that an order without an answer ends the run.
+    WaitIfAccepted,
+    /// The run ends when the patience does, or with an order that has no answer.
+    GiveUp,
+}
+
+/// The slowest progress of a WASI job that the requester accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Pace {
+    /// The time for queueing, fetching and compiling, in milliseconds.
+    pub setup_ms: u64,
+    /// Reported fuel extends the time only up to this amount.
+    pub fuel_max: u64,
+}
+
+impl Plan {
+    /// Returns the plan for a run of `work` on a candidate, under `agent`. `is_last_host` says that no other candidate
+    /// can run the part.
+    #[must_use]
+    pub fn new(
+        submission: &Submission,
+        work: &Work,
+        (candidate, agent): (&Candidate, Option<AgentId>),
+        funds: Option<Funds>,
+        kind: NetworkKind,
+        is_last_host: bool,
+    ) -> Self {
+        let spec = &submission.spec;
+        let options = &spec.options;
+        let is_patient = funds.is_none() && submission.is_patient(kind);
+        let on_silence = match (is_patient, options.is_group(), options.timeout_ms) {
+            (true, false, _) => OnSilence::Wait,
+            (true, true, Some(_)) => OnSilence::WaitIfAccepted,
+            // A part of a group cannot move, so without a timeout a dead host would hold up the task for ever.
+            (true, true, None) | (false, ..) => OnSilence::GiveUp,
+        };
+        let base_ms = match work {
+            _ if options.at_most_once => 0,
+            _ if options.is_group() => NATIVE_PATIENCE_MS,
+            Work::Job(_) => JOB_PATIENCE_MS,
+            Work::Call(_) => CALL_PATIENCE_MS,
+            Work::Native(_) => NATIVE_PATIENCE_MS,
+        };
+        // In a private mesh, the last host may take any time, because its owner's programs come first.
+        let may_be_slow = candidate.is_local || is_last_host && kind.trusts_reports();
+        let pace = match work {
+            Work::Job(job) if !may_be_slow => {
+                let bytes = job.blobs().fold(0, |sum: u64, blob| sum.saturating_add(blob.size));
+                let paid_fuel = funds.map_or(u64::MAX, |funds| fuel_for(candidate.rate, funds.limit));
+                let setup_ms = SETUP_MS.saturating_add(bytes / BYTES_PER_MS_MIN);
+                Some(Pace { setup_ms, fuel_max: job.limits.fuel.min(paid_fuel) })
+            }
+            _ => None,
+        };
+        // The machines of a private mesh often vanish without closing their connections.
+        let is_urgent = options.together || pace.is_some() && kind.trusts_reports();
+        Self {
+            funds,
+            order_bytes: work.order_bytes(),
+            patience: Patience { base_ms, on_silence, is_urgent, is_repeatable: spec.program.is_idempotent() },
+            pace,
+            suspended_with: agent.filter(|_| !matches!(work, Work::Call(_))),
+        }
+    }
+}
+
+impl Patience {
+    /// Returns how long the host of a run that has run for `running_ms` may be silent. `is_isolated` says that the
+    /// requester reaches no other node either, so that the fault is probably its own.
+    #[must_use]
+    pub fn ms(self, running_ms: u64, is_isolated: bool) -> u64 {
+        if self.base_ms == 0 {
+            return 0;
+        }
+        let aged_ms = self.base_ms.max((running_ms / AGE_DIVISOR).min(AGED_PATIENCE_MS_MAX));
+        let suspects_itself = is_isolated && self.on_silence == OnSilence::Wait && !self.is_repeatable;
+        if suspects_itself { aged_ms.max(ISOLATED_PATIENCE_MS) } else { aged_ms }
+    }
+}
+
+impl Pace {
+    /// Returns the time that a job may take to use `fuel`, in milliseconds.
+    pub(super) fn allowed_ms(self, fuel: u64) -> u64 {
+        self.setup_ms.saturating_add(fuel.min(self.fuel_max) / FUEL_PER_MS_MIN)
+    }
+}

@@ -1,0 +1,194 @@
+//! The messages between a [`Link`](super::Link) and a host. `O` is an order, and `D` is the delivery of a result.
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::Uftns;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::time::MeshTimeUs;
+
+use crate::order::{Order, RunId, Slot};
+
+/// Maximum number of runs that one request may name.
+pub const COMMANDS_MAX: usize = 512;
+
+/// Identifies one link of a requester to a host. A later link has a higher number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize)]
+pub struct Session(pub u64);
+
+/// Identifies what a host knows about a session. In a new epoch, it reports only the runs that are named again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Epoch(pub u64);
+
+/// A host has seen this later session of the same requester, and has ignored the request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Superseded(pub Session);
+
+/// The slot that pays for a run, and the highest price that it pays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Funds {
+    pub slot: Slot,
+    pub limit: Uftns,
+}
+
+/// What a requester wants of one run. After any command but `Release`, the host reports the run.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Command<O> {
+    /// Starts the run. If the host has it already, this is an `Amend`.
+    Order(O),
+    /// Replaces the funds of a run. It never starts one.
+    Amend(O),
+    /// Asks for a report.
+    Follow,
+    /// Ends the run unless its program has started.
+    Withdraw,
+    /// Like `Withdraw`, but a native program that has started gets SIGTERM, and delivers the files so far.
+    Stop,
+    /// Removes the run with its result. The requester has stored that, or does not want it.
+    Release,
+}
+
+/// A batch of commands.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Commands<O> {
+    pub session: Session,
+    /// Increases with each batch of the session, from 1.
+    pub sequence: u64,
+    pub commands: Vec<(RunId, Command<O>)>,
+}
+
+/// The answer to [`Commands`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Applied {
+    pub epoch: Epoch,
+    /// The orders that the host does not accept, and the runs that it does not have.
+    pub refusals: Vec<(RunId, Failure)>,
+}
+
+/// A position in the sequence of a requester's changes on a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Cursor {
+    pub epoch: Epoch,
+    pub version: u64,
+}
+
+/// Asks for the runs that have changed. If there are none, the host waits for one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Watch {
+    pub session: Session,
+    /// The cursor of the last answer, or `None` for a report on every run that the session has named.
+    pub after: Option<Cursor>,
+    /// How long the host may wait, in milliseconds.
+    pub hold_ms: u32,
+    /// The answer ends with the report that reaches this size. The requester lowers it on a slow connection.
+    pub bytes_max: u32,
+}
+
+/// The answer to a [`Watch`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Changes<D> {
+    pub cursor: Cursor,
+    pub reports: Vec<Report<D>>,
+}
+
+/// The state of one run on its host.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Report<D> {
+    pub run: RunId,
+    /// The funds of the host's latest order for a paid run. `NeedsFunds` and `Finished` refer to them.
+    pub funds: Option<Funds>,
+    /// Set once a held run has started.
+    pub start: Option<Started>,
+    pub status: Status<D>,
+}
+
+/// How far a run has got.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Status<D> {
+    /// The run waits for its inputs, its environment or resources.
+    Queued,
+    /// The run has had its resources for `running_ms`, and has used about this much fuel.
+    Running { running_ms: u64, fuel: u64 },
+    /// The held run needs only its start time.
+    Ready,
+    /// The run has reached the limit of its funds. It continues with a limit of at least this amount.
+    NeedsFunds(Uftns),
+    Finished(D),
+    Failed(Failure),
+    /// The program has not started, and never will.
+    Withdrawn,
+}
+
+/// The start of a held run, as its host observed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct Started {
+    /// The observed start minus the requested one, on the host's mesh clock.
+    pub error_us: i64,
+    /// The error bound of that clock, if it is known.
+    pub clock_bound_us: Option<u32>,
+}
+
+/// Gives ready runs their start times. It is a request of its own, so that it never waits behind a slow order.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct StartTimes(pub Vec<(RunId, MeshTimeUs)>);
+
+impl From<&Order> for Funds {
+    fn from(order: &Order) -> Self {
+        Self { slot: order.slot, limit: order.limit }
+    }
+}
+
+impl<O> Command<O> {
+    /// Returns the order, if the command has one.
+    pub const fn order(&self) -> Option<&O> {
+        if let Self::Order(order) | Self::Amend(order) = self { Some(order) } else { None }
+    }
+
+    /// Replaces the order, if the command has one.
+    pub fn map<P>(self, replace: impl FnOnce(O) -> P) -> Command<P> {
+        match self {
+            Self::Order(order) => Command::Order(replace(order)),
+            Self::Amend(order) => Command::Amend(replace(order)),
+            Self::Follow => Command::Follow,
+            Self::Withdraw => Command::Withdraw,
+            Self::Stop => Command::Stop,
+            Self::Release => Command::Release,
+        }
+    }
+}
+
+impl<O> Command<Option<O>> {
+    /// Returns `None` if the command lacks its order.
+    pub fn transpose(self) -> Option<Command<O>> {
+        Some(match self {
+            Self::Order(order) => Command::Order(order?),
+            Self::Amend(order) => Command::Amend(order?),
+            Self::Follow => Command::Follow,
+            Self::Withdraw => Command::Withdraw,
+            Self::Stop => Command::Stop,
+            Self::Release => Command::Release,
+        })
+    }
+}
+
+impl<O> Commands<O> {
+    /// Replaces each order.
+    pub fn map<P>(self, mut replace: impl FnMut(RunId, O) -> P) -> Commands<P> {
+        let commands = self.commands.into_iter().map(|(run, command)| (run, command.map(|order| replace(run, order))));
+        Commands { session: self.session, sequence: self.sequence, commands: commands.collect() }
+    }
+}
+
+impl<D> Report<D> {
+    /// Replaces a finished run's delivery. If `deliver` fails, so does the run.
+    pub fn deliver<E>(self, deliver: impl FnOnce(D) -> Result<E, Failure>) -> Report<E> {
+        let status = match self.status {
+            Status::Queued => Status::Queued,
+            Status::Running { running_ms, fuel } => Status::Running { running_ms, fuel },
+            Status::Ready => Status::Ready,
+            Status::NeedsFunds(least) => Status::NeedsFunds(least),
+            Status::Finished(result) => deliver(result).map_or_else(Status::Failed, Status::Finished),
+            Status::Failed(failure) => Status::Failed(failure),
+            Status::Withdrawn => Status::Withdrawn,
+        };
+        Report { run: self.run, funds: self.funds, start: self.start, status }
+    }
+}

@@ -1,0 +1,148 @@
+//! Scenarios with chosen faults, in the simulation. Its oracle checks the invariants as well.
+
+use mesh30k_ledger::types::NodeId;
+use mesh30k_types::output::Exit;
+
+use super::simulation::{Ending, Fault, Kind, ME, MINUTE_MS, Schedule, Setup, simulate};
+use crate::status::TaskState;
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+const SECOND_MS: u64 = 1_000;
+
+/// Runs one part of `length_ms` that starts on host A. `slots` are those of the requester, of A, and of any others.
+fn one_part(kind: Kind, length_ms: u64, slots: &[u32], faults: &[(Fault, u64, u64)]) -> Ending {
+    run(&Setup { kind, parts_ms: vec![length_ms], slots: slots.to_vec(), broken: None }, faults)
+}
+
+fn run(setup: &Setup, faults: &[(Fault, u64, u64)]) -> Ending {
+    let drains = [ME, B].map(|node| (Fault::Drain(node), 0, 3 * SECOND_MS));
+    simulate(setup, &Schedule([&drains, faults].concat()), 0)
+}
+
+/// Returns the host and the start time in seconds of each execution.
+fn starts(ending: &Ending) -> Vec<(NodeId, u64)> {
+    ending.oracle.executions.iter().map(|it| (it.host, it.started_ms / SECOND_MS)).collect()
+}
+
+fn result(ending: &Ending) -> (NodeId, Exit) {
+    let (_, result) = ending.record.results().next().unwrap();
+    (result.run.unwrap().host, result.exit.clone())
+}
+
+#[test]
+fn requester_that_reaches_no_one_starts_no_second_run_for_five_minutes() {
+    for (outage_ms, runs) in [(73 * SECOND_MS, 1), (4 * MINUTE_MS, 1), (6 * MINUTE_MS, 2)] {
+        let outage = (Fault::Partition(ME), 10 * SECOND_MS, 10 * SECOND_MS + outage_ms);
+        let ending = one_part(Kind::Native, 10 * MINUTE_MS, &[1, 1, 1], &[outage]);
+        assert_eq!((starts(&ending).len(), result(&ending).0), (runs, A));
+    }
+}
+
+#[test]
+fn older_run_survives_when_its_host_answers_again() {
+    let ending = one_part(Kind::Native, 10 * MINUTE_MS, &[0, 1, 1], &[(Fault::Partition(A), 30_000, 150_000)]);
+    assert_eq!((starts(&ending).len(), result(&ending).0), (2, A));
+    assert!(ending.oracle.executions[1].ran_ms < 80 * SECOND_MS, "the second run was not stopped");
+}
+
+#[test]
+fn second_run_survives_if_the_first_has_slept() {
+    let ending = one_part(Kind::Native, 10 * MINUTE_MS, &[0, 1, 1], &[(Fault::Suspension(A), 10_000, 300_000)]);
+    assert_eq!(result(&ending).0, B);
+}
+
+#[test]
+fn patience_grows_with_the_age_of_the_run() {
+    for (age_ms, patience_ms) in [(10 * SECOND_MS, MINUTE_MS), (20 * MINUTE_MS, 10 * MINUTE_MS)] {
+        let crash = (Fault::Crash(A), age_ms, age_ms + 12 * MINUTE_MS);
+        let ending = one_part(Kind::Native, 21 * MINUTE_MS, &[0, 1, 1], &[crash]);
+        let waited_ms = ending.oracle.executions[1].started_ms - age_ms;
+        assert!(waited_ms.abs_diff(patience_ms) < 10 * SECOND_MS, "{waited_ms}");
+    }
+}
+
+#[test]
+fn both_runs_are_found_again_after_a_restart_of_the_requester() {
+    let faults = [(Fault::Partition(A), 60_000, 240_000), (Fault::Crash(ME), 180_000, 190_000)];
+    let ending = one_part(Kind::Native, 10 * MINUTE_MS, &[0, 1, 1], &faults);
+    assert_eq!((starts(&ending).len(), result(&ending).0), (2, A));
+}
+
+#[test]
+fn failure_of_a_second_run_does_not_end_a_first_one_that_may_come_back() {
+    let setup = Setup { kind: Kind::Native, parts_ms: vec![20 * MINUTE_MS], slots: vec![0, 1, 1], broken: Some(B) };
+    let ending = run(&setup, &[(Fault::Partition(A), 10 * MINUTE_MS, 19 * MINUTE_MS)]);
+    assert_eq!((starts(&ending).len(), result(&ending)), (2, (A, Exit::Code(0))));
+
+    let ending = run(&setup, &[(Fault::Crash(A), 10 * MINUTE_MS, 60 * MINUTE_MS)]);
+    assert_eq!(result(&ending), (B, Exit::Code(1)));
+    assert!(ending.ended_ms < 30 * MINUTE_MS, "a dead host holds the failure back for ever");
+}
+
+#[test]
+fn result_survives_a_restart_of_its_host_while_the_requester_is_off() {
+    for kind in [Kind::Native, Kind::FreeWasi, Kind::PaidWasi] {
+        let faults = [(Fault::Crash(ME), 5_000, 90_000), (Fault::Crash(A), 40_000, 50_000)];
+        let ending = one_part(kind, 15 * SECOND_MS, &[0, 1], &faults);
+        assert_eq!((starts(&ending).len(), ending.record.state()), (1, TaskState::Done), "{kind:?}");
+    }
+}
+
+#[test]
+fn result_waits_on_its_host_while_the_requester_cannot_store_it() {
+    let faults = [(Fault::FullDisk(ME), 5_000, 60_000), (Fault::Crash(ME), 50_000, 55_000)];
+    let ending = one_part(Kind::Native, 15 * SECOND_MS, &[0, 1], &faults);
+    assert_eq!((starts(&ending).len(), ending.record.state()), (1, TaskState::Done));
+}
+
+#[test]
+fn run_that_its_host_has_lost_starts_again_at_once() {
+    let ending = one_part(Kind::Native, MINUTE_MS, &[0, 1], &[(Fault::Crash(A), 10_000, 12_000)]);
+    assert!(matches!(starts(&ending)[..], [(A, _), (A, second)] if second < 25), "{:?}", starts(&ending));
+}
+
+#[test]
+fn sleeping_requester_blames_no_host() {
+    for kind in [Kind::Native, Kind::FreeWasi] {
+        let faults = [(Fault::Suspension(ME), 10_000, 200_000), (Fault::Partition(ME), 200_000, 220_000)];
+        let ending = one_part(kind, 5 * MINUTE_MS, &[1, 1, 1], &faults);
+        assert_eq!(starts(&ending).len(), 1, "{kind:?}");
+    }
+}
+
+#[test]
+fn silence_during_a_freeze_moves_nothing() {
+    let faults = [(Fault::Freeze, 10_000, 400_000), (Fault::Partition(A), 20_000, 400_000)];
+    assert_eq!(starts(&one_part(Kind::Native, MINUTE_MS, &[0, 1, 1], &faults)).len(), 1);
+}
+
+#[test]
+fn wasi_job_leaves_a_silent_host_within_seconds() {
+    for kind in [Kind::FreeWasi, Kind::PaidWasi] {
+        let ending = one_part(kind, 15 * SECOND_MS, &[0, 1, 1], &[(Fault::Suspension(A), 5_000, 90_000)]);
+        assert!(matches!(starts(&ending)[..], [(A, _), (B, second)] if second < 20), "{:?}", starts(&ending));
+    }
+}
+
+#[test]
+fn at_most_once_part_fails_instead_of_moving() {
+    let ending = one_part(Kind::AtMostOnce, MINUTE_MS, &[0, 1, 1], &[(Fault::Crash(A), 10_000, 12_000)]);
+    assert_eq!((starts(&ending).len(), ending.record.state()), (1, TaskState::Failed));
+}
+
+#[test]
+fn cancellation_returns_the_files_of_running_parts_and_starts_no_other() {
+    let setup = Setup { kind: Kind::Native, parts_ms: vec![MINUTE_MS; 4], slots: vec![0, 1], broken: None };
+    let ending = run(&setup, &[(Fault::Cancellation, 10_000, 11_000)]);
+    assert_eq!((starts(&ending).len(), result(&ending)), (1, (A, Exit::Stopped)));
+    assert_eq!((ending.record.state(), ending.record.parts_left()), (TaskState::Cancelled, 4));
+}
+
+#[test]
+fn cancellation_does_not_wait_for_a_silent_host_but_reaches_it_later() {
+    let faults = [(Fault::Partition(A), 10_000, 200_000), (Fault::Cancellation, 30_000, 31_000)];
+    let ending = one_part(Kind::Native, 60 * MINUTE_MS, &[0, 1], &faults);
+    assert!(ending.ended_ms < 45_000, "{}", ending.ended_ms);
+    assert!(ending.oracle.executions[0].ran_ms < 250_000);
+}

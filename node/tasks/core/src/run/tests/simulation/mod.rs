@@ -1,0 +1,263 @@
+//! A deterministic simulation of one task, in virtual time.
+//!
+//! The requester is the real record, dispatcher and links, and each host is the real table of runs. Programs, disks,
+//! the network and the ledger are models. A seed chooses the task and its faults: crashes with a loss of unsynced writes,
+//! suspensions, partitions, lost and late messages, full disks, freezes and a cancellation.
+//!
+//! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
+
+mod host;
+mod oracle;
+mod requester;
+
+use std::collections::BTreeMap;
+
+use mesh30k_backoff::SplitMix;
+use mesh30k_ledger::types::{NetworkKind, NodeId};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::job::Limits;
+
+use self::host::{Answer, Host, Message};
+pub(super) use self::oracle::Oracle;
+use self::requester::Requester;
+use crate::record::{Submission, TaskRecord};
+use crate::spec::{NativeProgram, Program, WasmProgram};
+use crate::status::TaskState;
+
+pub(super) const STEP_MS: u64 = 1_000;
+pub(super) const MINUTE_MS: u64 = 60_000;
+/// The requester's node. It is a host as well.
+pub(super) const ME: NodeId = NodeId(0);
+/// Random faults begin within this time.
+const FAULTS_MS: u64 = 6 * MINUTE_MS;
+/// Number of times that messages go back and forth in one step.
+const ROUNDS: usize = 3;
+
+/// The kinds of task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Native,
+    FreeWasi,
+    PaidWasi,
+    AtMostOnce,
+}
+
+/// A task and the machines for it.
+#[derive(Clone, Debug)]
+pub(super) struct Setup {
+    pub(super) kind: Kind,
+    /// The run time of each part.
+    pub(super) parts_ms: Vec<u64>,
+    /// The slots of each node. The first is the requester, which has none if it does not take the task.
+    pub(super) slots: Vec<u32>,
+    /// The node on which every program exits with code 1 at once.
+    pub(super) broken: Option<NodeId>,
+}
+
+/// Something that goes wrong for a while.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// The node loses power. It loses its processes, and whatever it has not synced.
+    Crash(NodeId),
+    /// The machine sleeps, and so do its programs and its monotonic clock.
+    Suspension(NodeId),
+    /// The node reaches no other, but its programs continue.
+    Partition(NodeId),
+    FullDisk(NodeId),
+    /// A third of all messages are lost, and another third are late.
+    BadNetwork,
+    Freeze,
+    /// The user cancels the task.
+    Cancellation,
+    /// The task takes no work on this node. It is no fault, but lets a scenario choose the first host.
+    Drain(NodeId),
+}
+
+/// The faults of a simulation, each with its start and its end.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Schedule(pub(super) Vec<(Fault, u64, u64)>);
+
+/// The faults that are in effect during one step.
+struct Weather(Vec<Fault>);
+
+/// A message on its way.
+enum Packet {
+    Request(Message),
+    Answer(u64, Answer),
+}
+
+/// How a simulation has ended.
+pub(super) struct Ending {
+    pub(super) record: TaskRecord,
+    pub(super) oracle: Oracle,
+    pub(super) ended_ms: u64,
+}
+
+impl Weather {
+    fn has(&self, fault: Fault) -> bool {
+        self.0.contains(&fault)
+    }
+
+    fn is_awake(&self, node: NodeId) -> bool {
+        !self.has(Fault::Crash(node)) && !self.has(Fault::Suspension(node))
+    }
+
+    /// Returns whether the requester and a node can exchange messages.
+    fn reaches(&self, node: NodeId) -> bool {
+        let is_online = |node| self.is_awake(node) && !self.has(Fault::Partition(node));
+        if node == ME { self.is_awake(ME) } else { is_online(ME) && is_online(node) }
+    }
+}
+
+impl Setup {
+    fn submission(&self) -> Submission {
+        let mut submission = crate::record::tests::submission();
+        submission.requester = ME;
+        submission.spec.parts = vec![submission.spec.parts[0].clone(); self.parts_ms.len()];
+        submission.spec.options.at_most_once = self.kind == Kind::AtMostOnce;
+        submission.spec.program = match self.kind {
+            Kind::Native | Kind::AtMostOnce => Program::Native(NativeProgram::default()),
+            Kind::FreeWasi | Kind::PaidWasi => Program::Wasm(WasmProgram {
+                module: BlobRef::of(b""),
+                args: Vec::new(),
+                env: BTreeMap::new(),
+                mounts: Vec::new(),
+                limits: Limits::default(),
+            }),
+        };
+        submission
+    }
+
+    const fn network(&self) -> NetworkKind {
+        if matches!(self.kind, Kind::PaidWasi) { NetworkKind::Public } else { NetworkKind::Private }
+    }
+}
+
+/// Runs a task until it has ended and the faults are over. Panics if an invariant breaks.
+pub(super) fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
+    let submission = setup.submission();
+    let mut rng = SplitMix::new(seed);
+    let mut oracle = Oracle::new(setup.kind);
+    let mut requester = Requester::new(setup, &submission);
+    let mut hosts: Vec<_> = (0..).zip(&setup.slots).map(|(node, slots)| Host::new(NodeId(node), *slots, setup)).collect();
+    let mut network: Vec<(u64, NodeId, Packet)> = Vec::new();
+    let calm_ms = schedule.0.iter().map(|(.., end_ms)| *end_ms).max().unwrap_or(0);
+    // Even on one slot, and after a loss of all work.
+    let deadline_ms = calm_ms + 2 * setup.parts_ms.iter().sum::<u64>() + 15 * MINUTE_MS;
+    let mut ended_ms = None;
+
+    for now_ms in (0..).step_by(STEP_MS as usize) {
+        let active = schedule.0.iter().filter(|(_, start_ms, end_ms)| (*start_ms..*end_ms).contains(&now_ms));
+        let weather = Weather(active.map(|(fault, ..)| *fault).collect());
+        oracle.now_ms = now_ms;
+        // A crash closes the node's connections.
+        network.retain(|(_, host, _)| !weather.has(Fault::Crash(*host)) && !weather.has(Fault::Crash(ME)));
+        for host in &mut hosts {
+            host.step(&weather, &mut oracle);
+        }
+        requester.step(&weather, &mut hosts, &mut oracle);
+
+        for _ in 0..ROUNDS {
+            let mut sent: Vec<_> = requester.requests(&weather).map(|(to, it)| (to, Packet::Request(it))).collect();
+            for host in &mut hosts {
+                sent.extend(host.answers(&weather).into_iter().map(|(id, it)| (host.node, Packet::Answer(id, it))));
+            }
+            for (host, packet) in sent {
+                match rng.below(3) {
+                    0 if host != ME && weather.has(Fault::BadNetwork) => {}
+                    1 if host != ME && weather.has(Fault::BadNetwork) => {
+                        network.push((now_ms + rng.below(20_000), host, packet));
+                    }
+                    _ => network.push((now_ms, host, packet)),
+                }
+            }
+            let due: Vec<_> = network.extract_if(.., |(at_ms, ..)| *at_ms <= now_ms).collect();
+            for (_, host, packet) in due.into_iter().filter(|(_, host, _)| weather.reaches(*host)) {
+                match packet {
+                    Packet::Request(message) => hosts[host.0 as usize].on_message(message, &mut oracle),
+                    Packet::Answer(id, answer) => requester.on_answer(id, answer),
+                }
+            }
+            requester.react(&weather, &mut oracle);
+        }
+
+        ended_ms = ended_ms.or(Some(now_ms)).filter(|_| requester.has_ended());
+        assert!(ended_ms.is_some() || now_ms < deadline_ms, "the task does not end: {}", requester.describe());
+        if let Some(ended_ms) = ended_ms
+            && now_ms > calm_ms
+            && requester.is_idle()
+        {
+            oracle.check_end(requester.record(), hosts.iter().flat_map(Host::kept));
+            return Ending { record: requester.record().clone(), oracle, ended_ms };
+        }
+        assert!(now_ms < deadline_ms + 5 * MINUTE_MS, "a link does not become idle");
+    }
+    unreachable!("the deadline ends the loop")
+}
+
+fn random_case(seed: u64) -> (Setup, Schedule) {
+    let mut rng = SplitMix::new(seed);
+    let kinds = [Kind::Native, Kind::Native, Kind::Native, Kind::FreeWasi, Kind::PaidWasi, Kind::AtMostOnce];
+    let kind = kinds[rng.below(kinds.len() as u64) as usize];
+    let longest_ms = [2_000, MINUTE_MS, 8 * MINUTE_MS][rng.below(3) as usize];
+    let parts = 1 + rng.below(if longest_ms > MINUTE_MS { 3 } else { 12 });
+    let parts_ms = (0..parts).map(|_| rng.below(longest_ms)).collect();
+    let nodes = 2 + rng.below(3);
+    let mut slots: Vec<_> = (0..nodes).map(|_| 1 + rng.below(2) as u32).collect();
+    if kind == Kind::PaidWasi || rng.below(2) == 0 {
+        slots[0] = 0;
+    }
+
+    let mut schedule = Schedule::default();
+    let span_ms = FAULTS_MS.min(longest_ms * parts + 5_000);
+    for _ in 0..rng.below(9) {
+        let node = NodeId(rng.below(nodes));
+        let fault = match rng.below(25) {
+            0..6 => Fault::Crash(node),
+            6..10 => Fault::Suspension(node),
+            10..16 => Fault::Partition(node),
+            16..19 => Fault::FullDisk(node),
+            19..22 => Fault::BadNetwork,
+            22..24 => Fault::Freeze,
+            _ => Fault::Cancellation,
+        };
+        let start_ms = rng.below(span_ms);
+        let longest_ms = [5_000, 90_000, 7 * MINUTE_MS][rng.below(3) as usize];
+        schedule.0.push((fault, start_ms, start_ms + STEP_MS + rng.below(longest_ms)));
+    }
+    (Setup { kind, parts_ms, slots, broken: None }, schedule)
+}
+
+/// Runs the seeds, or only the one in `SEED`. Checks that they have reached the cases that matter.
+fn check_seeds(seeds: std::ops::Range<u64>) {
+    let only: Option<u64> = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
+    let mut reached: BTreeMap<&str, u64> = BTreeMap::new();
+    for seed in only.map_or(seeds, |seed| seed..seed + 1) {
+        let (setup, schedule) = random_case(seed);
+        let outcome = std::panic::catch_unwind(|| {
+            let ending = simulate(&setup, &schedule, seed);
+            let may_fail = matches!(setup.kind, Kind::PaidWasi | Kind::AtMostOnce);
+            assert!(may_fail || ending.record.state() != TaskState::Failed, "a patient task has failed");
+            ending
+        });
+        let Ok(ending) = outcome else { panic!("SEED={seed}: {setup:?} {schedule:?}") };
+        for (case, count) in ending.oracle.reached {
+            *reached.entry(case).or_default() += count;
+        }
+    }
+    println!("{reached:#?}");
+    for case in Oracle::CASES {
+        assert!(only.is_some() || reached.contains_key(case), "no schedule has reached: {case}");
+    }
+}
+
+#[test]
+fn seeded_faults_break_no_invariant() {
+    check_seeds(0..500);
+}
+
+#[test]
+#[ignore = "soak: 10,000 schedules"]
+fn ten_thousand_schedules_break_no_invariant() {
+    check_seeds(0..10_000);
+}

@@ -1,0 +1,172 @@
+//! Keeps results in the node's store, so that they survive a restart. A large output stays in the blob store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_backoff::Backoff;
+use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::features::escrow::TaskReport;
+use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::supervise::spawn;
+use mesh30k_store::{Batch, Table};
+use mesh30k_tasks_core::attached::Usage;
+use mesh30k_tasks_core::order::RunId;
+use mesh30k_tasks_core::run::{Billing, RunRef, Terms};
+use mesh30k_types::blob::BlobRef;
+use mesh30k_types::failure::Failure;
+use tokio::time::sleep;
+
+use super::Host;
+use super::payment::{Payment, PaymentTerms};
+use super::run::Run;
+use crate::executor::Archive;
+use crate::services::{Services, blocking, now};
+
+/// Delay before a result that the disk did not take is written again. Meanwhile it is delivered from memory.
+const STORE_RETRY: Backoff = Backoff::from_millis(1_000, 60_000);
+
+/// A finished run. Its signatures and its ticket are made on delivery, because they may be out of date by then.
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
+pub(super) struct RunResult<Output = Archive> {
+    /// A paid run's report gets its task and its part from the slot that pays.
+    pub(super) report: TaskReport,
+    /// True if the requester may want to prove the report false, so that it must be signed even if the run is free.
+    pub(super) is_refutable: bool,
+    pub(super) usage: Option<Usage>,
+    pub(super) fetch_us: u64,
+    pub(super) compile_us: u64,
+    pub(super) cpu_us: u64,
+    pub(super) output: Output,
+}
+
+/// A row of [`Table::Results`]. Its key is the run's serial number.
+#[derive(BorshSerialize, BorshDeserialize)]
+struct StoredResult {
+    requester: NodeId,
+    id: RunId,
+    serial: u64,
+    stored_at: TimeMs,
+    payment: Option<PaymentTerms>,
+    result: RunResult<StoredOutput>,
+}
+
+#[derive(BorshSerialize, BorshDeserialize)]
+enum StoredOutput {
+    Inline(Vec<u8>),
+    Blob(BlobRef),
+}
+
+impl<A> RunResult<A> {
+    fn with_output<B>(&self, output: B) -> RunResult<B> {
+        let Self { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output: _ } = *self;
+        RunResult { report, is_refutable, usage, fetch_us, compile_us, cpu_us, output }
+    }
+}
+
+impl Host {
+    /// Stores a run's result after `delay`, or when the node stops. Deletes it when the run is forgotten.
+    pub(super) fn spawn_store(&self, run: &Arc<Run>, delay: Duration) {
+        let services = Arc::clone(&self.services);
+        let run = Arc::clone(run);
+        spawn("task-result", async move {
+            tokio::select! {
+                biased;
+                () = run.forgotten.cancelled() => return,
+                // The runtime is about to stop, so there is no time for the blocking pool.
+                () = services.shutdown.cancelled() => return drop(write(&services, &run)),
+                () = sleep(delay) => {}
+            }
+            for retries in 0.. {
+                let writer = Arc::clone(&services);
+                let written = Arc::clone(&run);
+                let Err(error) = blocking(move || write(&writer, &written)).await else { break };
+                tracing::warn!(rate_limited = true, %error, "cannot store a result, so a restart would lose it");
+                if run.forgotten.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+                    break;
+                }
+            }
+            delete_when_forgotten(&services, &run).await;
+        });
+    }
+
+    /// Takes back the results that were stored before a restart.
+    pub(super) fn restore_results(self: &Arc<Self>) {
+        let rows: Vec<_> = self.services.store.scan(Table::Results, &[]).collect();
+        for row in rows {
+            let (key, value) = match row {
+                Ok(row) => row,
+                Err(error) => return tracing::error!(%error, "cannot read the stored results; their parts run again"),
+            };
+            if let Err(error) = self.restore(&value) {
+                tracing::warn!(%error, "a stored result is lost; its part runs again");
+                delete(&self.services, &key);
+            }
+        }
+    }
+
+    fn restore(self: &Arc<Self>, row: &[u8]) -> Result<(), Failure> {
+        let stored: StoredResult = decode(row, row.len()).map_err(|error| Failure::internal(error.to_string()))?;
+        let output = match &stored.result.output {
+            StoredOutput::Inline(bytes) => Archive::Small(bytes.clone()),
+            StoredOutput::Blob(blob) => {
+                let lease = self.services.blobs.keep_result(self.me(), blob);
+                Archive::Large(lease.ok_or_else(|| Failure::internal("its output is no longer in the blob store"))?)
+            }
+        };
+        let key = RunRef { requester: stored.requester, id: stored.id, serial: stored.serial };
+        let run = Arc::new(Run::new(key, stored.payment, false));
+        let output_bytes = run.result.get_or_init(|| stored.result.with_output(output)).output.size();
+        if let Some(payment) = &run.payment {
+            payment.on_ended(None);
+        }
+        let billing = stored.payment.map_or(Billing::Free, |payment| payment.billing());
+        let terms = Terms { billing, token: None, argument_bytes: 0, is_held: false };
+        let age_ms = now().since_ms(stored.stored_at);
+        self.table.lock().runs.insert(key.serial, Arc::clone(&run));
+        self.update(key.requester, |machine| machine.restore(key, terms, output_bytes, age_ms, monotonic()));
+
+        let host = Arc::clone(self);
+        let keep = async move {
+            host.seal_for_each_order(&run).await;
+            delete_when_forgotten(&host.services, &run).await;
+        };
+        spawn("task-result", self.services.shutdown.clone().run_until_cancelled_owned(Box::pin(keep)));
+        Ok(())
+    }
+}
+
+/// Makes a run's result durable. This function blocks.
+fn write(services: &Services, run: &Run) -> Result<(), Failure> {
+    let Some(result) = run.result.get() else { return Ok(()) };
+    let output = match &result.output {
+        Archive::Small(bytes) => StoredOutput::Inline(bytes.clone()),
+        Archive::Large(lease) => {
+            services.blobs.sync(lease)?;
+            StoredOutput::Blob(lease.blob())
+        }
+    };
+    let RunRef { requester, id, serial } = run.key;
+    let payment = run.payment.as_ref().map(Payment::terms);
+    let stored = StoredResult { requester, id, serial, stored_at: now(), payment, result: result.with_output(output) };
+    let mut batch = Batch::default();
+    batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));
+    let written = services.store.write(batch).and_then(|()| services.store.sync());
+    written.map_err(|error| Failure::internal(error.to_string()))
+}
+
+async fn delete_when_forgotten(services: &Services, run: &Run) {
+    if services.shutdown.run_until_cancelled(run.forgotten.cancelled()).await.is_some() {
+        delete(services, &run.key.serial.to_be_bytes());
+    }
+}
+
+/// Needs no sync: a result that comes back after a power loss only expires.
+fn delete(services: &Services, key: &[u8]) {
+    let mut batch = Batch::default();
+    batch.delete(Table::Results, key);
+    if let Err(error) = services.store.write(batch) {
+        tracing::warn!(rate_limited = true, %error, "cannot delete a stored result");
+    }
+}
