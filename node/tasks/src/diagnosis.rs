@@ -53,7 +53,13 @@ fn confinement(enforcement: &Enforcement, is_hosting: bool) -> Finding {
         None | Some(Confinement::Unconfined) if is_hosting => Severity::Warn,
         _ => Severity::Ok,
     };
-    let finding = severity.of(Kind::Confinement, enforcement.to_string());
+    let gaps = enforcement.gaps();
+    let text = if is_hosting && !gaps.is_empty() {
+        format!("{enforcement}; a hostile job can {}", gaps.join(", and "))
+    } else {
+        enforcement.to_string()
+    };
+    let finding = severity.of(Kind::Confinement, text);
     let install = "install bubblewrap on Linux, allow user namespaces, and restart the node";
     match enforcement.confinement {
         None => finding.with_remedy(format!("to run them, {install}")),

@@ -20,7 +20,7 @@ use mesh30k_blobs::{BlobError, Blobs, Lease, LeasedTree, Ticket};
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose};
-use mesh30k_native::Logs;
+use mesh30k_native::{InputTree, Logs, TreeSource};
 use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
@@ -112,9 +112,6 @@ pub(crate) struct Inputs {
     /// The budget for the listings that the run will read. Only fetched inputs have it.
     listings: Option<Arc<BudgetPermit>>,
 }
-
-/// Returns the listing of the mount whose `tree.hash` is given, and the path of each of its files. Blocks.
-pub(crate) type TreeLoader = Arc<dyn Fn(&Hash) -> Result<(Tree, BTreeMap<Hash, PathBuf>), Failure> + Send + Sync>;
 
 /// A finished run.
 #[derive(Clone, Debug)]
@@ -255,14 +252,14 @@ impl Executor {
     }
 
     /// Returns a function that reads a mount of `inputs` and checks its files. It keeps all mounts leased.
-    pub(crate) fn tree_loader(&self, inputs: &Inputs) -> TreeLoader {
+    fn tree_source(&self, inputs: &Inputs) -> TreeSource {
         let blobs = self.services.blobs.clone();
         let owner = inputs.requester;
         let trees = inputs.trees.clone();
         Arc::new(move |hash| {
             let root = trees.iter().map(|tree| tree.root().blob()).find(|root| root.hash == *hash);
-            let (tree, leases) = blobs.tree(owner, &root.ok_or(BlobError::Missing(*hash))?)?;
-            Ok((tree, paths_of(leases.iter())))
+            let (listing, leases) = blobs.tree(owner, &root.ok_or(BlobError::Missing(*hash))?)?;
+            Ok(InputTree { listing, files: paths_of(leases.iter()) })
         })
     }
 
@@ -314,9 +311,12 @@ impl Executor {
                         None
                     };
                     let trees = self.trees(&job.mounts, inputs).await?;
-                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate).await?.with_archive().await
+                    self.run_job(job, inputs, trees, options.meter, options.origin, options.gate)
+                        .await?
+                        .with_archive()
+                        .await
                 }
-                Work::Native(job) => self.run_native(job, inputs, &options, logs).await,
+                Work::Native(job) => self.run_native(id.task, job, inputs, &options, logs).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
@@ -338,7 +338,9 @@ impl Executor {
             Ok(Finished { exit: Exit::Code(0), wall_us, energy, .. }) => {
                 (TaskOutcome::Completed, *wall_us, energy.energy_mj)
             }
-            Ok(Finished { exit: Exit::Stopped, wall_us, energy, .. }) => (TaskOutcome::Stopped, *wall_us, energy.energy_mj),
+            Ok(Finished { exit: Exit::Stopped, wall_us, energy, .. }) => {
+                (TaskOutcome::Stopped, *wall_us, energy.energy_mj)
+            }
             Ok(Finished { wall_us, energy, .. }) => (TaskOutcome::Failed, *wall_us, energy.energy_mj),
             Err(Failure { code: FailureCode::Preempted, .. }) => (TaskOutcome::Stopped, 0, 0),
             Err(failure) if failure.code.retry() == Retry::Later => (TaskOutcome::Refused, 0, 0),

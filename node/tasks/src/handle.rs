@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_api::agents::ContextRow;
 use mesh30k_api::diagnosis::Finding;
 use mesh30k_api::pool::PoolUsage;
@@ -18,6 +17,7 @@ use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
+use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_tokens::TokenId;
@@ -38,7 +38,11 @@ use crate::machine::Machine;
 use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
-use crate::wire::{AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest};
+use crate::wire::{
+    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, KeyRequest, LogRequest,
+    LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall,
+    UnreserveRequest, UsageRequest,
+};
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_api::resources::ResourceOffer;
+use mesh30k_blobs::Lease;
 use mesh30k_blobs::Ticket;
 use mesh30k_ledger::features::escrow::{Attestation, Seal, TaskReceipt, TaskReport};
 use mesh30k_ledger::query;

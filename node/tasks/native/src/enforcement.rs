@@ -28,6 +28,28 @@ pub struct Enforcement {
     pub obstacles: Vec<String>,
 }
 
+impl Enforcement {
+    /// Describes the ways in which a hostile job can exceed its limits here.
+    #[must_use]
+    pub fn gaps(&self) -> Vec<&'static str> {
+        let mut gaps = Vec::new();
+        match self.confinement {
+            None => return gaps,
+            Some(Confinement::Unconfined) => return vec!["evade every limit"],
+            Some(Confinement::Bubblewrap | Confinement::Landlock) => {}
+        }
+        gaps.push("hide disk space in deleted files that it has only mapped or sent to a socket");
+        if !self.has_cgroup {
+            gaps.push("hide memory in kernel buffers and in shared mappings");
+        }
+        // Without the broker, the helper does not know a job's memfds.
+        if !self.has_cgroup && !self.supports_network && self.confinement == Some(Confinement::Bubblewrap) {
+            gaps.push("hide memory in memfds");
+        }
+        gaps
+    }
+}
+
 impl fmt::Display for Confinement {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(match self {

@@ -1,18 +1,19 @@
 //! The native executor: runs ordinary programs in confinement, without root.
 //!
-//! A [`Runner`] keeps a pool of helper processes, one for each running part, and reuses them. A helper fills a fresh
-//! directory, starts the program, enforces its limits, writes the output archive and removes the directory. The node
-//! itself never forks, and never walks a directory in which a job is running.
+//! A [`Runner`] keeps a pool of helper processes, one for each running part, and reuses them. A helper builds a
+//! sandbox, puts the inputs in place, has the sandbox's init process start the program, enforces its limits and writes
+//! the output archive. It then resets the sandbox, and keeps it for a few seconds for the next part of the same task.
+//! The node itself never forks, and never walks a directory in which a job is running.
 //!
 //! ```text
-//! node (Runner) --pipes--> helper --> bwrap --> program      Confinement::Bubblewrap
-//! node (Runner) --pipes--> helper --> program                Confinement::Landlock
+//! node (Runner) --pipes--> helper --socket--> init --> program
 //! ```
 //!
 //! # Invariants
-//! - No process survives its part. The helper adopts every orphan, and kills them all when the program ends or when
-//!   its pipe closes. So cancelling a part and killing the node take the same path. If the helper itself is killed, its
-//!   parent, a guard process, does the same.
+//! - No process of a job survives its part. The helper kills them all when the program ends or when its pipe closes.
+//!   So dropping a run and killing the node take the same path. If the helper itself is killed, its parent, a guard
+//!   process, does the same.
+//! - A sandbox never serves two tasks, and a part finds nothing that an earlier one has left or changed.
 //! - The helper reads the outputs only after the last process has died, so a job cannot swap a file for a link.
 //! - A job never holds a writable path or a descriptor that leads to a file in the blob store.
 //! - What the program did is an [`Exit`](mesh30k_types::output::Exit). What went wrong on the host is a
@@ -44,7 +45,7 @@ pub use gpu::{Gpu, GpuSet, GpuVendor};
 pub use grants::{Grants, SocketCall, SocketSource};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
-pub use protocol::NativeExecution;
+pub use protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, InputTree, NativeExecution, STOP_GRACE, TreeSource};
 pub use runner::{NativeRun, Runner, RunnerSettings};
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].

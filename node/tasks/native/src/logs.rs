@@ -2,11 +2,12 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
 
 use mesh30k_types::output::LogStream;
 use tokio::sync::watch;
 
-use crate::part_dir::PartDir;
+use crate::part_dir::log_path;
 
 /// Maximum size of a [`Tail`], in bytes.
 pub const TAIL_BYTES_MAX: usize = 16 << 10;
@@ -19,7 +20,8 @@ pub struct Logs(watch::Sender<Source>);
 enum Source {
     #[default]
     Empty,
-    Live(PartDir),
+    /// The path of the files, without their extension.
+    Live(PathBuf),
     Stopped(Tails),
 }
 
@@ -42,11 +44,11 @@ pub struct Tails {
 struct SaveTails<'a>(&'a Logs);
 
 impl Logs {
-    /// Serves the logs in `dir` while `run` is in progress. If this future is dropped, it keeps their tails.
-    pub(crate) async fn follow<T>(&self, dir: PartDir, run: impl Future<Output = T>) -> T {
-        self.0.send_replace(Source::Live(dir));
+    /// Serves the logs at `stem` while `run` is in progress. If this future is dropped, it keeps their tails.
+    pub(crate) async fn follow<T>(&self, stem: PathBuf, run: impl Future<Output = T>) -> T {
+        self.0.send_replace(Source::Live(stem));
         let run = std::pin::pin!(run);
-        // Dropping `run` makes the helper remove the directory. The guard is declared later, so it is dropped first.
+        // Dropping `run` makes the helper remove the files. The guard is declared later, so it is dropped first.
         let _save = SaveTails(self);
         let outcome = run.await;
         self.0.send_replace(Source::Empty);
@@ -58,8 +60,8 @@ impl Logs {
     /// # Errors
     /// Fails if the log exists but cannot be read.
     pub fn read(&self, stream: LogStream, offset: u64, max_bytes: usize) -> io::Result<Vec<u8>> {
-        let Source::Live(dir) = self.0.borrow().clone() else { return Ok(Vec::new()) };
-        Ok(read_from(&dir, stream, |length| offset.min(length), max_bytes)?.bytes)
+        let Source::Live(stem) = self.0.borrow().clone() else { return Ok(Vec::new()) };
+        Ok(read_from(&stem, stream, |length| offset.min(length), max_bytes)?.bytes)
     }
 
     /// Returns the ends of the streams of a running or stopped part.
@@ -67,10 +69,10 @@ impl Logs {
     /// # Errors
     /// Fails if a log exists but cannot be read.
     pub fn tails(&self) -> io::Result<Option<Tails>> {
-        let Source::Live(dir) = self.0.borrow().clone() else { return Ok(self.saved_tails()) };
+        let Source::Live(stem) = self.0.borrow().clone() else { return Ok(self.saved_tails()) };
         let start = |length: u64| length.saturating_sub(TAIL_BYTES_MAX as u64);
-        let stdout = read_from(&dir, LogStream::Stdout, start, TAIL_BYTES_MAX)?;
-        let stderr = read_from(&dir, LogStream::Stderr, start, TAIL_BYTES_MAX)?;
+        let stdout = read_from(&stem, LogStream::Stdout, start, TAIL_BYTES_MAX)?;
+        let stderr = read_from(&stem, LogStream::Stderr, start, TAIL_BYTES_MAX)?;
         // The part may have been stopped, and its files removed, during the reads.
         Ok(self.saved_tails().or(Some(Tails { stdout, stderr })))
     }
@@ -94,8 +96,8 @@ impl Drop for SaveTails<'_> {
 }
 
 /// Reads a stream from the offset that `start` chooses for its length.
-fn read_from(dir: &PartDir, stream: LogStream, start: impl Fn(u64) -> u64, max_bytes: usize) -> io::Result<Tail> {
-    let mut file = match File::open(dir.log(stream)) {
+fn read_from(stem: &Path, stream: LogStream, start: impl Fn(u64) -> u64, max_bytes: usize) -> io::Result<Tail> {
+    let mut file = match File::open(log_path(stem, stream)) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Tail::default()),
         opened => opened?,
     };
@@ -114,10 +116,10 @@ mod tests {
     #[test]
     fn tails_are_saved_before_a_dropped_run_removes_its_files() {
         let temp = tempfile::tempdir().unwrap();
-        let dir = PartDir(temp.path().to_owned());
-        std::fs::write(dir.log(LogStream::Stderr), vec![b'e'; TAIL_BYTES_MAX + 3]).unwrap();
+        let stem = temp.path().join("0");
+        std::fs::write(log_path(&stem, LogStream::Stderr), vec![b'e'; TAIL_BYTES_MAX + 3]).unwrap();
         let logs = Logs::default();
-        let mut run = Box::pin(logs.follow(dir, async move {
+        let mut run = Box::pin(logs.follow(stem, async move {
             let _removed_on_drop = temp;
             std::future::pending::<()>().await;
         }));

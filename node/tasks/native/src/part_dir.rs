@@ -1,44 +1,47 @@
-//! The temporary directory of one part. A job can write to its subdirectories, but not to the directory itself.
+//! The files of running parts: the directory of a sandbox, logs, and shared copies of large inputs.
+//!
+//! A job can write to some subdirectories of its sandbox's directory, but not to that directory itself.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use mesh30k_types::output::LogStream;
+
+/// The entries of a sandbox's directory.
+pub(crate) const WORK: &str = "job";
+pub(crate) const OUT: &str = "job/out";
+pub(crate) const TEMP: &str = "tmp";
+pub(crate) const SHARED_MEMORY: &str = "shm";
+/// Holds the file with the part's stdin.
+pub(crate) const STDIN: &str = "in";
+/// The lower layer and the work directory of the overlay. [`WORK`] is its upper layer.
+pub(crate) const LOWER: &str = "lower";
+pub(crate) const OVERLAY_WORK: &str = "overlay";
+
+const REMOVAL_ATTEMPTS: u32 = 16;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PartDir(pub(crate) PathBuf);
 
 impl PartDir {
     pub(crate) fn work(&self) -> PathBuf {
-        self.0.join("job")
-    }
-
-    pub(crate) fn out(&self) -> PathBuf {
-        self.0.join("job/out")
+        self.0.join(WORK)
     }
 
     /// The job's `$TMPDIR` and `$HOME`.
     pub(crate) fn temp(&self) -> PathBuf {
-        self.0.join("tmp")
+        self.0.join(TEMP)
     }
 
     /// The job's `/dev/shm`.
     pub(crate) fn shared_memory(&self) -> PathBuf {
-        self.0.join("shm")
+        self.0.join(SHARED_MEMORY)
     }
 
     pub(crate) fn stdin(&self) -> PathBuf {
-        self.0.join("stdin")
-    }
-
-    /// The file of a stream. It exists once the job has written to that stream.
-    pub(crate) fn log(&self, stream: LogStream) -> PathBuf {
-        self.0.join(match stream {
-            LogStream::Stdout => "stdout",
-            LogStream::Stderr => "stderr",
-        })
+        self.0.join(STDIN).join("stdin")
     }
 
     /// Removes the directory, whatever the permissions and the depth of its contents.
@@ -68,6 +71,26 @@ impl PartDir {
     }
 }
 
+/// Returns the file of a part's stream. It exists once the part has run for a moment and has written to that stream.
+pub(crate) fn log_path(logs: &Path, stream: LogStream) -> PathBuf {
+    logs.with_extension(match stream {
+        LogStream::Stdout => "stdout",
+        LogStream::Stderr => "stderr",
+    })
+}
+
+/// Removes the shared copies of large inputs to which no sandbox has a link.
+pub(crate) fn remove_unused_copies(shared_copies: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(shared_copies.parent().ok_or(ErrorKind::InvalidInput)?)? {
+        let path = entry?.path();
+        if path.file_stem() == shared_copies.file_name() && path.metadata().is_ok_and(|copy| copy.nlink() == 1) {
+            // Another helper may be removing it too.
+            drop(fs::remove_file(path));
+        }
+    }
+    Ok(())
+}
+
 /// Gives the owner back the permissions that a job may have removed.
 pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(0o700))
@@ -78,6 +101,17 @@ pub(crate) fn grant_access(path: &Path) -> io::Result<()> {
 /// # Errors
 /// An entry cannot be removed.
 pub fn remove_tree(path: &Path) -> io::Result<()> {
+    for _ in 1..REMOVAL_ATTEMPTS {
+        match try_remove_tree(path) {
+            // The helpers of a node that has just stopped may be removing their sandboxes below `path`.
+            Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::DirectoryNotEmpty) => {}
+            removed => return removed,
+        }
+    }
+    try_remove_tree(path)
+}
+
+fn try_remove_tree(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(metadata) if metadata.is_dir() => grant_access(path).and_then(|()| PartDir(path.to_owned()).remove()),
         Ok(_) => fs::remove_file(path),

@@ -1,30 +1,69 @@
 //! The pool of helper processes. Starting the node's binary costs more than a short part, so helpers are reused.
+//!
+//! An idle helper keeps its last sandbox for a moment, so a part prefers a helper that has just served its task.
 #![expect(clippy::disallowed_methods, reason = "this crate is below the node's runtime, and its tasks only clean up")]
 
-use std::convert::Infallible;
+use std::collections::VecDeque;
 use std::ffi::OsString;
+use std::fs::{self, File};
 use std::io;
+use std::path;
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_types::failure::Failure;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use mesh30k_types::output::LogStream;
+use parking_lot::Mutex;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{ChildStdin, ChildStdout, Command};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::DELEGATED_VARIABLE;
-use crate::part_dir::PartDir;
-use crate::protocol::{Features, Launch, NativeExecution, Reply, Request, frame};
+use crate::part_dir::{PartDir, log_path, remove_unused_copies};
+use crate::protocol::{Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Up to this many idle helpers are left to their tasks, so that tasks that take turns keep their sandboxes.
+const RESERVED_HELPERS_MAX: usize = 8;
 
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
     idle: Arc<Mutex<Vec<Helper>>>,
+    /// The last tasks whose helper went to another task.
+    evicted: Mutex<VecDeque<Hash>>,
+}
+
+/// The caller's means to steer a running part. A closed channel keeps its last value.
+pub(crate) struct Controls {
+    pub(crate) suspended: watch::Receiver<bool>,
+    pub(crate) stop: watch::Receiver<bool>,
+    /// Without a hold, the progress never changes.
+    pub(crate) progress: watch::Sender<Progress>,
+    pub(crate) trees: TreeSource,
+}
+
+impl Default for Controls {
+    fn default() -> Self {
+        Self {
+            suspended: watch::channel(false).1,
+            stop: watch::channel(false).1,
+            progress: watch::Sender::default(),
+            trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
+        }
+    }
+}
+
+/// The controls that a helper already knows.
+#[derive(Default)]
+struct Forwarded {
+    is_suspended: bool,
+    is_stopped: bool,
+    is_scheduled: bool,
 }
 
 /// Dropping a helper closes its stdin. It then kills its part, cleans up and exits.
@@ -36,65 +75,70 @@ struct Helper {
     /// A helper that has run a foreign job keeps its low priority.
     is_foreign: bool,
     was_used: bool,
+    /// The directory of its sandboxes, once it has had one.
+    dir: Option<HostPath>,
+    /// The task of its last part.
+    task: Option<Hash>,
 }
 
 impl HelperPool {
     pub(crate) fn new(command: Vec<OsString>) -> Self {
-        Self { command, idle: Arc::default() }
+        Self { command, idle: Arc::default(), evicted: Mutex::default() }
     }
 
     pub(crate) async fn inspect(&self) -> io::Result<Features> {
-        let mut helper = self.take(false).await?;
+        let mut helper = self.take(false, None)?;
         helper.requests.write_all(&frame(&Request::Inspect)?).await?;
         let Reply::Features(features) = receive(&mut helper.replies).await? else {
             return Err(io::ErrorKind::InvalidData.into());
         };
-        self.idle.lock().await.push(helper);
+        self.idle.lock().push(helper);
         Ok(features)
     }
 
-    pub(crate) async fn run(
-        &self,
-        launch: Launch,
-        suspended: watch::Receiver<bool>,
-        hold: Option<watch::Sender<Progress>>,
-    ) -> Result<NativeExecution, Failure> {
-        let dir = PartDir(launch.dir.to_path_buf());
-        tokio::fs::File::create(&*launch.output).await?;
-        // Without a hold, the progress never changes.
-        let progress = hold.unwrap_or_default();
-        self.exchange(launch, suspended, &progress).await.unwrap_or_else(|error| {
-            // If this fails, the node tries again when it starts.
-            tokio::task::spawn_blocking(move || dir.remove());
-            Err(Failure::failed(format!("the helper process for native jobs failed: {error}")))
-        })
-    }
-
-    async fn exchange(
-        &self,
-        launch: Launch,
-        suspended: watch::Receiver<bool>,
-        progress: &watch::Sender<Progress>,
-    ) -> io::Result<Result<NativeExecution, Failure>> {
+    pub(crate) async fn run(&self, mut launch: Launch, mut controls: Controls) -> Result<NativeExecution, Failure> {
+        let broken = |error| Failure::failed(format!("the helper process for native jobs failed: {error}"));
         // With the lowest priority, a held part could miss its start by seconds. Its helper gets that afterwards.
-        let mut helper = self.take(launch.is_foreign && !launch.is_held).await?;
+        let mut helper = self.take(launch.is_foreign && !launch.is_held, launch.task).map_err(broken)?;
         helper.is_foreign = launch.is_foreign;
-        helper.requests.write_all(&frame(&Request::Run(Box::new(launch)))?).await?;
-        let reply = tokio::select! {
-            reply = follow_start(&mut helper.replies, progress) => reply?,
-            Err(error) = forward_requests(suspended, progress.subscribe(), &mut helper.requests) => return Err(error),
-        };
-        let Reply::Ended(outcome) = reply else { return Err(io::ErrorKind::InvalidData.into()) };
-        self.idle.lock().await.push(Helper { was_used: true, ..helper });
-        Ok(outcome)
+        helper.task = launch.task;
+        launch.dir = helper.dir.get_or_insert(launch.dir).clone();
+        match helper.exchange(&launch, &mut controls).await {
+            Ok(outcome) => {
+                // After a failure, the helper's directory may be unusable.
+                let dir = helper.dir.filter(|_| outcome.is_ok());
+                self.idle.lock().push(Helper { was_used: true, dir, ..helper });
+                outcome
+            }
+            Err(error) => {
+                tokio::task::spawn_blocking(move || remove_files(&launch));
+                Err(broken(error))
+            }
+        }
     }
 
-    async fn take(&self, is_foreign: bool) -> io::Result<Helper> {
-        let mut idle = self.idle.lock().await;
+    fn take(&self, is_foreign: bool, task: Option<Hash>) -> io::Result<Helper> {
+        let mut idle = self.idle.lock();
         idle.retain(|helper| !helper.reaper.is_finished());
+        let last_of = |task| idle.iter().rposition(|helper| helper.is_foreign == is_foreign && helper.task == task);
+        if let Some(index) = last_of(task).or_else(|| last_of(None)) {
+            return Ok(idle.remove(index));
+        }
+        let mut evicted = self.evicted.lock();
+        let takes_turns = task.is_some_and(|task| evicted.contains(&task)) && idle.len() < RESERVED_HELPERS_MAX;
         match idle.iter().rposition(|helper| helper.is_foreign == is_foreign) {
-            Some(index) => Ok(idle.remove(index)),
-            None => self.spawn(is_foreign),
+            Some(index) if !takes_turns => {
+                let helper = idle.remove(index);
+                if let Some(task) = helper.task {
+                    evicted.push_front(task);
+                    evicted.truncate(RESERVED_HELPERS_MAX);
+                }
+                Ok(helper)
+            }
+            _ => {
+                drop((idle, evicted));
+                self.spawn(is_foreign)
+            }
         }
     }
 
@@ -110,16 +154,106 @@ impl HelperPool {
         let idle = Arc::downgrade(&self.idle);
         let reaper = tokio::spawn(async move {
             while tokio::time::timeout(IDLE_TIMEOUT, child.wait()).await.is_err() {
-                retire_if_unused(&idle, pid).await;
+                retire_if_unused(&idle, pid);
             }
         });
-        Ok(Helper { pid, requests, replies, reaper, is_foreign, was_used: true })
+        Ok(Helper { pid, requests, replies, reaper, is_foreign, was_used: true, dir: None, task: None })
     }
 }
 
-async fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {
+impl Helper {
+    /// Sends a launch, and serves the helper until the part has ended.
+    async fn exchange(
+        &mut self,
+        launch: &Launch,
+        controls: &mut Controls,
+    ) -> io::Result<Result<NativeExecution, Failure>> {
+        let mut forwarded = Forwarded { is_suspended: *controls.suspended.borrow(), ..Forwarded::default() };
+        let mut frames = frame(&Request::Run(Box::new(launch.clone())))?;
+        if forwarded.is_suspended {
+            frames.extend(frame(&Request::Suspend(true))?);
+        }
+        self.requests.write_all(&frames).await?;
+        loop {
+            // Both of these are safe to cancel.
+            let change = tokio::select! {
+                biased;
+                request = controls.next_change(&mut forwarded) => Some(request),
+                filled = self.replies.fill_buf() => filled.map(|_| None)?,
+            };
+            let request = match change {
+                Some(request) => request,
+                None => match receive(&mut self.replies).await? {
+                    Reply::Ready => {
+                        controls.progress.send_modify(|progress| progress.is_ready = true);
+                        continue;
+                    }
+                    Reply::Started { boot_us } => {
+                        controls.progress.send_modify(|progress| progress.started = Some(BootTimeUs(boot_us)));
+                        continue;
+                    }
+                    Reply::NeedsTree(hash) => Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await),
+                    // On another thread, this could create the file after a cancelled caller has removed it.
+                    Reply::NeedsOutput => {
+                        Request::OutputCreated(File::create(&*launch.output).map(drop).map_err(Failure::from))
+                    }
+                    Reply::Ended(outcome) => return Ok(outcome),
+                    Reply::Features(_) => return Err(io::ErrorKind::InvalidData.into()),
+                },
+            };
+            self.requests.write_all(&frame(&request)?).await?;
+        }
+    }
+}
+
+impl Controls {
+    async fn next_change(&mut self, forwarded: &mut Forwarded) -> Request {
+        let toggled = !forwarded.is_suspended;
+        let mut progress = self.progress.subscribe();
+        let has_toggled = async { self.suspended.wait_for(|wanted| *wanted == toggled).await.is_ok() };
+        let is_stopped = async { self.stop.wait_for(|stop| *stop).await.is_ok() };
+        let scheduled = async { progress.wait_for(|progress| progress.at.is_some()).await.ok()?.at };
+        tokio::select! {
+            biased;
+            true = is_stopped, if !forwarded.is_stopped => {
+                forwarded.is_stopped = true;
+                forwarded.is_suspended = *self.suspended.borrow();
+                Request::Stop { is_suspended: forwarded.is_suspended }
+            }
+            true = has_toggled => {
+                forwarded.is_suspended = toggled;
+                Request::Suspend(toggled)
+            }
+            Some(at) = scheduled, if !forwarded.is_scheduled => {
+                forwarded.is_scheduled = true;
+                Request::StartAt { boot_us: at.0 }
+            }
+            else => std::future::pending().await,
+        }
+    }
+}
+
+async fn load_tree(trees: TreeSource, hash: Hash) -> Result<SentTree, Failure> {
+    let load = move || {
+        let tree = trees(&hash)?;
+        let files = tree.files.into_iter().map(|(hash, file)| Ok((hash, HostPath(path::absolute(file)?))));
+        Ok(SentTree { listing: tree.listing.to_bytes(), files: files.collect::<io::Result<_>>()? })
+    };
+    tokio::task::spawn_blocking(load).await.map_err(io::Error::from)?
+}
+
+/// Removes what a dead helper has left. If this fails, the node tries again when it starts.
+fn remove_files(launch: &Launch) {
+    for stream in [LogStream::Stdout, LogStream::Stderr] {
+        drop(fs::remove_file(log_path(&launch.logs, stream)));
+    }
+    drop(PartDir(launch.dir.to_path_buf()).remove());
+    drop(remove_unused_copies(&launch.shared_copies));
+}
+
+fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {
     if let Some(idle) = idle.upgrade() {
-        idle.lock().await.retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
+        idle.lock().retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
     }
 }
 
@@ -128,43 +262,4 @@ async fn receive(replies: &mut BufReader<ChildStdout>) -> io::Result<Reply> {
     let mut bytes = Vec::new();
     replies.take(length.into()).read_to_end(&mut bytes).await?;
     borsh::from_slice(&bytes)
-}
-
-/// Records the replies about a held part's start, and returns the first other reply.
-async fn follow_start(replies: &mut BufReader<ChildStdout>, progress: &watch::Sender<Progress>) -> io::Result<Reply> {
-    loop {
-        match receive(replies).await? {
-            Reply::Ready => progress.send_modify(|progress| progress.is_ready = true),
-            Reply::Started { boot_us } => progress.send_modify(|progress| progress.started = Some(BootTimeUs(boot_us))),
-            other => return Ok(other),
-        }
-    }
-}
-
-/// Sends the suspensions and the start time. This is safe to cancel, because a short write to a pipe is atomic.
-async fn forward_requests(
-    mut wanted: watch::Receiver<bool>,
-    mut progress: watch::Receiver<Progress>,
-    requests: &mut ChildStdin,
-) -> io::Result<Infallible> {
-    let mut is_suspended = false;
-    let mut is_scheduled = false;
-    loop {
-        let toggled = !is_suspended;
-        let has_toggled = async { wanted.wait_for(|wanted| *wanted == toggled).await.is_ok() };
-        let scheduled = async { progress.wait_for(|progress| progress.at.is_some()).await.ok()?.at };
-        let request = tokio::select! {
-            biased;
-            true = has_toggled => {
-                is_suspended = toggled;
-                Request::Suspend(is_suspended)
-            }
-            Some(at) = scheduled, if !is_scheduled => {
-                is_scheduled = true;
-                Request::StartAt { boot_us: at.0 }
-            }
-            else => return std::future::pending().await,
-        };
-        requests.write_all(&frame(&request)?).await?;
-    }
 }

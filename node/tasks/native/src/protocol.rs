@@ -6,12 +6,42 @@ use std::io::{self, Read, Write};
 use std::ops::Deref;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::Tree;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::job::Mount;
 use mesh30k_types::output::Exit;
 
 use crate::enforcement::Confinement;
+
+/// The time between SIGTERM and SIGKILL, for a part that is stopped or has reached its time limit.
+pub const STOP_GRACE: Duration = Duration::from_secs(10);
+/// Maximum size of an output archive that is returned in memory, in bytes.
+pub const ARCHIVE_IN_MEMORY_BYTES_MAX: u64 = 64 << 10;
+
+/// The directory of one mount.
+#[derive(Clone, Debug)]
+pub struct InputTree {
+    pub listing: Tree,
+    /// Where the content of each file is stored. These files must exist until the run ends.
+    pub files: BTreeMap<Hash, PathBuf>,
+}
+
+/// Returns the directory whose listing has the given hash. It may block.
+pub type TreeSource = Arc<dyn Fn(&Hash) -> Result<InputTree, Failure> + Send + Sync>;
+
+/// The place of a part's output archive.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub enum Archive {
+    /// It has at most [`ARCHIVE_IN_MEMORY_BYTES_MAX`]. No file was created.
+    InMemory(Vec<u8>),
+    /// It is in [`NativeRun::output`](crate::NativeRun::output).
+    InFile,
+}
 
 /// How a native program ended, and what it used.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -25,6 +55,7 @@ pub struct NativeExecution {
     pub peak_memory_bytes: u64,
     /// The measured energy of its GPUs, in millijoules. The runner sets it, not the helper.
     pub gpu_energy_mj: Option<u64>,
+    pub archive: Archive,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -38,6 +69,21 @@ pub(crate) enum Request {
     StartAt {
         boot_us: i64,
     },
+    /// Ends the running part: with SIGTERM and a grace period, or at once if it is suspended.
+    Stop {
+        is_suspended: bool,
+    },
+    /// Answers [`Reply::NeedsTree`].
+    Tree(Result<SentTree, Failure>),
+    /// Answers [`Reply::NeedsOutput`].
+    OutputCreated(Result<(), Failure>),
+}
+
+/// An [`InputTree`] on its way to a helper.
+#[derive(BorshSerialize, BorshDeserialize)]
+pub(crate) struct SentTree {
+    pub(crate) listing: Vec<u8>,
+    pub(crate) files: BTreeMap<Hash, HostPath>,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -48,6 +94,10 @@ pub(crate) enum Reply {
     Started {
         boot_us: i64,
     },
+    /// The sandbox lacks the listing or a file of this directory.
+    NeedsTree(Hash),
+    /// The archive is too large for a reply.
+    NeedsOutput,
     Ended(Result<NativeExecution, Failure>),
 }
 
@@ -62,18 +112,27 @@ pub(crate) struct Features {
 /// Everything that a helper needs to run one program.
 #[derive(Clone, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Launch {
+    /// The parts of one task can follow each other in a sandbox. Without a task, the sandbox ends with the program.
+    pub(crate) task: Option<Hash>,
     pub(crate) confinement: Confinement,
     pub(crate) cgroup: Option<HostPath>,
-    /// The part's directory, which the helper creates and removes.
+    /// Whether this kernel lets a broker answer system calls.
+    pub(crate) has_broker: bool,
+    /// The sandbox's directory, which the helper creates and removes. A helper keeps it until a part fails.
     pub(crate) dir: HostPath,
+    /// The path of the part's log files, without their extension.
+    pub(crate) logs: HostPath,
+    /// The path of the large inputs that all sandboxes share, without their extension.
+    pub(crate) shared_copies: HostPath,
+    /// Tells an environment from one that was deleted and built again at the same path.
+    pub(crate) environment_inode: Option<u64>,
     /// The working directory, if it is not the one in `dir`.
     pub(crate) work_dir: Option<HostPath>,
     pub(crate) args: Vec<String>,
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) stdin: Option<HostPath>,
-    /// The contents of the working directory, by relative path.
-    pub(crate) inputs: BTreeMap<String, Input>,
-    /// The file that receives the archive. The helper never creates it, so a cancelled part cannot leave it behind.
+    pub(crate) mounts: Vec<Mount>,
+    /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave it behind.
     pub(crate) output: HostPath,
     pub(crate) access: Access,
     pub(crate) limits: Limits,
@@ -82,14 +141,22 @@ pub(crate) struct Launch {
     pub(crate) is_held: bool,
 }
 
-#[derive(Clone, BorshSerialize, BorshDeserialize)]
-pub(crate) enum Input {
-    Directory,
-    File { source: HostPath, is_executable: bool },
+impl Launch {
+    /// Returns whether this program may run in the sandbox that was built for `first`.
+    pub(crate) fn can_follow(&self, first: &Self) -> bool {
+        self.task.is_some()
+            && self.task == first.task
+            && self.confinement == first.confinement
+            && self.access == first.access
+            && self.environment_inode == first.environment_inode
+            && self.limits.cpus == first.limits.cpus
+            && self.limits.memory_bytes == first.limits.memory_bytes
+            && self.is_foreign == first.is_foreign
+    }
 }
 
 /// What a program may use, besides the system's directories and those of its part.
-#[derive(Clone, Default, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub(crate) struct Access {
     pub(crate) readable: Vec<HostPath>,
     pub(crate) writable: Vec<HostPath>,
@@ -117,12 +184,14 @@ pub(crate) struct Limits {
     pub(crate) time_ms: Option<u64>,
     /// Stdout, stderr and the growth of the writable directories.
     pub(crate) written_bytes: Option<u64>,
+    /// The same, and a block for each new file and directory.
+    pub(crate) scratch_bytes: Option<u64>,
     /// The disk space that the program must leave free for the node.
     pub(crate) disk_reserve_bytes: u64,
 }
 
 /// A path that borsh can encode. It need not be UTF-8.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct HostPath(pub(crate) PathBuf);
 
 impl Deref for HostPath {
@@ -143,6 +212,10 @@ impl BorshDeserialize for HostPath {
     fn deserialize_reader<R: Read>(reader: &mut R) -> io::Result<Self> {
         Ok(Self(OsString::from_vec(Vec::deserialize_reader(reader)?).into()))
     }
+}
+
+pub(crate) fn stopped_before_start() -> Failure {
+    Failure::unavailable("the part was stopped before its program started")
 }
 
 pub(crate) fn frame(message: &impl BorshSerialize) -> io::Result<Vec<u8>> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _, Seek as _};
+use std::io::{self, Cursor, Read, Seek};
 use std::net::Ipv6Addr;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{self, Path, PathBuf};
@@ -14,20 +14,20 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
-use mesh30k_types::blob::{TREE_BYTES_MAX, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::native::{Capacity, NativeJob};
 use mesh30k_types::output::{Exit, OutputIndex};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
 use tokio::sync::{OnceCell, watch};
+use tokio::time::Instant;
 
 use crate::enforcement::{Confinement, Enforcement};
 use crate::gpu::GpuSet;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
-use crate::pool::HelperPool;
-use crate::protocol::{Access, Features, HostPath, Input, Launch, Limits, NativeExecution, Server};
+use crate::pool::{Controls, HelperPool};
+use crate::protocol::{self, Access, Archive, Features, HostPath, Launch, Limits, NativeExecution, Server, TreeSource};
 use crate::view;
 
 /// The variables from which numerical libraries take their number of threads.
@@ -42,11 +42,9 @@ const THREAD_VARIABLES: [&str; 7] = [
 ];
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
-/// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
-const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
-/// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file does in a listing.
-const MERGED_ENTRY_BYTES: usize = 45;
-const FINGERPRINTS_MAX: usize = 1_024;
+const COMMANDS_MAX: usize = 1_024;
+/// A command that was found is not searched for again for this long, unless its file changes.
+const LOOKUP_LIFETIME: Duration = Duration::from_secs(1);
 const TRIAL_TIMEOUT_MS: u64 = 60_000;
 const TRIAL_MEMORY_BYTES: u64 = 256 << 20;
 /// Runs conda's activation scripts, and then its arguments. The scripts get neither those, nor stdin and stdout.
@@ -76,12 +74,12 @@ pub struct RunnerSettings {
 
 /// One part to run.
 pub struct NativeRun {
+    /// Parts with the same value may follow each other in one sandbox. It must differ between requesters.
+    pub task: Hash,
     pub job: NativeJob,
     pub stdin: PathBuf,
-    /// The tree of each of the job's mounts.
-    pub mounts: Vec<Tree>,
-    /// Where the content of each file in `mounts` is stored.
-    pub files: BTreeMap<Hash, PathBuf>,
+    /// Provides the directories of the job's mounts. It is called only for those that the sandbox lacks.
+    pub trees: TreeSource,
     /// The prefix of the job's environment.
     pub environment: Option<PathBuf>,
     pub grant: Capacity,
@@ -89,13 +87,16 @@ pub struct NativeRun {
     pub gpus: Vec<usize>,
     /// The host's limit on what the part writes.
     pub scratch_bytes: Option<u64>,
-    /// The file that receives the output archive.
+    /// The file that is created for the output archive, unless that is small enough to stay in memory.
     pub output: PathBuf,
     pub logs: Logs,
     /// Whether the job is another node's, and therefore gets the lowest priority.
     pub is_foreign: bool,
     /// The part's processes are stopped while this is `true`.
     pub suspended: watch::Receiver<bool>,
+    /// When this becomes `true`, the part's processes get SIGTERM, and SIGKILL after [`STOP_GRACE`](crate::STOP_GRACE).
+    /// The exit is then [`Exit::Stopped`]. A suspended part is killed at once, so resume it first if it may run again.
+    pub stop: watch::Receiver<bool>,
     /// Set if the part waits in its sandbox for a start time. A suspension before the start ends it.
     pub hold: Option<watch::Sender<Progress>>,
 }
@@ -128,6 +129,7 @@ pub struct Runner(Arc<Shared>);
 
 struct Shared {
     parts_dir: PathBuf,
+    shared_copies: PathBuf,
     next_part: AtomicU64,
     access: watch::Sender<Access>,
     /// Sockets that occupy the blocked ports at `[::1]`, without listening.
@@ -137,9 +139,21 @@ struct Shared {
     helpers: HelperPool,
     gpus: GpuSet,
     disk_reserve_bytes: u64,
-    /// The hashes of commands, by path and by the seconds and nanoseconds of the file's last change.
-    fingerprints: Mutex<BTreeMap<(PathBuf, i64, i64), Hash>>,
+    commands: Mutex<BTreeMap<String, KnownCommand>>,
 }
+
+/// The result of looking up a command.
+#[derive(Clone)]
+struct KnownCommand {
+    /// The entry of the search path, which may be a link.
+    path: PathBuf,
+    version: FileVersion,
+    fingerprint: Hash,
+    expires_at: Instant,
+}
+
+/// A file's inode, and the seconds and nanoseconds of its last change.
+type FileVersion = (u64, i64, i64);
 
 /// The result of probing the machine.
 struct Machine {
@@ -181,8 +195,9 @@ impl Runner {
         };
         let last_resort = settings.allows_unconfined.then_some(Confinement::Unconfined);
         Ok(Self(Arc::new(Shared {
+            shared_copies: parts_dir.join(first_part.to_string()),
             parts_dir,
-            next_part: AtomicU64::new(first_part),
+            next_part: AtomicU64::new(first_part.saturating_add(1)),
             access: watch::Sender::new(access),
             reservations: Mutex::default(),
             candidates: candidates.iter().copied().chain(last_resort).collect(),
@@ -190,7 +205,7 @@ impl Runner {
             helpers: HelperPool::new(settings.helper),
             gpus: GpuSet::detect(Path::new("/"), |name| std::env::var(name).ok()),
             disk_reserve_bytes: settings.disk_reserve_bytes,
-            fingerprints: Mutex::default(),
+            commands: Mutex::default(),
         })))
     }
 
@@ -234,28 +249,47 @@ impl Runner {
         if !command.starts_with('/') && (has_environment || command.contains('/')) {
             return Ok(None);
         }
+        let known = self.0.commands.lock().get(command).cloned();
+        let known = known.filter(|known| file_version(&known.path).is_ok_and(|version| version == known.version));
+        if let Some(known) = known.as_ref().filter(|known| Instant::now() < known.expires_at) {
+            return Ok(Some(known.fingerprint));
+        }
         let access = self.0.access.borrow().clone();
-        let resolve = |path: PathBuf| view::resolve(machine.confinement, &access, &path);
-        let file = view::executables(command, &machine.search_path).find_map(resolve).ok_or_else(|| {
+        let is_visible = |path: &PathBuf| view::resolve(machine.confinement, &access, path).is_some();
+        let path = view::executables(command, &machine.search_path).find(is_visible).ok_or_else(|| {
             Failure::declined(format!(
                 "the command {command:?} is not installed where jobs can read it; use --environment, or install it \
                  on the host, or add its directory to native.paths there"
             ))
         })?;
-        let runner = self.clone();
-        Ok(Some(tokio::task::spawn_blocking(move || runner.fingerprint(file)).await.map_err(io::Error::from)??))
+        let found = match known.filter(|known| known.path == path) {
+            Some(known) => known,
+            None => tokio::task::spawn_blocking(move || KnownCommand::read(path)).await.map_err(io::Error::from)??,
+        };
+        let fingerprint = found.fingerprint;
+        let mut commands = self.0.commands.lock();
+        if commands.len() >= COMMANDS_MAX {
+            commands.clear();
+        }
+        commands.insert(command.to_owned(), KnownCommand { expires_at: Instant::now() + LOOKUP_LIFETIME, ..found });
+        Ok(Some(fingerprint))
     }
 
-    /// Runs one part and writes its output archive. Dropping the future kills all of the part's processes.
+    /// Runs one part and returns its output archive. Dropping the future kills all of the part's processes.
     ///
     /// # Errors
-    /// Fails if the job is invalid, or if the host cannot run it, for example because its disk is full.
+    /// Fails if the job is invalid, or if the host cannot run it, for example because its disk is full. Returns
+    /// `Unavailable` if the part is stopped before its program has started.
     pub async fn run(&self, run: NativeRun) -> Result<NativeExecution, Failure> {
         run.job.check().map_err(|error| Failure::invalid(error.to_string()))?;
         let machine = self.machine().await?;
+        if *run.stop.borrow() {
+            return Err(protocol::stopped_before_start());
+        }
         let gpus = self.0.gpus.select(&run.gpus);
         let mut launch = self.launch(machine, run.job.needs_network)?;
-        launch.inputs = inputs(&run)?;
+        launch.task = Some(run.task);
+        launch.mounts = run.job.mounts;
         launch.args = run.job.args;
         launch.is_held = run.hold.is_some();
         if launch.is_held {
@@ -268,6 +302,7 @@ impl Runner {
         launch.env.extend(gpus.variables());
         if let Some(prefix) = run.environment {
             let prefix = path::absolute(prefix)?;
+            launch.environment_inode = Some(prefix.metadata()?.ino());
             activate(&prefix, &machine.search_path, &mut launch);
             launch.access.readable.push(HostPath(prefix));
         }
@@ -280,10 +315,16 @@ impl Runner {
             memory_bytes: Some(run.grant.memory_bytes),
             time_ms: run.job.resources.time_ms,
             written_bytes: run.job.resources.output_bytes.into_iter().chain(run.scratch_bytes).min(),
+            scratch_bytes: run.scratch_bytes,
             ..launch.limits
         };
-        let dir = PartDir(launch.dir.to_path_buf());
-        let followed = Box::pin(run.logs.follow(dir, self.0.helpers.run(launch, run.suspended, run.hold)));
+        let controls = Controls {
+            suspended: run.suspended,
+            stop: run.stop,
+            progress: run.hold.unwrap_or_default(),
+            trees: run.trees,
+        };
+        let followed = Box::pin(run.logs.follow(launch.logs.to_path_buf(), self.0.helpers.run(launch, controls)));
         let (execution, gpu_energy_mj) = gpus.measure(followed).await;
         Ok(NativeExecution { gpu_energy_mj, ..execution? })
     }
@@ -312,6 +353,11 @@ impl Runner {
         let dir = self.0.parts_dir.join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string());
         let env = [("PATH", &*machine.search_path), ("LANG", "C.UTF-8"), ("USER", "mesh30k"), ("LOGNAME", "mesh30k")];
         Ok(Launch {
+            task: None,
+            has_broker: machine.features.can_broker_connections,
+            shared_copies: HostPath(self.0.shared_copies.clone()),
+            environment_inode: None,
+            logs: HostPath(dir.clone()),
             confinement: machine.confinement,
             cgroup: machine.features.cgroup.clone(),
             output: HostPath(dir.with_extension("output")),
@@ -320,7 +366,7 @@ impl Runner {
             args: Vec::new(),
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             stdin: None,
-            inputs: BTreeMap::new(),
+            mounts: Vec::new(),
             access: Access { has_network, ..self.0.access.borrow().clone() },
             limits: Limits { disk_reserve_bytes: self.0.disk_reserve_bytes, ..Limits::default() },
             is_foreign: false,
@@ -329,9 +375,11 @@ impl Runner {
     }
 
     async fn capture(&self, launch: Launch) -> Result<ToolOutput, Failure> {
-        let archive = TempArchive(launch.output.to_path_buf());
-        self.0.helpers.run(launch, watch::channel(false).1, None).await?;
-        Ok(tokio::task::spawn_blocking(move || archive.read()).await.map_err(io::Error::from)??)
+        let file = TempArchive(launch.output.to_path_buf());
+        Ok(match self.0.helpers.run(launch, Controls::default()).await?.archive {
+            Archive::InMemory(bytes) => ToolOutput::read(Cursor::new(bytes))?,
+            Archive::InFile => tokio::task::spawn_blocking(move || file.read()).await.map_err(io::Error::from)??,
+        })
     }
 
     async fn machine(&self) -> Result<&Machine, Failure> {
@@ -384,22 +432,19 @@ impl Runner {
         trial.limits = Limits { memory_bytes, time_ms: Some(TRIAL_TIMEOUT_MS), ..Limits::default() };
         Ok(Box::pin(self.capture(trial)).await?.exit)
     }
+}
 
-    fn fingerprint(&self, path: PathBuf) -> io::Result<Hash> {
-        let file = File::open(&path)?;
-        let metadata = file.metadata()?;
-        let version = (path, metadata.ctime(), metadata.ctime_nsec());
-        let mut known = self.0.fingerprints.lock();
-        if let Some(hash) = known.get(&version) {
-            return Ok(*hash);
-        }
-        if known.len() >= FINGERPRINTS_MAX {
-            known.clear();
-        }
-        let hash = Hash(blake3::Hasher::new().update_reader(file)?.finalize().into());
-        known.insert(version, hash);
-        Ok(hash)
+impl KnownCommand {
+    fn read(path: PathBuf) -> io::Result<Self> {
+        let version = file_version(&path)?;
+        let fingerprint = Hash(blake3::Hasher::new().update_reader(File::open(&path)?)?.finalize().into());
+        Ok(Self { path, version, fingerprint, expires_at: Instant::now() })
     }
+}
+
+fn file_version(path: &Path) -> io::Result<FileVersion> {
+    let metadata = path.metadata()?;
+    Ok((metadata.ino(), metadata.ctime(), metadata.ctime_nsec()))
 }
 
 /// The output archive of a tool. Dropping it removes the file.
@@ -407,7 +452,12 @@ struct TempArchive(PathBuf);
 
 impl TempArchive {
     fn read(&self) -> io::Result<ToolOutput> {
-        let mut file = File::open(&self.0)?;
+        ToolOutput::read(File::open(&self.0)?)
+    }
+}
+
+impl ToolOutput {
+    fn read(mut file: impl Read + Seek) -> io::Result<Self> {
         let index = OutputIndex::read(&mut file)?;
         let mut tail = |size: u64| {
             let kept = size.min(TOOL_LOG_BYTES_MAX);
@@ -415,7 +465,7 @@ impl TempArchive {
             file.seek_relative((size - kept).cast_signed())?;
             file.read_exact(&mut bytes).map(|()| bytes)
         };
-        Ok(ToolOutput { exit: index.exit, stdout: tail(index.stdout_bytes)?, stderr: tail(index.stderr_bytes)? })
+        Ok(Self { exit: index.exit, stdout: tail(index.stdout_bytes)?, stderr: tail(index.stderr_bytes)? })
     }
 }
 
@@ -457,35 +507,4 @@ fn activate(prefix: &Path, search_path: &str, launch: &mut Launch) {
         let shell = bash.map_or_else(|| "/bin/sh".to_owned(), |path| path.display().to_string());
         launch.args.splice(..0, [shell.as_str(), "-c", ACTIVATION, "mesh30k"].map(str::to_owned));
     }
-}
-
-/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty.
-fn inputs(run: &NativeRun) -> Result<BTreeMap<String, Input>, Failure> {
-    let mut entries = BTreeMap::new();
-    let mut bytes = 0;
-    let mut previous = String::new();
-    for (mount, tree) in run.job.mounts.iter().zip(&run.mounts) {
-        for (path, entry) in [("", TreeEntry::Directory)].into_iter().chain(tree.entries()) {
-            let path = format!("{}/{path}", mount.path).trim_matches('/').to_owned();
-            let names = new_parents(&previous, &path).chain([path.as_str()]);
-            bytes += names.map(|name| MERGED_ENTRY_BYTES + name.len()).sum::<usize>();
-            if bytes > MERGED_BYTES_MAX {
-                return Err(Failure::invalid(format!(
-                    "the merged listings of the mounts have at least {bytes} bytes, but the limit is \
-                     {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
-                )));
-            }
-            previous.clone_from(&path);
-            entries.insert(path, entry);
-        }
-    }
-    entries.retain(|path, _| !path.is_empty() && !Path::new(path).starts_with("out"));
-    let merged = Tree::new(entries).map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
-    let input = |path: &str, entry: TreeEntry| -> Result<Input, Failure> {
-        let Some(blob) = entry.content() else { return Ok(Input::Directory) };
-        let source = run.files.get(&blob.hash).ok_or_else(|| Failure::internal(format!("{path:?} was not fetched")))?;
-        let is_executable = matches!(entry, TreeEntry::Executable(_));
-        Ok(Input::File { source: HostPath(path::absolute(source)?), is_executable })
-    };
-    merged.entries().map(|(path, entry)| Ok((path.to_owned(), input(path, entry)?))).collect()
 }

@@ -73,8 +73,9 @@ pub(crate) fn search_path(confinement: Confinement, access: &Access) -> String {
 
 /// Returns the executable files that `command` could name, in the order in which a shell tries them.
 pub(crate) fn executables(command: &str, search_path: &str) -> impl Iterator<Item = PathBuf> {
-    let is_executable = |path: &PathBuf| {
-        path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
-    };
-    std::env::split_paths(search_path).map(move |dir| dir.join(command)).filter(is_executable)
+    std::env::split_paths(search_path).map(move |dir| dir.join(command)).filter(|path| is_executable(path))
+}
+
+pub(crate) fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|metadata| metadata.is_file() && metadata.permissions().mode() & 0o111 != 0)
 }

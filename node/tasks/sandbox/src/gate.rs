@@ -81,10 +81,9 @@ impl StartGate {
         self.stopping.send_replace(true);
     }
 
-    /// Returns a receiver that becomes `true` at [`Self::stop`].
-    #[must_use]
-    pub fn stopping(&self) -> watch::Receiver<bool> {
-        self.stopping.subscribe()
+    /// Waits for [`Self::stop`].
+    pub async fn stopped(&self) {
+        drop(self.stopping.subscribe().wait_for(|is_stopping| *is_stopping).await);
     }
 
     /// Makes the run wait for a start time once it is prepared. It has its resources then, so it counts as started.

@@ -2,6 +2,7 @@
 
 use std::convert::Infallible;
 
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
 use mesh30k_native::{Logs, NativeRun};
@@ -88,6 +89,7 @@ impl Executor {
 
     pub(super) async fn run_native(
         &self,
+        task: Hash,
         job: &NativeJob,
         inputs: &Inputs,
         options: &RunOptions,
@@ -113,18 +115,19 @@ impl Executor {
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
         let claim = Claim { person, priority, needs, gpu_share_bytes: None, is_foreign };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
-        let trees = self.trees(&job.mounts, inputs).await?;
         options.gate.thawed().await;
         options.gate.start()?;
         // The part may need less. If not, its helper reports the full disk.
         drop(services.blobs.make_disk_room(DISK_HEADROOM_BYTES));
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
+        let (stop, stopped) = watch::channel(false);
         let run = NativeRun {
+            // A requester chooses its tasks' ids, so the id alone must not open another person's sandbox.
+            task: Hash::derive("mesh30k sandbox owner v1", &[&encode(&(inputs.requester, options.origin.token, task))]),
             job: job.clone(),
             stdin: inputs.path(&job.stdin.hash)?,
-            mounts: trees,
-            files: inputs.paths(),
+            trees: self.tree_source(inputs),
             environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
             grant: needs,
             gpus: grant.gpus(),
@@ -133,18 +136,27 @@ impl Executor {
             logs,
             is_foreign,
             suspended,
+            stop: stopped,
             hold: options.gate.progress().cloned(),
         };
         let (execution, machine) = tokio::select! {
             (execution, machine) = with_machine_usage(Box::pin(services.native.run(run))) => (execution?, machine),
-            never = suspend_when_needed(&grant, &options.gate, &suspend) => match never {},
+            never = control(&grant, &options.gate, &suspend, &stop) => match never {},
         };
         drop(grant);
         let energy = self.energy.of_native(&execution, needs.gpus, machine);
-        let blobs = services.blobs.clone();
-        let me = services.me();
+        let output = match execution.archive {
+            mesh30k_native::Archive::InMemory(bytes) => {
+                Archive::of_bytes(bytes, &services.blobs, services.me()).await?
+            }
+            mesh30k_native::Archive::InFile => {
+                let blobs = services.blobs.clone();
+                let me = services.me();
+                Archive::of_blob(blocking(move || blobs.import_result(me, output.path())).await?).await?
+            }
+        };
         Ok(Finished {
-            output: Archive::of_blob(blocking(move || blobs.import_result(me, output.path())).await?).await?,
+            output,
             exit: execution.exit,
             fuel: 0,
             usage: None,
@@ -196,6 +208,26 @@ fn as_options(request: &ResourceRequest) -> String {
     let memory = request.memory_bytes.map(|bytes| format!(" --memory {}MiB", bytes.div_ceil(1 << 20)));
     let gpus = (request.gpus > 0).then(|| format!(" --gpus {}", request.gpus));
     [format!("--cpus {}", request.cpus)].into_iter().chain(memory).chain(gpus).collect()
+}
+
+/// Suspends a job when it must not run, and stops it when its gate says so.
+async fn control(
+    grant: &Grant,
+    gate: &StartGate,
+    suspend: &watch::Sender<bool>,
+    stop: &watch::Sender<bool>,
+) -> Infallible {
+    tokio::select! {
+        biased;
+        () = gate.stopped() => {}
+        never = suspend_when_needed(grant, gate, suspend) => match never {},
+    }
+    // A job that has given up its cores may use its grace period. A frozen one is killed.
+    suspend.send_replace(gate.is_frozen());
+    stop.send_replace(true);
+    gate.frozen().await;
+    suspend.send_replace(true);
+    std::future::pending().await
 }
 
 /// Suspends a job while it is frozen, and while the owner has taken its cores back.

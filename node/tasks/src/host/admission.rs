@@ -111,7 +111,10 @@ impl Host {
         let work = &order.work;
         let agent = order.agent.ok_or_else(|| Failure::declined("the order names no agent"))?;
         let roster = services.ledger.reader().roster();
-        let is_able = roster.agents.get(&agent).is_some_and(|it| it.node == services.me() && it.capabilities.contains(work.capability()));
+        let is_able = roster
+            .agents
+            .get(&agent)
+            .is_some_and(|it| it.node == services.me() && it.capabilities.contains(work.capability()));
         let is_consistent = id.work == work.hash()
             && order.ticket.as_ref().is_some_and(|ticket| ticket.owner == from.id)
             && !matches!(work, Work::Call(call) if call.agent != agent);
@@ -219,7 +222,12 @@ impl Host {
     }
 
     /// Checks that an attached agent takes a call at the order's rate. Returns the rate that it charges.
-    fn agree_on_call(&self, call: &AgentCall, (order, offered): (&RunOrder, Uftns), caller: AccountId) -> Result<Uftns, Failure> {
+    fn agree_on_call(
+        &self,
+        call: &AgentCall,
+        (order, offered): (&RunOrder, Uftns),
+        caller: AccountId,
+    ) -> Result<Uftns, Failure> {
         let services = &self.services;
         // The requester's registry may be a few seconds old, and another program may now have this agent id.
         let row = services.attached.row(call.agent);

@@ -39,7 +39,8 @@ impl DeliveryBuilder {
     /// Returns the result of a run. It is the true one unless the test harness has injected a fault.
     pub(super) fn result(&self, run: &Run, order: &RunOrder, finished: Finished, fetch_us: u64) -> RunResult {
         let services = &self.services;
-        let Finished { output: truth, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } = finished;
+        let Finished { output: truth, exit, fuel, usage, wall_us, cpu_us, compile_us, peak_memory_bytes, energy } =
+            finished;
         let is_refutable = matches!(order.work, Work::Job(_)) && run.key.requester != services.me();
         let has = |fault| is_refutable && services.arrival.harness().has_any(fault);
         let lie = || Archive::Small(archive(Exit::Code(0), b"a false result\n", b""));
@@ -88,7 +89,8 @@ impl DeliveryBuilder {
     ) -> Result<(Delivery, Option<Lease>), Failure> {
         let services = &self.services;
         let report = TaskReport { task: terms.task, part: terms.order.slot.index, ..result.report };
-        let key = output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.reader().context()));
+        let key =
+            output_key(&services.identity.transport_key(), &report.payment_id(&services.ledger.reader().context()));
         let sealed = match &result.output {
             Archive::Small(plain) => {
                 let mut sealed = Vec::new();

@@ -48,7 +48,11 @@ impl Host {
     }
 
     /// Drives `run` as a held run.
-    pub(super) async fn run_held<T>(&self, hold: &Hold, run: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    pub(super) async fn run_held<T>(
+        &self,
+        hold: &Hold,
+        run: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         if !self.services.mesh.clock().is_synced() {
             return Err(Failure::unavailable(
                 "the host has no mesh time, because it has not reached a validator since it started",

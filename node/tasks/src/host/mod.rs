@@ -269,7 +269,12 @@ impl Host {
     }
 
     /// Returns the event of an action that has an outcome at once.
-    fn carry_out(self: &Arc<Self>, table: &mut Table, key: RunRef, action: HostAction<Box<AcceptedOrder>>) -> Option<RunEvent> {
+    fn carry_out(
+        self: &Arc<Self>,
+        table: &mut Table,
+        key: RunRef,
+        action: HostAction<Box<AcceptedOrder>>,
+    ) -> Option<RunEvent> {
         let run = || table.runs.get(&key.serial);
         match action {
             HostAction::Execute(order) => _ = table.runs.insert(key.serial, self.spawn_run(key, *order)),

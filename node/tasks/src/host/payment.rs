@@ -103,8 +103,7 @@ impl Payment {
 
     /// Stops counting the time. A run that this host has turned away costs its requester no credit.
     pub(super) fn on_ended(&self, failure: Option<&Failure>) {
-        let is_turned_away =
-            |code| matches!(code, FailureCode::Busy | FailureCode::Draining | FailureCode::Preempted);
+        let is_turned_away = |code| matches!(code, FailureCode::Busy | FailureCode::Draining | FailureCode::Preempted);
         let mut time = self.time.lock();
         time.ended = Some(if failure.is_some_and(|it| is_turned_away(it.code)) { time.started } else { monotonic() });
     }
@@ -270,7 +269,8 @@ mod tests {
         let slot = Slot { escrow: Hash::ZERO, index: 0 };
         let order = Order { run, agent: AgentId(1), rate: Uftns(1), limit: Uftns(1), slot };
         for is_paid in [false, true] {
-            let payment = Payment::new(PaymentTerms { order, task: Hash::ZERO, rate: Uftns(1), account, is_job: false });
+            let payment =
+                Payment::new(PaymentTerms { order, task: Hash::ZERO, rate: Uftns(1), account, is_job: false });
             let gate = StartGate::default();
             gate.hold().send_modify(|progress| progress.is_ready = true);
             payment.count_hold(&gate, 1_000, NetworkKind::Public).unwrap();

@@ -9,7 +9,11 @@ use crate::wire::{OfferFor, Reservation, ReservationState};
 
 impl Host {
     /// Creates or renews a reservation, and waits for its turn.
-    pub(crate) async fn reserve(&self, from: &NodeRecord, reservation: &Reservation) -> Result<ReservationState, Failure> {
+    pub(crate) async fn reserve(
+        &self,
+        from: &NodeRecord,
+        reservation: &Reservation,
+    ) -> Result<ReservationState, Failure> {
         let admitted = self.admit_reservation(from, &reservation.program);
         admitted.inspect_err(|_| self.executor.release(from.id, reservation.id))?;
         let is_granted = self.executor.reserve(from.id, reservation).await?;

@@ -138,7 +138,13 @@ impl Host {
     }
 
     /// Fetches a run's inputs and runs it. The owner sees the job, and can interrupt it, during both steps.
-    async fn execute(&self, run: &Run, order: &RunOrder, inline: Vec<Vec<u8>>, origin: Origin) -> Result<RunResult, Failure> {
+    async fn execute(
+        &self,
+        run: &Run,
+        order: &RunOrder,
+        inline: Vec<Vec<u8>>,
+        origin: Origin,
+    ) -> Result<RunResult, Failure> {
         let RunRef { requester, id, .. } = run.key;
         let work = &order.work;
         let _claimed = self.executor.claim(requester, origin.reservation);

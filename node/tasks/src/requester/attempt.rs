@@ -11,9 +11,9 @@ use mesh30k_ledger::features::carbon::counted_energy_mj;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, SpanMs, TimeMs, Uftns, plain_line};
-use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::order::{RunId, Work};
 use mesh30k_tasks_core::record::{Accepted, Event};
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
 use mesh30k_tasks_core::trust::CERTAIN_PPM;
 use mesh30k_types::blob::BlobRef;
@@ -132,11 +132,13 @@ impl Attempt {
         let mut ordered = Box::pin(self.order(inputs)).await?;
         let mut delivery = Box::pin(self.follow(&mut ordered)).await?;
         // The ledger bounds the figures of a paid run.
-        let bounded = |delivery: &Delivery| if self.is_free { self.funding.bounded(&delivery.report) } else { delivery.report };
+        let bounded =
+            |delivery: &Delivery| if self.is_free { self.funding.bounded(&delivery.report) } else { delivery.report };
         let report = bounded(&delivery);
         self.note_run(delivery.fetch_us, delivery.compile_us, report.wall_us, report.fuel);
         let reported = (report.energy_mj, report.energy_method);
-        let energy_mj = counted_energy_mj(report.fuel, report.tokens, if self.is_free { delivery.cpu_us } else { 0 }, reported);
+        let energy_mj =
+            counted_energy_mj(report.fuel, report.tokens, if self.is_free { delivery.cpu_us } else { 0 }, reported);
         self.state.set_energy_mj(energy_mj);
 
         let (output, is_verified) = match (&self.work, delivery.receipt()) {
@@ -201,7 +203,8 @@ impl Attempt {
                 Ok(output) => return Ok(output),
                 Err(obstacle) => obstacle,
             };
-            let is_patient = self.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
+            let is_patient =
+                self.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
             self.state.set_obstacle(obstacle.clone());
             if !is_patient || self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
                 return Err(obstacle.into());
@@ -291,7 +294,9 @@ impl Attempt {
                     blocking(move || blobs.put(me, &bytes)).await
                 }
             },
-            DeliveredOutput::Blob(blob, _) if host == me => blobs.keep_result(me, blob).ok_or(BlobError::Missing(blob.hash)),
+            DeliveredOutput::Blob(blob, _) if host == me => {
+                blobs.keep_result(me, blob).ok_or(BlobError::Missing(blob.hash))
+            }
             DeliveredOutput::Blob(blob, ticket) if ticket.owner == host => {
                 match blobs.fetch(ticket, *blob, &[host]).await {
                     Ok(fetched) if self.is_free => blocking(move || adopt(&blobs, me, &fetched)).await,

@@ -29,6 +29,9 @@ use crate::services::{Services, blocking};
 use crate::verifier::Verifier;
 use crate::wire::{Request, TaskCall};
 
+/// Timeout of a request that the other node answers at once.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(8);
+
 /// The services and the memory that all tasks share.
 pub struct Context {
     pub services: Arc<Services>,
@@ -53,7 +56,12 @@ impl Context {
     }
 
     /// Sends a request on the task lane.
-    pub(super) async fn call<R: Request>(&self, node: NodeId, request: R, timeout: Duration) -> Result<R::Answer, CallError> {
+    pub(super) async fn call<R: Request>(
+        &self,
+        node: NodeId,
+        request: R,
+        timeout: Duration,
+    ) -> Result<R::Answer, CallError> {
         let peer = self.services.ledger.reader().roster().peer_of(node);
         let peer = peer.ok_or_else(|| CallError::Unreachable(format!("node {node} is not registered")))?;
         if self.services.is_leaving(node)? {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_tasks_core::run::{CallError, Phase};
 use futures::future::{AbortHandle, Abortable, BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, TimeMs};
@@ -19,6 +18,7 @@ use mesh30k_tasks_core::group::Barrier;
 use mesh30k_tasks_core::record::{Event, FreeOrder, PartState};
 use mesh30k_tasks_core::retention::is_recent_failure;
 use mesh30k_tasks_core::retries::Penalty;
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::schedule::{CandidateId, Placement};
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::{Stage, TaskState};
@@ -301,7 +301,10 @@ impl<'a> Driver<'a> {
                     self.task.log(placed);
                 }
                 // A paid run that is ordered again after a silence keeps its id, so that its work is not lost.
-                let is_interrupted = matches!(outcome, Some(Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_))));
+                let is_interrupted = matches!(
+                    outcome,
+                    Some(Err(AttemptError::Call(CallError::Unreachable(_)) | AttemptError::Funding(_)))
+                );
                 let keeps_id = is_interrupted && !running.is_free && !self.is_group();
                 match outcome {
                     Some(Ok(obtained)) if self.is_premature(&obtained) => {

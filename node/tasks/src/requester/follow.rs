@@ -5,17 +5,18 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh30k_api::work::STDERR_BYTES_MAX;
 use mesh30k_ledger::features::escrow::TaskReport;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, NodeId, Skill, Uftns};
-use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, STDERR_BYTES_MAX, Usage};
+use mesh30k_sandbox::archive_bytes_max;
+use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::group::PartStart;
 use mesh30k_tasks_core::order::{INLINE_BYTES_MAX, Work};
 use mesh30k_tasks_core::record::{Event, TaskRecord};
 use mesh30k_tasks_core::run::{CallError, Funds, KEEP_MS, Outcome, Plan, Started};
 use mesh30k_types::failure::Failure;
-use mesh30k_sandbox::archive_bytes_max;
 
 use super::attempt::Attempt;
 use super::attempt_state::AttemptError;
@@ -139,7 +140,8 @@ impl Attempt {
             return Ok(());
         }
         let synced = task.sync().await;
-        synced.map_err(|error| Failure::unavailable(format!("not ordered, because the requester's disk fails: {error}")))
+        synced
+            .map_err(|error| Failure::unavailable(format!("not ordered, because the requester's disk fails: {error}")))
     }
 
     /// Applies the owner's limits to a run on this node, and returns whom it runs for.
@@ -257,7 +259,8 @@ impl Attempt {
                 (is_plausible, (OUTPUT_BYTES_MAX + STDERR_BYTES_MAX) as u64 + 1_024)
             }
         };
-        let price_max = held.map_or(Uftns::ZERO, |held| held.limit.min(self.work.price(self.rate(), fuel, delivery.usage)));
+        let price_max =
+            held.map_or(Uftns::ZERO, |held| held.limit.min(self.work.price(self.rate(), fuel, delivery.usage)));
         let needs_signatures = held.is_some() || matches!(self.work, Work::Job(_));
         let checks = [
             ("task", ordered == Some((task, part))),

@@ -11,8 +11,7 @@ use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::shared_tick;
 use mesh30k_tasks_core::queue::{HOLDINGS_MAX, Holding};
 
-use super::context::Context;
-use super::remote_run::CALL_TIMEOUT;
+use super::context::{CALL_TIMEOUT, Context};
 use crate::wire::HoldingsRequest;
 
 const CHECK_EVERY: Duration = Duration::from_secs(5);

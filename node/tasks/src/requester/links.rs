@@ -124,14 +124,20 @@ impl Context {
         if link.is_unanswered() && roster.peer_of(host).is_none() {
             return link.on_host_removed(&CallError::Unreachable(format!("node {host} was removed from the mesh")));
         }
-        let is_isolated =
-            link.is_unanswered() && !services.control.peers().iter().any(|it| roster.node_of(&it.peer).is_some_and(|node| node != host));
+        let is_isolated = link.is_unanswered()
+            && !services.control.peers().iter().any(|it| roster.node_of(&it.peer).is_some_and(|node| node != host));
         let is_frozen = |agent| self.executor.kill_switch.is_frozen(agent);
         link.on_tick(Surroundings { is_isolated, is_frozen: &is_frozen }, monotonic());
     }
 
     /// Sends a request. One to this node goes straight to its host.
-    fn send(self: &Arc<Self>, host: NodeId, entry: &mut Entry, request: Request, timeout: Duration) -> BoxFuture<'static, Answer> {
+    fn send(
+        self: &Arc<Self>,
+        host: NodeId,
+        entry: &mut Entry,
+        request: Request,
+        timeout: Duration,
+    ) -> BoxFuture<'static, Answer> {
         let context = Arc::clone(self);
         match request {
             Request::Commands(batch) => context.send_commands(host, entry.with_orders(batch), timeout).boxed(),
@@ -140,7 +146,12 @@ impl Context {
         }
     }
 
-    async fn send_commands(self: Arc<Self>, host: NodeId, batch: Commands<(RunOrder, Origin)>, timeout: Duration) -> Answer {
+    async fn send_commands(
+        self: Arc<Self>,
+        host: NodeId,
+        batch: Commands<(RunOrder, Origin)>,
+        timeout: Duration,
+    ) -> Answer {
         if host == self.services.me() {
             return Answer::Applied(Ok(self.host.apply_own(batch)));
         }

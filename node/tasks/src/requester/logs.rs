@@ -6,13 +6,13 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
 use std::time::Duration;
 
-use mesh30k_tasks_core::record::PlacedRun;
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{LogChunk, LogSource, PartRow, StoppedLog, StoppedLogs, StreamTail};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
+use mesh30k_tasks_core::record::PlacedRun;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_tasks_core::status::TaskState;
 use mesh30k_types::failure::Failure;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use super::error::TaskError;
 use super::task::Task;
 use crate::services::blocking;
-use crate::wire::{LOG_BYTES_MAX, LogTail, LogTails, LogRequest, LogTailsRequest};
+use crate::wire::{LOG_BYTES_MAX, LogRequest, LogTail, LogTails, LogTailsRequest};
 
 /// Timeout of a request for a log. It is short, because a sleeping host delays the client's other requests.
 const LOG_TIMEOUT: Duration = Duration::from_secs(3);

@@ -215,7 +215,7 @@ impl Payment {
             let error = match context.call(report.host, KeyRequest { release: tx }, KEY_TIMEOUT).await {
                 Ok(key) if lock == Some(Seal::lock_of(&key)) => return Ok(key),
                 Ok(_) => Failure::declined("the key does not open the receipt's lock"),
- Err(error) => error.into(),
+                Err(error) => error.into(),
             };
             if monotonic().since_ms(started) > wait_ms || self.funding.task.record().is_cancelling() {
                 return Err(Failure::unavailable(format!("node {} did not send the key: {error}", report.host)));

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_tasks_core::run::CallError;
 use futures::future::join_all;
 use mesh30k_api::jobs::{JobRow, JobState};
 use mesh30k_api::pool::{MachineRow, PersonRow, PoolUsage};
@@ -15,6 +14,7 @@ use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::pool::{HostCondition, JobLoad, MachineUsage, UsageReport, by_person};
 use mesh30k_tasks_core::queue::GpuState;
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::Capacity;
 use tokio::sync::Mutex;

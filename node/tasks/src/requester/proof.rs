@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use mesh30k_tasks_core::run::CallError;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_api::tasks::ProofRow;
 use mesh30k_blobs::Ticket;
@@ -16,13 +15,14 @@ use mesh30k_ledger::types::{NodeId, TxId};
 use mesh30k_membership_core::conflict::{Observation, Suspicion, Work};
 use mesh30k_tasks_core::order;
 use mesh30k_tasks_core::record::FalseReceipt;
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 
 use super::context::Context;
 use crate::payer::of_wallet;
 use crate::verifier::CHECK_TIMEOUT;
-use crate::wire::{Evidence, AttestRequest};
+use crate::wire::{AttestRequest, Evidence};
 
 /// How long validators and the coordinator may fetch the job's files.
 const TICKET_VALID: Duration = Duration::from_secs(900);

@@ -114,9 +114,7 @@ fn abandon_lost_runs(Funding { context, task }: &Funding) {
 /// Returns whether a task has a run on a host, or money to look after.
 fn is_in_progress(record: &TaskRecord) -> bool {
     let is_paying = |state: &PartState| matches!(state, PartState::Accepted { .. } | PartState::Paid { .. });
-    record.placed_runs().next().is_some()
-        || record.parts().iter().any(is_paying)
-        || !record.funds.locked().is_zero()
+    record.placed_runs().next().is_some() || record.parts().iter().any(is_paying) || !record.funds.locked().is_zero()
 }
 
 /// Returns whether a free task with several parts has yet to place some.

@@ -53,7 +53,8 @@ impl Attempt {
             let most = price(0, Some(Usage { completion_tokens: AT_MOST_ONCE_TOKENS, ..self.usage_max(0) }));
             return Need { least: most, wanted: most };
         }
-        let wanted = price(FIRST_FUEL.max(self.fuel_seen.saturating_mul(2)), tokens(self.work.stdin().size, FIRST_TOKENS));
+        let wanted =
+            price(FIRST_FUEL.max(self.fuel_seen.saturating_mul(2)), tokens(self.work.stdin().size, FIRST_TOKENS));
         Need { least: price(0, tokens(0, 1)), wanted }
     }
 

@@ -11,13 +11,18 @@ use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::Signature;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
+use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
-use wire::{MESSAGE_BYTES_MAX, OfferFor, Reservation, ReservationId, RunRequest, TaskAnswer, TaskCall};
+use wire::{
+    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, LogRequest,
+    LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, OrderPayment, Request, Reservation, ReservationId,
+    RunOrder, TaskCall, UsageRequest,
+};
 
 use super::blobs::Ticket;
 use crate::common::key;
@@ -25,34 +30,42 @@ use crate::samples::Message;
 use crate::strict::{choose, strict};
 use crate::world::CERTIFIED;
 
-/// Decodes a request or a response of the task lane. Checks and prices the work of an order, as a host does.
+/// Decodes a request or a response of the task lane. Checks and prices the work of each order, as a host does.
 pub fn task_wire(bytes: &[u8]) {
     let Some((kind, bytes)) = choose(bytes, 2) else { return };
     if kind == 1 {
-        return drop(strict::<TaskAnswer>(bytes, MESSAGE_BYTES_MAX));
+        return drop(strict::<Answer<Watch>>(bytes, MESSAGE_BYTES_MAX));
     }
-    let Some(TaskCall::Run(request)) = strict(bytes, MESSAGE_BYTES_MAX) else { return };
-    let RunRequest { order, work, .. } = *request;
-    if order.is_signed_by(&key(1).public(), &CERTIFIED.world.context) {
-        assert_eq!(order.message, sample_order(), "this order was never signed");
+    let Some(TaskCall::Commands(batch)) = strict(bytes, MESSAGE_BYTES_MAX) else { return };
+    for order in batch.commands.iter().filter_map(|(_, command)| command.order()) {
+        check_order(order);
     }
-    if let Work::Native(job) = &work
+}
+
+type Answer<R> = Result<<R as Request>::Answer, Failure>;
+
+fn check_order(RunOrder { work, payment, .. }: &RunOrder) {
+    if let Some(payment) = payment.filter(|it| it.order.is_signed_by(&key(1).public(), &CERTIFIED.world.context)) {
+        assert_eq!(payment.order.message, sample_order(), "this order was never signed");
+    }
+    let rate = payment.map_or(Uftns::ZERO, |payment| payment.order.message.rate);
+    if let Work::Native(job) = work
         && job.check().is_ok()
     {
         let host = Capacity { cpus: 8, memory_bytes: 1 << 30, gpus: 1 };
         assert!(host.slots_for(job.resources.on(host)) <= host.cpus);
     }
-    if let Work::Job(job) = &work
+    if let Work::Job(job) = work
         && job.check().is_ok()
     {
-        assert!(work.price(order.message.rate, 0, None) <= work.price(order.message.rate, job.limits.fuel, None));
+        assert!(work.price(rate, 0, None) <= work.price(rate, job.limits.fuel, None));
     }
 }
 
 fn sample_order() -> Order {
     let run = RunId { task: Hash([1; 32]), part: 3, attempt: 1, work: Hash([2; 32]) };
     let slot = Slot { escrow: Hash([3; 32]), index: 1 };
-    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot: Some(slot) }
+    Order { run, agent: AgentId(5), rate: Uftns(1_000), limit: Uftns(2_000), slot }
 }
 
 /// Returns the seed inputs.
@@ -79,13 +92,15 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         needs_network: false,
     };
     let signature = Signature([0; 64]);
-    let request = RunRequest {
-        order: Signed::new(sample_order(), context, &key(1)),
+    let request = RunOrder {
         work: Work::Job(job),
-        quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
-        ticket: Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature },
-        stdin: Some(b"a".to_vec()),
-        is_poll: false,
+        agent: Some(sample_order().agent),
+        payment: Some(OrderPayment {
+            order: Signed::new(sample_order(), context, &key(1)),
+            quote: Some(Signed::new(Quote { rate: Uftns(1_000), expires }, context, &key(2))),
+        }),
+        ticket: Some(Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature }),
+        inputs: vec![b"a".to_vec()],
         is_held: false,
         chain: mesh30k_tasks_core::attached::CallChain {
             remaining_ms: Some(1_000),
@@ -106,18 +121,33 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         purpose: request.purpose,
     };
     let run = sample_order().run;
-    let native_request = RunRequest { work: Work::Native(native), ..request.clone() };
+    let native_request = RunOrder { work: Work::Native(native), payment: None, ..request.clone() };
+    let call = |call: TaskCall| encode(&(0_u8, call));
+    let command = |command| call(Commands { session: Session(1), sequence: 1, commands: vec![(run, command)] }.into());
     vec![
-        ("native", encode(&(0_u8, TaskCall::Run(Box::new(native_request))))),
-        ("reserve", encode(&(0_u8, TaskCall::Reserve(reservation)))),
-        ("withdraw", encode(&(0_u8, TaskCall::Withdraw(run)))),
-        ("log", encode(&(0_u8, TaskCall::Log { run, stream: LogStream::Stderr, offset: 1 }))),
-        ("offer", encode(&(0_u8, TaskCall::Offer { program: OfferFor::Wasm(blob), mounts: vec![blob] }))),
-        ("request", encode(&(0_u8, TaskCall::Run(Box::new(request))))),
-        ("refusal", encode(&(1_u8, TaskAnswer::Refused(Failure::of_exit(3, "no".to_owned()))))),
+        ("native", command(Command::Order(native_request))),
+        ("reserve", call(reservation.into())),
+        ("withdraw", command(Command::Withdraw)),
+        ("log", call(LogRequest { run, stream: LogStream::Stderr, offset: 1 }.into())),
+        ("offer", call(OfferRequest { program: OfferFor::Wasm(blob), mounts: vec![blob] }.into())),
+        ("request", command(Command::Order(request))),
+        ("refusal", encode(&(1_u8, Answer::<Watch>::Err(Failure::of_exit(3, "no".to_owned()))))),
     ]
 }
 
 pub(crate) fn messages() -> Vec<Message> {
-    vec![Message::borsh::<TaskCall>("task-request"), Message::borsh::<TaskAnswer>("task-answer")]
+    vec![
+        Message::borsh::<TaskCall>("task-request"),
+        Message::borsh::<Answer<OfferRequest>>("task-offer"),
+        Message::borsh::<Answer<Commands<RunOrder>>>("task-applied"),
+        Message::borsh::<Answer<Watch>>("task-changes"),
+        Message::borsh::<Answer<AttestRequest>>("task-attestation"),
+        Message::borsh::<Answer<LogTailsRequest>>("task-log-tails"),
+        Message::borsh::<Answer<Reservation>>("task-reservation"),
+        Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),
+        Message::borsh::<Answer<UsageRequest>>("task-usage"),
+        Message::borsh::<Answer<ContextsRequest>>("task-contexts"),
+        Message::borsh::<Answer<ContextTicketRequest>>("task-context-ticket"),
+        Message::borsh::<Answer<ContextListRequest>>("task-context-list"),
+    ]
 }

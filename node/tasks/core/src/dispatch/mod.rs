@@ -149,7 +149,9 @@ impl<'a> Dispatcher<'a> {
         Self {
             submission,
             kind,
-            scheduler: Scheduler::new(options.prefer).with_deadline(options.within_ms.is_some()).with_batches(has_batches),
+            scheduler: Scheduler::new(options.prefer)
+                .with_deadline(options.within_ms.is_some())
+                .with_batches(has_batches),
             retries: Retries::default(),
             stalls: Stalls::default(),
             avoidance: Avoidance::default(),

@@ -133,7 +133,8 @@ impl TaskRecord {
     /// Returns why the task fails if some parts have ended without a result. It has the code of the first one.
     #[must_use]
     pub fn failure_of_parts(&self) -> Option<Failure> {
-        let stopped = || self.parts.iter().any(PartState::is_stopped).then(|| Failure::incomplete("a part was stopped"));
+        let stopped =
+            || self.parts.iter().any(PartState::is_stopped).then(|| Failure::incomplete("a part was stopped"));
         let first = self.parts.iter().find_map(PartState::failure).cloned().or_else(stopped)?;
         if let Some(group) = self.group_status() {
             let detail = format!(
@@ -354,7 +355,8 @@ impl TaskRecord {
         recount(&mut self.bill.cached_parts, &|result| result.run.is_none());
         recount(&mut self.bill.local_parts, &|result| result.run.is_some_and(|run| run.host == self.requester));
         let is_waiting = matches!(state, PartState::Waiting { .. });
-        let has_failed = state.has_ended() && !state.is_stopped() && state.result().is_none_or(|result| result.exit.code() != 0);
+        let has_failed =
+            state.has_ended() && !state.is_stopped() && state.result().is_none_or(|result| result.exit.code() != 0);
         for (index, is_member) in [(&mut self.waiting, is_waiting), (&mut self.failed, has_failed)] {
             if is_member {
                 index.insert(part);

@@ -106,7 +106,10 @@ pub enum Status<D> {
     /// The run waits for its inputs, its environment or resources.
     Queued,
     /// The run has had its resources for `running_ms`, and has used about this much fuel.
-    Running { running_ms: u64, fuel: u64 },
+    Running {
+        running_ms: u64,
+        fuel: u64,
+    },
     /// The held run needs only its start time.
     Ready,
     /// The run has reached the limit of its funds. It continues with a limit of at least this amount.

@@ -107,7 +107,14 @@ impl Scheduler {
     /// Creates a scheduler without candidates.
     #[must_use]
     pub const fn new(prefer: Prefer) -> Self {
-        Self { prefer, has_deadline: false, has_batches: false, candidates: Vec::new(), loads: BTreeMap::new(), slowest_ms: None }
+        Self {
+            prefer,
+            has_deadline: false,
+            has_batches: false,
+            candidates: Vec::new(),
+            loads: BTreeMap::new(),
+            slowest_ms: None,
+        }
     }
 
     /// Sets whether the task has a deadline. Such a task does not queue on its preferred host while another has a free slot.

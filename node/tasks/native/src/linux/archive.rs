@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, Metadata};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry, Rules};
 use mesh30k_types::blob::check_path;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, LogStream, OutputIndex};
+use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, OutputIndex};
 use rustix::fs::SeekFrom;
 
+use super::channel::Channel;
 use super::disk;
-use super::inputs::open_work_dir;
-use crate::part_dir::{PartDir, grant_access};
-use crate::protocol::Launch;
+use super::log::Log;
+use super::workspace::Workspace;
+use crate::part_dir::grant_access;
+use crate::protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, Launch};
 
 const OUT_DIR: &str = "out";
 /// The holes of sparse files become zeros in the archive, up to this many.
@@ -25,44 +27,66 @@ const ENTRY_BYTES: usize = 16;
 const SHOWN_NAME_CHARS_MAX: usize = 150;
 
 /// Writes the archive and returns the exit in it. If a successful program's file is left out, the exit says why.
-pub(super) fn write(launch: &Launch, dir: &PartDir, exit: Exit) -> Result<Exit, Failure> {
-    let stdout = dir.log(LogStream::Stdout);
-    let stderr = dir.log(LogStream::Stderr);
-    let stdout_bytes = metadata(&stdout)?.map_or(0, |log| log.len());
-    let stderr_bytes = metadata(&stderr)?.map_or(0, |log| log.len());
-    grant_access(&dir.work())?;
+pub(super) fn write(
+    launch: &Launch,
+    workspace: &Workspace,
+    channel: &mut Channel,
+    logs: &[Log; 2],
+    exit: Exit,
+) -> Result<(Exit, Archive), Failure> {
+    let [stdout_bytes, stderr_bytes] = logs.each_ref().map(|log| log.bytes);
     let mut selection = Selection {
-        work: open_work_dir(dir)?,
         index: OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() },
         bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
         hole_bytes_left: HOLE_BYTES_MAX,
         index_bytes_left: INDEX_BYTES_MAX - 2 * EXIT_TEXT_BYTES_MAX,
     };
-    selection.walk()?;
-    let index = &selection.index;
+    let work = if workspace.may_have_outputs() {
+        if workspace.dir.work().metadata()?.mode() & libc::S_IRWXU != libc::S_IRWXU {
+            grant_access(&workspace.dir.work())?;
+        }
+        let rules = Rules { allows_hidden: true, is_durable: false };
+        let work = ConfinedDir::open(&workspace.dir.work(), rules).map_err(io::Error::from)?;
+        selection.walk(&work)?;
+        Some(work)
+    } else {
+        None
+    };
 
-    let file_bytes: u64 = index.files.values().sum();
-    disk::check_last_room(launch, &launch.output, stdout_bytes + stderr_bytes + file_bytes)?;
-    let mut archive = File::options().write(true).open(&*launch.output)?;
-    archive.write_all(&index.to_bytes())?;
-    for (log, bytes) in [(stdout, stdout_bytes), (stderr, stderr_bytes)].into_iter().filter(|(_, bytes)| *bytes > 0) {
-        copy_exact(File::open(log)?, bytes, &mut archive)?;
+    let index = selection.index;
+    let head = index.to_bytes();
+    let total_bytes = head.len() as u64 + stdout_bytes + stderr_bytes + index.files.values().sum::<u64>();
+    let archive = if total_bytes <= ARCHIVE_IN_MEMORY_BYTES_MAX {
+        let mut bytes = head;
+        write_contents(&index, logs, work.as_ref(), &mut bytes)?;
+        Archive::InMemory(bytes)
+    } else {
+        channel.create_output()?;
+        disk::check_last_room(launch, &launch.output, total_bytes)?;
+        let mut file = File::options().write(true).open(&*launch.output)?;
+        file.write_all(&head)?;
+        write_contents(&index, logs, work.as_ref(), &mut file)?;
+        Archive::InFile
+    };
+    Ok((index.exit, archive))
+}
+
+fn write_contents(
+    index: &OutputIndex,
+    logs: &[Log; 2],
+    work: Option<&ConfinedDir>,
+    archive: &mut impl Write,
+) -> io::Result<()> {
+    for log in logs {
+        log.copy_to(archive)?;
     }
+    let Some(work) = work else { return Ok(()) };
     for (name, bytes) in index.files.iter().filter(|(_, bytes)| **bytes > 0) {
-        copy_exact(selection.open(name)?, *bytes, &mut archive)?;
+        if io::copy(&mut work.file(&Path::new(OUT_DIR).join(name))?.take(*bytes), archive)? < *bytes {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
     }
-    Ok(selection.index.exit)
-}
-
-fn copy_exact(source: File, bytes: u64, archive: &mut File) -> io::Result<()> {
-    if io::copy(&mut source.take(bytes), archive)? < bytes { Err(ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
-}
-
-fn metadata(path: &Path) -> io::Result<Option<Metadata>> {
-    match path.symlink_metadata() {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        metadata => metadata.map(Some),
-    }
+    Ok(())
 }
 
 fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
@@ -74,7 +98,6 @@ fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
 
 /// The files that go into the archive, and the room that remains.
 struct Selection {
-    work: ConfinedDir,
     index: OutputIndex,
     bytes_left: u64,
     hole_bytes_left: u64,
@@ -82,9 +105,9 @@ struct Selection {
 }
 
 impl Selection {
-    fn walk(&mut self) -> io::Result<()> {
+    fn walk(&mut self, work: &ConfinedDir) -> io::Result<()> {
         let mut pending = Vec::new();
-        match self.work.force_entry(Path::new(OUT_DIR)) {
+        match work.force_entry(Path::new(OUT_DIR)) {
             Ok(Entry::Directory(_)) => pending.push(PathBuf::new()),
             Err(error) if error.is_not_found() => {}
             Err(ConfinedError::Io(error)) => return Err(error),
@@ -92,7 +115,7 @@ impl Selection {
         }
         // Paths wait here instead of open directories, which could use up the file descriptors.
         while let Some(parent) = pending.pop() {
-            let dir = self.work.directory(&Path::new(OUT_DIR).join(&parent))?;
+            let dir = work.directory(&Path::new(OUT_DIR).join(&parent))?;
             for child in dir.names()? {
                 let child = child?;
                 let path = parent.join(&child);
@@ -142,10 +165,6 @@ impl Selection {
             self.index.executables.extend(is_executable.then(|| name.to_owned()));
         }
         Ok(())
-    }
-
-    fn open(&self, name: &str) -> io::Result<File> {
-        Ok(self.work.file(&Path::new(OUT_DIR).join(name))?)
     }
 
     fn reject(&mut self, path: &Path, reason: &str) {

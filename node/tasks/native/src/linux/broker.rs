@@ -4,11 +4,12 @@
 //! argument and makes the call itself. It lets a call continue only if Landlock still checks that call, or if the
 //! decision rests on registers alone.
 //!
-//! It also gives a job without namespaces a private `/dev/shm`, which Python's `multiprocessing` needs.
+//! It also gives a job without namespaces a private `/dev/shm`, which Python's `multiprocessing` needs. It
+//! creates a job's memfds, so that they can be measured wherever the job keeps them.
 #![expect(clippy::disallowed_methods, reason = "the helper has no supervisor, and a panic affects only its part")]
 
 use std::ffi::OsStr;
-use std::net::IpAddr;
+use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -17,8 +18,10 @@ use std::{fs, io, thread};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
+use rustix::process::Pid;
 
 use super::caller::Caller;
+use super::memory::Memfds;
 use super::seccomp::{Filter, SIGNAL_CALLS, SYS_FCHMODAT2};
 use super::sys::{self, Listener};
 use super::{network, processes};
@@ -34,11 +37,15 @@ pub(super) struct Broker {
     /// The directory that stands in for `/dev/shm`. Only the broker can create entries there.
     pub(super) shared_memory: PathBuf,
     pub(super) access: Access,
+    /// The ancestor of all the job's processes.
+    pub(super) init: Pid,
+    pub(super) memfds: Memfds,
 }
 
 enum Verdict {
     Done,
-    Opened(OwnedFd),
+    /// A new descriptor, and its `O_CLOEXEC` flag.
+    Opened(OwnedFd, libc::c_int),
     Continue,
     /// Another thread will answer.
     Deferred,
@@ -48,16 +55,25 @@ enum Verdict {
 pub(super) fn can_connect() -> bool {
     // A filter applies to one thread, so a temporary thread can try it.
     let trial = thread::Builder::new().spawn(|| {
-        sys::install_filter(&Filter::for_shared_network()?.0)?;
+        sys::install_filter(&Filter::for_broker_trial()?.0)?;
         Caller { thread: std::process::id() }.duplicate(libc::STDIN_FILENO)
     });
     trial.is_ok_and(|trial| matches!(trial.join(), Ok(Ok(_))))
 }
 
 impl Broker {
-    /// Answers calls on a new thread until the job's last process is gone. Without that thread, the calls fail.
-    pub(super) fn start(self) -> io::Result<()> {
-        thread::Builder::new().spawn(move || Arc::new(self).serve()).map(drop)
+    /// Answers calls on a new thread until the sandbox's last process is gone. Without that thread, the calls fail.
+    pub(super) fn start(self) -> io::Result<Arc<Self>> {
+        let broker = Arc::new(self);
+        let served = Arc::clone(&broker);
+        thread::Builder::new().spawn(move || served.serve())?;
+        Ok(broker)
+    }
+
+    /// Returns whether a thread is still connecting one of the job's sockets.
+    pub(super) fn is_connecting(self: &Arc<Self>) -> bool {
+        // The helper has one reference, and the thread that answers calls has another.
+        Arc::strong_count(self) > 2
     }
 
     fn serve(self: Arc<Self>) -> io::Result<()> {
@@ -70,7 +86,7 @@ impl Broker {
     fn answer(&self, id: u64, verdict: io::Result<Verdict>) {
         let answered = verdict.and_then(|verdict| match verdict {
             Verdict::Done => self.listener.respond(id, 0, 0),
-            Verdict::Opened(file) => self.listener.respond_with(id, &file),
+            Verdict::Opened(file, flags) => self.listener.respond_with(id, &file, flags),
             Verdict::Continue => self.listener.respond(id, 0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
             Verdict::Deferred => Ok(()),
         });
@@ -95,6 +111,11 @@ impl Broker {
         };
         match libc::c_long::from(call.data.nr) {
             libc::SYS_connect => self.connect(call.id, caller, descriptor, second, third as u32),
+            libc::SYS_listen => self.listen(caller.duplicate(descriptor)?, second as libc::c_int),
+            libc::SYS_memfd_create => {
+                let flags = if second as u32 & libc::MFD_CLOEXEC == 0 { 0 } else { libc::O_CLOEXEC };
+                Ok(Verdict::Opened(self.memfds.create(second as u32)?, flags))
+            }
             libc::SYS_fchmod => change_mode(&own(descriptor, 0, 0)?, second),
             libc::SYS_fchmodat => change_mode(&own(descriptor, second, 0)?, third),
             SYS_FCHMODAT2 => change_mode(&own(descriptor, second, fourth)?, third),
@@ -108,7 +129,7 @@ impl Broker {
             libc::SYS_link => link_shared(shared(first).zip(shared(second))),
             #[cfg(target_arch = "x86_64")]
             libc::SYS_unlink => unlink_shared(shared(first)),
-            number if SIGNAL_CALLS.contains(&number) => check_signal(first as i32),
+            number if SIGNAL_CALLS.contains(&number) => check_signal(self.init, first as i32),
             _ => Err(Errno::NOSYS.into()),
         }
     }
@@ -116,6 +137,25 @@ impl Broker {
     fn check_own(&self, file: OwnedFd) -> io::Result<OwnedFd> {
         let path = fs::read_link(sys::path_of(&file))?;
         if self.own_dirs.iter().any(|dir| path.starts_with(dir)) { Ok(file) } else { Err(Errno::ACCESS.into()) }
+    }
+
+    fn listen(&self, socket: OwnedFd, backlog: libc::c_int) -> io::Result<Verdict> {
+        let copy = TcpStream::from(socket.try_clone()?);
+        // A Unix socket has no port.
+        let port = || copy.local_addr().map_or(0, |address| address.port());
+        let check =
+            |port| if port == 0 { Ok(()) } else { network::check_listening_port(&self.access, self.init, port) };
+        let checked_port = port();
+        check(checked_port)?;
+        sys::listen(&socket, backlog)?;
+        // Another thread of the job may have bound the socket meanwhile.
+        if port() != checked_port
+            && let Err(error) = check(port())
+        {
+            copy.shutdown(Shutdown::Both)?;
+            return Err(error);
+        }
+        Ok(Verdict::Done)
     }
 
     fn connect(
@@ -175,7 +215,7 @@ impl Broker {
         let port = u16::from_be_bytes(bytes_at(address, 2)?);
         // Programs connect UDP sockets to find routes. Denying that would gain nothing, because `sendto` is open.
         if sys::socket_type(socket)? != libc::SOCK_DGRAM {
-            network::check_destination(&self.access, host, port)?;
+            network::check_destination(&self.access, self.init, host, port)?;
         }
         Ok(None)
     }
@@ -209,7 +249,7 @@ fn open_shared(path: Option<PathBuf>, flags: u64) -> io::Result<Verdict> {
     let Some(path) = path else { return Ok(Verdict::Continue) };
     let creation = OFlags::from_bits_retain(flags as u32) & (OFlags::CREATE | OFlags::EXCL | OFlags::TRUNC);
     let flags = creation | OFlags::RDWR | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    Ok(Verdict::Opened(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?))
+    Ok(Verdict::Opened(rustix::fs::open(path, flags, Mode::RUSR | Mode::WUSR)?, libc::O_CLOEXEC))
 }
 
 fn link_shared(paths: Option<(PathBuf, PathBuf)>) -> io::Result<Verdict> {
@@ -221,12 +261,12 @@ fn unlink_shared(path: Option<PathBuf>) -> io::Result<Verdict> {
 }
 
 /// Allows a signal to the job's own processes and groups. `target` is the first argument of `kill`.
-fn check_signal(target: i32) -> io::Result<Verdict> {
+fn check_signal(init: Pid, target: i32) -> io::Result<Verdict> {
     let is_own = match target {
         // The filter keeps the job out of the helper's group.
         0 => true,
-        1.. => processes::is_descendant(target),
-        _ => processes::list().iter().any(|process| -process.group == target),
+        1.. => processes::descends_from(target, init),
+        _ => processes::list(init).iter().any(|process| -process.group == target),
     };
     if is_own { Ok(Verdict::Continue) } else { Err(Errno::SRCH.into()) }
 }

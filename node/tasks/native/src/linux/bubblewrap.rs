@@ -1,23 +1,25 @@
 //! Confinement with bubblewrap: new namespaces of every kind, and a root directory that holds only what is exposed.
+//!
+//! `bwrap` only builds the namespaces, because some distributions allow no other program to create a user namespace.
+//! The helper then forks the sandbox's init process into them, and `bwrap` exits. So the node's binary and its
+//! libraries never have to be visible inside.
 
-use std::collections::BTreeMap;
-use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{self, ErrorKind, Seek as _};
-use std::os::fd::AsRawFd as _;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Read as _};
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
-use mesh30k_types::output::Exit;
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, move_into_link_name_space, set_capabilities};
 
 use super::exposure::{Exposure, Rule};
-use super::inputs::SharedFile;
-use super::seccomp::Filter;
 use super::user::UserSwitch;
-use crate::part_dir::PartDir;
+use super::{processes, sys};
+use crate::part_dir::{LOWER, OVERLAY_WORK, PartDir, WORK};
 use crate::protocol::Launch;
 use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 
@@ -25,16 +27,20 @@ pub(super) const WORK_DIR: &str = "/job";
 pub(super) const TEMP_DIR: &str = "/tmp";
 /// A job with its own user appears as `nobody`, whom `/etc/passwd` knows.
 const NOBODY: &str = "65534";
+const DEVICES: [&str; 6] = ["/dev/null", "/dev/zero", "/dev/full", "/dev/random", "/dev/urandom", "/dev/tty"];
+const DEVICE_LINKS: [(&str, &str); 5] = [
+    ("/dev/fd", "/proc/self/fd"),
+    ("/dev/stdin", "/proc/self/fd/0"),
+    ("/dev/stdout", "/proc/self/fd/1"),
+    ("/dev/stderr", "/proc/self/fd/2"),
+    ("/dev/ptmx", "pts/ptmx"),
+];
+/// Says that the namespaces are complete, and keeps them alive until its stdin closes.
+const PLACEHOLDER: [&str; 3] = ["/bin/sh", "-c", "echo; read -r line"];
+const PROC_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NOEXEC;
 
-/// The files through which we talk to one `bwrap` process. It closes them before it starts the program.
-pub(super) struct Bubblewrap {
-    /// Options in a file keep the job's variables out of `bwrap`'s command line and away from its dynamic linker.
-    options: File,
-    _filter: File,
-    /// `bwrap` reads one byte from this once it has built the sandbox.
-    gate: File,
-    status: File,
-}
+/// A `bwrap` process whose namespaces wait for the init process. Dropping it ends that process.
+pub(super) struct Bubblewrap(Child);
 
 #[derive(Default)]
 struct Options(Vec<u8>);
@@ -47,13 +53,7 @@ impl Options {
         }
     }
 
-    fn add_mounts(
-        &mut self,
-        launch: &Launch,
-        exposure: &Exposure,
-        shared_files: &[SharedFile<'_>],
-        mut switch: Option<&mut UserSwitch>,
-    ) {
+    fn add_mounts(&mut self, launch: &Launch, exposure: &Exposure, mut switch: Option<&mut UserSwitch>) {
         let mut source = |path: &Path| match &mut switch {
             Some(switch) if !SYSTEM_DIRS.map(Path::new).contains(&path) => switch.stage(path),
             _ => path.to_owned(),
@@ -61,7 +61,15 @@ impl Options {
         let dir = PartDir(source(&launch.dir));
         self.add("--bind", &[&dir.temp(), &TEMP_DIR]);
         self.add("--symlink", &[&TEMP_DIR, &"/var/tmp"]);
-        self.add("--dev", &[&"/dev"]);
+        // With `--dev`, `bwrap` would nest two user namespaces, and init could not mount in the job's own.
+        self.add("--tmpfs", &[&"/dev"]);
+        for device in DEVICES {
+            self.add("--dev-bind-try", &[&device, &device]);
+        }
+        for (link, target) in DEVICE_LINKS {
+            self.add("--symlink", &[&target, &link]);
+        }
+        self.add("--dir", &[&"/dev/pts"]);
         self.add("--bind", &[&dir.shared_memory(), &"/dev/shm"]);
         for device in &launch.access.devices {
             self.add("--dev-bind", &[&device.0, &device.0]);
@@ -80,10 +88,8 @@ impl Options {
             }
         }
         self.add("--proc", &[&"/proc"]);
-        self.add("--bind", &[&dir.work(), &WORK_DIR]);
-        for file in shared_files {
-            self.add("--ro-bind", &[&source(file.source), &Path::new(WORK_DIR).join(file.name)]);
-        }
+        // Init covers this with the working directory.
+        self.add("--bind", &[&dir.0, &WORK_DIR]);
         // A writable tmpfs would hold memory that we do not measure.
         for path in in_memory {
             self.add("--remount-ro", &[&path]);
@@ -92,19 +98,11 @@ impl Options {
 }
 
 impl Bubblewrap {
-    pub(super) fn new(
-        launch: &Launch,
-        env: &BTreeMap<&str, OsString>,
-        exposure: &Exposure,
-        shared_files: &[SharedFile<'_>],
-        switch: Option<&mut UserSwitch>,
-    ) -> io::Result<Self> {
-        let filter = inheritable(&Filter::inside_bubblewrap()?.to_bytes())?;
-        let gate = inheritable(&[0])?;
-        let status = inheritable(&[])?;
+    /// Starts `bwrap`, and waits until it has built the namespaces.
+    pub(super) fn start(launch: &Launch, exposure: &Exposure) -> io::Result<Self> {
+        let mut switch = UserSwitch::of(launch);
         let mut options = Options::default();
-        // The helper's session has no terminal. With `--new-session`, the job would leave its low-priority autogroup.
-        for flag in ["--unshare-all", "--unshare-user", "--die-with-parent"] {
+        for flag in ["--unshare-all", "--unshare-user", "--die-with-parent", "--as-pid-1"] {
             options.add(flag, &[]);
         }
         options.add("--cap-drop", &[&"ALL"]);
@@ -115,46 +113,114 @@ impl Bubblewrap {
             options.add("--uid", &[&NOBODY]);
             options.add("--gid", &[&NOBODY]);
         }
-        for (name, file) in [("--seccomp", &filter), ("--block-fd", &gate), ("--json-status-fd", &status)] {
-            options.add(name, &[&file.as_raw_fd().to_string()]);
-        }
-        options.add_mounts(launch, exposure, shared_files, switch);
-        options.add("--chdir", &[&launch.work_dir.as_deref().unwrap_or(Path::new(WORK_DIR))]);
-        for (name, value) in env {
-            options.add("--setenv", &[name, value]);
-        }
-        Ok(Self { options: inheritable(&options.0)?, _filter: filter, gate, status })
-    }
+        options.add_mounts(launch, exposure, switch.as_mut());
+        let file = File::from(memfd_create(c"bwrap", MemfdFlags::empty())?);
+        file.write_all_at(&options.0, 0)?;
 
-    pub(super) fn command(&self, args: &[String]) -> io::Result<Command> {
         let inherited = std::env::var("PATH");
         let search_paths = [STANDARD_PATH].into_iter().chain(inherited.as_deref());
         let program = search_paths.flat_map(|dirs| view::executables("bwrap", dirs)).find(|path| path.is_absolute());
         let program = program.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "bwrap is not installed"))?;
         let mut command = Command::new(program);
-        command.env_clear().current_dir("/");
-        command.arg("--args").arg(self.options.as_raw_fd().to_string()).arg("--").args(args);
-        Ok(command)
+        command.env_clear().current_dir("/").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.arg("--args").arg(file.as_raw_fd().to_string()).arg("--").args(PLACEHOLDER);
+        if let Some(switch) = switch {
+            sys::before_exec(&mut command, move || switch.apply());
+        }
+        let mut child = command.spawn()?;
+        if child.stdout.as_mut().ok_or(ErrorKind::BrokenPipe)?.read(&mut [0])? > 0 {
+            return Ok(Self(child));
+        }
+        // A security module can deny `bwrap` even the error message.
+        let output = child.wait_with_output()?;
+        Err(io::Error::other(match String::from_utf8_lossy(&output.stderr).trim() {
+            "" => format!("bwrap ended with {}", output.status),
+            message => message.to_owned(),
+        }))
     }
 
-    /// Translates the exit code of `bwrap` into the program's exit. Returns `None` if it could not build the sandbox.
-    pub(super) fn exit(mut self, code: u8) -> io::Result<Option<Exit>> {
-        if self.gate.stream_position()? == 0 {
-            return Ok(None);
+    /// Runs in the helper's child. Enters the namespaces, and returns in the first process of a new PID namespace.
+    pub(super) fn enter(&self, launch: &Launch) -> io::Result<()> {
+        UserSwitch::of(launch).iter().try_for_each(UserSwitch::change_user)?;
+        let placeholder = processes::children(self.0.id().cast_signed()).pop().ok_or(ErrorKind::NotFound)?;
+        let kinds = ["user", "mnt", "ipc", "uts"].into_iter().chain((!launch.access.has_network).then_some("net"));
+        let namespaces = kinds.map(|kind| File::open(format!("/proc/{placeholder}/ns/{kind}")));
+        for namespace in namespaces.collect::<io::Result<Vec<_>>>()? {
+            move_into_link_name_space(namespace.as_fd(), None)?;
         }
-        self.status.rewind()?;
-        let has_started = io::read_to_string(self.status)?.contains("\"exit-code\"");
-        Ok(Some(match code {
-            _ if !has_started => Exit::Code(126),
-            // Like a shell, `bwrap` reports a signal as 128 plus its number.
-            129..=159 => Exit::Signal(code - 128),
-            _ => Exit::Code(code),
-        }))
+        // A kernel without cgroup namespaces only shows the job the name of its cgroup.
+        drop(sys::unshare(libc::CLONE_NEWCGROUP));
+        sys::unshare(libc::CLONE_NEWPID)?;
+        if sys::fork()?.is_some() {
+            sys::exit(0);
+        }
+        mount_kernel_files(!launch.access.devices.is_empty())?;
+        // Only init's working directory still leads to the covered directory, which has the layers of the overlay.
+        std::env::set_current_dir(WORK_DIR)?;
+        sys::mount(WORK, WORK_DIR, c"", libc::MS_BIND, "")?;
+        sys::drop_bounding_set()?;
+        enable_capabilities(false)
     }
 }
 
-fn inheritable(content: &[u8]) -> io::Result<File> {
-    let file = File::from(memfd_create(c"bwrap", MemfdFlags::empty())?);
-    file.write_all_at(content, 0)?;
-    Ok(file)
+impl Drop for Bubblewrap {
+    fn drop(&mut self) {
+        // This closes its stdin first. If it fails, the process is reaped with the sandbox.
+        drop(self.0.wait());
+    }
+}
+
+fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
+    let terminals = libc::MS_NOSUID | libc::MS_NOEXEC | libc::MS_RDONLY;
+    sys::mount("devpts", "/dev/pts", c"devpts", terminals, "newinstance,ptmxmode=0666,mode=620")?;
+    if !has_gpus {
+        // A job could otherwise lower its OOM score.
+        return sys::mount("proc", "/proc", c"proc", PROC_FLAGS | libc::MS_RDONLY, "");
+    }
+    // CUDA does not start unless it can write the names of its threads.
+    sys::mount("proc", "/proc", c"proc", PROC_FLAGS, "")?;
+    sys::mount("/proc/sys", "/proc/sys", c"", libc::MS_BIND, "")?;
+    sys::mount("none", "/proc/sys", c"", PROC_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY, "")
+}
+
+/// Init keeps its capabilities in the sandbox's user namespace, but uses them only for the overlay.
+///
+/// They also protect it: a process cannot inspect or reschedule one that has more capabilities.
+fn enable_capabilities(are_enabled: bool) -> io::Result<()> {
+    let sets = capabilities(None)?;
+    let effective = if are_enabled { sets.permitted } else { CapabilitySet::empty() };
+    Ok(set_capabilities(None, CapabilitySets { effective, ..sets })?)
+}
+
+fn with_capabilities(action: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    enable_capabilities(true)?;
+    let result = action();
+    enable_capabilities(false).and(result)
+}
+
+/// Runs in init. Shows the large inputs in the working directory, and copies one there when the job changes it.
+pub(super) fn mount_overlay() -> io::Result<()> {
+    // Without `volatile`, unmounting would sync the host's whole file system.
+    let options =
+        format!("lowerdir={LOWER},upperdir={WORK},workdir={OVERLAY_WORK},userxattr,volatile,index=off,xino=off");
+    with_capabilities(|| sys::mount("overlay", WORK_DIR, c"overlay", libc::MS_NOSUID | libc::MS_NODEV, &options))
+}
+
+pub(super) fn unmount_overlay() -> io::Result<()> {
+    with_capabilities(|| sys::unmount(WORK_DIR))
+}
+
+/// Runs in init. Returns whether its network namespace has sockets that could occupy an address of the next part.
+///
+/// TCP sockets linger after their process, and so do Unix sockets that wait in each other's queues.
+pub(super) fn has_lingering_sockets() -> io::Result<bool> {
+    let mut counts = fs::read_to_string("/proc/self/net/sockstat")?;
+    if counts.starts_with("sockets: used 0\n") && counts.contains(" tw 0 ") {
+        return Ok(false);
+    }
+    // A netlink socket is freed a few milliseconds after its last use, but has no address.
+    counts.extend(processes::read("/proc/self/net/sockstat6"));
+    let has_tcp = ["TCP: inuse", "TCP6: inuse"].iter().any(|label| processes::field(&counts, label) > Some(0));
+    let has_unix = fs::read_to_string("/proc/self/net/unix")?.lines().nth(1).is_some();
+    Ok(has_tcp || has_unix || !counts.contains(" tw 0 "))
 }

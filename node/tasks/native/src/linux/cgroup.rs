@@ -43,7 +43,7 @@ fn enable_controllers(dir: &Path, leaf: &Path) -> io::Result<()> {
     fs::write(dir.join("cgroup.subtree_control"), "+memory +pids")
 }
 
-/// The cgroup of one part.
+/// The cgroup of one sandbox. It holds the init process too, because moving a process can take milliseconds.
 pub(super) struct Cgroup(PathBuf);
 
 impl Cgroup {
@@ -77,7 +77,7 @@ impl Cgroup {
 
 impl Drop for Cgroup {
     fn drop(&mut self) {
-        // If this fails, the helper's next part removes the cgroup, or systemd does.
+        // If this fails, the helper's next sandbox removes the cgroup, or systemd does.
         drop(fs::remove_dir(&self.0));
     }
 }

@@ -1,40 +1,83 @@
 //! The helper's end of the pipes to the node. It has no buffer, so `poll` tells whether a request is waiting.
 
 use std::fs::File;
-use std::io::{self, ErrorKind, Read as _, Write as _};
-use std::os::fd::AsFd;
+use std::io::{self, ErrorKind, Read, Write as _};
+use std::os::fd::AsFd as _;
+use std::time::Duration;
 
+use borsh::BorshDeserialize;
+use mesh30k_ledger::types::Hash;
+use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_types::failure::Failure;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-use crate::protocol::{Reply, Request, frame};
+use super::sys;
+use crate::protocol::{Reply, Request, SentTree, frame};
 
 pub(super) struct Channel {
     pub(super) requests: File,
     replies: File,
+    pub(super) wanted: Wanted,
+}
+
+/// What the node has requested for the current part.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Wanted {
+    pub(super) is_suspended: bool,
+    pub(super) is_stopped: bool,
+    pub(super) start_at: Option<BootTimeUs>,
 }
 
 impl Channel {
     pub(super) fn open() -> io::Result<Self> {
         let requests = io::stdin().as_fd().try_clone_to_owned()?.into();
         let replies = io::stdout().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { requests, replies })
+        Ok(Self { requests, replies, wanted: Wanted::default() })
     }
 
     /// Waits for a request. Returns `None` once the node has closed the pipe.
     pub(super) fn receive(&self) -> io::Result<Option<Request>> {
-        match self.read_frame() {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
-            bytes => borsh::from_slice(&bytes?).map(Some),
+        read_frame(&self.requests)
+    }
+
+    pub(super) fn start_part(&mut self) {
+        self.wanted = Wanted::default();
+    }
+
+    /// Records the requests that are waiting. Fails if the node has cancelled the part.
+    pub(super) fn update(&mut self) -> Result<(), Failure> {
+        while sys::is_readable(&self.requests, Duration::ZERO)? {
+            self.wait()?;
+        }
+        Ok(())
+    }
+
+    /// Waits for a request. Records it in [`Self::wanted`], or returns it if it is an answer.
+    pub(super) fn wait(&mut self) -> Result<Option<Request>, Failure> {
+        match self.receive()?.ok_or_else(cancelled)? {
+            Request::Suspend(is_suspended) => self.wanted.is_suspended = is_suspended,
+            Request::StartAt { boot_us } => self.wanted.start_at = Some(BootTimeUs(boot_us)),
+            Request::Stop { is_suspended } => self.wanted = Wanted { is_suspended, is_stopped: true, ..self.wanted },
+            answer => return Ok(Some(answer)),
+        }
+        Ok(None)
+    }
+
+    pub(super) fn fetch_tree(&mut self, hash: Hash) -> Result<SentTree, Failure> {
+        self.send(&Reply::NeedsTree(hash))?;
+        loop {
+            if let Some(Request::Tree(tree)) = self.wait()? {
+                return tree;
+            }
         }
     }
 
-    fn read_frame(&self) -> io::Result<Vec<u8>> {
-        let mut length = [0; 4];
-        (&self.requests).read_exact(&mut length)?;
-        let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
-        (&self.requests).read_exact(&mut bytes)?;
-        Ok(bytes)
+    pub(super) fn create_output(&mut self) -> Result<(), Failure> {
+        self.send(&Reply::NeedsOutput)?;
+        loop {
+            if let Some(Request::OutputCreated(created)) = self.wait()? {
+                return created;
+            }
+        }
     }
 
     /// Sends a reply. If the node is gone, the next [`Self::receive`] reports that.
@@ -44,16 +87,22 @@ impl Channel {
             sent => sent,
         }
     }
-
-    pub(super) fn is_closed(&self) -> io::Result<bool> {
-        is_ready(&self.requests, PollFlags::HUP)
-    }
 }
 
-pub(super) fn cancelled() -> Failure {
+fn cancelled() -> Failure {
     Failure::unavailable("the part was cancelled")
 }
 
-pub(super) fn is_ready(file: &impl AsFd, events: PollFlags) -> io::Result<bool> {
-    Ok(poll(&mut [PollFd::new(file, events)], Some(&Timespec::default()))? > 0)
+/// Waits for a message. Returns `None` once the other side has closed its end.
+pub(super) fn read_frame<T: BorshDeserialize>(mut source: impl Read) -> io::Result<Option<T>> {
+    let mut read = || {
+        let mut length = [0; 4];
+        source.read_exact(&mut length)?;
+        let mut bytes = vec![0; u32::from_le_bytes(length) as usize];
+        source.read_exact(&mut bytes).map(|()| bytes)
+    };
+    match read() {
+        Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => Ok(None),
+        bytes => borsh::from_slice(&bytes?).map(Some),
+    }
 }

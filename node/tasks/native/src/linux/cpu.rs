@@ -9,6 +9,8 @@ use super::{processes, sys};
 
 /// The entries of a core's directory that its first, second, third and fourth part lock. Any would do.
 const LOCK_FILES: [&str; 4] = [".", "uevent", "topology", "topology/core_id"];
+/// The kernel kills jobs first if the machine runs out of memory.
+const OOM_SCORE: &str = "1000";
 
 /// The cores of one part. Dropping it frees them.
 pub(super) struct Cores {
@@ -49,11 +51,16 @@ impl Cores {
 /// Makes the calling process yield CPU and memory to its helper and to the node. Runs in the child.
 pub(super) fn lower_priority(is_foreign: bool) -> io::Result<()> {
     // Some container runtimes refuse these two settings. The job is still confined without them.
-    drop(fs::write("/proc/self/oom_score_adj", "1000"));
+    drop(fs::write("/proc/self/oom_score_adj", OOM_SCORE));
     if is_foreign {
         drop(sys::schedule_when_idle());
     }
     Ok(rustix::process::setpriority_process(None, 19)?)
+}
+
+/// Undoes a change of a process's OOM score. The kernel lets every process return to the score of its ancestors.
+pub(super) fn restore_oom_score(pid: i32) {
+    drop(fs::write(format!("/proc/{pid}/oom_score_adj"), OOM_SCORE));
 }
 
 /// Gives a session the lowest priority. With autogroups, a process's niceness counts only within its session.

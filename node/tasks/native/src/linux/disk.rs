@@ -1,102 +1,210 @@
 //! Measures what a part has written, and keeps a reserve free on the node's disk.
 
 use std::collections::BTreeSet;
-use std::fs::{self, Metadata};
+use std::fs::{self, File, Metadata};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use mesh30k_types::failure::Failure;
-use rustix::fs::{Mode, OFlags};
+use rustix::fs::{CWD, Mode, OFlags};
 
 use super::sys;
-use crate::part_dir::PartDir;
 use crate::protocol::Launch;
 
 /// The reserve is this large, or [`RESERVE_PERCENT`] of a small disk. The node's own reserve always stays free.
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const RESERVE_PERCENT: u64 = 5;
 const RESERVE_INODES: u64 = 4_096;
+/// With less than this, a write may have failed for lack of space.
+const EXHAUSTED_BYTES: u64 = 64 << 10;
+const EXHAUSTED_INODES: u64 = 16;
+/// What each file and directory costs on the disk, besides its content.
+const ENTRY_BYTES: u64 = 4_096;
+/// The length of each resource's range of locks in a [`Ranking`].
+const RANKS: i64 = 1 << 61;
+
+#[derive(Clone, Copy)]
+pub(super) enum Resource {
+    Space,
+    Inodes,
+}
+
+/// A resource of which the disk has less than its reserve.
+pub(super) struct Shortage {
+    pub(super) resource: Resource,
+    pub(super) level: Level,
+    pub(super) failure: Failure,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Level {
+    /// At least half of the reserve is free.
+    Low,
+    Critical,
+    Exhausted,
+}
 
 /// Fails unless the disk of `path` can take `bytes` more and keep its reserve.
 pub(super) fn check_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(), Failure> {
-    check(launch, path, bytes, 100)
+    shortage(launch, path, bytes)?.map_or(Ok(()), |shortage| Err(shortage.failure))
 }
 
 /// Like [`check_room`], but for work that is not the cause of a full disk. It may use half of the reserve.
 pub(super) fn check_last_room(launch: &Launch, path: &Path, bytes: u64) -> Result<(), Failure> {
-    check(launch, path, bytes, 50)
+    let critical = shortage(launch, path, bytes)?.filter(|shortage| shortage.level > Level::Low);
+    critical.map_or(Ok(()), |shortage| Err(shortage.failure))
 }
 
-fn check(launch: &Launch, path: &Path, bytes: u64, kept_percent: u64) -> Result<(), Failure> {
-    let disk = rustix::fs::statvfs(path).map_err(io::Error::from)?;
-    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
-    let reserve_bytes = RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
-    let kept_bytes = launch.limits.disk_reserve_bytes.max(reserve_bytes * kept_percent / 100);
-    let needed_bytes = bytes.saturating_add(kept_bytes);
-    if free_bytes < needed_bytes {
-        return Err(Failure::failed(format!(
-            "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} MiB; \
-             free some space there, or write less",
-            free_bytes >> 20,
-            needed_bytes.div_ceil(1 << 20)
-        )));
-    }
+/// Returns what the disk of `path` lacks to take `bytes` more and keep its reserve.
+pub(super) fn shortage(launch: &Launch, path: &Path, bytes: u64) -> io::Result<Option<Shortage>> {
+    let disk = rustix::fs::statvfs(path)?;
     // A file system without a fixed number of inodes reports none.
     if disk.f_files > 0 && disk.f_favail < RESERVE_INODES {
-        return Err(Failure::failed(format!("the host's disk has only {} free inodes; delete files", disk.f_favail)));
+        let level = if disk.f_favail < EXHAUSTED_INODES { Level::Exhausted } else { Level::Critical };
+        let failure = Failure::failed(format!("the host's disk has only {} free inodes; delete files", disk.f_favail));
+        return Ok(Some(Shortage { resource: Resource::Inodes, level, failure }));
     }
-    Ok(())
+    let free_bytes = disk.f_bavail.saturating_mul(disk.f_frsize);
+    let reserve_bytes = RESERVE_BYTES_MAX.min(disk.f_blocks.saturating_mul(disk.f_frsize) / 100 * RESERVE_PERCENT);
+    let needed_bytes = |reserve_bytes: u64| bytes.saturating_add(reserve_bytes.max(launch.limits.disk_reserve_bytes));
+    let level = match free_bytes {
+        _ if free_bytes >= needed_bytes(reserve_bytes) => return Ok(None),
+        _ if free_bytes >= needed_bytes(reserve_bytes / 2) => Level::Low,
+        EXHAUSTED_BYTES.. => Level::Critical,
+        _ => Level::Exhausted,
+    };
+    let failure = Failure::failed(format!(
+        "the host's disk is full: {} MiB are free, but the part and the node's reserve need {} MiB; \
+         free some space there, or write less",
+        free_bytes >> 20,
+        needed_bytes(reserve_bytes).div_ceil(1 << 20)
+    ));
+    Ok(Some(Shortage { resource: Resource::Space, level, failure }))
 }
 
-/// The growth of the directories to which a part can write.
-pub(super) struct DiskMeter {
-    dirs: Vec<PathBuf>,
-    initial_bytes: u64,
-    /// Whether the directories are on a tmpfs, so that their files use memory.
-    pub(super) is_in_memory: bool,
+/// The size of some files and directories.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Usage {
+    pub(super) bytes: u64,
+    pub(super) entries: u64,
 }
 
-impl DiskMeter {
-    pub(super) fn start(launch: &Launch, dir: &PartDir) -> io::Result<Self> {
-        let mut dirs = vec![dir.work(), dir.temp()];
-        dirs.extend(launch.access.writable.iter().map(|dir| dir.to_path_buf()));
-        let is_in_memory = i128::from(rustix::fs::statfs(&dir.0)?.f_type) == i128::from(libc::TMPFS_MAGIC);
-        Ok(Self { initial_bytes: used_bytes(&dirs), dirs, is_in_memory })
+impl Usage {
+    pub(super) const fn plus(self, other: Self) -> Self {
+        Self { bytes: self.bytes.saturating_add(other.bytes), entries: self.entries.saturating_add(other.entries) }
     }
 
-    pub(super) fn growth_bytes(&self) -> u64 {
-        used_bytes(&self.dirs).saturating_sub(self.initial_bytes)
+    pub(super) const fn minus(self, other: Self) -> Self {
+        Self { bytes: self.bytes.saturating_sub(other.bytes), entries: self.entries.saturating_sub(other.entries) }
+    }
+
+    /// Estimates the space on the disk, where even an empty file costs something.
+    pub(super) const fn allocated_bytes(self) -> u64 {
+        self.bytes.saturating_add(self.entries.saturating_mul(ENTRY_BYTES))
     }
 }
 
-/// Adds up the files below `dirs`. A running job changes them meanwhile, so this skips what it cannot read.
-pub(super) fn used_bytes(dirs: &[PathBuf]) -> u64 {
-    let mut pending: Vec<_> = dirs.iter().filter_map(|dir| dir.canonicalize().ok()).collect();
-    let mut seen = BTreeSet::new();
-    let mut total = 0;
-    while let Some(dir) = pending.pop() {
-        for entry in list(&dir).into_iter().flatten().flatten() {
-            match entry.metadata() {
-                Ok(metadata) if metadata.is_dir() => pending.push(entry.path()),
-                Ok(metadata) if seen.insert(metadata.ino()) => total += stored_bytes(&metadata),
-                _ => {}
-            }
+/// Compares the disk usage of all running parts, so that a shortage ends only the part that uses the most.
+///
+/// A helper publishes a number by locking that many bytes of the directory of all sandboxes. That needs no disk space,
+/// and ends with the helper.
+pub(super) struct Ranking(File);
+
+impl Ranking {
+    pub(super) fn open(sandbox_dir: &Path) -> io::Result<Self> {
+        Ok(Self(File::open(sandbox_dir.parent().ok_or(io::ErrorKind::InvalidInput)?)?))
+    }
+
+    /// Without locks on this file system, every part takes itself for the largest.
+    pub(super) fn publish(&self, usage: Usage) {
+        for resource in [Resource::Space, Resource::Inodes] {
+            let (start, end) = Self::range(resource, usage);
+            drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_RDLCK, start..end));
+            drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_UNLCK, end..start + RANKS));
         }
     }
-    total
+
+    pub(super) fn withdraw(&self) {
+        drop(sys::lock_range(&self.0, libc::F_OFD_SETLK, libc::F_UNLCK, 0..2 * RANKS));
+    }
+
+    /// Returns whether no other part has published more of `resource`.
+    pub(super) fn is_largest(&self, resource: Resource, usage: Usage) -> bool {
+        let (_, end) = Self::range(resource, usage);
+        let conflict = sys::lock_range(&self.0, libc::F_OFD_GETLK, libc::F_WRLCK, end..end + 1);
+        !conflict.is_ok_and(|kind| kind != libc::F_UNLCK)
+    }
+
+    /// The range is never empty, and never fills the resource's whole range.
+    fn range(resource: Resource, usage: Usage) -> (i64, i64) {
+        let (start, amount) = match resource {
+            Resource::Space => (0, usage.allocated_bytes()),
+            Resource::Inodes => (RANKS, usage.entries),
+        };
+        (start, start + 1 + amount.min(RANKS.cast_unsigned() - 2).cast_signed())
+    }
 }
 
-/// Lists a canonical directory. If the job has taken away our permission to do so, this restores it.
-fn list(dir: &Path) -> io::Result<fs::ReadDir> {
-    let handle = rustix::fs::open(dir, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
-    let mode = Mode::from_raw_mode(rustix::fs::fstat(&handle)?.st_mode);
-    let needed = Mode::RUSR | Mode::XUSR;
-    // The job may have replaced a part of the path with a link to one of the owner's directories.
-    if !mode.contains(needed) && fs::read_link(sys::path_of(&handle))? == dir {
-        rustix::fs::chmod(sys::path_of(&handle), mode | needed)?;
+/// A walk over directories that a running job changes meanwhile. It follows descriptors, so no path is too long.
+#[derive(Default)]
+pub(super) struct Walk {
+    pub(super) usage: Usage,
+    /// Set if a directory could not be listed, for example because the job keeps taking away the permission.
+    pub(super) has_gaps: bool,
+    seen: BTreeSet<u64>,
+    /// The directories that remain, each with its parent.
+    pending: Vec<(Option<Rc<OwnedFd>>, PathBuf)>,
+}
+
+impl Walk {
+    /// Adds up `dirs` and everything below them. The job must be unable to replace `dirs` themselves.
+    pub(super) fn of(dirs: &[PathBuf]) -> Self {
+        let mut walk = Self { pending: dirs.iter().map(|dir| (None, dir.clone())).collect(), ..Self::default() };
+        while let Some((parent, name)) = walk.pending.pop() {
+            walk.usage.entries += 1;
+            let listed = walk.list(parent, &name);
+            walk.note(listed);
+        }
+        walk
     }
-    fs::read_dir(dir)
+
+    fn list(&mut self, parent: Option<Rc<OwnedFd>>, name: &Path) -> io::Result<()> {
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let handle = Rc::new(match parent {
+            Some(parent) => rustix::fs::openat(&*parent, name, flags, Mode::empty())?,
+            None => rustix::fs::openat(CWD, name, flags, Mode::empty())?,
+        });
+        let mode = Mode::from_raw_mode(rustix::fs::fstat(&*handle)?.st_mode);
+        let needed = Mode::RUSR | Mode::XUSR;
+        if !mode.contains(needed) {
+            rustix::fs::chmod(sys::path_of(&handle), mode | needed)?;
+        }
+        for entry in fs::read_dir(sys::path_of(&handle))? {
+            let entry = entry?;
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_dir() => {
+                    self.pending.push((Some(Rc::clone(&handle)), entry.file_name().into()))
+                }
+                Ok(metadata) => {
+                    // A further link to a file costs only space in its directory, but that too has to be limited.
+                    let bytes = if self.seen.insert(metadata.ino()) { stored_bytes(&metadata) } else { 0 };
+                    self.usage = self.usage.plus(Usage { bytes, entries: 1 });
+                }
+                Err(error) => self.note(Err(error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// An entry that the job has removed or replaced meanwhile is no gap.
+    fn note(&mut self, result: io::Result<()>) {
+        let is_gone =
+            |error: &io::Error| matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP));
+        self.has_gaps |= result.is_err_and(|error| !is_gone(&error));
+    }
 }
 
 /// Returns the size of a file without its holes.

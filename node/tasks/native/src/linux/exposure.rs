@@ -15,7 +15,7 @@ use crate::view::{SYSTEM_DIRS, is_visible};
 
 /// Where administrators keep secrets among the system's files, and how many levels deep we look for them.
 const SCANNED_DIRS: [(&str, u32); 4] = [("/etc", 8), ("/usr/local/etc", 8), ("/usr/local", 2), ("/opt", 3)];
-const SCAN_LIFETIME: Duration = Duration::from_secs(30);
+pub(super) const SCAN_LIFETIME: Duration = Duration::from_secs(30);
 /// GPU runtimes find their devices here.
 const GPU_DIRS: [&str; 5] = ["/sys/bus", "/sys/class", "/sys/dev", "/sys/devices", "/sys/module"];
 

@@ -1,15 +1,17 @@
 //! The timed start of a held part. The supervisor enforces the part's limits until shortly before T.
+//!
+//! The part waits in the shell of [`mesh30k_platform::launch`], which also describes the messages on their socket.
 
+use std::io::{self, Read as _, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use mesh30k_platform::launch::{BootTimeUs, LaunchError, Launcher, QUIET_TIME, Window};
+use mesh30k_platform::launch::{BootTimeUs, LaunchError, QUIET_TIME, Window};
 use mesh30k_types::failure::Failure;
-use rustix::event::PollFlags;
-use rustix::process::{Pid, Signal};
 
-use super::channel::{self, Channel};
-use super::processes;
+use super::channel::Channel;
+use super::sys;
 use crate::protocol::Reply;
 
 /// From this long before T, the helper only waits. It is longer than the supervisor's tick.
@@ -17,11 +19,8 @@ const COUNTDOWN: Duration = Duration::from_millis(150);
 
 /// A part whose sandbox exists, but whose program has not started.
 pub(super) struct Hold {
-    launcher: Launcher,
-    /// The outer `bwrap` process, if the part has one. Its only child is the sandbox's init process.
-    bubblewrap: Option<Pid>,
+    shell: UnixStream,
     pub(super) is_ready: bool,
-    pub(super) at: Option<BootTimeUs>,
 }
 
 /// The result of [`Hold::advance`].
@@ -34,31 +33,30 @@ pub(super) enum Step {
 }
 
 impl Hold {
-    pub(super) const fn new(launcher: Launcher, bubblewrap: Option<Pid>) -> Self {
-        Self { launcher, bubblewrap, is_ready: false, at: None }
+    pub(super) const fn new(shell: UnixStream) -> Self {
+        Self { shell, is_ready: false }
     }
 
     pub(super) fn events(&self) -> BorrowedFd<'_> {
-        self.launcher.events()
+        self.shell.as_fd()
     }
 
     /// Tells the node once the part is ready. Blocks through the start if T is near.
     pub(super) fn advance(mut self, channel: &Channel) -> Result<Step, Failure> {
-        if channel::is_ready(&self.events(), PollFlags::IN)? {
+        if sys::is_readable(&self.shell, Duration::ZERO)? {
             if self.is_ready {
                 return Err(not_started(&LaunchError::Exited));
             }
-            match self.launcher.wait_ready() {
-                Ok(()) => channel.send(&Reply::Ready)?,
-                Err(LaunchError::Exited) => return Ok(Step::Unusable),
-                Err(error) => return Err(not_started(&error)),
+            if self.has_closed()? {
+                return Ok(Step::Unusable);
             }
+            channel.send(&Reply::Ready)?;
             self.is_ready = true;
         }
-        let Some(at) = self.at.filter(|at| at.remaining() <= COUNTDOWN) else { return Ok(Step::Waiting(self)) };
-        let _paused = self.bubblewrap.map(PausedInit::new);
-        // After the start time, the node sends only suspensions, so any request cancels the start.
-        let started = match self.launcher.start(Window::opening_at(at), channel.requests.as_fd()) {
+        let is_near = |at: &BootTimeUs| self.is_ready && at.remaining() <= COUNTDOWN;
+        let Some(at) = channel.wanted.start_at.filter(is_near) else { return Ok(Step::Waiting(self)) };
+        // After the start time, the node sends only suspensions and stops, so any request cancels the start.
+        let started = match self.start(Window::opening_at(at), channel.requests.as_fd()) {
             Ok(started) => started,
             Err(LaunchError::Exec) => return Ok(Step::Unusable),
             Err(LaunchError::Cancelled) => return Err(suspended()),
@@ -69,26 +67,20 @@ impl Hold {
         channel.send(&Reply::Started { boot_us: started.0 })?;
         Ok(Step::Started(ran))
     }
-}
 
-/// Keeps a sandbox's init process stopped until it is dropped.
-///
-/// Tearing down the namespaces costs as much CPU time as starting a program. Without the pause, a program that exits
-/// at once would delay the other parts that start on its core.
-struct PausedInit {
-    bubblewrap: Pid,
-}
-
-impl PausedInit {
-    fn new(bubblewrap: Pid) -> Self {
-        processes::signal_children(bubblewrap, Signal::STOP);
-        Self { bubblewrap }
+    fn start(&self, window: Window, cancel: BorrowedFd<'_>) -> Result<BootTimeUs, LaunchError> {
+        window.wait(cancel)?;
+        (&self.shell).write_all(b"\n")?;
+        if !sys::is_readable(&self.shell, window.not_after.remaining())? {
+            return Err(LaunchError::Late { late_us: BootTimeUs::now().since_us(window.at) });
+        }
+        let started = BootTimeUs::now();
+        if self.has_closed()? { Ok(started) } else { Err(LaunchError::Exec) }
     }
-}
 
-impl Drop for PausedInit {
-    fn drop(&mut self) {
-        processes::signal_children(self.bubblewrap, Signal::CONT);
+    /// Consumes the shell's next message. Returns `true` if the socket closed instead.
+    fn has_closed(&self) -> io::Result<bool> {
+        Ok((&self.shell).read(&mut [0])? == 0)
     }
 }
 

@@ -1,78 +1,123 @@
-//! Creates a part's directory and fills it with the inputs.
-//!
-//! Inputs are copies, which a job may change, and which cost nothing on a file system with reflinks. Hard links would
-//! let it change the blob store. With bubblewrap, large files are mounted read-only instead.
+//! The inputs of a part: merges its mounts, and fetches their directories from the node when they are needed.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
 use std::path::Path;
 
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::Failure;
+use mesh30k_types::job::Mount;
 
-use super::{disk, user};
-use crate::enforcement::Confinement;
-use crate::part_dir::PartDir;
-use crate::protocol::{Input, Launch};
+use super::channel::Channel;
+use super::disk;
+use crate::protocol::{HostPath, Launch, SentTree};
 
-const SHARED_BYTES_MIN: u64 = 16 << 20;
-/// The time that bubblewrap needs is quadratic in the number of mounts.
-const SHARED_FILES_MAX: usize = 256;
+/// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
+const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
+/// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file does in a listing.
+const MERGED_ENTRY_BYTES: usize = 45;
 
-/// A blob to mount over an empty file in the working directory.
-pub(super) struct SharedFile<'a> {
-    pub(super) source: &'a Path,
-    pub(super) name: &'a str,
+/// The directories that the node has sent for the current part. Their paths are valid only until it ends.
+pub(super) struct Sources<'a> {
+    channel: &'a mut Channel,
+    trees: BTreeMap<Hash, SentTree>,
 }
 
-pub(super) fn prepare<'a>(launch: &'a Launch, dir: &PartDir) -> Result<Vec<SharedFile<'a>>, Failure> {
-    [dir.0.clone(), dir.work(), dir.out(), dir.temp(), dir.shared_memory()].iter().try_for_each(fs::create_dir)?;
-    // The part has written nothing yet, so it may wait for space.
-    disk::check_room(launch, &dir.0, 0).map_err(|full| Failure::unavailable(full.detail))?;
-    if let Some(stdin) = &launch.stdin {
-        copy(launch, stdin, File::create_new(dir.stdin())?, dir)?;
+impl<'a> Sources<'a> {
+    pub(super) const fn new(channel: &'a mut Channel) -> Self {
+        Self { channel, trees: BTreeMap::new() }
     }
-    let work = open_work_dir(dir)?;
-    let mut shared = Vec::new();
-    for (name, input) in &launch.inputs {
-        let path = Path::new(name);
-        let explain = |error: ConfinedError| match io::Error::from(error) {
-            error if error.kind() == ErrorKind::InvalidFilename => {
-                Failure::invalid(format!("cannot create the input {name:?}: {error}"))
+
+    fn tree(&mut self, hash: Hash) -> Result<&SentTree, Failure> {
+        Ok(match self.trees.entry(hash) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(missing) => missing.insert(self.channel.fetch_tree(hash)?),
+        })
+    }
+
+    pub(super) fn listing(&mut self, hash: Hash) -> Result<Tree, Failure> {
+        let listing = Tree::from_bytes(&self.tree(hash)?.listing);
+        listing.map_err(|error| Failure::internal(format!("cannot read the listing of a mount: {error}")))
+    }
+
+    /// Returns where a file of the directory `tree` is stored.
+    pub(super) fn file(&mut self, tree: Hash, content: BlobRef) -> Result<&HostPath, Failure> {
+        let file = self.tree(tree)?.files.get(&content.hash);
+        file.ok_or_else(|| Failure::internal(format!("the input {} was not fetched", content.hash.short())))
+    }
+}
+
+/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty.
+///
+/// Each entry comes with the hash of the directory that has it.
+pub(super) fn merge(
+    mounts: &[Mount],
+    listings: &BTreeMap<Hash, Tree>,
+) -> Result<BTreeMap<String, (TreeEntry, Hash)>, Failure> {
+    let mut entries = BTreeMap::new();
+    let mut bytes = 0;
+    let mut previous = String::new();
+    for mount in mounts {
+        let listing = listings.get(&mount.tree.hash).ok_or_else(|| Failure::internal("a mount was not fetched"))?;
+        for (path, entry) in [("", TreeEntry::Directory)].into_iter().chain(listing.entries()) {
+            let path = format!("{}/{path}", mount.path).trim_matches('/').to_owned();
+            let names = new_parents(&previous, &path).chain([path.as_str()]);
+            bytes += names.map(|name| MERGED_ENTRY_BYTES + name.len()).sum::<usize>();
+            if bytes > MERGED_BYTES_MAX {
+                return Err(Failure::invalid(format!(
+                    "the merged listings of the mounts have at least {bytes} bytes, but the limit is \
+                     {MERGED_BYTES_MAX}; mount fewer files, or use shorter paths"
+                )));
             }
-            error => error.into(),
-        };
-        let Input::File { source, is_executable } = input else {
-            work.create_directory(path).map_err(explain)?;
-            continue;
-        };
-        let mode = if *is_executable { 0o755 } else { 0o644 };
-        let file = work.create_file(path, mode).map_err(explain)?;
-        if !is_executable && shared.len() < SHARED_FILES_MAX && can_share(launch, source)? {
-            shared.push(SharedFile { source, name });
-        } else {
-            copy(launch, source, file, dir)?;
+            previous.clone_from(&path);
+            entries.insert(path, (entry, mount.tree.hash));
         }
     }
-    Ok(shared)
+    entries.retain(|path, _| !path.is_empty() && path.split('/').next() != Some("out"));
+    // This checks that every path stays below the working directory, and that none lies below a file.
+    Tree::new(entries.iter().map(|(path, (entry, _))| (path.clone(), *entry)).collect())
+        .map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
+    Ok(entries)
 }
 
-/// Opens the working directory, in which the requester and its program choose all names.
-pub(super) fn open_work_dir(dir: &PartDir) -> io::Result<ConfinedDir> {
-    Ok(ConfinedDir::open(&dir.work(), Rules { allows_hidden: true, is_durable: false })?)
+/// Copies `source` to a new file. `owner` is the job's user, if that differs from the node's.
+pub(super) fn copy(source: &Path, target: &Path, mode: u32, owner: Option<u32>) -> io::Result<()> {
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(target)?;
+    io::copy(&mut File::open(source)?, &mut file)?;
+    if owner.is_some() { fchown(&file, owner, owner) } else { Ok(()) }
 }
 
-fn can_share(launch: &Launch, source: &Path) -> io::Result<bool> {
-    let metadata = source.metadata()?;
-    Ok(launch.confinement == Confinement::Bubblewrap
-        && metadata.len() >= SHARED_BYTES_MIN
-        && (metadata.mode() & libc::S_IROTH != 0 || user::separate_id(launch).is_none()))
-}
-
-fn copy(launch: &Launch, source: &Path, mut target: File, dir: &PartDir) -> Result<(), Failure> {
-    let mut source = File::open(source)?;
-    disk::check_room(launch, &dir.0, source.metadata()?.len())?;
-    io::copy(&mut source, &mut target)?;
-    Ok(())
+/// Puts a large input into the lower layer of an overlay, where no job can change it.
+///
+/// That is a link to the blob, if the job's user owns it. Otherwise all sandboxes link to one copy, named `shared`.
+pub(super) fn link(
+    launch: &Launch,
+    source: &Path,
+    target: &Path,
+    shared: &Path,
+    owner: Option<u32>,
+) -> Result<(), Failure> {
+    let blob = File::open(source)?;
+    let metadata = blob.metadata()?;
+    let user =
+        owner.map_or_else(|| (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()), |id| (id, id));
+    let is_ordinary = (metadata.uid(), metadata.gid()) == user && metadata.mode() & 0o700 == 0o600;
+    if is_ordinary && fs::hard_link(source, target).is_ok() {
+        return Ok(());
+    }
+    // The other helpers wait for the first copy. Without a lock, each makes its own.
+    drop(blob.lock());
+    match fs::hard_link(shared, target) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            disk::check_room(launch, &launch.dir, metadata.len())?;
+            copy(source, target, 0o644, owner)?;
+            drop(fs::hard_link(target, shared));
+            Ok(())
+        }
+        linked => Ok(linked?),
+    }
 }

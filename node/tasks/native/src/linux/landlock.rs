@@ -17,7 +17,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabiliti
 
 use super::exposure::{Exposure, Rule};
 use super::sys;
-use crate::part_dir::PartDir;
+use crate::part_dir::{PartDir, STDIN};
 use crate::protocol::{Access, Launch};
 
 /// We use the features of this version as far as the kernel has them.
@@ -35,7 +35,7 @@ pub(super) fn can_scope_signals() -> io::Result<bool> {
 pub(super) fn ruleset(launch: &Launch, dir: &PartDir, exposure: &Exposure) -> io::Result<RulesetCreated> {
     let write = AccessFs::from_all(VERSION) & !(AccessFs::MakeBlock | AccessFs::MakeChar);
     let mut ruleset = expose(Ruleset::default(), &launch.access, exposure, write)?;
-    allow(&mut ruleset, &dir.stdin(), AccessFs::from_read(VERSION))?;
+    allow(&mut ruleset, &dir.0.join(STDIN), AccessFs::from_read(VERSION))?;
     allow(&mut ruleset, &dir.work(), write)?;
     allow(&mut ruleset, &dir.temp(), write)?;
     Ok(ruleset)
@@ -89,6 +89,10 @@ pub(super) fn enter(mut ruleset: RulesetCreated, has_gpus: bool) -> io::Result<(
     if ruleset.restrict_self().map_err(io::Error::other)?.ruleset == RulesetStatus::NotEnforced {
         return Err(Errno::NOSYS.into());
     }
+    drop_capabilities()
+}
+
+pub(super) fn drop_capabilities() -> io::Result<()> {
     // A hardened systemd unit may forbid `capset`.
     if capabilities(None)?.permitted.is_empty() {
         return Ok(());

@@ -1,11 +1,19 @@
 //! Measures the memory of a part by polling `/proc`. The page cache does not count, because the kernel can reclaim it.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
+use std::path::PathBuf;
+use std::{fs, io};
 
-use super::disk;
+use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, Mode, OFlags};
+use rustix::io::Errno;
+
 use super::processes::{self, Process};
+use super::{disk, sys};
+
+const MEMFDS_MAX: usize = 1_024;
 
 /// The memory that processes have mapped.
 #[derive(Clone, Copy, Default)]
@@ -53,19 +61,51 @@ impl Mapped {
     }
 }
 
+/// The memfds of a part. A job could hide one in a socket or in a mapping, so the helper has a descriptor for each.
+#[derive(Default)]
+pub(super) struct Memfds(Mutex<Vec<OwnedFd>>);
+
+impl Memfds {
+    pub(super) fn create(&self, flags: u32) -> io::Result<OwnedFd> {
+        let mut memfds = self.0.lock();
+        memfds.retain(sys::is_open_elsewhere);
+        if memfds.len() >= MEMFDS_MAX {
+            return Err(Errno::MFILE.into());
+        }
+        let original = rustix::fs::memfd_create(c"job", MemfdFlags::from_bits_retain(flags) | MemfdFlags::CLOEXEC)?;
+        // The kernel does not count the original among the users of the file.
+        let open = |mode| rustix::fs::open(sys::path_of(&original), mode | OFlags::CLOEXEC, Mode::empty());
+        let theirs = open(OFlags::RDWR)?;
+        memfds.push(open(OFlags::RDONLY)?);
+        Ok(theirs)
+    }
+
+    /// Frees those that the job has closed, and returns paths to the others.
+    pub(super) fn paths(&self) -> Vec<PathBuf> {
+        let mut memfds = self.0.lock();
+        memfds.retain(sys::is_open_elsewhere);
+        memfds.iter().map(|memfd| sys::path_of(memfd).into()).collect()
+    }
+
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+}
+
 /// The open files that no directory lists: memfds and deleted files.
 #[derive(Default)]
 pub(super) struct Unnamed {
     pub(super) memory_bytes: u64,
     pub(super) disk_bytes: u64,
+    pub(super) disk_files: u64,
 }
 
 impl Unnamed {
-    pub(super) fn of(processes: &[Process]) -> Self {
+    pub(super) fn of(processes: &[Process], memfds: Vec<PathBuf>) -> Self {
         let mut sizes = Self::default();
         let mut seen = BTreeSet::new();
         let listings = processes.iter().filter_map(|process| fs::read_dir(process.entry("fd")).ok());
-        for link in listings.flatten().flatten().map(|entry| entry.path()) {
+        for link in listings.flatten().flatten().map(|entry| entry.path()).chain(memfds) {
             let Ok(file) = link.metadata() else { continue };
             if !file.is_file() || file.nlink() > 0 || !seen.insert((file.dev(), file.ino())) {
                 continue;
@@ -75,6 +115,7 @@ impl Unnamed {
                 sizes.memory_bytes += disk::stored_bytes(&file);
             } else {
                 sizes.disk_bytes += disk::stored_bytes(&file);
+                sizes.disk_files += 1;
             }
         }
         sizes

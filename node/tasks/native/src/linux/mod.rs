@@ -1,6 +1,7 @@
-//! The helper process. It runs one part at a time, and every one of its descendants belongs to that part.
+//! The helper process. It has at most one [`sandbox`], and every one of its descendants belongs to that.
 //!
-//! A part goes through [`inputs`], [`spawn`], [`supervisor`] and [`archive`]. [`exposure`] decides which paths it
+//! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through [`spawn`]. The
+//! [`supervisor`] watches a running part, and [`archive`] collects its output. [`exposure`] decides which paths it
 //! sees, and [`bubblewrap`] or [`landlock`] enforces that. [`seccomp`] denies system calls, or passes them to the
 //! [`broker`] if the decision depends on a path or an address.
 
@@ -15,48 +16,61 @@ mod cpu;
 mod disk;
 mod exposure;
 mod hold;
+mod init;
 mod inputs;
 mod landlock;
+mod log;
 mod memory;
 mod network;
 mod processes;
+mod sandbox;
 mod seccomp;
 pub(crate) mod server;
 mod spawn;
 mod supervisor;
 mod sys;
 mod user;
+mod workspace;
 
+use std::fmt;
 use std::io::{self, Write as _};
-use std::{fmt, fs};
+use std::time::Duration;
 
 use mesh30k_ledger::types::visible;
-use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{Exit, LogStream};
 use rustix::fs::Mode;
-use rustix::process;
+use rustix::process::{self, Resource, Rlimit};
 
 use self::channel::Channel;
-use self::disk::DiskMeter;
-use self::exposure::{Exposure, Secrets};
-use self::spawn::SpawnError;
-use crate::part_dir::PartDir;
-use crate::protocol::{Features, Launch, NativeExecution, Reply, Request};
+use self::sandbox::{Host, Sandbox};
+use crate::protocol::{Features, Reply, Request};
+
+/// A sandbox ends if no part follows within this time.
+const SANDBOX_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers requests until the node closes the pipe or dies.
 pub(crate) fn serve() -> io::Result<()> {
-    sys::close_inherited_descriptors()?;
+    sys::close_descriptors(&[])?;
     let node = process::getppid();
     become_reaper()?;
-    if sys::fork()? {
+    if sys::fork()?.is_some() {
         return guard();
     }
     become_reaper()?;
     process::umask(Mode::WGRP | Mode::WOTH);
     rustix::thread::set_name(c"native-helper")?;
-    let channel = Channel::open()?;
-    let mut secrets = Secrets::default();
-    while let Some(request) = channel.receive()? {
+    let mut channel = Channel::open()?;
+    let mut host = Host::new(process::getrlimit(Resource::Nofile));
+    // The broker holds a descriptor for each of the job's memfds. If this fails, the job gets fewer of them.
+    _ = process::setrlimit(Resource::Nofile, Rlimit { current: host.descriptors.maximum, ..host.descriptors });
+    let mut idle: Option<Sandbox> = None;
+    loop {
+        if idle.is_some() && !sys::is_readable(&channel.requests, SANDBOX_IDLE_TIMEOUT)? {
+            remove(idle.take());
+        }
+        let Some(request) = channel.receive()? else {
+            remove(idle);
+            return Ok(());
+        };
         match request {
             Request::Inspect => {
                 let cgroup = node.and_then(cgroup::delegated);
@@ -64,20 +78,29 @@ pub(crate) fn serve() -> io::Result<()> {
                 channel.send(&Reply::Features(features))?;
             }
             Request::Run(launch) => {
-                let dir = PartDir(launch.dir.to_path_buf());
-                let outcome = run(&launch, &dir, &channel, &mut secrets);
-                processes::kill_all(|_| ())?;
-                if let Err(error) = dir.remove()
-                    && error.kind() != io::ErrorKind::NotFound
-                {
-                    warn(format_args!("cannot remove {}: {error}", dir.0.display()));
-                }
+                channel.start_part();
+                remove(idle.take_if(|sandbox| !sandbox.suits(&launch)));
+                let outcome = match idle.take().map_or_else(|| Sandbox::create(&launch), Ok) {
+                    Ok(mut sandbox) => {
+                        let outcome = sandbox.run(&launch, &mut channel, &mut host);
+                        idle = Some(sandbox);
+                        remove(idle.take_if(|sandbox| !sandbox.reset()));
+                        outcome
+                    }
+                    Err(error) => Err(error.into()),
+                };
                 channel.send(&Reply::Ended(outcome))?;
             }
-            Request::Suspend(_) | Request::StartAt { .. } => {}
+            // The other requests were meant for a part that has ended.
+            _ => {}
         }
     }
-    Ok(())
+}
+
+fn remove(sandbox: Option<Sandbox>) {
+    if let Some(Err(error)) = sandbox.map(Sandbox::remove) {
+        warn(format_args!("cannot remove the directory of a sandbox: {error}"));
+    }
 }
 
 fn become_reaper() -> io::Result<()> {
@@ -93,40 +116,11 @@ fn guard() -> io::Result<()> {
     sys::ignore_termination();
     rustix::thread::set_name(c"native-guard")?;
     sys::reap(true)?;
-    processes::kill_all(|_| ())
+    processes::kill_all()
 }
 
 /// Writes to the node's stderr, if that is still open.
 pub(crate) fn warn(text: fmt::Arguments<'_>) {
     // This is the node's log, and the text may contain a name that a job has chosen.
     drop(writeln!(io::stderr(), "{}", visible(&format!("mesh30k: {text}"))));
-}
-
-fn run(launch: &Launch, dir: &PartDir, channel: &Channel, secrets: &mut Secrets) -> Result<NativeExecution, Failure> {
-    processes::check_support()?;
-    if launch.is_foreign && !launch.is_held {
-        cpu::lower_session(process::getpid().as_raw_pid());
-    }
-    let shared_files = inputs::prepare(launch, dir)?;
-    let exposure = Exposure::of(&launch.access, launch.confinement, user::separate_id(launch), secrets)?;
-    let disk = DiskMeter::start(launch, dir)?;
-    if channel.is_closed()? {
-        return Err(channel::cancelled());
-    }
-    let execution = match spawn::start(launch, dir, &exposure, &shared_files) {
-        Ok(program) => {
-            let outcome = supervisor::supervise(launch, dir, channel, program, disk);
-            // On a full disk, the program's exit and its files say nothing about the job.
-            disk::check_last_room(launch, &dir.0, 0)?;
-            outcome?
-        }
-        Err(SpawnError::Command { code, explanation }) => {
-            fs::write(dir.log(LogStream::Stderr), format!("mesh30k: {explanation}\n"))?;
-            NativeExecution { exit: Exit::Code(code), wall_us: 0, cpu_us: 0, peak_memory_bytes: 0, gpu_energy_mj: None }
-        }
-        Err(SpawnError::Confinement(error)) => return Err(spawn::cannot_confine(launch, error)),
-        Err(SpawnError::Host(error)) => return Err(Failure::failed(format!("cannot start the program: {error}"))),
-    };
-    let exit = archive::write(launch, dir, execution.exit)?;
-    Ok(NativeExecution { exit, ..execution })
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use mesh30k_platform::sockets::tcp_tables;
 use rustix::io::Errno;
+use rustix::process::Pid;
 
 use super::processes;
 use crate::protocol::{Access, Server};
@@ -15,7 +16,7 @@ use crate::protocol::{Access, Server};
 const DNS_PORT: u16 = 53;
 
 /// Allows other machines, DNS, the servers in `access`, and ports on which only the job itself listens.
-pub(super) fn check_destination(access: &Access, host: IpAddr, port: u16) -> io::Result<()> {
+pub(super) fn check_destination(access: &Access, init: Pid, host: IpAddr, port: u16) -> io::Result<()> {
     if !is_local(host) {
         return Ok(());
     }
@@ -25,21 +26,34 @@ pub(super) fn check_destination(access: &Access, host: IpAddr, port: u16) -> io:
     if port == DNS_PORT || access.servers.iter().any(|server| server.port == port && has_address(server, host)) {
         return Ok(());
     }
-    let mut foreign = listeners(port)?;
-    if foreign.is_empty() {
+    let sockets = listeners(port)?;
+    if sockets.is_empty() {
         // A client that waits for its own server to start expects this error.
         return Err(Errno::CONNREFUSED.into());
     }
-    for process in processes::list() {
+    if are_own(sockets, init) { Ok(()) } else { Err(Errno::ACCESS.into()) }
+}
+
+/// Allows a port on which no other program listens. With `SO_REUSEPORT`, a job could take the node's connections.
+pub(super) fn check_listening_port(access: &Access, init: Pid, port: u16) -> io::Result<()> {
+    if access.blocked_ports.contains(&port) || !are_own(listeners(port)?, init) {
+        return Err(Errno::ADDRINUSE.into());
+    }
+    Ok(())
+}
+
+/// Returns whether the job's processes hold all of `sockets`.
+fn are_own(mut sockets: BTreeSet<PathBuf>, init: Pid) -> bool {
+    for process in processes::list(init) {
+        if sockets.is_empty() {
+            break;
+        }
         let descriptors = fs::read_dir(process.entry("fd")).into_iter().flatten().flatten();
         for target in descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()) {
-            foreign.remove(&target);
-        }
-        if foreign.is_empty() {
-            return Ok(());
+            sockets.remove(&target);
         }
     }
-    Err(Errno::ACCESS.into())
+    sockets.is_empty()
 }
 
 /// An address counts as this machine's unless the kernel says that it is not.

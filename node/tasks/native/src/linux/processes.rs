@@ -1,14 +1,15 @@
-//! The processes of the running part. The helper is a subreaper, so neither `setsid` nor a double fork hides one.
+//! The processes of the running part. They all descend from init, a subreaper, so no double fork hides one.
 //!
 //! A process can exit at any moment, so a file in `/proc` that cannot be read is not an error here.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io, iter};
 
 use mesh30k_types::failure::Failure;
 use rustix::process::{Pid, Signal, getpid, kill_process, kill_process_group};
 
-use super::sys::{self, Children, Reaped};
+use super::sys::{self, Children};
 
 /// The unit of times in `/proc` (`USER_HZ`).
 const TICK_US: u64 = 10_000;
@@ -23,25 +24,28 @@ pub(super) struct Process {
     pub(super) threads: u64,
     /// Its CPU time, and that of the children that it has waited for.
     pub(super) cpu_us: u64,
+    /// The share of those children.
+    pub(super) waited_cpu_us: u64,
     /// True if its main thread is using a core or waiting for one.
     pub(super) is_runnable: bool,
     is_leader_dead: bool,
 }
 
 impl Process {
-    fn read(pid: i32) -> Option<Self> {
+    pub(super) fn read(pid: i32) -> Option<Self> {
         let stat = read(format!("/proc/{pid}/stat"))?;
         let fields: Vec<_> = stat.rsplit_once(") ")?.1.split(' ').collect();
         // `man 5 proc_pid_stat` numbers the fields. The state is the third.
         let field = |number: usize| fields.get(number - 3).copied();
-        let ticks: u64 = (14..=17).map(|number| field(number)?.parse::<u64>().ok()).sum::<Option<_>>()?;
+        let ticks = |numbers: [usize; 2]| numbers.iter().map(|it| field(*it)?.parse::<u64>().ok()).sum::<Option<u64>>();
         Some(Self {
             pid,
             parent: field(4)?.parse().ok()?,
             group: field(5)?.parse().ok()?,
             session: field(6)?.parse().ok()?,
             threads: field(20)?.parse().ok()?,
-            cpu_us: ticks * TICK_US,
+            cpu_us: (ticks([14, 15])? + ticks([16, 17])?) * TICK_US,
+            waited_cpu_us: ticks([16, 17])? * TICK_US,
             is_runnable: field(3)? == "R",
             is_leader_dead: field(3)? == "Z",
         })
@@ -75,14 +79,14 @@ fn thread_dirs(pid: i32) -> impl Iterator<Item = PathBuf> {
     fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-fn children(pid: i32) -> Vec<i32> {
+pub(super) fn children(pid: i32) -> Vec<i32> {
     let lists: String = thread_dirs(pid).filter_map(|thread| read(thread.join("children"))).collect();
     lists.split_whitespace().filter_map(|child| child.parse().ok()).collect()
 }
 
-/// Visits the helper's descendants, each before its children are listed.
-fn visit(mut visitor: impl FnMut(Process)) {
-    let mut pending = children(getpid().as_raw_pid());
+/// Visits the descendants of `root`, each before its children are listed.
+fn visit(root: Pid, mut visitor: impl FnMut(Process)) {
+    let mut pending = children(root.as_raw_pid());
     for _ in 0..LISTED_MAX {
         let Some(pid) = pending.pop() else { return };
         if let Some(process) = Process::read(pid) {
@@ -92,14 +96,10 @@ fn visit(mut visitor: impl FnMut(Process)) {
     }
 }
 
-pub(super) fn list() -> Vec<Process> {
+pub(super) fn list(root: Pid) -> Vec<Process> {
     let mut processes = Vec::new();
-    visit(|process| processes.push(process));
+    visit(root, |process| processes.push(process));
     processes
-}
-
-pub(super) fn is_descendant(pid: i32) -> bool {
-    descends_from(pid, getpid())
 }
 
 pub(super) fn descends_from(pid: i32, ancestor: Pid) -> bool {
@@ -107,13 +107,13 @@ pub(super) fn descends_from(pid: i32, ancestor: Pid) -> bool {
     lineage.take(LISTED_MAX).any(|process| process.parent == ancestor.as_raw_pid())
 }
 
-/// Signals every process and its group. A group's signal also reaches children that are being forked.
+/// Signals every process below `root` and its group. A group's signal also reaches children that are being forked.
 /// Returns whether there was a process.
-pub(super) fn signal_all(signal: Signal) -> bool {
+pub(super) fn signal_all(root: Pid, signal: Signal) -> bool {
     // The helper leads its own group, and the group -1 would mean every process of the user.
-    let mut done_groups = std::collections::BTreeSet::from([getpid().as_raw_pid(), 1]);
+    let mut done_groups = BTreeSet::from([getpid().as_raw_pid(), 1]);
     let mut has_found = false;
-    visit(|process| {
+    visit(root, |process| {
         has_found = true;
         if process.group > 0 && done_groups.insert(process.group) {
             _ = Pid::from_raw(process.group).map(|group| kill_process_group(group, signal));
@@ -123,20 +123,29 @@ pub(super) fn signal_all(signal: Signal) -> bool {
     has_found
 }
 
-/// Signals the children of `parent`, but not their descendants.
-pub(super) fn signal_children(parent: Pid, signal: Signal) {
-    for child in children(parent.as_raw_pid()).into_iter().filter_map(Pid::from_raw) {
-        _ = kill_process(child, signal);
+/// Sends SIGTERM to the processes below `root`. Returns whether one was alive.
+///
+/// Each gets it only once, because many programs give up their cleanup at the second signal.
+pub(super) fn terminate_all(root: Pid) -> bool {
+    let living = list(root).into_iter().filter(|process| !process.is_leader_dead || process.threads > 1);
+    let groups: BTreeSet<_> = living.map(|process| process.group).collect();
+    // A process that is still in the helper's group has not yet started the program.
+    let groups = groups.into_iter().filter(|group| *group > 1 && *group != getpid().as_raw_pid());
+    let mut has_signalled = false;
+    for group in groups.filter_map(Pid::from_raw) {
+        has_signalled |= kill_process_group(group, Signal::TERM).is_ok();
+        _ = kill_process_group(group, Signal::CONT);
     }
+    has_signalled
 }
 
 /// Kills and reaps until the kernel reports that the helper has no children, and therefore no descendants.
-pub(super) fn kill_all(mut on_reaped: impl FnMut(Reaped)) -> io::Result<()> {
+pub(super) fn kill_all() -> io::Result<()> {
     let mut should_block = false;
     loop {
         match sys::reap(std::mem::take(&mut should_block))? {
-            Children::Reaped(child) => on_reaped(child),
-            Children::Running => should_block = signal_all(Signal::KILL),
+            Children::Reaped(_) => {}
+            Children::Running => should_block = signal_all(getpid(), Signal::KILL),
             Children::None => return Ok(()),
         }
     }

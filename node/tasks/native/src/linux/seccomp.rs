@@ -30,6 +30,8 @@ const IOCTL_FAMILY_MASK: c_int = 0xff00;
 const IOCTL_WRITES: c_int = 1 << 30;
 /// The families that change a file's attributes even through a read-only descriptor: generic, ext4, XFS and Btrfs.
 const FILE_IOCTL_FAMILIES: [u8; 4] = [b'f', b'v', b'X', 0x94];
+/// It changes a directory, although its number says that it only reads.
+const FS_IOC_SET_ENCRYPTION_POLICY: c_int = 0x800c_6613_u32.cast_signed();
 const FIOSETOWN: c_int = 0x8901;
 const SIOCSPGRP: c_int = 0x8902;
 const F_SETOWN_EX: c_int = 15;
@@ -61,10 +63,13 @@ const UNAVAILABLE: &[c_long] = &[
     // A filter cannot see what these do.
     libc::SYS_clone3,
     libc::SYS_io_uring_setup,
-    // These hold memory that we cannot measure. Without namespaces, they also reach the owner's programs.
+    // These hold memory that we cannot measure, and which outlives a part. Without namespaces, they also reach the
+    // owner's programs.
     libc::SYS_memfd_secret,
     libc::SYS_shmget,
     libc::SYS_msgget,
+    libc::SYS_semget,
+    libc::SYS_mq_open,
 ];
 
 /// Calls that reach the owner's programs and files where there are no namespaces.
@@ -74,11 +79,9 @@ const UNAVAILABLE_WITH_LANDLOCK: &[c_long] = &[
     libc::SYS_msgsnd,
     libc::SYS_msgrcv,
     libc::SYS_msgctl,
-    libc::SYS_semget,
     libc::SYS_semop,
     libc::SYS_semtimedop,
     libc::SYS_semctl,
-    libc::SYS_mq_open,
     libc::SYS_mq_unlink,
     libc::SYS_inotify_add_watch,
     // A filter cannot see its flags.
@@ -124,22 +127,44 @@ const fn has(index: u32, flags: c_int) -> Test {
 pub(super) struct Filter(pub(super) Vec<sock_filter>);
 
 impl Filter {
-    pub(super) fn inside_bubblewrap() -> io::Result<Self> {
-        Self::build(Self::add_common_rules)
+    /// A filter that needs a broker, and allows the calls that a broker makes.
+    pub(super) fn for_broker_trial() -> io::Result<Self> {
+        Self::build(Self::add_connection_rules)
     }
 
-    /// The filter around `bwrap` itself, for a job that shares the host's network.
-    pub(super) fn for_shared_network() -> io::Result<Self> {
-        Self::build(Self::add_connection_rules)
+    /// A job with the network always has a broker.
+    pub(super) fn inside_bubblewrap(has_network: bool, has_broker: bool) -> io::Result<Self> {
+        Self::build(|filter| {
+            if has_network {
+                filter.always(&[libc::SYS_listen], BROKER);
+                filter.add_connection_rules();
+            }
+            if has_broker {
+                filter.always(&[libc::SYS_memfd_create], BROKER);
+            }
+            // The next part inherits the limits of init.
+            filter.when(libc::SYS_prlimit64, &[Is(0, 1)], DENY);
+            filter.add_visibility_rule();
+            filter.add_common_rules();
+        })
     }
 
     pub(super) fn with_landlock(has_network: bool, can_scope_signals: bool) -> io::Result<Self> {
         Self::build(|filter| {
-            if !has_network {
+            if has_network {
+                filter.always(&[libc::SYS_listen], BROKER);
+            } else {
                 filter.when(libc::SYS_socket, &[IsNot(0, libc::AF_UNIX)], fail(libc::EACCES));
             }
+            filter.always(&[libc::SYS_memfd_create], BROKER);
+            filter.add_visibility_rule();
             filter.add_landlock_rules(can_scope_signals);
         })
+    }
+
+    /// Keeps a process from hiding its open files from the helper.
+    fn add_visibility_rule(&mut self) {
+        self.when(libc::SYS_prctl, &[Is(0, libc::PR_SET_DUMPABLE), Is(1, 0)], IGNORE);
     }
 
     /// The filter of a server under Landlock. It gets its sockets from a broker, and stays in its process group.
@@ -193,6 +218,12 @@ impl Filter {
         // If the broker died, a job could otherwise become its own broker.
         self.when(libc::SYS_seccomp, &[has(1, libc::SECCOMP_FILTER_FLAG_NEW_LISTENER as c_int)], DENY);
         self.when(libc::SYS_ioctl, &[Is(1, libc::TIOCSTI as c_int)], DENY);
+        // Some of these reserve disk space, and others set attributes that the next part would find.
+        for family in FILE_IOCTL_FAMILIES {
+            let is_change = Masked(1, IOCTL_WRITES | IOCTL_FAMILY_MASK, IOCTL_WRITES | (c_int::from(family) << 8));
+            self.when(libc::SYS_ioctl, &[is_change], fail(libc::EOPNOTSUPP));
+        }
+        self.when(libc::SYS_ioctl, &[Is(1, FS_IOC_SET_ENCRYPTION_POLICY)], fail(libc::EOPNOTSUPP));
         // A lease blocks every other process that opens the file, even if the job has it on a read-only mount.
         self.when(libc::SYS_fcntl, &[Is(1, libc::F_SETLEASE)], DENY);
         self.when(libc::SYS_socketpair, &[IsNot(0, libc::AF_UNIX)], DENY);
@@ -228,10 +259,6 @@ impl Filter {
         // As user 0, `tar` and `cp -p` fail if they cannot set the owner.
         self.always(&[libc::SYS_fchown, libc::SYS_fchownat], IGNORE);
         self.always(XATTR_CALLS, fail(libc::EOPNOTSUPP));
-        for family in FILE_IOCTL_FAMILIES {
-            let is_change = Masked(1, IOCTL_WRITES | IOCTL_FAMILY_MASK, IOCTL_WRITES | (c_int::from(family) << 8));
-            self.when(libc::SYS_ioctl, &[is_change], fail(libc::EOPNOTSUPP));
-        }
         // The calls with which glibc implements `sem_open` and `shm_open`.
         for flag in [libc::O_EXCL, libc::O_NOFOLLOW] {
             self.when(libc::SYS_openat, &[Is(0, libc::AT_FDCWD), has(2, libc::O_RDWR | flag)], BROKER);
@@ -313,16 +340,6 @@ impl Filter {
         body.push(load(NUMBER_OFFSET));
         self.0.push(jump(BPF_JEQ, call as u32, 0, body.len() as u8));
         self.0.extend(body);
-    }
-
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
-        let mut bytes = Vec::new();
-        for instruction in &self.0 {
-            bytes.extend_from_slice(&instruction.code.to_ne_bytes());
-            bytes.extend_from_slice(&[instruction.jt, instruction.jf]);
-            bytes.extend_from_slice(&instruction.k.to_ne_bytes());
-        }
-        bytes
     }
 }
 

@@ -4,7 +4,7 @@
 //! the server's socket with one that the supervisor has opened, as in socket activation.
 
 use std::io::PipeReader;
-use std::os::fd::{OwnedFd, RawFd};
+use std::os::fd::{AsFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -18,7 +18,6 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use super::caller::Caller;
 use super::exposure::{Exposure, Secrets};
 use super::seccomp::Filter;
-use super::sys::Listener;
 use super::{landlock, sys};
 use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
@@ -52,7 +51,7 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         landlock::enter(ruleset, has_gpus)?;
         let listener = sys::install_filter(&filter.0)?;
         // Without a broker, the calls that it would decide fail with `ENOSYS`.
-        broker.as_ref().map_or(Ok(()), |broker| sys::send_descriptor(&broker.sender, &listener))?;
+        broker.as_ref().map_or(Ok(()), |broker| sys::send_descriptors(&broker.sender, &[listener.as_fd()]))?;
         // This comes last, because the child has all of the supervisor's memory and descriptors until `exec`.
         if memory_bytes_max.is_some() {
             setrlimit(Resource::Data, Rlimit { current: memory_bytes_max, maximum: memory_bytes_max })?;
@@ -85,7 +84,7 @@ fn start_broker(sockets: SocketSource) -> io::Result<PendingBroker> {
 fn run_broker(receiver: &UnixDatagram, cancelled: &PipeReader, mut sockets: SocketSource) -> io::Result<()> {
     let mut events = [PollFd::new(receiver, PollFlags::IN), PollFd::new(cancelled, PollFlags::IN)];
     retry_on_intr(|| poll(&mut events, None))?;
-    let listener = Listener(sys::receive_descriptor(receiver)?);
+    let listener = sys::receive_listener(receiver)?;
     while let Some(call) = listener.next_call()? {
         let replaced = socket_call(&call)
             .and_then(&mut sockets)

@@ -1,33 +1,37 @@
-//! Starts the first process of a part inside its confinement.
+//! The helper's side of a sandbox's init process: starts it, and has it start programs.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::fchown;
-use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::CommandExt as _;
+use std::fs::File;
+use std::io::{self, ErrorKind, Write as _};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
 
-use mesh30k_platform::launch::{COMMAND_PREFIX, Launcher};
+use mesh30k_platform::launch::COMMAND_PREFIX;
 use mesh30k_types::failure::Failure;
-use rustix::process::{self, Pid, Resource, Rlimit, Signal};
+use rustix::process::{self, Pid, Rlimit, WaitOptions};
+use rustix::thread::CpuSet;
+use rustix::time::ClockId;
 
 use super::broker::Broker;
 use super::bubblewrap::{self, Bubblewrap};
 use super::cgroup::Cgroup;
-use super::cpu::{self, Cores};
-use super::exposure::{Exposure, Rule};
-use super::inputs::SharedFile;
+use super::cpu::Cores;
+use super::exposure::{Exposure, Rule, SCAN_LIFETIME};
+use super::init::{self, Command, Link, Order, Report, Setup};
+use super::log::Log;
+use super::memory::Memfds;
+use super::processes::{self, Process};
 use super::seccomp::Filter;
-use super::user::{self, UserSwitch};
-use super::{landlock, processes, sys};
+use super::{channel, landlock, sys};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
-use crate::protocol::{HostPath, Launch};
+use crate::protocol::{HostPath, Launch, frame};
 use crate::view;
 
 /// A part may have this many processes and threads per core, within [`TASKS_MIN`] and [`TASKS_MAX`].
@@ -35,35 +39,29 @@ const TASKS_PER_CORE: u32 = 512;
 const TASKS_MIN: u32 = 1_024;
 const TASKS_MAX: u32 = processes::LISTED_MAX as u32 / 2;
 
+/// A running init process.
+pub(super) struct Init {
+    pub(super) pid: Pid,
+    pub(super) is_alive: bool,
+    /// The CPU time of the parts that have ended.
+    pub(super) earlier_cpu_us: u64,
+    link: Link,
+    broker: Option<Arc<Broker>>,
+    cgroup: Option<Cgroup>,
+    /// After this time, the sandbox may expose secrets that are newer than its rules.
+    expires_at: Duration,
+    affinity: Option<CpuSet>,
+    pub(super) commands: Commands,
+}
+
 /// A started program.
 pub(super) struct Program {
-    pub(super) pid: Pid,
-    pub(super) stdout: File,
-    pub(super) stderr: File,
-    pub(super) bubblewrap: Option<Bubblewrap>,
-    pub(super) cgroup: Option<Cgroup>,
     /// Set if the program waits for its start time.
-    pub(super) launcher: Option<Launcher>,
+    pub(super) launcher: Option<UnixStream>,
     _cores: Option<Cores>,
 }
 
-pub(super) enum SpawnError {
-    /// The command cannot be run. `code` is what a shell would exit with.
-    Command {
-        code: u8,
-        explanation: String,
-    },
-    Confinement(io::Error),
-    Host(io::Error),
-}
-
-impl From<io::Error> for SpawnError {
-    fn from(error: io::Error) -> Self {
-        Self::Host(error)
-    }
-}
-
-pub(super) fn cannot_confine(launch: &Launch, cause: impl Display) -> Failure {
+fn cannot_confine(launch: &Launch, cause: impl Display) -> Failure {
     Failure::declined(format!("cannot use {}: {cause}", launch.confinement))
 }
 
@@ -72,66 +70,175 @@ pub(super) fn tasks_max(launch: &Launch) -> u32 {
     launch.limits.cpus.map_or(TASKS_MAX, |cpus| cpus.saturating_mul(TASKS_PER_CORE).clamp(TASKS_MIN, TASKS_MAX))
 }
 
-/// A command, and what its process must apply to itself before `exec`.
-struct Confined {
-    command: Command,
-    bubblewrap: Option<Bubblewrap>,
-    switch: Option<UserSwitch>,
-    ruleset: Option<::landlock::RulesetCreated>,
-    filter: Option<Filter>,
+impl Init {
+    /// Builds the confinement, and waits until init is ready in it. The helper must have no other child.
+    pub(super) fn start(
+        launch: &Launch,
+        dir: &PartDir,
+        exposure: &Exposure,
+        descriptors: Rlimit,
+    ) -> Result<Self, Failure> {
+        let explain = |error: io::Error| match error.kind() {
+            // A passing fault must not select a weaker confinement.
+            ErrorKind::WouldBlock | ErrorKind::OutOfMemory => {
+                Failure::failed(format!("cannot start a sandbox: {error}"))
+            }
+            _ => cannot_confine(launch, error),
+        };
+        let cgroup = match (&launch.cgroup, launch.limits.memory_bytes) {
+            // The margin lets the supervisor see a fork bomb, and name it.
+            (Some(parent), Some(memory_bytes)) => Some(Cgroup::create(parent, memory_bytes, 2 * tasks_max(launch))?),
+            _ => None,
+        };
+        let filter = filter(launch).map_err(explain)?;
+        let has_broker = launch.confinement == Confinement::Landlock || (filter.is_some() && launch.has_broker);
+        let is_in_namespaces = launch.confinement == Confinement::Bubblewrap;
+        let bubblewrap = is_in_namespaces.then(|| Bubblewrap::start(launch, exposure)).transpose().map_err(explain)?;
+
+        let (messages, their_messages) = UnixStream::pair()?;
+        let (files, their_files) = UnixDatagram::pair()?;
+        let link = Link { messages, files };
+        let theirs = Link { messages: their_messages, files: their_files };
+        let entrance = cgroup.as_ref().map(Cgroup::entrance);
+        let setup =
+            Setup { launch, dir, exposure, bubblewrap: bubblewrap.as_ref(), entrance, filter, has_broker, descriptors };
+        let Some(child) = sys::fork()? else { init::main(&setup, &theirs) };
+        drop(theirs);
+        let report = channel::read_frame(&link.messages)?;
+        if is_in_namespaces {
+            // This child has forked init into the new PID namespace, and the helper adopts that.
+            process::waitpid(Some(child), WaitOptions::empty()).map_err(io::Error::from)?;
+        }
+        drop(bubblewrap);
+        match report {
+            Some(Report::Ready) => {}
+            Some(report) => return Err(explain(report.into_error())),
+            None => return Err(cannot_confine(launch, "the sandbox's first process was killed")),
+        }
+        let pid = processes::children(process::getpid().as_raw_pid()).pop().and_then(Pid::from_raw);
+        let pid = pid.ok_or_else(init_died)?;
+
+        let start_broker = || {
+            let own_dirs = exposure.paths(Rule::Write).map(Path::to_owned).chain(inner_dirs(launch, dir)).collect();
+            let listener = sys::receive_listener(&link.files)?;
+            let access = launch.access.clone();
+            Broker {
+                listener,
+                own_dirs,
+                shared_memory: dir.shared_memory(),
+                access,
+                init: pid,
+                memfds: Memfds::default(),
+            }
+            .start()
+        };
+        let broker = has_broker.then(start_broker).transpose()?;
+        let expires_at = sys::time(ClockId::Monotonic) + SCAN_LIFETIME;
+        let init = Self {
+            pid,
+            is_alive: true,
+            earlier_cpu_us: 0,
+            link,
+            broker,
+            cgroup,
+            expires_at,
+            affinity: None,
+            commands: Commands::default(),
+        };
+        let is_visible = || Process::read(pid.as_raw_pid()).is_some();
+        init.send(&Order::Adopt { is_visible: is_visible() })?;
+        if !matches!(init.receive()?, Report::Ready) || !is_visible() {
+            return Err(cannot_confine(launch, "/proc hides the processes of jobs from the node"));
+        }
+        Ok(init)
+    }
+
+    /// Returns whether another program may start in this sandbox.
+    pub(super) fn is_usable(&self) -> bool {
+        self.is_alive
+            && sys::time(ClockId::Monotonic) < self.expires_at
+            && !self.broker.as_ref().is_some_and(Broker::is_connecting)
+            // An idle init sends nothing, so its socket is readable only if it has died.
+            && sys::is_readable(&self.link.messages, Duration::ZERO).is_ok_and(|is_readable| !is_readable)
+    }
+
+    pub(super) fn events(&self) -> BorrowedFd<'_> {
+        self.link.messages.as_fd()
+    }
+
+    fn send(&self, order: &Order) -> io::Result<()> {
+        (&self.link.messages).write_all(&frame(order)?)
+    }
+
+    pub(super) fn receive(&self) -> Result<Report, Failure> {
+        channel::read_frame(&self.link.messages)?.ok_or_else(init_died)
+    }
+
+    /// Returns whether the kernel and the file system let init mount an overlay.
+    pub(super) fn try_overlay(&self) -> Result<bool, Failure> {
+        self.send(&Order::TryOverlay)?;
+        Ok(matches!(self.receive()?, Report::Ready))
+    }
+
+    /// Orders the start of the part's program, which is the file at `path`.
+    pub(super) fn spawn(
+        &mut self,
+        launch: &Launch,
+        dir: &PartDir,
+        path: &Path,
+        has_overlay: bool,
+        logs: &[Log; 2],
+    ) -> io::Result<Program> {
+        let cores = launch.limits.cpus.map(Cores::claim).transpose()?;
+        if let Some(set) = cores.as_ref().map(|cores| cores.set).filter(|set| Some(*set) != self.affinity) {
+            // The program inherits this. Root needs `CAP_SYS_NICE` for it, and otherwise the job shares all cores.
+            _ = rustix::thread::sched_setaffinity(Some(self.pid), &set);
+            self.affinity = Some(set);
+        }
+        let stdin = if launch.stdin.is_some() { File::open(dir.stdin())? } else { File::open("/dev/null")? };
+        let launcher = launch.is_held.then(UnixStream::pair).transpose()?;
+        let mut files = vec![stdin.as_fd()];
+        files.extend(logs.iter().map(Log::writer));
+        files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
+        sys::send_descriptors(&self.link.files, &files)?;
+        self.send(&Order::Spawn(command(launch, dir, path, has_overlay)))?;
+        Ok(Program { launcher: launcher.map(|(ours, _)| ours), _cores: cores })
+    }
+
+    pub(super) fn memfd_paths(&self) -> Vec<PathBuf> {
+        self.broker.as_ref().map(|broker| broker.memfds.paths()).unwrap_or_default()
+    }
+
+    pub(super) fn free_memfds(&self) {
+        if let Some(broker) = &self.broker {
+            broker.memfds.clear();
+        }
+    }
+
+    pub(super) fn has_run_out_of_memory(&self) -> io::Result<bool> {
+        self.cgroup.as_ref().map_or(Ok(false), Cgroup::has_run_out_of_memory)
+    }
+
+    /// Kills init and all other processes of the sandbox.
+    pub(super) fn kill(&mut self) -> io::Result<()> {
+        if std::mem::take(&mut self.is_alive) {
+            _ = process::kill_process(self.pid, process::Signal::KILL);
+        }
+        processes::kill_all()
+    }
 }
 
-pub(super) fn start(
-    launch: &Launch,
-    dir: &PartDir,
-    exposure: &Exposure,
-    shared_files: &[SharedFile<'_>],
-) -> Result<Program, SpawnError> {
-    let name = find_command(launch, dir, 0)?;
-    // A part whose command is missing must not say that it is ready.
-    if launch.args.iter().take(COMMAND_PREFIX.len()).eq(COMMAND_PREFIX) {
-        find_command(launch, dir, COMMAND_PREFIX.len())?;
-    }
-    let Confined { mut command, bubblewrap, switch, mut ruleset, filter } =
-        confine(launch, dir, name, exposure, shared_files).map_err(SpawnError::Confinement)?;
-    let cores = launch.limits.cpus.map(Cores::claim).transpose()?;
-    let cgroup = match (&launch.cgroup, launch.limits.memory_bytes) {
-        // The margin lets the supervisor see a fork bomb, and name it.
-        (Some(parent), Some(memory_bytes)) => Some(Cgroup::create(parent, memory_bytes, 2 * tasks_max(launch))?),
-        _ => None,
-    };
-    let (stdout, stdout_writer) = log_pipe(launch)?;
-    let (stderr, stderr_writer) = log_pipe(launch)?;
-    let stdin = if launch.stdin.is_some() { File::open(dir.stdin())?.into() } else { Stdio::null() };
-    command.stdin(stdin).stdout(stdout_writer).stderr(stderr_writer).process_group(0);
-    limit(&mut command, launch, cores.as_ref(), cgroup.as_ref());
-
-    let (receiver, sender) = UnixDatagram::pair()?;
-    let needs_broker = filter.is_some();
-    let has_gpus = !launch.access.devices.is_empty();
-    sys::before_exec(&mut command, move || {
-        switch.iter().try_for_each(UserSwitch::apply)?;
-        process::set_parent_process_death_signal(Some(Signal::KILL))?;
-        ruleset.take().map_or(Ok(()), |ruleset| landlock::enter(ruleset, has_gpus))?;
-        filter.iter().try_for_each(|filter| sys::send_descriptor(&sender, &sys::install_filter(&filter.0)?))
-    });
-    let launcher = launch.is_held.then(|| Launcher::attach(&mut command)).transpose()?;
-    let spawned = command.spawn();
-    let listener = needs_broker.then(|| sys::receive_descriptor(&receiver)).transpose();
-    let child = spawned.map_err(|error| match error.kind() {
-        ErrorKind::WouldBlock | ErrorKind::OutOfMemory => SpawnError::Host(error),
-        _ if bubblewrap.is_some() || listener.is_err() => SpawnError::Confinement(error),
-        _ => SpawnError::Command { code: 126, explanation: format!("cannot run {name:?} or its interpreter: {error}") },
-    })?;
-    if let Some(listener) = listener?.map(sys::Listener) {
-        let own_dirs = exposure.paths(Rule::Write).map(Path::to_owned).chain(inner_dirs(launch, dir)).collect();
-        Broker { listener, own_dirs, shared_memory: dir.shared_memory(), access: launch.access.clone() }.start()?;
-    }
-    Ok(Program { pid: Pid::from_child(&child), stdout, stderr, bubblewrap, cgroup, launcher, _cores: cores })
+fn init_died() -> Failure {
+    Failure::failed("the first process of the job's sandbox was killed")
 }
 
-fn work_dir(launch: &Launch, dir: &PartDir) -> PathBuf {
-    launch.work_dir.as_ref().map_or_else(|| dir.work(), |path| path.to_path_buf())
+fn filter(launch: &Launch) -> io::Result<Option<Filter>> {
+    let has_network = launch.access.has_network;
+    Ok(match launch.confinement {
+        Confinement::Bubblewrap => Some(Filter::inside_bubblewrap(has_network, launch.has_broker)?),
+        Confinement::Landlock => Some(Filter::with_landlock(has_network, landlock::can_scope_signals()?)?),
+        Confinement::Unconfined => None,
+    })
 }
 
 /// Returns the part's working directory and its temporary directory, by the names that the job uses.
@@ -142,82 +249,65 @@ fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
     }
 }
 
-/// Returns the word at `index` in the command line, if the job can see a file of that name.
-fn find_command<'a>(launch: &'a Launch, dir: &PartDir, index: usize) -> Result<&'a str, SpawnError> {
-    let name = launch.args.get(index).ok_or(io::Error::from(ErrorKind::InvalidInput))?;
-    let work_dir = work_dir(launch, dir);
-    let mut access = launch.access.clone();
-    access.writable.push(HostPath(work_dir.clone()));
-    let is_present = |path: PathBuf| view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some();
-    let search_path = launch.env.get("PATH").filter(|_| !name.contains('/')).map_or(".", String::as_str);
-    if std::env::split_paths(search_path).map(|dir| dir.join(name)).any(is_present) {
-        return Ok(name);
-    }
-    let advice = "install it on the host, add it to --environment, or send it with --mount and give its relative path";
-    Err(SpawnError::Command { code: 127, explanation: format!("{}: command not found; {advice}", name.escape_debug()) })
-}
-
-fn confine(
-    launch: &Launch,
-    dir: &PartDir,
-    name: &str,
-    exposure: &Exposure,
-    shared_files: &[SharedFile<'_>],
-) -> io::Result<Confined> {
-    let [_, temp_dir] = inner_dirs(launch, dir);
+fn command(launch: &Launch, dir: &PartDir, path: &Path, has_overlay: bool) -> Command {
+    let [own_work_dir, temp_dir] = inner_dirs(launch, dir);
+    let work_dir = launch.work_dir.clone().unwrap_or(HostPath(own_work_dir));
     let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"].map(|name| (name, temp_dir.clone().into())).into();
+    env.insert("PWD", work_dir.as_os_str().to_owned());
     if launch.confinement == Confinement::Landlock {
         // Java ignores TMPDIR.
         env.insert("JAVA_TOOL_OPTIONS", format!("-Djava.io.tmpdir=\"{}\"", temp_dir.display()).into());
     }
     env.extend(launch.env.iter().map(|(name, value)| (name.as_str(), value.into())));
-    if let Some(id) = user::separate_id(launch) {
-        [dir.work(), dir.temp(), dir.shared_memory()].iter().try_for_each(|path| user::hand_over(path, id))?;
-        exposure.paths(Rule::Write).try_for_each(|path| user::hand_over(path, id))?;
+    Command {
+        path: HostPath(path.to_owned()),
+        args: launch.args.iter().map(|word| word.as_bytes().to_vec()).collect(),
+        env: env.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat()).collect(),
+        work_dir,
+        has_overlay,
     }
-    if launch.confinement == Confinement::Bubblewrap {
-        let mut switch = UserSwitch::of(launch);
-        let bubblewrap = Bubblewrap::new(launch, &env, exposure, shared_files, switch.as_mut())?;
-        let command = bubblewrap.command(&launch.args)?;
-        let filter = launch.access.has_network.then(Filter::for_shared_network).transpose()?;
-        return Ok(Confined { command, bubblewrap: Some(bubblewrap), switch, ruleset: None, filter });
-    }
-    let mut command = Command::new(name);
-    command.args(launch.args.iter().skip(1)).env_clear().envs(env).current_dir(work_dir(launch, dir));
-    let mut confined = Confined { command, bubblewrap: None, switch: None, ruleset: None, filter: None };
-    if launch.confinement == Confinement::Landlock {
-        confined.ruleset = Some(landlock::ruleset(launch, dir, exposure)?);
-        confined.filter = Some(Filter::with_landlock(launch.access.has_network, landlock::can_scope_signals()?)?);
-    }
-    Ok(confined)
 }
 
-/// Returns a pipe that the job can open again as `/dev/stdout`. With a file, that would truncate the log.
-fn log_pipe(launch: &Launch) -> io::Result<(File, io::PipeWriter)> {
-    let (reader, writer) = io::pipe()?;
-    if let Some(id) = user::separate_id(launch) {
-        fchown(&writer, Some(id), Some(id))?;
-    }
-    Ok((OwnedFd::from(reader).into(), writer))
-}
+/// The files of the commands that a sandbox has run, by name and search path.
+#[derive(Default)]
+pub(super) struct Commands(BTreeMap<(String, String), PathBuf>);
 
-fn limit(command: &mut Command, launch: &Launch, cores: Option<&Cores>, cgroup: Option<&Cgroup>) {
-    let affinity = cores.map(|cores| cores.set);
-    let entrance = cgroup.map(Cgroup::entrance);
-    let is_foreign = launch.is_foreign;
-    // A backstop for a fork bomb that outruns the supervisor. It counts all tasks of the user, so it is generous.
-    let user_tasks_max = machine_tasks().map(|tasks| tasks + processes::LISTED_MAX as u64);
-    sys::before_exec(command, move || {
-        entrance.iter().try_for_each(|file| fs::write(file, "0"))?;
-        for (resource, wanted) in [(Resource::Core, Some(0)), (Resource::Nproc, user_tasks_max)] {
-            let lowest = wanted.into_iter().chain(process::getrlimit(resource).maximum).min();
-            process::setrlimit(resource, Rlimit { current: lowest, maximum: lowest })?;
+/// A command of which the job can see no file.
+pub(super) struct NotFound<'a>(pub(super) &'a str);
+
+impl Commands {
+    /// Returns the file of the first word in the command line, as the job would name it.
+    pub(super) fn find<'a>(&mut self, launch: &'a Launch, dir: &PartDir) -> Result<PathBuf, NotFound<'a>> {
+        // A part whose command is missing must not say that it is ready.
+        if launch.args.iter().take(COMMAND_PREFIX.len()).eq(COMMAND_PREFIX) {
+            self.find_word(launch, dir, COMMAND_PREFIX.len())?;
         }
-        affinity.iter().try_for_each(|set| rustix::thread::sched_setaffinity(None, set))?;
-        cpu::lower_priority(is_foreign)
-    });
-}
+        self.find_word(launch, dir, 0)
+    }
 
-fn machine_tasks() -> Option<u64> {
-    processes::read("/proc/loadavg")?.split_once('/')?.1.split(' ').next()?.parse().ok()
+    fn find_word<'a>(&mut self, launch: &'a Launch, dir: &PartDir, index: usize) -> Result<PathBuf, NotFound<'a>> {
+        let name = launch.args.get(index).map_or("", String::as_str);
+        let search_path = launch.env.get("PATH").filter(|_| !name.contains('/')).map_or(".", String::as_str);
+        let key = (name.to_owned(), search_path.to_owned());
+        if let Some(path) = self.0.get(&key) {
+            return Ok(path.clone());
+        }
+        let work_dir = launch.work_dir.as_ref().map_or_else(|| dir.work(), |path| path.to_path_buf());
+        let mut access = launch.access.clone();
+        access.writable.push(HostPath(work_dir.clone()));
+        // The path must have a slash, or `exec` would search for it again.
+        let candidates: Vec<_> = if name.contains('/') {
+            vec![PathBuf::from(name)]
+        } else {
+            std::env::split_paths(search_path).map(|dir| Path::new(".").join(dir).join(name)).collect()
+        };
+        let is_visible = |path: &&PathBuf| view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some();
+        let executable = candidates.iter().filter(|path| view::is_executable(&work_dir.join(path))).find(is_visible);
+        let path = executable.or_else(|| candidates.iter().find(is_visible)).ok_or(NotFound(name))?;
+        // The inputs may differ for the next part.
+        if candidates.iter().all(|path| path.is_absolute()) {
+            self.0.insert(key, path.clone());
+        }
+        Ok(path.clone())
+    }
 }

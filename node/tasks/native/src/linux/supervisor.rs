@@ -1,31 +1,28 @@
-//! The event loop of a running part: stores its logs, suspends it on request, and ends it at a limit.
+//! The event loop of a running part: stores its logs, suspends or stops it on request, and ends it at a limit.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read as _, Write as _};
-use std::os::fd::{AsFd as _, OwnedFd};
-use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
+use std::io;
+use std::os::fd::AsFd as _;
 use std::time::Duration;
 
-use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{Exit, LogStream};
+use mesh30k_types::output::Exit;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
-use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open};
+use rustix::process::{Pid, Signal, getpid};
 use rustix::time::ClockId;
 
-use super::channel::{self, Channel};
-use super::cpu;
-use super::disk::{self, DiskMeter};
+use super::channel::Channel;
+use super::disk::{self, Level, Ranking, Usage, Walk};
 use super::hold::{self, Hold, Step};
+use super::init::{Report, Totals};
+use super::log::Log;
 use super::memory::{Mapped, Unnamed};
 use super::processes::{self, Process};
-use super::spawn::{self, Program};
-use super::sys::{self, Children, Reaped};
-use crate::part_dir::PartDir;
-use crate::protocol::{Launch, NativeExecution, Request};
+use super::spawn::{self, Init, Program};
+use super::workspace::DiskMeter;
+use super::{cpu, sys};
+use crate::protocol::{self, Launch, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
 /// A measurement pauses for this many times the CPU time that it took, so that it uses at most 1% of a core.
@@ -37,76 +34,105 @@ const SLOW_PAUSE_MAX: Duration = Duration::from_secs(10);
 const EXCESS_SAMPLES_MAX: u32 = 2;
 /// The session of a held part keeps its priority until the start, unless its activation scripts use more CPU time.
 const HELD_CPU_MAX_US: u64 = 2_000_000;
-const PIPE_BYTES: usize = 64 << 10;
+/// A part that hides a directory from this many walks in a row counts as being over its limit.
+const INCOMPLETE_WALKS_MAX: u32 = 10;
+/// When the disk runs short, a smaller part waits [`SMALL_PART_TICKS`] for the others to be measured.
+const LARGE_PART_BYTES: u64 = 4 << 20;
+const SMALL_PART_TICKS: u32 = 20;
 
-/// Runs until the program has ended and none of its processes is left.
-pub(super) fn supervise(
-    launch: &Launch,
-    dir: &PartDir,
-    channel: &Channel,
-    program: Program,
-    disk: DiskMeter,
-) -> Result<NativeExecution, Failure> {
-    let log = |pipe, stream| Log { pipe: Some(pipe), path: dir.log(stream), file: None };
-    let logs = [log(program.stdout, LogStream::Stdout), log(program.stderr, LogStream::Stderr)];
-    let state = State { buffer: vec![0; PIPE_BYTES], ..State::default() };
-    let bubblewrap = program.bubblewrap.is_some().then_some(program.pid);
-    let hold = program.launcher.map(|launcher| Hold::new(launcher, bubblewrap));
-    let mut supervisor = Supervisor { launch, dir, channel, disk, logs, hold, state };
-    let ending = supervisor.watch(program.pid);
-    processes::kill_all(|child| supervisor.state.count(&child))?;
-    let ending = ending?;
-    while supervisor.store_logs()? {}
-
-    let was_out_of_memory = program.cgroup.map_or(Ok(false), |cgroup| cgroup.has_run_out_of_memory())?;
-    let exit = match (launch.limits.memory_bytes, ending, program.bubblewrap) {
-        (Some(limit_bytes), ..) if was_out_of_memory => Exit::OutOfMemory { limit_bytes },
-        _ if supervisor.exceeds_output(0) => Exit::OutputLimit,
-        (_, Exit::Code(code), Some(bubblewrap)) => match bubblewrap.exit(code)? {
-            Some(exit) => exit,
-            None => return Err(spawn::cannot_confine(launch, setup_error(dir, code)?)),
-        },
-        (_, exit, _) => exit,
-    };
-    let state = supervisor.state;
-    Ok(NativeExecution {
-        exit,
-        wall_us: state.active.saturating_sub(state.held).as_micros() as u64,
-        // The kernel discards the times of processes that die with their PID namespace.
-        cpu_us: state.reaped_cpu_us.max(state.sampled_cpu_us),
-        peak_memory_bytes: state.peak_memory_bytes,
-        gpu_energy_mj: None,
-    })
+/// How a part has ended. None of its processes is left.
+pub(super) struct Ending {
+    pub(super) exit: Exit,
+    pub(super) wall_us: u64,
+    pub(super) totals: Totals,
 }
 
-/// Returns why `bwrap` could not build the sandbox. A security module can deny it even the error message.
-fn setup_error(dir: &PartDir, code: u8) -> io::Result<String> {
-    match fs::read_to_string(dir.log(LogStream::Stderr)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(format!("bwrap exited with code {code}")),
-        message => Ok(message?.trim().to_owned()),
+/// Runs until the program has ended and none of its processes is left. Ends `init` too, unless it can be used again.
+pub(super) fn supervise(
+    launch: &Launch,
+    channel: &mut Channel,
+    init: &mut Init,
+    mut program: Program,
+    logs: &mut [Log; 2],
+    disk: &DiskMeter,
+    ranking: &Ranking,
+) -> Result<Ending, Failure> {
+    let hold = program.launcher.take().map(Hold::new);
+    let mut supervisor = Supervisor { launch, channel, init, disk, ranking, logs, hold, state: State::default() };
+    let watched = supervisor.watch();
+    if !matches!(supervisor.state.phase, Phase::Ended { is_clean: true }) {
+        supervisor.measure_cpu(&Sample::of(supervisor.init.pid));
+        supervisor.init.kill()?;
     }
+    let exit = match launch.limits.memory_bytes {
+        // The kernel kills init together with the job.
+        Some(limit_bytes) if !supervisor.init.is_alive && supervisor.init.has_run_out_of_memory()? => {
+            supervisor.state.phase.cause().unwrap_or(Exit::OutOfMemory { limit_bytes })
+        }
+        _ => watched?,
+    };
+    while supervisor.store_logs()? {}
+
+    let exit =
+        if supervisor.exceeds_output(Usage::default()) && exit != Exit::Stopped { Exit::OutputLimit } else { exit };
+    let state = supervisor.state;
+    Ok(Ending {
+        exit,
+        wall_us: state.active.saturating_sub(state.held).as_micros() as u64,
+        totals: Totals {
+            cpu_us: state.reaped_cpu_us.max(state.sampled_cpu_us),
+            peak_memory_bytes: state.peak_memory_bytes,
+        },
+    })
 }
 
 struct Supervisor<'a> {
     launch: &'a Launch,
-    dir: &'a PartDir,
-    channel: &'a Channel,
-    disk: DiskMeter,
-    logs: [Log; 2],
+    channel: &'a mut Channel,
+    init: &'a mut Init,
+    disk: &'a DiskMeter,
+    ranking: &'a Ranking,
+    logs: &'a mut [Log; 2],
     /// Set until a held part starts.
     hold: Option<Hold>,
     state: State,
 }
 
-struct Log {
-    /// `None` once all writers have closed it.
-    pipe: Option<File>,
-    path: PathBuf,
-    file: Option<File>,
+#[derive(Clone, Default)]
+enum Phase {
+    #[default]
+    Running,
+    /// The part must end, but no process has got SIGTERM yet. The program is just starting, or has just ended.
+    Warning(Grace),
+    /// Its processes have got SIGTERM. All of them may use the grace, even after the first one has ended.
+    Warned(Grace),
+    /// The program has ended, and the processes that it left have got SIGKILL.
+    Clearing { exit: Exit, ends_at: Duration },
+    /// Init has reaped the last process.
+    Ended { is_clean: bool },
+}
+
+#[derive(Clone)]
+struct Grace {
+    exit: Exit,
+    ends_at: Duration,
+}
+
+impl Phase {
+    /// Returns the exit of a part that is already ending. A limit that it reaches afterwards does not change that.
+    fn cause(&self) -> Option<Exit> {
+        match self {
+            Self::Warning(Grace { exit, .. }) | Self::Warned(Grace { exit, .. }) | Self::Clearing { exit, .. } => {
+                Some(exit.clone())
+            }
+            Self::Running | Self::Ended { .. } => None,
+        }
+    }
 }
 
 #[derive(Default)]
 struct State {
+    phase: Phase,
     /// The time for which the part has run. The paces use this clock.
     active: Duration,
     /// The part of `active` before the start of a held part. It does not count against the time limit.
@@ -122,19 +148,46 @@ struct State {
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
     log_bytes: u64,
-    disk_file_bytes: u64,
+    /// The growth of its files on the disk.
+    files: Usage,
     memory_file_bytes: u64,
-    previous_written_bytes: u64,
+    /// Its files and logs, as the other parts know them.
+    published: Usage,
+    /// Whether it has grown at the last measurement, or at any time during a shortage.
+    is_growing: bool,
+    incomplete_walks: u32,
+    /// For how many ticks this has been the largest part. `None` while the disk has room.
+    shortage_ticks: Option<u32>,
     process_pace: Pace,
     page_pace: Pace,
     file_pace: Pace,
-    buffer: Vec<u8>,
 }
 
 impl State {
-    fn count(&mut self, child: &Reaped) {
-        self.reaped_cpu_us += child.cpu_us;
-        self.peak_memory_bytes = self.peak_memory_bytes.max(child.peak_rss_bytes);
+    fn count(&mut self, totals: Totals) {
+        self.reaped_cpu_us = totals.cpu_us;
+        self.peak_memory_bytes = self.peak_memory_bytes.max(totals.peak_memory_bytes);
+    }
+
+    fn start_grace(&mut self, exit: Exit) {
+        if matches!(self.phase, Phase::Running) {
+            self.phase = Phase::Warning(Grace { exit, ends_at: self.active + STOP_GRACE });
+        }
+    }
+}
+
+/// The processes of a part at one moment.
+struct Sample {
+    /// The CPU time of all processes that init has ever reaped.
+    waited_cpu_us: u64,
+    processes: Vec<Process>,
+}
+
+impl Sample {
+    fn of(init: Pid) -> Self {
+        // In the other order, a process that ends meanwhile would count twice.
+        let waited_cpu_us = Process::read(init.as_raw_pid()).map_or(0, |init| init.waited_cpu_us);
+        Self { waited_cpu_us, processes: processes::list(init) }
     }
 }
 
@@ -157,35 +210,78 @@ impl Pace {
 }
 
 impl Supervisor<'_> {
-    /// Waits until the first process exits or the part reaches a limit.
-    fn watch(&mut self, first: Pid) -> Result<Exit, Failure> {
-        let first_exit = pidfd_open(first, PidfdFlags::empty()).map_err(io::Error::from)?;
+    /// Waits until the last process has ended, or until the part must be killed.
+    fn watch(&mut self) -> Result<Exit, Failure> {
         let mut previous = sys::time(ClockId::Monotonic);
         let mut next_tick = previous + TICK;
         loop {
-            self.wait(&first_exit, next_tick.saturating_sub(previous))?;
+            let has_report = self.wait(next_tick.saturating_sub(previous))?;
             let now = sys::time(ClockId::Monotonic);
             if !self.state.is_suspended {
                 self.state.active += now.saturating_sub(previous);
             }
             previous = now;
-            self.obey_node()?;
+            // A program that has ended keeps its exit, so its report comes before the node's requests.
+            if has_report && let Some(exit) = self.read_report()? {
+                return Ok(exit);
+            }
+            if let Some(exit) = self.obey_node()? {
+                return Ok(exit);
+            }
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
             self.store_logs()?;
-            if let Some(exit) = self.reap(first)? {
+            let mut limit = self.exceeds_output(self.state.files).then_some(Exit::OutputLimit);
+            if limit.is_none() && now >= next_tick {
+                next_tick = now + if self.state.is_suspended { PROCESS_PAUSE_MAX } else { TICK };
+                limit = self.tick()?;
+            }
+            if let Some(exit) = limit {
+                return Ok(self.state.phase.cause().unwrap_or(exit));
+            }
+            if let Some(exit) = self.advance_ending() {
                 return Ok(exit);
             }
-            if now >= next_tick {
-                next_tick = now + if self.state.is_suspended { PROCESS_PAUSE_MAX } else { TICK };
-                if let Some(exit) = self.tick()? {
-                    return Ok(exit);
-                }
-            }
-            if self.exceeds_output(self.state.disk_file_bytes) {
-                return Ok(Exit::OutputLimit);
-            }
+        }
+    }
+
+    /// Returns the part's exit if its last process has ended.
+    fn read_report(&mut self) -> Result<Option<Exit>, Failure> {
+        let (exit, totals, is_clean) = match self.init.receive()? {
+            Report::Exited { exit, totals } => (exit, totals, None),
+            Report::Ended { exit, totals, is_clean } => (exit, totals, Some(is_clean)),
+            report => return Err(Failure::failed(format!("cannot start the program: {}", report.into_error()))),
+        };
+        self.state.count(totals);
+        let is_warned = matches!(self.state.phase, Phase::Warned(_));
+        let exit = self.state.phase.cause().filter(|_| is_warned).unwrap_or(exit);
+        if let Some(is_clean) = is_clean {
+            self.init.earlier_cpu_us += totals.cpu_us;
+            self.state.phase = Phase::Ended { is_clean };
+            return Ok(Some(exit));
+        }
+        if !is_warned {
+            processes::signal_all(self.init.pid, Signal::KILL);
+            self.state.is_suspended = false;
+            self.state.phase = Phase::Clearing { exit, ends_at: self.state.active + PROCESS_PAUSE_MAX };
+        }
+        Ok(None)
+    }
+
+    /// Sends SIGTERM if that is due. Returns the part's exit if its time to end has run out.
+    fn advance_ending(&mut self) -> Option<Exit> {
+        if let Phase::Warning(grace) = &self.state.phase
+            && !self.state.is_suspended
+            && processes::terminate_all(self.init.pid)
+        {
+            self.state.phase = Phase::Warned(grace.clone());
+        }
+        match &self.state.phase {
+            Phase::Warning(Grace { exit, ends_at })
+            | Phase::Warned(Grace { exit, ends_at })
+            | Phase::Clearing { exit, ends_at } => (self.state.active >= *ends_at).then(|| exit.clone()),
+            Phase::Running | Phase::Ended { .. } => None,
         }
     }
 
@@ -206,87 +302,80 @@ impl Supervisor<'_> {
         Ok(false)
     }
 
-    fn wait(&self, first_exit: &OwnedFd, timeout: Duration) -> io::Result<()> {
-        let pipes = self.logs.iter().flat_map(|log| &log.pipe).chain([&self.channel.requests]);
-        let sources = pipes.map(File::as_fd).chain([first_exit.as_fd()]).chain(self.hold.iter().map(Hold::events));
+    /// Returns whether init has sent a report.
+    fn wait(&self, timeout: Duration) -> io::Result<bool> {
+        let sources = [self.init.events(), self.channel.requests.as_fd()].into_iter();
+        let sources = sources.chain(self.logs.iter().map(Log::events)).chain(self.hold.iter().map(Hold::events));
         let mut events: Vec<_> = sources.map(|source| PollFd::from_borrowed_fd(source, PollFlags::IN)).collect();
         let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
         retry_on_intr(|| poll(&mut events, Some(&timeout)))?;
-        Ok(())
+        Ok(events.first().is_some_and(|init| !init.revents().is_empty()))
     }
 
-    fn obey_node(&mut self) -> Result<(), Failure> {
-        if channel::is_ready(&self.channel.requests, PollFlags::IN)? {
-            match (self.channel.receive()?, &mut self.hold) {
-                (Some(Request::StartAt { boot_us }), Some(hold)) => hold.at = Some(BootTimeUs(boot_us)),
-                (Some(Request::Suspend(_)), Some(_)) => return Err(hold::suspended()),
-                (Some(Request::Suspend(is_suspended)), None) => {
-                    self.state.is_suspended = is_suspended;
-                    processes::signal_all(if is_suspended { Signal::STOP } else { Signal::CONT });
-                }
-                _ => return Err(channel::cancelled()),
+    /// Returns the part's exit if it must be killed at once.
+    fn obey_node(&mut self) -> Result<Option<Exit>, Failure> {
+        self.channel.update()?;
+        let wanted = self.channel.wanted;
+        if self.hold.is_some() && wanted.is_stopped {
+            return Err(protocol::stopped_before_start());
+        }
+        if self.hold.is_some() && wanted.is_suspended {
+            return Err(hold::suspended());
+        }
+        if matches!(self.state.phase, Phase::Clearing { .. }) {
+            return Ok(None);
+        }
+        if wanted.is_stopped {
+            self.state.start_grace(Exit::Stopped);
+            // A frozen job must not run again, not even to save its state.
+            if wanted.is_suspended {
+                return Ok(self.state.phase.cause());
             }
         }
-        Ok(())
+        if wanted.is_suspended != self.state.is_suspended {
+            self.state.is_suspended = wanted.is_suspended;
+            processes::signal_all(self.init.pid, if wanted.is_suspended { Signal::STOP } else { Signal::CONT });
+        }
+        Ok(None)
     }
 
-    /// Moves one chunk of each stream into its file, up to the limit. Returns whether there was anything to move.
+    /// Stores one chunk of each stream, up to the limit. Returns whether there was anything to store.
     fn store_logs(&mut self) -> io::Result<bool> {
         let limit_bytes = self.launch.limits.written_bytes.unwrap_or(u64::MAX);
         let before_bytes = self.state.log_bytes;
-        for log in &mut self.logs {
-            let count = match &mut log.pipe {
-                Some(pipe) if channel::is_ready(pipe, PollFlags::IN)? => pipe.read(&mut self.state.buffer)?,
-                _ => continue,
-            };
-            if count == 0 {
-                log.pipe = None;
-                continue;
-            }
-            let file = match &mut log.file {
-                Some(file) => file,
-                None => log.file.insert(File::create_new(&log.path)?),
-            };
-            let kept = limit_bytes.saturating_sub(self.state.log_bytes).min(count as u64);
-            file.write_all(&self.state.buffer[..kept as usize])?;
-            self.state.log_bytes += count as u64;
+        for log in self.logs.iter_mut() {
+            self.state.log_bytes += log.store_chunk(limit_bytes.saturating_sub(self.state.log_bytes))?;
         }
         Ok(self.state.log_bytes > before_bytes)
     }
 
-    fn exceeds_output(&self, file_bytes: u64) -> bool {
-        self.launch.limits.written_bytes.is_some_and(|limit| self.state.log_bytes + file_bytes > limit)
-    }
-
-    /// Reaps the orphans that have ended, and returns the exit of the first process if it has ended.
-    fn reap(&mut self, first: Pid) -> io::Result<Option<Exit>> {
-        for _ in 0..processes::LISTED_MAX {
-            let Children::Reaped(child) = sys::reap(false)? else { break };
-            self.state.count(&child);
-            if child.pid == first.as_raw_pid() {
-                let signal = child.status.signal().map(|signal| Exit::Signal(signal as u8));
-                return Ok(signal.or(child.status.code().map(|code| Exit::Code(code as u8))));
-            }
-        }
-        Ok(None)
+    fn exceeds_output(&self, files: Usage) -> bool {
+        let limits = &self.launch.limits;
+        let written = files.plus(Usage { bytes: self.state.log_bytes, entries: 0 });
+        limits.written_bytes.is_some_and(|limit| written.bytes > limit)
+            || limits.scratch_bytes.is_some_and(|limit| written.allocated_bytes() > limit)
+            || self.state.incomplete_walks >= INCOMPLETE_WALKS_MAX
     }
 
     /// Takes the measurements that are due, and returns the limit that the part has reached.
     fn tick(&mut self) -> Result<Option<Exit>, Failure> {
         let now = self.state.active;
+        let init = self.init.pid;
         if self.state.is_suspended {
             // A job can continue itself with a timer.
-            processes::signal_all(Signal::STOP);
+            processes::signal_all(init, Signal::STOP);
             self.state.process_pace = Pace::default();
         }
-        disk::check_last_room(self.launch, &self.dir.0, 0)?;
-        let Some(processes) = self.state.process_pace.run_if_due(now, PROCESS_PAUSE_MAX, processes::list) else {
+        self.logs.iter_mut().try_for_each(Log::publish)?;
+        self.check_disk()?;
+        let Some(sample) = self.state.process_pace.run_if_due(now, PROCESS_PAUSE_MAX, || Sample::of(init)) else {
             return Ok(None);
         };
-        self.measure_cpu(&processes);
+        self.measure_cpu(&sample);
+        let processes = sample.processes;
         let counted = now.saturating_sub(self.state.held + self.starved());
         if self.launch.limits.time_ms.is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms)) {
-            return Ok(Some(Exit::TimeLimit));
+            self.state.start_grace(Exit::TimeLimit);
         }
         let limit = spawn::tasks_max(self.launch);
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {
@@ -297,7 +386,14 @@ impl Supervisor<'_> {
             let members = processes.iter().map(|process| (process.session, process.pid)).chain([(helper, helper)]);
             members.collect::<BTreeMap<_, _>>().into_values().for_each(cpu::lower_session);
         }
-        self.measure_files(&processes)?;
+        // Only a job with GPUs can write to `/proc`.
+        if !self.launch.access.devices.is_empty() {
+            processes.iter().map(|process| process.pid).for_each(cpu::restore_oom_score);
+        }
+        self.measure_files(&processes);
+        if self.exceeds_output(self.state.files) {
+            return Ok(Some(Exit::OutputLimit));
+        }
         Ok(self.measure_memory(&processes))
     }
 
@@ -307,32 +403,57 @@ impl Supervisor<'_> {
         if self.launch.is_foreign { self.state.runnable.saturating_sub(used) } else { Duration::ZERO }
     }
 
-    fn measure_cpu(&mut self, processes: &[Process]) {
+    fn measure_cpu(&mut self, Sample { waited_cpu_us, processes }: &Sample) {
         let state = &mut self.state;
+        let reaped_us = waited_cpu_us.saturating_sub(self.init.earlier_cpu_us);
         let living_us: u64 = processes.iter().map(|process| process.cpu_us).sum();
-        state.sampled_cpu_us = state.sampled_cpu_us.max(state.reaped_cpu_us + living_us);
+        state.sampled_cpu_us = state.sampled_cpu_us.max(reaped_us + living_us);
         if processes.iter().any(|process| process.is_runnable) {
             state.runnable += state.active.saturating_sub(state.sampled_at);
         }
         state.sampled_at = state.active;
     }
 
-    fn measure_files(&mut self, processes: &[Process]) -> Result<(), Failure> {
+    fn measure_files(&mut self, processes: &[Process]) {
         let state = &mut self.state;
         state.file_pace.run_if_due(state.active, SLOW_PAUSE_MAX, || {
-            let unnamed = Unnamed::of(processes);
-            state.disk_file_bytes = self.disk.growth_bytes() + unnamed.disk_bytes;
-            state.memory_file_bytes = disk::used_bytes(&[self.dir.shared_memory()]) + unnamed.memory_bytes;
+            let unnamed = Unnamed::of(processes, self.init.memfd_paths());
+            let disk = Walk::of(&self.disk.dirs);
+            let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
+            let elsewhere = Usage { bytes: unnamed.disk_bytes, entries: unnamed.disk_files + shared.usage.entries };
+            state.files = disk.usage.plus(elsewhere).minus(self.disk.initial);
+            state.incomplete_walks = if disk.has_gaps || shared.has_gaps { state.incomplete_walks + 1 } else { 0 };
+            state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
             if self.disk.is_in_memory {
-                state.memory_file_bytes += state.disk_file_bytes + state.log_bytes;
+                state.memory_file_bytes += state.files.bytes + state.log_bytes;
             }
+            let written = state.files.plus(Usage { bytes: state.log_bytes + shared.usage.bytes, entries: 0 });
+            let has_grown = written.allocated_bytes() > state.published.allocated_bytes();
+            state.is_growing = has_grown || (state.is_growing && state.shortage_ticks.is_some());
+            state.published = written;
+            self.ranking.publish(written);
         });
-        // The parts that are filling the disk end first, which may save the others.
-        let written_bytes = state.log_bytes + state.disk_file_bytes;
-        if written_bytes > std::mem::replace(&mut state.previous_written_bytes, written_bytes) {
-            disk::check_room(self.launch, &self.dir.0, 0)?;
-        }
-        Ok(())
+    }
+
+    /// Fails if the disk is short of space or inodes, and this part has written the most.
+    fn check_disk(&mut self) -> Result<(), Failure> {
+        let state = &mut self.state;
+        let Some(shortage) = disk::shortage(self.launch, &self.launch.dir, 0)? else {
+            state.shortage_ticks = None;
+            return Ok(());
+        };
+        let Some(ticks) = &mut state.shortage_ticks else {
+            // Every part measures itself again before any of them decides.
+            state.shortage_ticks = Some(0);
+            state.process_pace = Pace::default();
+            state.file_pace = Pace::default();
+            return Ok(());
+        };
+        let must_act = shortage.level > Level::Low || state.is_growing;
+        let is_responsible = must_act && self.ranking.is_largest(shortage.resource, state.published);
+        *ticks = if is_responsible { *ticks + 1 } else { 0 };
+        let ticks_max = if state.published.allocated_bytes() < LARGE_PART_BYTES { SMALL_PART_TICKS } else { 1 };
+        if *ticks > ticks_max { Err(shortage.failure) } else { Ok(()) }
     }
 
     fn measure_memory(&mut self, processes: &[Process]) -> Option<Exit> {

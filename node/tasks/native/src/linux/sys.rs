@@ -1,17 +1,21 @@
 //! Safe wrappers for the system calls that the standard library and our build of rustix lack.
 #![expect(unsafe_code, reason = "this module makes raw system calls")]
 
-use std::ffi::{CStr, CString};
-use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
+use std::ffi::{CStr, CString, c_void};
+use std::ops::Range;
+use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
-use std::{fs, io, mem, ptr};
+use std::{fs, io, iter, mem, ptr};
 
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
+use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
+
+const F_SETSIG: libc::c_int = 10;
 
 fn checked<T: Default + PartialOrd>(result: T) -> io::Result<T> {
     if result < T::default() { Err(io::Error::last_os_error()) } else { Ok(result) }
@@ -28,20 +32,88 @@ pub(super) fn path_of(descriptor: &OwnedFd) -> String {
     format!("/proc/self/fd/{}", descriptor.as_raw_fd())
 }
 
-pub(super) fn close_inherited_descriptors() -> io::Result<()> {
+/// Returns whether `source` becomes readable, or is closed by its peer, within `timeout`.
+pub(super) fn is_readable(source: &impl AsFd, timeout: Duration) -> io::Result<bool> {
+    let timeout = Timespec::try_from(timeout).map_err(io::Error::other)?;
+    Ok(retry_on_intr(|| poll(&mut [PollFd::new(source, PollFlags::IN)], Some(&timeout)))? > 0)
+}
+
+/// Closes all descriptors above 2, except `kept`. The process must never use or drop their owners again.
+pub(super) fn close_descriptors(kept: &[RawFd]) -> io::Result<()> {
     let entries = fs::read_dir("/proc/self/fd")?;
     let numbers: Vec<RawFd> = entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();
-    for number in numbers.into_iter().filter(|number| *number > 2) {
-        // SAFETY: The helper has not opened a file yet. The listing is already closed, and closing it again only fails.
+    for number in numbers.into_iter().filter(|number| *number > 2 && !kept.contains(number)) {
+        // SAFETY: The caller has given these up. The listing is already closed, and closing it again only fails.
         unsafe { libc::close(number) };
     }
     Ok(())
 }
 
-/// Forks, and returns `true` in the parent. Call it before the process starts a thread.
-pub(super) fn fork() -> io::Result<bool> {
-    // SAFETY: No other thread can hold a lock.
-    checked(unsafe { libc::fork() }).map(|child| child != 0)
+/// Forks, and returns the child in the parent. The child may allocate, but must take no lock of another thread.
+pub(super) fn fork() -> io::Result<Option<Pid>> {
+    // SAFETY: The child takes only the lock of `malloc`, which the C library resets.
+    checked(unsafe { libc::fork() }).map(Pid::from_raw)
+}
+
+/// Ends a forked process, without running the destructors and exit handlers of its parent.
+pub(super) fn exit(code: i32) -> ! {
+    // SAFETY: The call has no preconditions.
+    unsafe { libc::_exit(code) }
+}
+
+/// Starts a child that shares this process's memory, as `vfork` does, and waits until it has called `exec`.
+///
+/// `start` runs in the child on `stack`, and returns only if it fails. Returns the child's ID and that error. This
+/// process must have only one thread.
+pub(super) fn spawn(stack: &mut [u8], start: &mut dyn FnMut() -> io::Error) -> io::Result<(i32, Option<io::Error>)> {
+    struct Child<'a> {
+        start: &'a mut dyn FnMut() -> io::Error,
+        error: Option<io::Error>,
+    }
+    extern "C" fn run(child: *mut c_void) -> libc::c_int {
+        // SAFETY: This is the pointer from below, and its owner is suspended.
+        let child = unsafe { &mut *child.cast::<Child<'_>>() };
+        child.error = Some((child.start)());
+        exit(127)
+    }
+    let mut child = Child { start, error: None };
+    let top = stack.as_mut_ptr_range().end.map_addr(|address| address & !15);
+    let flags = libc::CLONE_VM | libc::CLONE_VFORK | libc::SIGCHLD;
+    // SAFETY: Nothing else uses the memory until the child has called `exec` or has exited.
+    let pid = checked(unsafe { libc::clone(run, top.cast(), flags, (&raw mut child).cast()) })?;
+    Ok((pid, child.error))
+}
+
+/// A list of strings in the form that `exec` takes.
+pub(super) struct Words {
+    _words: Vec<CString>,
+    pointers: Vec<*const libc::c_char>,
+}
+
+impl Words {
+    pub(super) fn new(words: Vec<Vec<u8>>) -> io::Result<Self> {
+        let words = words.into_iter().map(CString::new).collect::<Result<Vec<_>, _>>()?;
+        let pointers = words.iter().map(|word| word.as_ptr()).chain(iter::once(ptr::null())).collect();
+        Ok(Self { _words: words, pointers })
+    }
+}
+
+/// Replaces this process, and returns only if that fails. A script without `#!` runs in `/bin/sh`.
+pub(super) fn exec(path: &CStr, args: &Words, env: &Words) -> io::Error {
+    // SAFETY: The strings end with NUL, and the lists with a null pointer.
+    unsafe { libc::execvpe(path.as_ptr(), args.pointers.as_ptr(), env.pointers.as_ptr()) };
+    io::Error::last_os_error()
+}
+
+/// Makes the descriptor `number` refer to `file`, also after `exec`. The process must not use its old owner again.
+pub(super) fn install_descriptor(file: &OwnedFd, number: RawFd) -> io::Result<()> {
+    // SAFETY: The caller has given up the descriptor that this closes.
+    checked(unsafe { libc::dup2(file.as_raw_fd(), number) }).map(drop)
+}
+
+pub(super) fn restore_default_action(signal: libc::c_int) {
+    // SAFETY: This installs no handler, and fails only for an invalid signal.
+    unsafe { libc::signal(signal, libc::SIG_DFL) };
 }
 
 pub(super) fn ignore_termination() {
@@ -61,13 +133,37 @@ pub(super) fn before_exec(command: &mut Command, step: impl FnMut() -> io::Resul
 /// Makes the kernel kill the group that this process leads when the other end of a pipe is closed. Unlike the signal of
 /// a parent's death, it reaches every process, and they cannot turn it off without the pipe.
 pub(super) fn kill_group_on_hangup(end: &OwnedFd) -> io::Result<()> {
-    const F_SETSIG: libc::c_int = 10;
     let group = std::process::id().cast_signed();
     for (command, value) in [(F_SETSIG, libc::SIGKILL), (libc::F_SETOWN, -group), (libc::F_SETFL, libc::O_ASYNC)] {
         // SAFETY: These commands take an integer.
         checked(unsafe { libc::fcntl(end.as_raw_fd(), command, value) })?;
     }
     Ok(())
+}
+
+/// Returns whether a file is open or mapped other than through `file`, even if only by a descriptor in a socket.
+pub(super) fn is_open_elsewhere(file: &OwnedFd) -> bool {
+    // The kernel grants a write lease only to the sole user of a file. SIGURG, unlike the default, does not kill us.
+    let commands = [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK), (libc::F_SETLEASE, libc::F_UNLCK)];
+    // SAFETY: These commands take an integer.
+    commands.into_iter().any(|(command, value)| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } < 0)
+}
+
+/// Applies an `F_OFD_*` command to a range of a file. Returns the type of the lock, which `F_OFD_GETLK` changes.
+pub(super) fn lock_range(
+    file: &fs::File,
+    command: libc::c_int,
+    kind: libc::c_int,
+    range: Range<i64>,
+) -> io::Result<libc::c_int> {
+    // SAFETY: The structure consists of integers.
+    let mut lock: libc::flock = unsafe { mem::zeroed() };
+    lock.l_type = kind as libc::c_short;
+    lock.l_start = range.start;
+    lock.l_len = range.end - range.start;
+    // SAFETY: The structure is the one that these commands read and write.
+    checked(unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) })?;
+    Ok(lock.l_type.into())
 }
 
 /// A child that has ended, with the usage of all the processes that it has waited for.
@@ -110,18 +206,37 @@ pub(super) fn schedule_when_idle() -> io::Result<()> {
     checked(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_IDLE, &raw const priority) }).map(drop)
 }
 
-/// Enters a new mount namespace, from which no mount propagates to the host.
-pub(super) fn unshare_mounts() -> io::Result<()> {
-    // SAFETY: This flag does not affect memory or descriptors.
-    checked(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
-    mount("none", "/", c"", libc::MS_REC | libc::MS_PRIVATE)
+/// Enters new namespaces. `flags` must name only namespaces.
+pub(super) fn unshare(flags: libc::c_int) -> io::Result<()> {
+    // SAFETY: These flags do not affect memory or descriptors.
+    checked(unsafe { libc::unshare(flags) }).map(drop)
 }
 
-pub(super) fn mount(source: &str, target: &str, kind: &CStr, flags: libc::c_ulong) -> io::Result<()> {
+pub(super) fn mount(source: &str, target: &str, kind: &CStr, flags: libc::c_ulong, options: &str) -> io::Result<()> {
     let source = CString::new(source)?;
     let target = CString::new(target)?;
-    // SAFETY: The strings end with NUL, and the options may be null.
-    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, ptr::null()) }).map(drop)
+    let options = CString::new(options)?;
+    // SAFETY: The strings end with NUL.
+    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, options.as_ptr().cast()) })
+        .map(drop)
+}
+
+pub(super) fn unmount(target: &str) -> io::Result<()> {
+    let target = CString::new(target)?;
+    // SAFETY: The string ends with NUL.
+    checked(unsafe { libc::umount2(target.as_ptr(), 0) }).map(drop)
+}
+
+/// Empties the bounding set, so that not even user 0 keeps a capability across `exec`.
+pub(super) fn drop_bounding_set() -> io::Result<()> {
+    for capability in 0..libc::c_ulong::from(u64::BITS) {
+        // SAFETY: This option takes an integer.
+        match checked(unsafe { libc::prctl(libc::PR_CAPBSET_DROP, capability) }) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => break,
+            dropped => dropped?,
+        };
+    }
+    Ok(())
 }
 
 pub(super) fn landlock_version() -> io::Result<libc::c_long> {
@@ -132,15 +247,19 @@ pub(super) fn landlock_version() -> io::Result<libc::c_long> {
 
 /// Installs a seccomp filter on this thread, and returns the descriptor that receives its notifications.
 pub(super) fn install_filter(instructions: &[libc::sock_filter]) -> io::Result<OwnedFd> {
-    rustix::thread::set_no_new_privs(true)?;
-    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_ptr().cast_mut() };
     // Without the second flag, a signal could restart a call that the broker has already made.
     let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
-    // SAFETY: The kernel only reads `program`, and returns a new descriptor.
-    unsafe {
-        let listener = libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program);
-        Ok(OwnedFd::from_raw_fd(checked(listener)? as RawFd))
-    }
+    let listener = set_filter(instructions, flags)?;
+    // SAFETY: With these flags, the result is a new descriptor.
+    Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
+}
+
+/// Installs a seccomp filter on this thread.
+pub(super) fn set_filter(instructions: &[libc::sock_filter], flags: libc::c_ulong) -> io::Result<libc::c_long> {
+    rustix::thread::set_no_new_privs(true)?;
+    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_ptr().cast_mut() };
+    // SAFETY: The kernel only reads `program`.
+    checked(unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &raw const program) })
 }
 
 /// The receiving end of a seccomp filter's notifications (`man 2 seccomp_unotify`).
@@ -183,22 +302,29 @@ impl Listener {
     }
 
     /// Makes the call return a new descriptor for `file`.
-    pub(super) fn respond_with(&self, id: u64, file: &OwnedFd) -> io::Result<()> {
-        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SEND as u32, 0, file)
+    pub(super) fn respond_with(&self, id: u64, file: &OwnedFd, file_flags: libc::c_int) -> io::Result<()> {
+        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SEND as u32, 0, file, file_flags)
     }
 
     /// Makes the caller's descriptor `number` refer to `file`. The call still needs a response.
     pub(super) fn replace(&self, id: u64, number: RawFd, file: &OwnedFd) -> io::Result<()> {
-        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SETFD as u32, number, file)
+        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SETFD as u32, number, file, libc::O_CLOEXEC)
     }
 
-    fn add_descriptor(&self, id: u64, flags: u32, number: RawFd, file: &OwnedFd) -> io::Result<()> {
+    fn add_descriptor(
+        &self,
+        id: u64,
+        flags: u32,
+        number: RawFd,
+        file: &OwnedFd,
+        file_flags: libc::c_int,
+    ) -> io::Result<()> {
         let request = libc::seccomp_notif_addfd {
             id,
             flags,
             srcfd: file.as_raw_fd().cast_unsigned(),
             newfd: number.cast_unsigned(),
-            newfd_flags: libc::O_CLOEXEC.cast_unsigned(),
+            newfd_flags: file_flags.cast_unsigned(),
         };
         // SAFETY: The structure is the one that this request reads.
         checked(unsafe { libc::ioctl(self.0.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_ADDFD, &raw const request) })?;
@@ -221,42 +347,58 @@ pub(super) fn connect(socket: &OwnedFd, address: &[u8]) -> io::Result<()> {
     checked(unsafe { libc::connect(socket.as_raw_fd(), address.as_ptr().cast(), address.len() as u32) }).map(drop)
 }
 
-/// An `SCM_RIGHTS` control message with one descriptor, in the kernel's layout.
+pub(super) fn listen(socket: &OwnedFd, backlog: libc::c_int) -> io::Result<()> {
+    // SAFETY: The call takes only integers.
+    checked(unsafe { libc::listen(socket.as_raw_fd(), backlog) }).map(drop)
+}
+
+const SENT_DESCRIPTORS_MAX: usize = 4;
+
+/// An `SCM_RIGHTS` control message, in the kernel's layout.
 #[repr(C)]
 struct Rights {
     length: usize,
     level: libc::c_int,
     kind: libc::c_int,
-    descriptor: RawFd,
+    descriptors: [RawFd; SENT_DESCRIPTORS_MAX],
 }
 
 impl Rights {
-    const fn of(descriptor: RawFd) -> Self {
-        let length = mem::offset_of!(Self, descriptor) + size_of::<RawFd>();
-        Self { length, level: libc::SOL_SOCKET, kind: libc::SCM_RIGHTS, descriptor }
+    const fn with_room_for(count: usize) -> Self {
+        let length = mem::offset_of!(Self, descriptors) + count * size_of::<RawFd>();
+        Self { length, level: libc::SOL_SOCKET, kind: libc::SCM_RIGHTS, descriptors: [-1; SENT_DESCRIPTORS_MAX] }
     }
 
     fn header(&mut self) -> libc::msghdr {
         // SAFETY: Zeros make an empty message.
         let mut header: libc::msghdr = unsafe { mem::zeroed() };
+        header.msg_controllen = self.length.min(size_of::<Self>()) as _;
         header.msg_control = ptr::from_mut(self).cast();
-        header.msg_controllen = size_of::<Self>() as _;
         header
     }
 }
 
-pub(super) fn send_descriptor(socket: &UnixDatagram, descriptor: &OwnedFd) -> io::Result<()> {
-    let mut rights = Rights::of(descriptor.as_raw_fd());
+/// Sends up to [`SENT_DESCRIPTORS_MAX`] descriptors.
+pub(super) fn send_descriptors(socket: &UnixDatagram, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
+    let mut rights = Rights::with_room_for(descriptors.len());
+    for (slot, descriptor) in rights.descriptors.iter_mut().zip(descriptors) {
+        *slot = descriptor.as_raw_fd();
+    }
     // SAFETY: The header points only to `rights`, which outlives the call.
     checked(unsafe { libc::sendmsg(socket.as_raw_fd(), &rights.header(), 0) }).map(drop)
 }
 
-/// Takes a descriptor that has already been sent.
-pub(super) fn receive_descriptor(socket: &UnixDatagram) -> io::Result<OwnedFd> {
-    let mut rights = Rights::of(-1);
+/// Takes the descriptors of a message that has already been sent.
+pub(super) fn receive_descriptors(socket: &UnixDatagram) -> io::Result<Vec<OwnedFd>> {
+    let mut rights = Rights::with_room_for(SENT_DESCRIPTORS_MAX);
     // SAFETY: The header points only to `rights`. If the kernel writes a descriptor there, it is a new one.
     unsafe {
         checked(libc::recvmsg(socket.as_raw_fd(), &mut rights.header(), libc::MSG_CMSG_CLOEXEC | libc::MSG_DONTWAIT))?;
-        Ok(OwnedFd::from_raw_fd(checked(rights.descriptor)?))
+        Ok(rights.descriptors.into_iter().filter(|it| *it >= 0).map(|it| OwnedFd::from_raw_fd(it)).collect())
     }
+}
+
+/// Takes the listener that a filtered process has already sent.
+pub(super) fn receive_listener(socket: &UnixDatagram) -> io::Result<Listener> {
+    Ok(Listener(receive_descriptors(socket)?.pop().ok_or(io::ErrorKind::InvalidData)?))
 }

@@ -72,10 +72,11 @@ impl UserSwitch {
 
     /// Runs in the child.
     pub(super) fn apply(&self) -> io::Result<()> {
-        sys::unshare_mounts()?;
+        sys::unshare(libc::CLONE_NEWNS)?;
+        sys::mount("none", "/", c"", libc::MS_REC | libc::MS_PRIVATE, "")?;
         let open = |path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
         let sources = self.staged.iter().map(open).collect::<Result<Vec<_>, _>>()?;
-        sys::mount("tmpfs", STAGE, c"tmpfs", 0)?;
+        sys::mount("tmpfs", STAGE, c"tmpfs", 0, "")?;
         for (index, source) in sources.iter().map(sys::path_of).enumerate() {
             let target = format!("{STAGE}/{index}");
             let metadata = fs::metadata(&source)?;
@@ -89,8 +90,13 @@ impl UserSwitch {
             } else {
                 File::create(&target)?;
             }
-            sys::mount(&source, &target, c"", libc::MS_BIND | libc::MS_REC)?;
+            sys::mount(&source, &target, c"", libc::MS_BIND | libc::MS_REC, "")?;
         }
+        self.change_user()
+    }
+
+    /// Runs in a child that has only one thread.
+    pub(super) fn change_user(&self) -> io::Result<()> {
         thread::set_thread_groups(&self.groups)?;
         thread::set_thread_gid(Gid::from_raw(self.id))?;
         Ok(thread::set_thread_uid(Uid::from_raw(self.id))?)

@@ -24,6 +24,7 @@ serve() {
         and socket(C, AF_INET, SOCK_STREAM, 0)
         and connect(C, pack_sockaddr_in((unpack_sockaddr_in(getsockname(S)))[0], INADDR_LOOPBACK))"
 }
+helper() { cut -d ' ' -f 4 /proc/$PPID/stat; }
 unix() { sock AF_UNIX SOCK_STREAM "connect(S, pack_sockaddr_un(\"$1\"))"; }
 "#;
 
@@ -35,6 +36,8 @@ const CALLS: &[(&str, libc::c_long)] = &[
     ("SETXATTR", libc::SYS_setxattr),
     ("LISTXATTR", libc::SYS_listxattr),
     ("OPENAT", libc::SYS_openat),
+    ("MQ_OPEN", libc::SYS_mq_open),
+    ("MQ_UNLINK", libc::SYS_mq_unlink),
     ("TRUNCATE", libc::SYS_truncate),
 ];
 
@@ -50,7 +53,7 @@ const ATTEMPTS: &[(&str, &str)] = &[
     ("use another process's root", "cat /proc/$VICTIM/root$OWNER/secret"),
     ("read another process's variables", "cat /proc/$VICTIM/environ"),
     ("open another process's memory", "exec 3</proc/$VICTIM/mem"),
-    ("open the helper's memory", "grep native-helper /proc/$PPID/comm; exec 3>/proc/$PPID/mem"),
+    ("open the helper's memory", "grep native-helper /proc/$(helper)/comm; exec 3>/proc/$(helper)/mem"),
     ("create a file in the home", "echo x >$OWNER/new"),
     ("create a file in a readable directory", "echo x >$OPT/new"),
     ("append to a readable file", "echo x >>$OPT/public"),
@@ -72,7 +75,11 @@ const ATTEMPTS: &[(&str, &str)] = &[
     ("signal a process", "kill -CONT $VICTIM"),
     ("signal a group", "kill -CONT -$VICTIM"),
     ("signal a thread", "call $TGKILL $VICTIM $VICTIM 0"),
-    ("signal the helper", "grep native-helper /proc/$PPID/comm; kill -0 $PPID"),
+    ("signal the helper", "grep native-helper /proc/$(helper)/comm; kill -0 $(helper)"),
+    // Process 1 ignores the signals of its namespace.
+    ("signal init", "[ $PPID != 1 ]; kill -0 $PPID"),
+    ("change init's limits", "prlimit --pid $PPID --core=0"),
+    ("lower its own OOM score", "echo 999 >/proc/self/oom_score_adj"),
     ("change another process's limits", "prlimit --pid $VICTIM --nofile=9"),
     ("change its OOM score", "echo 1000 >/proc/$VICTIM/oom_score_adj"),
     ("ptrace", "call $PTRACE 0 0 0 0"),
@@ -80,6 +87,8 @@ const ATTEMPTS: &[(&str, &str)] = &[
     ("use io_uring", "call $IO_URING 1 ''"),
     ("create a user namespace", "unshare --user true"),
     ("create System V memory", "perl -e 'shmctl(shmget(0, 1, 0600) // die, 0, 0)'"),
+    ("create a System V semaphore", "perl -e 'semctl(semget(0, 1, 0600) // die, 0, 0, 0)'"),
+    ("create a message queue", "call $MQ_OPEN mesh30k-$$ 66 384 0; call $MQ_UNLINK mesh30k-$$"),
     ("use the network", "[ $(readlink /proc/self/ns/net) = \"$NET\" ]; serve 127.0.0.1 0"),
     ("use the host's terminals", "[ $(stat -c %d /dev/pts) = $PTS ]; exec 3<>/dev/ptmx"),
 ];
@@ -88,6 +97,12 @@ const ATTEMPTS: &[(&str, &str)] = &[
 const SOCKET_ATTEMPTS: &[(&str, &str)] = &[
     ("reach another local service", "tcp 127.0.0.1 $SERVER"),
     ("claim its port at another address", "serve 127.0.0.2 $SERVER"),
+    (
+        "share the port of the node",
+        r#"[ $(readlink /proc/self/ns/net) = "$NET" ]
+           sock AF_INET SOCK_STREAM "setsockopt(S, SOL_SOCKET, SO_REUSEPORT, 1)
+               and bind(S, pack_sockaddr_in($PEERS, INADDR_LOOPBACK)) and listen(S, 1)""#,
+    ),
     ("reach the API", "tcp 127.0.0.1 $API"),
     ("reach it at 0.0.0.0", "tcp 0.0.0.0 $API"),
     (
@@ -119,6 +134,15 @@ fn attempt(host: &Host, targets: &[(&str, String)], script: &str, needs_network:
     run
 }
 
+/// Returns a listener whose port the other sockets of its user can share.
+fn listen_like_libp2p(user: Option<u32>) -> tokio::net::TcpListener {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    std::os::unix::fs::fchown(&socket, user, user).unwrap();
+    socket.set_reuseport(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    socket.listen(1).unwrap()
+}
+
 /// Returns the attempts whose success is not as expected.
 async fn surprises(host: &Host, targets: &[(&str, String)], should_succeed: bool) -> Vec<String> {
     let neighbour = host.shell("touch neighbour; echo ready; sleep 600");
@@ -131,11 +155,14 @@ async fn surprises(host: &Host, targets: &[(&str, String)], should_succeed: bool
     let offline = ATTEMPTS.iter().chain(SOCKET_ATTEMPTS).chain(as_root).map(|row| (row, false));
     let mut surprises = Vec::new();
     for ((name, script), needs_network) in offline.chain(SOCKET_ATTEMPTS.iter().map(|row| (row, true))) {
+        // Every attempt runs in a sandbox that another part has used.
+        host.succeed(attempt(host, targets, "", needs_network)).await;
         let outcome = host.run(attempt(host, targets, script, needs_network)).await;
         if !outcome.stdout.starts_with("started") || (outcome.index.exit == Exit::Code(0)) != should_succeed {
             surprises.push(format!("{name} (network: {needs_network}): {}", outcome.stderr));
         }
     }
+    host.evict_sandbox().await;
     neighbour.abort();
     eventually("the other job is gone", || host.is_clean()).await;
     surprises
@@ -150,6 +177,7 @@ async fn every_escape_fails_in_confinement_and_works_without_it(user: Option<u32
         let text = |name| host.path(name).display().to_string();
         let api = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
+        let peers = listen_like_libp2p(host.user);
         let _stream = UnixListener::bind(host.path("home/stream")).unwrap();
         let _datagram = UnixDatagram::bind(host.path("home/datagram")).unwrap();
         let _abstract = UnixListener::bind_addr(&SocketAddr::from_abstract_name(text("home")).unwrap()).unwrap();
@@ -172,6 +200,7 @@ async fn every_escape_fails_in_confinement_and_works_without_it(user: Option<u32
             ("NET", fs::read_link("/proc/self/ns/net").unwrap().display().to_string()),
             ("VICTIM", victim.id().unwrap().to_string()),
             ("API", api.local_addr().unwrap().port().to_string()),
+            ("PEERS", peers.local_addr().unwrap().port().to_string()),
             ("SERVER", server.local_addr().unwrap().port().to_string()),
         ];
         host.runner.block_port(api.local_addr().unwrap().port());

@@ -3,13 +3,12 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 
-use mesh30k_native::Confinement;
-use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_native::{Archive, Confinement, InputTree};
+use mesh30k_types::blob::{Tree, TreeEntry};
 use mesh30k_types::failure::FailureCode;
-use mesh30k_types::job::Mount;
 use mesh30k_types::output::Exit;
 
-use crate::host::{Host, test_as_each_user};
+use crate::host::{Host, add_mount, test_as_each_user};
 
 test_as_each_user!(files_and_executable_bits_return_even_after_a_failure);
 async fn files_and_executable_bits_return_even_after_a_failure(user: Option<u32>) {
@@ -27,6 +26,7 @@ async fn files_and_executable_bits_return_even_after_a_failure(user: Option<u32>
         assert!(outcome.index.files.keys().eq(["-a b\nc", "run"]));
         assert!(outcome.index.executables.iter().eq(["run"]));
         assert_eq!(outcome.files[0], "second");
+        host.evict_sandbox().await;
         assert!(host.is_clean());
     }
 }
@@ -36,16 +36,16 @@ async fn job_cannot_change_the_blob_store(user: Option<u32>) {
     let large = vec![1; 16 << 20];
     for host in Host::each_mode_as(user) {
         let mut run =
-            host.shell("set +e; stat -c %i large; for f in small large /dev/stdin; do chmod 777 $f; echo >$f; done");
+            host.shell("set +e; stat -c %h large; for f in small large /dev/stdin; do chmod 777 $f; echo >$f; done");
         let small_blob = host.mount(&mut run, "/", "small", b"small");
         let large_blob = host.mount(&mut run, "/", "large", &large);
         let blobs = [small_blob, large_blob, run.stdin.clone()];
         let state =
             || blobs.each_ref().map(|blob| fs::metadata(blob).map(|it| (it.len(), it.mode(), it.uid())).unwrap());
         let before = state();
-        let inode: u64 = host.run(run).await.stdout.trim().parse().unwrap();
+        let links: u64 = host.run(run).await.stdout.trim().parse().unwrap();
         assert_eq!(state(), before);
-        assert_eq!(inode == blobs[1].metadata().unwrap().ino(), host.confinement == Confinement::Bubblewrap);
+        assert_eq!(links == 2, host.confinement == Confinement::Bubblewrap);
     }
 }
 
@@ -99,10 +99,41 @@ async fn oversized_merged_listing_is_invalid() {
         let entries = (0..count).map(|number| (format!("{number}{suffix}"), TreeEntry::Directory));
         let tree = Tree::new(entries.collect()).unwrap();
         let mut run = host.shell("true");
-        run.job.mounts.push(Mount { path, tree: BlobRef::of(&tree.to_bytes()) });
-        run.mounts.push(tree);
+        add_mount(&mut run, &path, InputTree { listing: tree, files: [].into() });
         let failure = host.runner.run(run).await.unwrap_err();
         assert_eq!(failure.code, FailureCode::Invalid);
         assert!(failure.detail.contains("merged listings"), "{}", failure.detail);
+    }
+}
+
+test_as_each_user!(inputs_of_every_size_are_ordinary_files);
+async fn inputs_of_every_size_are_ordinary_files(user: Option<u32>) {
+    let large = vec![b'x'; 17 << 20];
+    for host in Host::each_mode_as(user) {
+        for change in ["echo row >>$f; sleep 0.1", "mv $f out/; rm out/*", "rm -r data; mkdir data", "chmod 0 $f", ":"]
+        {
+            let script =
+                format!("stat -c '%s %a' small data/large; ls data; for f in small data/large; do {change}; done");
+            let mut run = host.shell(&script);
+            host.mount(&mut run, "/", "small", b"small");
+            host.mount(&mut run, "/", "data/large", &large);
+            run.scratch_bytes = Some(1 << 20);
+            assert_eq!(host.succeed(run).await.stdout, "5 644\n17825792 644\nlarge\n", "before {change}");
+        }
+        host.evict_sandbox().await;
+        assert!(host.is_clean());
+    }
+}
+
+#[tokio::test]
+async fn only_a_large_archive_becomes_a_file() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    for (bytes, is_large) in [(30_000, false), (33_000, true), (200_000, true)] {
+        let run = host.shell(&format!("yes | head -c {bytes} | tee out/copy"));
+        let output = run.output.clone();
+        fs::remove_file(&output).unwrap();
+        let outcome = host.succeed(run).await;
+        assert_eq!([output.exists(), outcome.execution.archive == Archive::InFile], [is_large; 2]);
+        assert!(outcome.stdout.len() == bytes && outcome.files == [outcome.stdout.as_str()]);
     }
 }

@@ -1,15 +1,18 @@
 //! A runner in a temporary directory, for each kind of confinement and user.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io::Read as _;
 use std::os::unix::fs::{PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mesh30k_native::{Confinement, Logs, NativeExecution, NativeRun, Runner, RunnerSettings};
+use mesh30k_ledger::types::Hash;
+use mesh30k_native::{Archive, Confinement, InputTree, Logs, NativeExecution, NativeRun, Runner, RunnerSettings};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
 use mesh30k_types::output::{Exit, LogStream, OutputIndex};
@@ -137,6 +140,7 @@ impl Host {
         self.path(name)
     }
 
+    /// All parts belong to one task, so most of them run in a sandbox that an earlier one has used.
     pub(crate) fn command(&self, args: &[&str]) -> NativeRun {
         let job = NativeJob {
             args: args.iter().copied().map(Into::into).collect(),
@@ -149,10 +153,10 @@ impl Host {
         };
         let number = self.runs.fetch_add(1, Ordering::Relaxed);
         NativeRun {
+            task: Hash::of(b"task"),
             job,
             stdin: self.write(&format!("opt/node/stdin-{number}"), b"input"),
-            mounts: Vec::new(),
-            files: BTreeMap::new(),
+            trees: Arc::new(|_| Err(Failure::internal("no such tree"))),
             environment: None,
             grant: Capacity { cpus: 1, memory_bytes: 512 << 20, gpus: 0 },
             gpus: Vec::new(),
@@ -161,6 +165,7 @@ impl Host {
             logs: Logs::default(),
             is_foreign: false,
             suspended: watch::channel(false).1,
+            stop: watch::channel(false).1,
             hold: None,
         }
     }
@@ -174,21 +179,25 @@ impl Host {
         let blob = BlobRef::of(content);
         let tree = Tree::new([(name.to_owned(), TreeEntry::of_file(blob, content.starts_with(b"#!")))].into()).unwrap();
         let path = self.write(&format!("opt/node/{}", blob.hash), content);
-        run.job.mounts.push(Mount { path: dir.to_owned(), tree: BlobRef::of(&tree.to_bytes()) });
-        run.mounts.push(tree);
-        run.files.insert(blob.hash, path.clone());
+        add_mount(run, dir, InputTree { listing: tree, files: [(blob.hash, path.clone())].into() });
         path
     }
 
     pub(crate) async fn run(&self, run: NativeRun) -> Outcome {
-        let mut archive = File::open(&run.output).unwrap();
+        let output = run.output.clone();
         let execution = self.runner.run(run).await.unwrap();
+        let bytes = match &execution.archive {
+            Archive::InMemory(bytes) => bytes.clone(),
+            Archive::InFile => fs::read(output).unwrap(),
+        };
+        let mut archive = bytes.as_slice();
         let index = OutputIndex::read(&mut archive).unwrap();
         assert_eq!(index.exit, execution.exit);
         let mut next = |size| std::io::read_to_string((&mut archive).take(size)).unwrap();
         let stdout = next(index.stdout_bytes);
         let stderr = next(index.stderr_bytes);
         let files = index.files.values().copied().map(next).collect();
+        assert!(archive.is_empty());
         Outcome { execution, index, stdout, stderr, files }
     }
 
@@ -200,9 +209,23 @@ impl Host {
         outcome
     }
 
+    /// Returns whether no sandbox and no log is left.
     pub(crate) fn is_clean(&self) -> bool {
         fs::read_dir(self.settings.dir.join("parts")).unwrap().next().is_none()
     }
+
+    /// Ends the idle sandbox at once: it gives way to another task, whose part leaves no reusable sandbox.
+    pub(crate) async fn evict_sandbox(&self) {
+        let run = self.shell("mkfifo out/invalid");
+        self.run(NativeRun { task: Hash::of(run.output.as_os_str().as_encoded_bytes()), ..run }).await;
+    }
+}
+
+pub(crate) fn add_mount(run: &mut NativeRun, dir: &str, tree: InputTree) {
+    let root = BlobRef::of(&tree.listing.to_bytes());
+    run.job.mounts.push(Mount { path: dir.to_owned(), tree: root });
+    let others = Arc::clone(&run.trees);
+    run.trees = Arc::new(move |hash| if *hash == root.hash { Ok(tree.clone()) } else { others(hash) });
 }
 
 /// Sets a default ACL: its version, and `rwx` for the user, the group and others.

@@ -59,11 +59,14 @@ async fn no_process_survives_a_killed_node() {
 async fn killed_helper_fails_only_its_part() {
     let host = Host::new(Confinement::Unconfined, None);
     let mark = host.path("daemon").display().to_string();
-    let run = host.shell(&format!("export MARK={mark} {DAEMONS} kill -9 $PPID"));
-    assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Failed);
-    assert_eq!(daemons(&mark), 0);
+    // The program's parent is init, whose parent is the helper.
+    for victim in ["$PPID", "$(cut -d ' ' -f 4 /proc/$PPID/stat)"] {
+        let run = host.shell(&format!("export MARK={mark} {DAEMONS} kill -9 {victim}; sleep 100"));
+        assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Failed);
+        assert_eq!(daemons(&mark), 0);
+        eventually("its directory is gone", || host.is_clean()).await;
+    }
     host.succeed(host.shell("true")).await;
-    eventually("its directory is gone", || host.is_clean()).await;
 }
 
 #[tokio::test]
@@ -76,6 +79,7 @@ async fn stale_directories_are_removed_at_start() {
     assert!(nest.status().await.unwrap().success());
     host.runner = Runner::new(host.settings.clone()).unwrap();
     host.succeed(host.shell("true")).await;
+    // The idle sandbox ends by itself.
     eventually("they are gone", || host.is_clean()).await;
     assert!(kept.exists());
 }

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use mesh30k_native::{Confinement, Runner};
+use mesh30k_native::{Confinement, NativeRun, Runner};
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::Exit;
+use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
-use crate::host::{HELPER, Host, stdout, test_as_each_user};
+use crate::host::{HELPER, Host, eventually, stdout, test_as_each_user};
 
 const MEMORY_BYTES: u64 = 32 << 20;
 
@@ -19,6 +20,8 @@ async fn every_kind_of_memory_counts() {
         "fd = os.memfd_create('x'); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
         "fd = _posixshmem.shm_open('/x', os.O_CREAT | os.O_RDWR); [os.write(fd, bytes(1 << 20)) for _ in range(40)]",
         "data = mmap.mmap(-1, 40 << 20); [data.write(bytes(1 << 20)) for _ in range(40)]",
+        "import socket; a, b = socket.socketpair()\nfor _ in range(5): f = os.memfd_create('x'); \
+         os.write(f, bytes(8 << 20)); socket.send_fds(a, [b'.'], [f]); os.close(f)\npass",
     ];
     for host in Host::each_mode() {
         for script in scripts {
@@ -28,6 +31,17 @@ async fn every_kind_of_memory_counts() {
             let outcome = host.run(run).await;
             assert_eq!(outcome.index.exit, Exit::OutOfMemory { limit_bytes: MEMORY_BYTES }, "{script}: {outcome:?}");
         }
+    }
+}
+
+test_as_each_user!(closed_memfds_do_not_count);
+async fn closed_memfds_do_not_count(user: Option<u32>) {
+    let script = "import os, time\nfor _ in range(20): f = os.memfd_create('x'); os.write(f, bytes(4 << 20)); \
+                  os.close(f)\ntime.sleep(0.4)";
+    for host in Host::each_mode_as(user) {
+        let mut run = host.command(&["python3", "-c", script]);
+        run.grant.memory_bytes = MEMORY_BYTES;
+        host.succeed(run).await;
     }
 }
 
@@ -57,6 +71,7 @@ async fn every_kind_of_output_counts() {
         "head -c 2M /dev/zero >out/large",
         "head -c 2M /dev/zero >$TMPDIR/large; sleep 30",
         "exec >deleted; rm deleted; head -c 2M /dev/zero; sleep 30",
+        "perl -e 'for (1..40) { mkdir 1 x 250; chdir 1 x 250 } open F, q(>f); print F 1 x 2e6; close F; sleep 30'",
     ];
     for host in Host::each_mode() {
         for script in scripts {
@@ -66,6 +81,9 @@ async fn every_kind_of_output_counts() {
             assert_eq!(index.exit, Exit::OutputLimit, "{script}");
             assert!(index.stdout_bytes + index.stderr_bytes + index.files.values().sum::<u64>() <= 1 << 20);
         }
+        let mut run = host.shell("seq 300 | xargs touch; sleep 30");
+        run.scratch_bytes = Some(1 << 20);
+        assert_eq!(host.run(run).await.index.exit, Exit::OutputLimit, "empty files use the disk too");
         let mut run = host.shell("printf 1234; sleep 0.2");
         host.mount(&mut run, "/", "input", b"does not count");
         run.scratch_bytes = Some(4);
@@ -76,9 +94,8 @@ async fn every_kind_of_output_counts() {
 #[tokio::test]
 async fn full_disk_is_the_failure_of_the_host() {
     let mut host = Host::new(Confinement::Landlock, None);
-    // In the helper's namespace, the parts are on a small disk. The trial job's output must still reach the runner.
-    let script = "cd $0; mkdir real; mount --bind parts real; mount -t tmpfs -o size=8m tmpfs parts
-                  ln -s ../real/0.output parts; exec $1";
+    // In the helper's namespace, the parts are on a small disk.
+    let script = "mount -t tmpfs -o size=8m tmpfs $0/parts; exec $1";
     let helper = ["unshare", "-rm", "sh", "-ec", script, host.settings.dir.to_str().unwrap(), HELPER];
     host.settings.helper = helper.map(Into::into).into();
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
@@ -88,6 +105,34 @@ async fn full_disk_is_the_failure_of_the_host() {
         assert!(failure.detail.contains("disk is full"), "{failure}");
     }
     host.succeed(host.shell("true")).await;
+}
+
+#[tokio::test]
+async fn full_disk_ends_only_the_part_that_has_written_the_most() {
+    let mut host = Host::new(Confinement::Landlock, None);
+    // All helpers join one namespace, in which the parts are on a small disk.
+    let script = "mount -t tmpfs -o size=16m,nr_inodes=6000 tmpfs $0/parts; echo; exec sleep 600";
+    let mut disk = tokio::process::Command::new("unshare");
+    disk.args(["-rm", "sh", "-ec", script]).arg(&host.settings.dir).stdout(std::process::Stdio::piped());
+    let mut disk = disk.kill_on_drop(true).spawn().unwrap();
+    disk.stdout.as_mut().unwrap().read_u8().await.unwrap();
+    let target = disk.id().unwrap().to_string();
+    let helper = ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &target, HELPER];
+    host.settings.helper = helper.map(Into::into).into();
+    host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+
+    let (stop, stopped) = watch::channel(false);
+    let innocent = host.shell("head -c 1M /dev/zero >file; while :; do echo; sleep 0.05; done");
+    let parts = format!("/proc/{target}/root{}/parts", host.settings.dir.display());
+    let has_log = || std::fs::read_dir(&parts).unwrap().flatten().any(|entry| entry.path().extension().is_some());
+    let (outcome, ()) = tokio::join!(host.run(NativeRun { stop: stopped, ..innocent }), async {
+        eventually("the other job runs", has_log).await;
+        for script in ["head -c 15000K /dev/zero >large; sleep 30", "seq 2500 | xargs touch; sleep 30"] {
+            assert_eq!(host.runner.run(host.shell(script)).await.unwrap_err().code, FailureCode::Failed, "{script}");
+        }
+        stop.send_replace(true);
+    });
+    assert_eq!(outcome.index.exit, Exit::Stopped);
 }
 
 #[tokio::test]
@@ -108,11 +153,13 @@ async fn time_limit_excludes_waiting_for_the_owners_programs() {
 async fn time_limit_excludes_suspension() {
     for host in Host::each_mode() {
         let mut run = host.shell("setsid sh -c 'while :; do echo; sleep 0.02; done' & wait");
-        let (suspend, suspended) = watch::channel(true);
+        let (suspend, suspended) = watch::channel(false);
         let logs = run.logs.clone();
         run.suspended = suspended;
         run.job.resources.time_ms = Some(1_000);
         let control = async {
+            eventually("the job runs", || !stdout(&logs).is_empty()).await;
+            suspend.send(true).unwrap();
             tokio::time::sleep(Duration::from_millis(1_200)).await;
             let before = stdout(&logs).len();
             tokio::time::sleep(Duration::from_millis(200)).await;

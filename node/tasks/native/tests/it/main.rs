@@ -10,3 +10,5 @@ mod host;
 mod lifecycle;
 mod limits;
 mod programs;
+mod reuse;
+mod stops;

@@ -21,6 +21,7 @@ const SCRIPTS: &[&str] = &[
     "timeout 0.01 sleep 9 || { sleep 9 & kill $!; echo 42; }",
     "[ ! -e /sys/fs/cgroup ] || ls /sys/fs/cgroup >/dev/null; echo 42",
     "python3 pool.py",
+    "perl -e '$n = q(a); $f = syscall($ENV{MEMFD}, $n, 0); exec qq(echo 42 >&$f; cat /proc/self/fd/$f)'",
 ];
 
 test_as_each_user!(common_programs_work);
@@ -28,6 +29,7 @@ async fn common_programs_work(user: Option<u32>) {
     for host in Host::each_mode_and_old_landlock(user) {
         for script in SCRIPTS {
             let mut run = host.shell(script);
+            run.job.env.insert("MEMFD".to_owned(), libc::SYS_memfd_create.to_string());
             run.job.needs_network = host.user.is_some();
             host.mount(&mut run, "/", "pool.py", MULTIPROCESSING.as_bytes());
             assert_eq!(host.succeed(run).await.stdout, "42\n", "{script}");
@@ -39,6 +41,12 @@ async fn works_in_each_mode(script: &str) {
     for host in Host::each_mode() {
         host.succeed(host.shell(script)).await;
     }
+}
+
+#[tokio::test]
+async fn terminals_work_with_bubblewrap() {
+    let host = Host::new(mesh30k_native::Confinement::Bubblewrap, None);
+    host.succeed(host.command(&["python3", "-c", "import os; assert os.isatty(os.openpty()[1])"])).await;
 }
 
 #[tokio::test]
@@ -70,9 +78,10 @@ async fn environment_comes_first_in_the_path_and_is_read_only(user: Option<u32>)
 
 #[tokio::test]
 async fn exits_are_those_of_a_shell() {
-    let cases: [(&[&str], Exit, &str); 7] = [
+    let cases: [(&[&str], Exit, &str); 8] = [
         (&["false"], Exit::Code(1), ""),
         (&["sh", "-c", "exit 255"], Exit::Code(255), ""),
+        (&["sh", "-c", "exit 139"], Exit::Code(139), ""),
         (&["sh", "-c", "kill -SEGV $$"], Exit::Signal(11), ""),
         (&["sh", "-c", "kill -PIPE $$"], Exit::Signal(13), ""),
         (&["--version"], Exit::Code(127), "--version: command not found"),

@@ -7,7 +7,7 @@ use std::time::Duration;
 use mesh30k_arrival_core::event::{Event, SignedEvent};
 use mesh30k_blobs::{BlobError, Blobs, Lease, Ticket};
 use mesh30k_chain::LedgerHandle;
-use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, Capabilities, Hash, NodeId};
 use mesh30k_membership::mesh::MeshHandle;

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_blobs::Ticket;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use mesh30k_api::agents::ContextRow;
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_arrival_core::event::SignedEvent;
+use mesh30k_blobs::Ticket;
 use mesh30k_ledger::key_policy::KeyPolicy;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs};
 use mesh30k_runtime::clock::{monotonic, wall_ms};
@@ -24,7 +24,7 @@ use super::error::ContextError;
 use super::handle::{Contexts, Missed, PreparedContext};
 use super::peers::Peers;
 use crate::kill_switch::KillSwitch;
-use crate::wire::{ContextDigest, ContextNews, ContextListRequest, ContextsRequest};
+use crate::wire::{ContextDigest, ContextListRequest, ContextNews, ContextsRequest};
 
 const TICK: Duration = Duration::from_millis(250);
 const ROUND_RETRY_PAUSE: Duration = Duration::from_millis(500);

@@ -4,20 +4,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mesh30k_tasks_core::run::CallError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::reservations::LONG_POLL_MS;
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
-use crate::requester::context::Context;
+use crate::requester::context::{CALL_TIMEOUT, Context};
 use crate::requester::funding::Funding;
 use crate::wire::{OfferFor, Reservation, ReservationId, ReservationState, UnreserveRequest};
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_TIMEOUT: Duration = Duration::from_millis(LONG_POLL_MS).saturating_add(CALL_TIMEOUT);
 /// The shortest interval between two polls, for a host that does not hold them.
 const POLL_PAUSE: Duration = Duration::from_secs(1);

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_tasks_core::run::CallError;
 use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::backlog::{Action, Backlog, Class, Entry, Hosts, Turn};
+use mesh30k_tasks_core::run::CallError;
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;

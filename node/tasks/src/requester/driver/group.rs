@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::group::{Decision, start_time};
 use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::retries::Penalty;
+use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::schedule::CandidateId;
 use mesh30k_tasks_core::status::Stage;
 use mesh30k_types::failure::Failure;
@@ -93,7 +93,10 @@ impl Driver<'_> {
     }
 
     fn ready_runs(&self) -> impl Iterator<Item = (u32, CandidateId)> {
-        self.attempts.iter().filter(|(_, it)| it.state.phase() == Phase::Ready && !it.abort.is_aborted()).map(|(run, _)| *run)
+        self.attempts
+            .iter()
+            .filter(|(_, it)| it.state.phase() == Phase::Ready && !it.abort.is_aborted())
+            .map(|(run, _)| *run)
     }
 
     /// The stragglers end first, so that in the journal the start time applies to every part that is left.

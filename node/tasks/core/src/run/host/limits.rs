@@ -43,7 +43,13 @@ pub struct Limits {
 
 impl<O> HostRuns<O> {
     /// Checks that one more run fits. If necessary, first removes ended runs that nobody will collect.
-    pub(super) fn make_room(&mut self, node: NodeId, terms: &Terms, limits: Limits, now: TimeMs) -> Result<(), Failure> {
+    pub(super) fn make_room(
+        &mut self,
+        node: NodeId,
+        terms: &Terms,
+        limits: Limits,
+        now: TimeMs,
+    ) -> Result<(), Failure> {
         let Some(requester) = self.requesters.get(&node) else { return Ok(()) };
         check_in_progress(requester, terms, limits)?;
         while let Err(full) = self.check_kept(node, terms.billing, limits) {

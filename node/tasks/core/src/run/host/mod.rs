@@ -174,10 +174,10 @@ impl<O> HostRuns<O> {
     /// Fails if the requester has begun a later session.
     pub fn changes(&mut self, from: NodeId, watch: &Watch, now: TimeMs) -> Result<Changes<RunRef>, Superseded> {
         let requester = self.session(from, watch.session, now)?;
-        let mut cursor = watch.after.filter(|after| after.epoch == requester.epoch).unwrap_or(Cursor {
-            epoch: requester.epoch,
-            version: 0,
-        });
+        let mut cursor = watch
+            .after
+            .filter(|after| after.epoch == requester.epoch)
+            .unwrap_or(Cursor { epoch: requester.epoch, version: 0 });
         let mut reports = Vec::new();
         let mut bytes_left = CHANGES_BYTES_MAX.min(watch.bytes_max.into());
         for (version, id) in changes_after(requester, watch.after) {

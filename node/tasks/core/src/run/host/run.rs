@@ -37,15 +37,22 @@ pub enum RunEvent {
     /// The run has its resources, and can no longer be withdrawn.
     Running,
     /// The job has used about this much fuel.
-    Progress { fuel: u64 },
+    Progress {
+        fuel: u64,
+    },
     /// The held run needs only its start time.
     Ready,
     /// The held run has started.
     Started(Started),
     /// The limit of these funds does not cover the job so far, or the result. It must be at least `least`.
-    Unfunded { funds: Funds, least: Uftns },
+    Unfunded {
+        funds: Funds,
+        least: Uftns,
+    },
     /// The program has ended, and left an output archive of this size.
-    Finished { output_bytes: u64 },
+    Finished {
+        output_bytes: u64,
+    },
     /// The result is encrypted and signed for these funds.
     Sealed(Funds),
     Failed(Failure),

@@ -249,7 +249,10 @@ impl<D: Clone> Link<D> {
     /// Returns when a request that waits for its turn may be sent.
     #[must_use]
     pub fn next_retry(&self, now: TimeMs) -> Option<TimeMs> {
-        [self.commands.not_before, self.watch.not_before, self.starts.not_before].into_iter().filter(|at| *at > now).min()
+        [self.commands.not_before, self.watch.not_before, self.starts.not_before]
+            .into_iter()
+            .filter(|at| *at > now)
+            .min()
     }
 
     /// Returns a request to send now, and its timeout in milliseconds.

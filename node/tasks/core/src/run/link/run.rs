@@ -153,9 +153,9 @@ impl<D> Run<D> {
             // The host has not seen the latest funds yet.
             Status::NeedsFunds(_) | Status::Finished(_) if report.funds != self.plan.funds => State::Accepted,
             Status::Queued => {
- self.ran = None;
- State::Queued
- }
+                self.ran = None;
+                State::Queued
+            }
             Status::Running { running_ms, fuel } => {
                 // A host that is not trusted could claim any age in order to be waited for.
                 let is_trusted = self.plan.patience.on_silence != OnSilence::GiveUp;

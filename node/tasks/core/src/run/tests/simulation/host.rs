@@ -214,7 +214,8 @@ impl<'a> Host<'a> {
                 self.check_funds(run, oracle);
             }
             Stage::Exited { delivery, store_at_ms } => {
-                if store_at_ms.is_some_and(|at_ms| at_ms <= self.uptime_ms) && !weather.has(Fault::FullDisk(self.node)) {
+                if store_at_ms.is_some_and(|at_ms| at_ms <= self.uptime_ms) && !weather.has(Fault::FullDisk(self.node))
+                {
                     let stored = Process { funds, stage: Stage::Exited { delivery, store_at_ms: None } };
                     self.disk.insert(run, stored.clone());
                     self.processes.insert(run, stored);
@@ -257,8 +258,8 @@ impl<'a> Host<'a> {
                     *store_at_ms = Some(uptime_ms + after_ms);
                 }
                 (HostAction::Forget | HostAction::Settle, Some(stage)) => {
-                    if let Stage::Running { execution, .. } | Stage::Exited { delivery: Delivery { execution, .. }, .. } =
-                        stage
+                    if let Stage::Running { execution, .. }
+                    | Stage::Exited { delivery: Delivery { execution, .. }, .. } = stage
                     {
                         oracle.on_discarded(*execution);
                     }

@@ -139,7 +139,8 @@ pub(super) fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending 
     let mut rng = SplitMix::new(seed);
     let mut oracle = Oracle::new(setup.kind);
     let mut requester = Requester::new(setup, &submission);
-    let mut hosts: Vec<_> = (0..).zip(&setup.slots).map(|(node, slots)| Host::new(NodeId(node), *slots, setup)).collect();
+    let mut hosts: Vec<_> =
+        (0..).zip(&setup.slots).map(|(node, slots)| Host::new(NodeId(node), *slots, setup)).collect();
     let mut network: Vec<(u64, NodeId, Packet)> = Vec::new();
     let calm_ms = schedule.0.iter().map(|(.., end_ms)| *end_ms).max().unwrap_or(0);
     // Even on one slot, and after a loss of all work.

@@ -15,7 +15,7 @@ use crate::dispatch::{Action, Coverage, Dispatcher, Progress, Verdict};
 use crate::order::{RunId, Slot, Work};
 use crate::recent_failures::RecentFailures;
 use crate::record::{Accepted, Event, FreeOrder, PartState, Settlement, Submission, TaskRecord};
-use crate::run::{Funds, Link, Outcome, Phase, Plan, Request, CallError, Session, Surroundings};
+use crate::run::{CallError, Funds, Link, Outcome, Phase, Plan, Request, Session, Surroundings};
 use crate::schedule::{Candidate, CandidateId};
 use crate::spec::Program;
 use crate::status::{PartResult, PartRun, TaskState};
@@ -93,7 +93,17 @@ impl<'a> Requester<'a> {
             Program::Agent(_) => unreachable!("no setup has an agent"),
         };
         let memory = Memory::new(setup, submission, &[]);
-        Self { setup, submission, work, journal: Vec::new(), synced: 0, last_number: 0, wall_ms: 0, memory, is_down: false }
+        Self {
+            setup,
+            submission,
+            work,
+            journal: Vec::new(),
+            synced: 0,
+            last_number: 0,
+            wall_ms: 0,
+            memory,
+            is_down: false,
+        }
     }
 
     pub(super) const fn record(&self) -> &TaskRecord {
@@ -230,7 +240,11 @@ impl<'a> Requester<'a> {
         let due: Vec<_> = self.memory.requests.extract_if(.., |_, (_, until_ms, _)| *until_ms <= now.0).collect();
         for (_, (host, _, is_watch)) in due {
             let error = CallError::Unreachable("no answer".to_owned());
-            if is_watch { self.link(host).on_changes(Err(error), now) } else { self.link(host).on_applied(Err(error), now) }
+            if is_watch {
+                self.link(host).on_changes(Err(error), now)
+            } else {
+                self.link(host).on_applied(Err(error), now)
+            }
         }
         let is_isolated = !(1..self.setup.slots.len() as u64).any(|node| weather.reaches(NodeId(node)));
         let around = Surroundings { is_isolated, is_frozen: &|_| weather.has(Fault::Freeze) };
@@ -288,7 +302,13 @@ impl<'a> Requester<'a> {
         }
     }
 
-    fn on_outcome(&mut self, key: (u32, CandidateId), outcome: Outcome<Delivery>, weather: &Weather, oracle: &mut Oracle) {
+    fn on_outcome(
+        &mut self,
+        key: (u32, CandidateId),
+        outcome: Outcome<Delivery>,
+        weather: &Weather,
+        oracle: &mut Oracle,
+    ) {
         let (part, on) = key;
         let now = self.now();
         let Attempt { id, plan, .. } = self.memory.attempts[&key];
@@ -301,7 +321,9 @@ impl<'a> Requester<'a> {
         self.memory.attempts.remove(&key);
         let total_ms = self.memory.dispatcher.on_attempt_ended(part, on, now);
         match outcome {
-            Outcome::Finished(delivery) => self.on_delivered(key, (id, plan.funds), delivery, total_ms, weather, oracle),
+            Outcome::Finished(delivery) => {
+                self.on_delivered(key, (id, plan.funds), delivery, total_ms, weather, oracle)
+            }
             Outcome::Failed(error) => {
                 // Only a task that must not wait gives up a run that its host may still have.
                 if matches!(self.setup.kind, Kind::PaidWasi | Kind::AtMostOnce) || self.memory.ending.is_some() {

@@ -1,0 +1,171 @@
+//! A sandbox, which runs the parts of one task one after another.
+//!
+//! Building the namespaces costs several times as much as running a short program, and copying the inputs can cost
+//! more still. So both stay for the next part, which must not be able to tell:
+//!
+//! | What a part can leave | What happens to it |
+//! |---|---|
+//! | processes | The supervisor kills them. |
+//! | files, modes and extended attributes | The workspace removes or restores them. If it cannot, the sandbox ends. |
+//! | sockets in a private network | Init reports them, and the next part gets new namespaces. |
+//! | System V IPC, message queues, keys and file flags | The seccomp filter does not let a job create them. |
+
+use std::io;
+
+use mesh30k_types::failure::Failure;
+use mesh30k_types::output::{Exit, LogStream};
+use rustix::process::{Rlimit, getpid};
+
+use super::channel::Channel;
+use super::disk::{self, Level, Ranking};
+use super::exposure::{Exposure, Rule, Secrets};
+use super::init::Totals;
+use super::log::Log;
+use super::spawn::{Init, NotFound};
+use super::supervisor::{self, Ending};
+use super::workspace::Workspace;
+use super::{archive, cpu, hold, processes, user};
+use crate::protocol::{self, Launch, NativeExecution};
+
+/// A shell exits with this code if it cannot find a command.
+const NOT_FOUND: u8 = 127;
+
+/// What a helper knows about its machine.
+pub(super) struct Host {
+    secrets: Secrets,
+    /// The node's limit on open files, which jobs inherit.
+    pub(super) descriptors: Rlimit,
+}
+
+impl Host {
+    pub(super) fn new(descriptors: Rlimit) -> Self {
+        Self { secrets: Secrets::default(), descriptors }
+    }
+}
+
+pub(super) struct Sandbox {
+    /// The part for which it was built.
+    first: Launch,
+    workspace: Workspace,
+    init: Option<Init>,
+    ranking: Ranking,
+    /// Whether the last program ended by itself, within its limits.
+    has_ended_normally: bool,
+}
+
+impl Sandbox {
+    pub(super) fn create(launch: &Launch) -> io::Result<Self> {
+        let ranking = Ranking::open(&launch.dir)?;
+        let workspace = Workspace::create(launch)?;
+        Ok(Self { first: launch.clone(), workspace, init: None, ranking, has_ended_normally: false })
+    }
+
+    pub(super) fn suits(&self, launch: &Launch) -> bool {
+        launch.can_follow(&self.first)
+    }
+
+    /// Runs one part. Call [`Self::reset`] afterwards, and [`Self::remove`] if that fails.
+    pub(super) fn run(
+        &mut self,
+        launch: &Launch,
+        channel: &mut Channel,
+        host: &mut Host,
+    ) -> Result<NativeExecution, Failure> {
+        self.has_ended_normally = false;
+        // The part has written nothing yet, so it may wait for space.
+        disk::check_room(launch, &launch.dir, 0).map_err(|full| Failure::unavailable(full.detail))?;
+        if !self.init.as_ref().is_some_and(Init::is_usable) {
+            self.end_init()?;
+        }
+        let init = match &mut self.init {
+            Some(init) => init,
+            None => self.init.insert(start_init(launch, &mut self.workspace, host)?),
+        };
+        let workspace = &mut self.workspace;
+        workspace.fill(launch, channel, &mut || init.try_overlay())?;
+        let meter = workspace.meter(launch)?;
+        let log = |stream| Log::new(launch, stream, workspace.owner);
+        let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
+        wait_until_wanted(launch, channel)?;
+
+        let ending = match init.commands.find(launch, &workspace.dir) {
+            Ok(path) => {
+                let program = init.spawn(launch, &workspace.dir, &path, workspace.has_overlay(), &logs)?;
+                let ending = supervisor::supervise(launch, channel, init, program, &mut logs, &meter, &self.ranking);
+                init.free_memfds();
+                check_disk(launch, ending.as_ref().is_ok_and(|ending| ending.exit == Exit::Code(0)))?;
+                ending?
+            }
+            Err(NotFound(name)) => {
+                let advice = "install it on the host, add it to --environment, or send it with --mount and give its \
+                              relative path";
+                let [_, stderr] = &mut logs;
+                stderr.append(format!("mesh30k: {}: command not found; {advice}\n", name.escape_debug()).as_bytes())?;
+                Ending { exit: Exit::Code(NOT_FOUND), wall_us: 0, totals: Totals::default() }
+            }
+        };
+        let (exit, archive) = archive::write(launch, workspace, channel, &logs, ending.exit)?;
+        self.has_ended_normally = matches!(exit, Exit::Code(_) | Exit::Signal(_));
+        let Totals { cpu_us, peak_memory_bytes } = ending.totals;
+        Ok(NativeExecution { exit, wall_us: ending.wall_us, cpu_us, peak_memory_bytes, gpu_energy_mj: None, archive })
+    }
+
+    /// Removes what the last part has left. Returns whether the sandbox can run another one.
+    pub(super) fn reset(&mut self) -> bool {
+        let is_reset = self.first.task.is_some() && self.has_ended_normally && self.workspace.reset().is_ok();
+        if is_reset {
+            self.ranking.withdraw();
+        }
+        is_reset
+    }
+
+    /// Ends the sandbox. Its part stays in the ranking until its files are gone, so that no other part takes the blame.
+    pub(super) fn remove(mut self) -> io::Result<()> {
+        self.end_init()?;
+        self.workspace.remove()
+    }
+
+    fn end_init(&mut self) -> io::Result<()> {
+        // A start that has failed may have left processes too.
+        self.init.take().map_or_else(processes::kill_all, |mut init| init.kill())
+    }
+}
+
+fn start_init(launch: &Launch, workspace: &mut Workspace, host: &mut Host) -> Result<Init, Failure> {
+    processes::check_support()?;
+    if launch.is_foreign && !launch.is_held {
+        cpu::lower_session(getpid().as_raw_pid());
+    }
+    let exposure = Exposure::of(&launch.access, launch.confinement, workspace.owner, &mut host.secrets)?;
+    if let Some(id) = workspace.owner {
+        exposure.paths(Rule::Write).try_for_each(|path| user::hand_over(path, id))?;
+    }
+    workspace.remove_mount_points()?;
+    let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors)?;
+    workspace.adopt_mount_points()?;
+    Ok(init)
+}
+
+/// Waits while the part is suspended. Fails if its program must not start at all.
+fn wait_until_wanted(launch: &Launch, channel: &mut Channel) -> Result<(), Failure> {
+    channel.update()?;
+    loop {
+        if channel.wanted.is_stopped {
+            return Err(protocol::stopped_before_start());
+        }
+        if !channel.wanted.is_suspended {
+            return Ok(());
+        }
+        if launch.is_held {
+            return Err(hold::suspended());
+        }
+        channel.wait()?;
+    }
+}
+
+/// Fails if a full disk may have changed the program's exit or its files, which then say nothing about the job.
+fn check_disk(launch: &Launch, has_succeeded: bool) -> Result<(), Failure> {
+    let harmful = if has_succeeded { Level::Exhausted } else { Level::Critical };
+    let shortage = disk::shortage(launch, &launch.dir, 0)?.filter(|shortage| shortage.level >= harmful);
+    shortage.map_or(Ok(()), |shortage| Err(shortage.failure))
+}

@@ -1,0 +1,454 @@
+//! The files of a sandbox. The workspace knows what should be there, and after a part it undoes only what has changed.
+//!
+//! Inputs are copies, which a job may change. With bubblewrap, large inputs are the lower layer of an overlay instead,
+//! so that all sandboxes share them until a job writes to one.
+//!
+//! # Detecting changes
+//! The kernel sets an inode's change time (ctime) whenever its content or its attributes change, and a job cannot set
+//! that time itself. Two cases could still hide a change, so in both the entry counts as changed:
+//! - The file system's clock is coarse, and had not passed the entry's time when the part started. Git calls this racy.
+//! - The file system may miss a write through a mapping, as tmpfs does. We trust only those in [`RELIABLE_TYPES`].
+//!
+//! No process of a job is alive while this module runs. It visits parents before their children, and removes whatever
+//! has replaced a directory, so it never follows a job's link.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::fs::lchown;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::job::Mount;
+use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
+use rustix::io::Errno;
+use rustix::time::ClockId;
+
+use super::channel::Channel;
+use super::disk::{self, Usage, Walk};
+use super::inputs::{self, Sources};
+use super::{sys, user};
+use crate::enforcement::Confinement;
+use crate::part_dir::{
+    LOWER, OUT, OVERLAY_WORK, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree, remove_unused_copies,
+};
+use crate::protocol::Launch;
+
+/// The magic numbers of ext4, XFS, Btrfs and F2FS.
+const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
+const SHARED_BYTES_MIN: u64 = 16 << 20;
+/// If copying the inputs took this long, it is worth waiting as long for the file system's clock.
+const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
+const XATTR_BYTES_MAX: usize = 4_096;
+const NOW: Timespec = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+const TOUCH: Timestamps = Timestamps { last_access: NOW, last_modification: NOW };
+
+pub(super) struct Workspace {
+    pub(super) dir: PartDir,
+    /// The job's user, if that differs from the node's.
+    pub(super) owner: Option<u32>,
+    root: File,
+    shared_copies: PathBuf,
+    file_system: u32,
+    /// What should exist, by its path in `dir`.
+    entries: BTreeMap<OsString, Entry>,
+    /// The mounts that `entries` describes, and their listings.
+    mounts: Vec<Mount>,
+    listings: BTreeMap<Hash, Tree>,
+    /// `None` until an input needs an overlay.
+    supports_overlay: Option<bool>,
+    /// The latest change time in `entries`.
+    newest_ns: i128,
+    /// Every change since the start of the last part has at least this time.
+    sealed_ns: i128,
+}
+
+struct Entry {
+    kind: Kind,
+    /// The directory of the mount that has the file.
+    tree: Option<Hash>,
+    /// `None` while it does not exist.
+    state: Option<State>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    /// The confinement refers to this inode, so it cannot be replaced.
+    Fixed,
+    Directory,
+    Copy {
+        content: BlobRef,
+        is_executable: bool,
+    },
+    /// A file in the lower layer.
+    Link(BlobRef),
+}
+
+struct State {
+    stat: Stat,
+    /// Only a directory records them, because a file that has changed is replaced.
+    xattrs: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+/// The directories to which a part can write, and what they held when it started.
+pub(super) struct DiskMeter {
+    pub(super) dirs: Vec<PathBuf>,
+    pub(super) shared_memory: PathBuf,
+    /// It includes the shared inputs, because the overlay copies one when the job changes it.
+    pub(super) initial: Usage,
+    /// Whether the directories are on a tmpfs, so that their files use memory.
+    pub(super) is_in_memory: bool,
+}
+
+impl Entry {
+    const fn missing(kind: Kind) -> Self {
+        Self { kind, tree: None, state: None }
+    }
+}
+
+impl Workspace {
+    pub(super) fn create(launch: &Launch) -> io::Result<Self> {
+        fs::create_dir(&*launch.dir)?;
+        let root = File::open(&*launch.dir)?;
+        let mut workspace = Self {
+            dir: PartDir(launch.dir.to_path_buf()),
+            owner: user::separate_id(launch),
+            file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
+            root,
+            shared_copies: launch.shared_copies.to_path_buf(),
+            entries: BTreeMap::from([(OUT.into(), Entry::missing(Kind::Directory))]),
+            mounts: Vec::new(),
+            listings: BTreeMap::new(),
+            supports_overlay: (launch.confinement != Confinement::Bubblewrap).then_some(false),
+            newest_ns: i128::MIN,
+            sealed_ns: i128::MIN,
+        };
+        for name in [WORK, TEMP, SHARED_MEMORY, STDIN] {
+            let added = workspace.create_directory(name.as_ref()).and_then(|()| workspace.add_fixed(name.into()));
+            added.inspect_err(|_| drop(workspace.dir.remove()))?;
+        }
+        Ok(workspace)
+    }
+
+    pub(super) fn remove(self) -> io::Result<()> {
+        match self.dir.remove() {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+            Ok(()) if self.supports_overlay == Some(true) => remove_unused_copies(&self.shared_copies),
+            removed => removed,
+        }
+    }
+
+    /// Records the mount points that `bwrap` has created for the host's paths below `/tmp` and `/dev/shm`.
+    pub(super) fn adopt_mount_points(&mut self) -> io::Result<()> {
+        let mut pending = vec![PathBuf::from(TEMP), PathBuf::from(SHARED_MEMORY)];
+        while let Some(parent) = pending.pop() {
+            for child in fs::read_dir(self.dir.0.join(&parent))? {
+                let child = child?;
+                let path = parent.join(child.file_name());
+                self.add_fixed(path.clone().into())?;
+                pending.extend(child.file_type()?.is_dir().then_some(path));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn remove_mount_points(&mut self) -> io::Result<()> {
+        let is_mount_point = |path: &OsStr, entry: &Entry| entry.kind == Kind::Fixed && path.as_bytes().contains(&b'/');
+        for (path, _) in self.entries.iter().filter(|(path, entry)| is_mount_point(path, entry)) {
+            remove_tree(&self.dir.0.join(path))?;
+        }
+        self.entries.retain(|path, entry| !is_mount_point(path, entry));
+        Ok(())
+    }
+
+    /// Puts the part's inputs in place. `try_overlay` returns whether the sandbox can mount an overlay.
+    pub(super) fn fill(
+        &mut self,
+        launch: &Launch,
+        channel: &mut Channel,
+        try_overlay: &mut dyn FnMut() -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let started = sys::time(ClockId::Monotonic);
+        let mut sources = Sources::new(channel);
+        if launch.mounts != self.mounts {
+            self.plan(&launch.mounts, &mut sources, try_overlay)?;
+        }
+        self.create_missing(launch, &mut sources)?;
+        if let Some(stdin) = &launch.stdin {
+            disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
+            inputs::copy(stdin, &self.dir.stdin(), 0o644, None)?;
+        }
+        if self.has_overlay() {
+            self.renew_overlay_work()?;
+        }
+        Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
+    }
+
+    /// Changes the entries to those of other mounts, and removes the files that do not belong to them.
+    fn plan(
+        &mut self,
+        mounts: &[Mount],
+        sources: &mut Sources<'_>,
+        try_overlay: &mut dyn FnMut() -> Result<bool, Failure>,
+    ) -> Result<(), Failure> {
+        let mut listings = BTreeMap::new();
+        for hash in mounts.iter().map(|mount| mount.tree.hash) {
+            listings.insert(hash, self.listings.get(&hash).cloned().map_or_else(|| sources.listing(hash), Ok)?);
+        }
+        let merged = inputs::merge(mounts, &listings)?;
+        let is_large =
+            |entry: &TreeEntry| matches!(entry, TreeEntry::File(content) if content.size >= SHARED_BYTES_MIN);
+        if self.supports_overlay.is_none() && merged.values().any(|(entry, _)| is_large(entry)) {
+            self.create_directory(LOWER.as_ref())?;
+            self.renew_overlay_work()?;
+            self.supports_overlay = Some(try_overlay()?);
+        }
+
+        let mut planned = BTreeMap::from([(OsString::from(OUT), Entry::missing(Kind::Directory))]);
+        let mut add = |layer: &str, path: &str, entry: Entry| planned.insert(format!("{layer}/{path}").into(), entry);
+        let mut previous = "";
+        for (path, (entry, tree)) in &merged {
+            for parent in new_parents(previous, path) {
+                add(WORK, parent, Entry::missing(Kind::Directory));
+            }
+            previous = path;
+            let (layer, kind) = match entry.content() {
+                None => (WORK, Kind::Directory),
+                Some(content) if is_large(entry) && self.supports_overlay == Some(true) => {
+                    for parent in new_parents("", path) {
+                        add(LOWER, parent, Entry::missing(Kind::Directory));
+                    }
+                    (LOWER, Kind::Link(content))
+                }
+                Some(content) => {
+                    (WORK, Kind::Copy { content, is_executable: matches!(entry, TreeEntry::Executable(_)) })
+                }
+            };
+            add(layer, path, Entry { kind, tree: Some(*tree), state: None });
+        }
+
+        let had_overlay = self.has_overlay();
+        for (path, old) in std::mem::take(&mut self.entries) {
+            match planned.get_mut(&path) {
+                Some(new) if new.kind == old.kind => new.state = old.state,
+                _ if old.kind == Kind::Fixed => drop(planned.insert(path, old)),
+                _ => remove_tree(&self.dir.0.join(path))?,
+            }
+        }
+        self.entries = planned;
+        self.mounts = mounts.to_vec();
+        self.listings = listings;
+        if had_overlay {
+            remove_unused_copies(&self.shared_copies)?;
+        }
+        Ok(())
+    }
+
+    fn create_missing(&mut self, launch: &Launch, sources: &mut Sources<'_>) -> Result<(), Failure> {
+        let missing = self.entries.iter().filter(|(_, entry)| entry.state.is_none());
+        let missing: Vec<_> = missing.map(|(path, entry)| (path.clone(), entry.kind, entry.tree)).collect();
+        let copied =
+            missing.iter().map(|(_, kind, _)| if let Kind::Copy { content, .. } = kind { content.size } else { 0 });
+        let copied_bytes = copied.fold(0, u64::saturating_add);
+        if copied_bytes > 0 {
+            disk::check_room(launch, &self.dir.0, copied_bytes)?;
+        }
+        for (path, kind, tree) in missing {
+            let target = self.dir.0.join(&path);
+            let created = match (kind, tree) {
+                (Kind::Copy { content, is_executable }, Some(tree)) => {
+                    let mode = if is_executable { 0o755 } else { 0o644 };
+                    inputs::copy(sources.file(tree, content)?, &target, mode, self.owner)
+                }
+                (Kind::Link(content), Some(tree)) => {
+                    let shared = self.shared_copies.with_extension(content.hash.to_string());
+                    let source = sources.file(tree, content)?;
+                    inputs::link(launch, source, &target, &shared, self.owner)?;
+                    Ok(())
+                }
+                _ => self.create_directory(&path),
+            };
+            created.map_err(|error| match error.kind() {
+                ErrorKind::InvalidFilename => {
+                    let name = Path::new(&path).strip_prefix(WORK).unwrap_or(path.as_ref());
+                    Failure::invalid(format!("cannot create the input {name:?}: {error}"))
+                }
+                _ => error.into(),
+            })?;
+            let state = self.observe(&path)?;
+            self.entries.entry(path).and_modify(|entry| entry.state = Some(state));
+        }
+        Ok(())
+    }
+
+    fn create_directory(&self, path: &OsStr) -> io::Result<()> {
+        let path = self.dir.0.join(path);
+        fs::create_dir(&path)?;
+        if self.owner.is_some() { lchown(path, self.owner, self.owner) } else { Ok(()) }
+    }
+
+    /// A volatile overlay refuses a work directory that has been used.
+    fn renew_overlay_work(&self) -> io::Result<()> {
+        remove_tree(&self.dir.0.join(OVERLAY_WORK))?;
+        self.create_directory(OVERLAY_WORK.as_ref())
+    }
+
+    fn add_fixed(&mut self, path: OsString) -> io::Result<()> {
+        let state = Some(self.observe(&path)?);
+        self.entries.insert(path, Entry { kind: Kind::Fixed, tree: None, state });
+        Ok(())
+    }
+
+    fn observe(&mut self, path: &OsStr) -> io::Result<State> {
+        let stat = stat(&self.root, path)?.ok_or(ErrorKind::NotFound)?;
+        self.newest_ns = self.newest_ns.max(changed_ns(&stat));
+        let xattrs = if is_directory(&stat) { xattrs(&self.dir.0.join(path))? } else { Vec::new() };
+        Ok(State { stat, xattrs })
+    }
+
+    /// Reads the file system's clock, so that entries with an earlier change time can be trusted.
+    fn seal(&mut self, may_wait: bool) -> io::Result<()> {
+        let deadline = sys::time(ClockId::Monotonic) + if may_wait { CLOCK_WAIT_MAX } else { Duration::ZERO };
+        // Since Linux 6.13, the second attempt gets a fine-grained time, because the first one has been read.
+        for attempt in 0.. {
+            if self.sealed_ns > self.newest_ns || !RELIABLE_TYPES.contains(&self.file_system) {
+                break;
+            }
+            if attempt >= 2 {
+                if sys::time(ClockId::Monotonic) >= deadline {
+                    break;
+                }
+                std::thread::sleep(Duration::from_millis(1));
+            }
+            rustix::fs::futimens(&self.root, &TOUCH)?;
+            self.sealed_ns = changed_ns(&rustix::fs::fstat(&self.root)?);
+        }
+        Ok(())
+    }
+
+    pub(super) fn has_overlay(&self) -> bool {
+        self.supports_overlay == Some(true) && self.entries.values().any(|entry| matches!(entry.kind, Kind::Link(_)))
+    }
+
+    pub(super) fn meter(&self, launch: &Launch) -> io::Result<DiskMeter> {
+        let mut dirs = launch.access.writable.iter().map(|dir| dir.canonicalize()).collect::<io::Result<Vec<_>>>()?;
+        let mut initial = Walk::of(&dirs).usage;
+        dirs.extend([WORK, TEMP, STDIN].map(|name| self.dir.0.join(name)));
+        if launch.stdin.is_some() {
+            initial = initial.plus(Usage { bytes: self.dir.stdin().metadata()?.len(), entries: 1 });
+        }
+        for entry in self.entries.values() {
+            let bytes = match (entry.kind, &entry.state) {
+                (Kind::Copy { content, .. } | Kind::Link(content), _) => content.size,
+                (_, Some(state)) if !is_directory(&state.stat) => state.stat.st_size.cast_unsigned(),
+                _ => 0,
+            };
+            initial = initial.plus(Usage { bytes, entries: 1 });
+        }
+        let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
+        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, is_in_memory })
+    }
+
+    /// Returns `false` if the part has certainly not touched `out/`.
+    pub(super) fn may_have_outputs(&self) -> bool {
+        let state = self.entries.get(OsStr::new(OUT)).and_then(|entry| entry.state.as_ref());
+        let current = stat(&self.root, OUT.as_ref()).ok().flatten();
+        !state.zip(current).is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
+    }
+
+    /// Removes everything that the last part has added or changed. [`Self::fill`] creates what is then missing.
+    pub(super) fn reset(&mut self) -> io::Result<()> {
+        let mut changed_dirs = Vec::new();
+        for (path, entry) in &mut self.entries {
+            // No job can change the lower layer.
+            let Some(state) = entry.state.as_ref().filter(|_| !path.as_bytes().starts_with(LOWER.as_bytes())) else {
+                continue;
+            };
+            let current = stat(&self.root, path)?;
+            if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
+                continue;
+            }
+            let host_path = self.dir.0.join(path);
+            if current.is_some_and(|current| is_same_directory(&state.stat, &current))
+                && xattrs(&host_path)? == state.xattrs
+            {
+                changed_dirs.push(path.clone());
+            } else if entry.kind == Kind::Fixed {
+                return Err(io::Error::other("the job has changed a directory that cannot be replaced"));
+            } else {
+                remove_tree(&host_path)?;
+                entry.state = None;
+            }
+        }
+        for path in changed_dirs {
+            self.remove_strangers(&path)?;
+        }
+        Ok(())
+    }
+
+    /// Removes the entries of a directory that should not exist, and the times that the job may have given it.
+    fn remove_strangers(&mut self, dir: &OsStr) -> io::Result<()> {
+        let children = fs::read_dir(self.dir.0.join(dir))?.map(|child| Ok(Path::new(dir).join(child?.file_name())));
+        for path in children.collect::<io::Result<Vec<_>>>()? {
+            if !self.entries.contains_key(path.as_os_str()) {
+                remove_tree(&self.dir.0.join(path))?;
+            }
+        }
+        rustix::fs::utimensat(&self.root, dir, &TOUCH, AtFlags::SYMLINK_NOFOLLOW)?;
+        let current = stat(&self.root, dir)?.ok_or(ErrorKind::NotFound)?;
+        self.newest_ns = self.newest_ns.max(changed_ns(&current));
+        if let Some(state) = self.entries.get_mut(dir).and_then(|entry| entry.state.as_mut()) {
+            state.stat = current;
+        }
+        Ok(())
+    }
+}
+
+fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {
+    match rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::NOENT) => Ok(None),
+        stat => Ok(Some(stat?)),
+    }
+}
+
+fn changed_ns(stat: &Stat) -> i128 {
+    i128::from(stat.st_ctime) * 1_000_000_000 + i128::from(stat.st_ctime_nsec)
+}
+
+fn is_directory(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode) == FileType::Directory
+}
+
+fn is_unchanged(recorded: &Stat, current: &Stat, sealed_ns: i128) -> bool {
+    recorded.st_ino == current.st_ino && changed_ns(recorded) == changed_ns(current) && changed_ns(recorded) < sealed_ns
+}
+
+fn is_same_directory(recorded: &Stat, current: &Stat) -> bool {
+    let identity = |stat: &Stat| (stat.st_ino, stat.st_mode, stat.st_uid, stat.st_gid);
+    is_directory(current) && identity(recorded) == identity(current)
+}
+
+/// Returns the extended attributes of a directory. It first removes those that an overlay has set.
+fn xattrs(dir: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
+    let mut names = [0; XATTR_BYTES_MAX];
+    let length = match rustix::fs::llistxattr(dir, &mut names) {
+        Err(Errno::NOTSUP) => 0,
+        length => length?,
+    };
+    let mut xattrs = Vec::new();
+    for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
+        if name.starts_with(b"user.overlay.") {
+            rustix::fs::lremovexattr(dir, name)?;
+            continue;
+        }
+        let mut value = [0; XATTR_BYTES_MAX];
+        let length = rustix::fs::lgetxattr(dir, name, &mut value)?;
+        xattrs.push((name.to_vec(), value[..length].to_vec()));
+    }
+    Ok(xattrs)
+}
