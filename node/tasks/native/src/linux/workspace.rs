@@ -363,6 +363,8 @@ impl Workspace {
 
     /// Removes everything that the last part has added or changed. [`Self::fill`] creates what is then missing.
     pub(super) fn reset(&mut self) -> io::Result<()> {
+        // We have added this before sealing, so with a coarse clock its directory may look unchanged.
+        remove_tree(&self.dir.stdin())?;
         let mut changed_dirs = Vec::new();
         for (path, entry) in &mut self.entries {
             // No job can change the lower layer.
