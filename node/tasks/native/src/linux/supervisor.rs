@@ -148,7 +148,7 @@ struct State {
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
     log_bytes: u64,
-    /// The growth of its files on the disk.
+    /// The growth of its files on the disk that counts against its limit.
     files: Usage,
     memory_file_bytes: u64,
     /// Its files and logs, as the other parts know them.
@@ -421,13 +421,14 @@ impl Supervisor<'_> {
             let disk = Walk::of(&self.disk.dirs);
             let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
             let elsewhere = Usage { bytes: unnamed.disk_bytes, entries: unnamed.disk_files + shared.usage.entries };
-            state.files = disk.usage.plus(elsewhere).minus(self.disk.initial);
+            let growth = disk.usage.plus(elsewhere).minus(self.disk.initial);
+            state.files = growth.minus(Usage { bytes: self.disk.shared_input_bytes, entries: 0 });
             state.incomplete_walks = if disk.has_gaps || shared.has_gaps { state.incomplete_walks + 1 } else { 0 };
             state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
             if self.disk.is_in_memory {
                 state.memory_file_bytes += state.files.bytes + state.log_bytes;
             }
-            let written = state.files.plus(Usage { bytes: state.log_bytes + shared.usage.bytes, entries: 0 });
+            let written = growth.plus(Usage { bytes: state.log_bytes + shared.usage.bytes, entries: 0 });
             let has_grown = written.allocated_bytes() > state.published.allocated_bytes();
             state.is_growing = has_grown || (state.is_growing && state.shortage_ticks.is_some());
             state.published = written;

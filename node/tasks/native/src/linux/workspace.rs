@@ -99,8 +99,9 @@ struct State {
 pub(super) struct DiskMeter {
     pub(super) dirs: Vec<PathBuf>,
     pub(super) shared_memory: PathBuf,
-    /// It includes the shared inputs, because the overlay copies one when the job changes it.
     pub(super) initial: Usage,
+    /// The size of the distinct shared inputs. It raises the part's limit, because changing such an input copies it.
+    pub(super) shared_input_bytes: u64,
     /// Whether the directories are on a tmpfs, so that their files use memory.
     pub(super) is_in_memory: bool,
 }
@@ -342,16 +343,22 @@ impl Workspace {
         if launch.stdin.is_some() {
             initial = initial.plus(Usage { bytes: self.dir.stdin().metadata()?.len(), entries: 1 });
         }
+        let mut shared_inputs = BTreeMap::new();
         for entry in self.entries.values() {
             let bytes = match (entry.kind, &entry.state) {
-                (Kind::Copy { content, .. } | Kind::Link(content), _) => content.size,
+                (Kind::Copy { content, .. }, _) => content.size,
+                (Kind::Link(content), _) => {
+                    shared_inputs.insert(content.hash, content.size);
+                    continue;
+                }
                 (_, Some(state)) if !is_directory(&state.stat) => state.stat.st_size.cast_unsigned(),
                 _ => 0,
             };
             initial = initial.plus(Usage { bytes, entries: 1 });
         }
         let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
-        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, is_in_memory })
+        let shared_input_bytes = shared_inputs.into_values().fold(0, u64::saturating_add);
+        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, shared_input_bytes, is_in_memory })
     }
 
     /// Returns `false` if the part has certainly not touched `out/`.

@@ -92,6 +92,18 @@ async fn every_kind_of_output_counts() {
 }
 
 #[tokio::test]
+async fn repeated_large_input_raises_the_limit_only_once() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let large = vec![1; 16 << 20];
+    let mut run = host.shell("head -c 20M /dev/zero >written; sleep 30");
+    for name in ["a", "b"] {
+        host.mount(&mut run, "/", name, &large);
+    }
+    run.scratch_bytes = Some(1 << 20);
+    assert_eq!(host.run(run).await.index.exit, Exit::OutputLimit);
+}
+
+#[tokio::test]
 async fn full_disk_is_the_failure_of_the_host() {
     let mut host = Host::new(Confinement::Landlock, None);
     // In the helper's namespace, the parts are on a small disk.
