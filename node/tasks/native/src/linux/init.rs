@@ -160,7 +160,6 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         let lowest = wanted.into_iter().chain(process::getrlimit(resource).maximum).min();
         process::setrlimit(resource, Rlimit { current: lowest, maximum: lowest })?;
     }
-    process::setrlimit(Resource::Nofile, setup.descriptors)?;
     cpu::lower_priority(launch.is_foreign)?;
 
     match setup.bubblewrap {
@@ -177,7 +176,16 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         Some(filter) => drop(sys::set_filter(&filter.0, 0)?),
         None => {}
     }
+    process::setrlimit(Resource::Nofile, descriptors_of_job(setup.descriptors))?;
     Ok(ruleset)
+}
+
+/// Returns a limit on open files that is below the helper's, so that no job can keep other parts from starting.
+///
+/// A process cannot send a descriptor while its user has more of them waiting in sockets than its own limit.
+fn descriptors_of_job(node: Rlimit) -> Rlimit {
+    let maximum = node.maximum.map(|maximum| maximum - maximum / 4);
+    Rlimit { current: node.current.into_iter().chain(maximum).min(), maximum }
 }
 
 fn machine_tasks() -> Option<u64> {

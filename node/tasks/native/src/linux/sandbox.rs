@@ -33,7 +33,7 @@ const NOT_FOUND: u8 = 127;
 /// What a helper knows about its machine.
 pub(super) struct Host {
     secrets: Secrets,
-    /// The node's limit on open files, which jobs inherit.
+    /// The node's limit on open files, from which jobs get theirs.
     pub(super) descriptors: Rlimit,
 }
 

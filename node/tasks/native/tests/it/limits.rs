@@ -55,6 +55,25 @@ async fn pages_shared_after_a_fork_count_once(user: Option<u32>) {
     }
 }
 
+test_as_each_user!(descriptors_in_sockets_do_not_block_other_parts);
+async fn descriptors_in_sockets_do_not_block_other_parts(user: Option<u32>) {
+    let script = "import socket, time\na, b = socket.socketpair()\ntry:\n \
+                  for _ in range(200): socket.send_fds(a, [b'.'], [0] * 10)\n\
+                  except OSError: pass\nprint('full'); time.sleep(100)";
+    let mut host = Host::new(Confinement::Bubblewrap, user);
+    host.settings.helper.splice(..0, ["prlimit", "--nofile=1024"].map(Into::into));
+    host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+    let (stop, stopped) = watch::channel(false);
+    let hostile = NativeRun { stop: stopped, ..host.command(&["python3", "-c", script]) };
+    let logs = hostile.logs.clone();
+    let (outcome, ()) = tokio::join!(host.run(hostile), async {
+        eventually("the socket is full", || !stdout(&logs).is_empty()).await;
+        host.succeed(host.shell("true")).await;
+        stop.send_replace(true);
+    });
+    assert_eq!(outcome.index.exit, Exit::Stopped);
+}
+
 #[tokio::test]
 async fn fork_bomb_is_ended() {
     for host in Host::each_mode() {
