@@ -260,6 +260,8 @@ impl Workspace {
             disk::check_room(launch, &self.dir.0, copied_bytes)?;
         }
         for (path, kind, tree) in missing {
+            // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
+            disk::check_room(launch, &self.dir.0, 0)?;
             let target = self.dir.0.join(&path);
             let created = match (kind, tree) {
                 (Kind::Copy { content, is_executable }, Some(tree)) => {

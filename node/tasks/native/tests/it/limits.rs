@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use mesh30k_native::{Confinement, NativeRun, Runner};
+use mesh30k_native::{Confinement, InputTree, NativeRun, Runner};
+use mesh30k_types::blob::{Tree, TreeEntry};
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::output::Exit;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::watch;
 
-use crate::host::{HELPER, Host, eventually, stdout, test_as_each_user};
+use crate::host::{HELPER, Host, add_mount, eventually, stdout, test_as_each_user};
 
 const MEMORY_BYTES: u64 = 32 << 20;
 
@@ -161,6 +162,10 @@ async fn full_disk_ends_only_the_part_that_has_written_the_most() {
         for script in ["head -c 15000K /dev/zero >large; sleep 30", "seq 2500 | xargs touch; sleep 30"] {
             assert_eq!(host.runner.run(host.shell(script)).await.unwrap_err().code, FailureCode::Failed, "{script}");
         }
+        let mut run = host.shell("sleep 30");
+        let listing = Tree::new((0..2_500).map(|number| (number.to_string(), TreeEntry::Directory)).collect()).unwrap();
+        add_mount(&mut run, "/", InputTree { listing, files: [].into() });
+        assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Failed, "inputs take inodes too");
         stop.send_replace(true);
     });
     assert_eq!(outcome.index.exit, Exit::Stopped);
