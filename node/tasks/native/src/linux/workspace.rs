@@ -62,6 +62,8 @@ pub(super) struct Workspace {
     listings: BTreeMap<Hash, Tree>,
     /// `None` until an input needs an overlay.
     supports_overlay: Option<bool>,
+    /// The modification times of the entries that the last reset has removed.
+    original_times: BTreeMap<OsString, Timespec>,
     /// The latest change time in `entries`.
     newest_ns: i128,
     /// Every change since the start of the last part has at least this time.
@@ -126,6 +128,7 @@ impl Workspace {
             mounts: Vec::new(),
             listings: BTreeMap::new(),
             supports_overlay: (launch.confinement != Confinement::Bubblewrap).then_some(false),
+            original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
         };
@@ -259,6 +262,7 @@ impl Workspace {
         if copied_bytes > 0 {
             disk::check_room(launch, &self.dir.0, copied_bytes)?;
         }
+        let original_times = std::mem::take(&mut self.original_times);
         for (path, kind, tree) in missing {
             // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
             disk::check_room(launch, &self.dir.0, 0)?;
@@ -283,6 +287,12 @@ impl Workspace {
                 }
                 _ => error.into(),
             })?;
+            // With a new time, `make` would take a restored target for up to date.
+            if let (Kind::Copy { .. }, Some(&time)) = (kind, original_times.get(&path)) {
+                let times = Timestamps { last_access: time, last_modification: time };
+                rustix::fs::utimensat(&self.root, path.as_os_str(), &times, AtFlags::SYMLINK_NOFOLLOW)
+                    .map_err(io::Error::from)?;
+            }
             let state = self.observe(&path)?;
             self.entries.entry(path).and_modify(|entry| entry.state = Some(state));
         }
@@ -393,6 +403,8 @@ impl Workspace {
                 return Err(io::Error::other("the job has changed a directory that cannot be replaced"));
             } else {
                 remove_tree(&host_path)?;
+                let modified = Timespec { tv_sec: state.stat.st_mtime, tv_nsec: state.stat.st_mtime_nsec as _ };
+                self.original_times.insert(path.clone(), modified);
                 entry.state = None;
             }
         }

@@ -82,6 +82,15 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
 }
 
 #[tokio::test]
+async fn restored_input_keeps_its_modification_time() {
+    for host in Host::each_mode() {
+        let change = || host.succeed(part(&host, "stat -c %y data/a; sleep 0.02; echo changed >data/a"));
+        let first = change().await;
+        assert_eq!(change().await.stdout, first.stdout);
+    }
+}
+
+#[tokio::test]
 async fn sandbox_serves_only_one_task_with_one_grant() {
     for host in Host::each_mode() {
         let prefix = host.path("opt/node/prefix");
