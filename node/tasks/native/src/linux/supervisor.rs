@@ -65,8 +65,8 @@ pub(super) fn supervise(
         supervisor.init.kill()?;
     }
     let exit = match launch.limits.memory_bytes {
-        // The kernel kills init together with the job.
-        Some(limit_bytes) if !supervisor.init.is_alive && supervisor.init.has_run_out_of_memory()? => {
+        // The kernel kills init just after the job, so init may or may not have reported the program's end.
+        Some(limit_bytes) if supervisor.init.has_run_out_of_memory()? => {
             supervisor.state.phase.cause().unwrap_or(Exit::OutOfMemory { limit_bytes })
         }
         _ => watched?,
