@@ -108,6 +108,8 @@ def run_shared(announce: Callable[[bytes], object], is_trusted: bool) -> None:
     pid = os.getpid()
     directory = os.getcwd()
     inputs = list_files(directory)
+    # Importing a mounted module must not count as a change of the directory.
+    sys.dont_write_bytecode = True
     sys.meta_path.insert(0, ImportAnnouncer(announce))
     deadline = None
     written_bytes = 0
@@ -132,7 +134,7 @@ def run_shared(announce: Callable[[bytes], object], is_trusted: bool) -> None:
         written_bytes += sum(map(len, fields))
         # The first call does not count, because it pays for the imports.
         deadline = deadline or time.monotonic() + SHARED_SECONDS_MAX
-        if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not restore(directory, inputs):
+        if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not is_unchanged(directory, inputs):
             break
     records.write(END_RECORD)
     records.flush()
@@ -155,7 +157,7 @@ def drain(file: IO[bytes]) -> bytes:
 
 
 def list_files(directory: str) -> dict[str, tuple[int, ...]]:
-    """Returns the version of each file and directory, with parents first. A version starts with the mode."""
+    """Returns the version of each file and directory."""
     versions: dict[str, tuple[int, ...]] = {}
     paths = [directory]
     while paths:
@@ -169,15 +171,13 @@ def list_files(directory: str) -> dict[str, tuple[int, ...]]:
     return versions
 
 
-def restore(directory: str, inputs: dict[str, tuple[int, ...]]) -> bool:
-    """Deletes the files that a call has added. Returns whether the working directory is now as it was at first."""
+def is_unchanged(directory: str, inputs: dict[str, tuple[int, ...]]) -> bool:
+    """Returns whether the working directory is as it was at first.
+
+    Deleting a call's files would not do, because the imported modules may remember them.
+    """
     with suppress(OSError):
-        os.chdir(directory)
-        found = list_files(directory)
-        for path in reversed([path for path in found if path not in inputs]):
-            remove = os.rmdir if stat.S_ISDIR(found.pop(path)[0]) else os.unlink
-            remove(path)
-        return found == inputs
+        return os.getcwd() == directory and list_files(directory) == inputs
     return False
 
 

@@ -195,9 +195,10 @@ class SharingTest(unittest.TestCase):
     def test_calls_share_interpreters_but_no_files_or_outcomes(self):
         def call(number):
             found = {str(path): path.is_file() and path.read_text() for path in Path().rglob("*")}
-            os.mkdir("new")
-            Path("input" if number == 18 else "new/file").write_text("changed")
-            os.chdir("new")
+            if number in (18, 28):
+                Path("input" if number == 18 else "new").write_text("changed")
+            if number == 38:
+                os.chdir("..")
             os.write(1, b"%d\n" % number)
             return found, count_calls(), 1 / (number - 7)
 
@@ -206,8 +207,15 @@ class SharingTest(unittest.TestCase):
         self.assertEqual(sorted(map(int, printed.getvalue().split())), list(range(40)))
         self.assertIsInstance(futures[7].exception(), ZeroDivisionError)
         for number in set(range(40)) - {7}:
-            calls = 1 if number == 19 else number % 10 + 1
+            calls = 1 if number in (19, 29, 39) else number % 10 + 1
             self.assertEqual(futures[number].result(), ({"input": ""}, calls, 1 / (number - 7)))
+
+    def test_interpreter_does_not_remember_a_file_of_an_earlier_call(self):
+        def call(number):
+            Path("generated.py").write_text(f"number = {number}")
+            return __import__("generated").number
+
+        self.assertEqual([future.result() for future in self.burst(call, 9)], list(range(9)))
 
     def test_only_the_call_that_crashes_or_exceeds_a_limit_is_affected(self):
         def call(number):
