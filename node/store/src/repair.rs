@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use mesh30k_runtime::losses;
-use rocksdb::DB;
+use rocksdb::{DB, IteratorMode};
 
 use crate::database::{self, DIR, Description, ROOM_MIB};
 use crate::error::{Damage, StoreError};
@@ -44,13 +44,31 @@ fn salvage(path: &Path) -> Result<Option<DB>, StoreError> {
     if !database::files(path)?.iter().any(|file| database::is_data(file)) {
         return Ok(None);
     }
+    // RocksDB's repair drops a whole table file for one bad block. This reader keeps that file open.
+    let original = database::open_read_only(path).ok().filter(|db| database::verify_checksums(db).is_err());
     let repaired = database::options().and_then(|options| DB::repair(&options, path));
     let opened = repaired.map_err(|error| StoreError::database(path, error)).and_then(|()| database::open(path));
-    match opened.and_then(|db| database::verify_checksums(&db).map(|()| db)) {
-        Ok(db) => Ok(Some(db)),
-        Err(StoreError::Damaged { .. }) => Ok(None),
-        Err(error) => Err(error),
+    let db = match opened.and_then(|db| database::verify_checksums(&db).map(|()| db)) {
+        Ok(db) => db,
+        Err(StoreError::Damaged { .. }) => return Ok(None),
+        Err(error) => return Err(error),
+    };
+    if let Some(original) = original {
+        copy_readable(&original, &db).map_err(|error| StoreError::database(path, error))?;
     }
+    Ok(Some(db))
+}
+
+/// Copies the entries before the first bad block and after the last one. An iterator cannot step over such a block.
+fn copy_readable(original: &DB, repaired: &DB) -> Result<(), rocksdb::Error> {
+    for end in [IteratorMode::Start, IteratorMode::End] {
+        for (key, value) in original.iterator(end).map_while(Result::ok) {
+            if repaired.get(&key)?.as_deref() != Some(&*value) {
+                repaired.put(key, value)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Moves the files and not their directory, which may be a link or a mount point.

@@ -120,6 +120,27 @@ fn damage_to_any_file_is_harmless_or_reported_once() {
 }
 
 #[test]
+fn bad_block_does_not_cost_the_rest_of_its_file() {
+    let dir = scratch();
+    let store = Store::open(dir.path()).unwrap();
+    for key in 0..5_000_u16 {
+        put(&store, Table::Tasks, &key.to_be_bytes(), &[7; 100]).unwrap();
+    }
+    store.compact(Table::Tasks, &[0], &[255]).unwrap();
+    drop(store);
+    let table = files(dir.path()).into_iter().find(|file| file.extension().is_some_and(|it| it == "sst")).unwrap();
+    let mut bytes = fs::read(&table).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(&table, bytes).unwrap();
+    for _ in 0..2 {
+        let kept = keys(&Store::open(dir.path()).unwrap(), Table::Tasks, &[]).len();
+        assert!((4_900..5_000).contains(&kept), "{kept} keys");
+    }
+    assert!(losses::warning(dir.path()).is_some());
+}
+
+#[test]
 fn deleted_store_and_interrupted_repair_are_reported() {
     let harms: [fn(&Path); 2] = [
         |dir| fs::remove_dir_all(dir.join(DIR)).unwrap(),
@@ -192,4 +213,3 @@ fn empty_store_takes_little_disk_space() {
     let bytes: u64 = files(dir.path()).iter().map(|file| file.metadata().unwrap().blocks() * 512).sum();
     assert!(bytes < 256 << 10, "{bytes}");
 }
-
