@@ -45,12 +45,6 @@ pub enum Damage {
     /// The record is intact, but is not of the expected type.
     #[error("it cannot be decoded ({0})")]
     Undecodable(serde_json::Error),
-    /// The file ends before a record that must exist.
-    #[error("it is missing")]
-    Missing,
-    /// The record is intact, but the journal's user cannot accept it in this place.
-    #[error("it does not belong in this place")]
-    Misplaced,
 }
 
 impl JournalError {

@@ -37,7 +37,7 @@ use serde::de::DeserializeOwned;
 
 pub use self::error::{Damage, JournalError};
 use self::line::Checksum;
-pub use self::reader::Reader;
+use self::reader::Reader;
 use crate::{Access, directory_of};
 
 /// Maximum size of one record's JSON, in bytes.
@@ -60,7 +60,7 @@ impl Format {
 
 /// A place between two lines of a journal. The default is the start of the file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Position {
+struct Position {
     offset: u64,
     /// The number of records before this place.
     records: u64,
@@ -80,23 +80,6 @@ pub struct Journal<T> {
     records: PhantomData<fn(T) -> T>,
 }
 
-/// Records that survive a crash of the process, but not yet a power loss.
-#[derive(Debug)]
-pub struct Unsynced {
-    file: File,
-    path: PathBuf,
-}
-
-impl Unsynced {
-    /// Waits until these and all earlier records are on disk. This does not need the journal, so no lock is held.
-    ///
-    /// # Errors
-    /// The disk fails. The records stay in the journal.
-    pub fn sync(&self) -> Result<(), JournalError> {
-        self.file.sync_data().map_err(|error| JournalError::io("sync", &self.path, error))
-    }
-}
-
 impl<T: Serialize + DeserializeOwned> Journal<T> {
     /// Creates a journal with its first records, atomically and durably. Only its owner can read it.
     ///
@@ -111,12 +94,12 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         Ok(journal)
     }
 
-    /// Opens a journal and returns all its records. This does not change the file. [`Reader`] reads one at a time.
+    /// Opens a journal and returns all its records. This does not change the file.
     ///
     /// # Errors
     /// The file is missing, unreadable, damaged or in another format.
     pub fn open(path: PathBuf, format: Format) -> Result<(Self, Vec<T>), JournalError> {
-        let mut reader = Reader::open(path, format, Position::default())?;
+        let mut reader = Reader::open(path, format)?;
         let mut records = Vec::new();
         while let Some(record) = reader.next_record()? {
             records.push(record);
@@ -124,21 +107,12 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         Ok((reader.into_journal()?, records))
     }
 
-    /// Reads all records again.
-    ///
-    /// # Errors
-    /// As for [`Self::open`]. Also fails if the file has lost records.
-    pub fn read(&self) -> Result<Vec<T>, JournalError> {
-        let mut reader = Reader::open(self.path.clone(), self.format, Position::default())?;
-        (0..self.end.records).map(|_| reader.next_record()?.ok_or_else(|| reader.damaged(Damage::Missing))).collect()
-    }
-
     /// Appends records without waiting for the disk. A crash during the call may keep only the first ones.
     ///
     /// # Errors
     /// The file cannot be written, or a record cannot be encoded. No record is then added, and a later append can
     /// succeed.
-    pub fn append(&mut self, records: &[T]) -> Result<Unsynced, JournalError> {
+    pub fn append(&mut self, records: &[T]) -> Result<(), JournalError> {
         self.append_with(records, |file, bytes, offset| file.write_all_at(bytes, offset))
     }
 
@@ -150,8 +124,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         self.append_with(records, |file, bytes, offset| {
             file.write_all_at(bytes, offset)?;
             file.sync_data()
-        })?;
-        Ok(())
+        })
     }
 
     /// Returns the size of the header and all complete records, in bytes.
@@ -174,7 +147,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
         &mut self,
         records: &[T],
         write: impl FnOnce(&File, &[u8], u64) -> io::Result<()>,
-    ) -> Result<Unsynced, JournalError> {
+    ) -> Result<(), JournalError> {
         let (bytes, end) = self.encode(records)?;
         let failed = |error| JournalError::io("write", &self.path, error);
         let file = File::options().write(true).open(&self.path).map_err(failed)?;
@@ -190,7 +163,7 @@ impl<T: Serialize + DeserializeOwned> Journal<T> {
             return Err(failed(error));
         }
         self.end = end;
-        Ok(Unsynced { file, path: self.path.clone() })
+        Ok(())
     }
 
     /// Returns the bytes that append `records`, and the position after them.

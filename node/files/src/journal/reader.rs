@@ -1,7 +1,7 @@
 //! Reads and verifies a journal's records, one at a time.
 
 use std::fs::File;
-use std::io::{BufRead as _, BufReader, Read as _, Seek as _, SeekFrom};
+use std::io::{BufRead as _, BufReader, Read as _};
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
@@ -9,9 +9,9 @@ use serde::de::DeserializeOwned;
 
 use super::{Damage, Format, Journal, JournalError, Position, line};
 
-/// A reader of a journal. It may be used while the journal is written. Do not use it after an error.
+/// A reader of a journal. Do not use it after an error.
 #[derive(Debug)]
-pub struct Reader<T> {
+pub(super) struct Reader<T> {
     path: PathBuf,
     format: Format,
     file: BufReader<File>,
@@ -24,20 +24,17 @@ pub struct Reader<T> {
 }
 
 impl<T: DeserializeOwned> Reader<T> {
-    /// Opens a journal at `start`, which is the default or an earlier reader's [`Self::position`].
+    /// Opens a journal and checks its header.
     ///
     /// # Errors
     /// The file is missing, unreadable or in another format.
-    pub fn open(path: PathBuf, format: Format, start: Position) -> Result<Self, JournalError> {
-        let failed = |error| JournalError::io("read", &path, error);
-        let mut file = File::open(&path).map_err(failed)?;
-        file.seek(SeekFrom::Start(start.offset)).map_err(failed)?;
+    pub(super) fn open(path: PathBuf, format: Format) -> Result<Self, JournalError> {
+        let file = File::open(&path).map_err(|error| JournalError::io("read", &path, error))?;
         let file = BufReader::new(file);
+        let start = Position::default();
         let mut reader =
             Self { path, format, file, current: start, end: start, has_torn_tail: false, records: PhantomData };
-        if start.offset == 0 {
-            reader.read_header()?;
-        }
+        reader.read_header()?;
         Ok(reader)
     }
 
@@ -45,7 +42,7 @@ impl<T: DeserializeOwned> Reader<T> {
     ///
     /// # Errors
     /// The file is unreadable, or the record is damaged.
-    pub fn next_record(&mut self) -> Result<Option<T>, JournalError> {
+    pub(super) fn next_record(&mut self) -> Result<Option<T>, JournalError> {
         self.current = self.end;
         if self.has_torn_tail {
             return Ok(None);
@@ -64,15 +61,8 @@ impl<T: DeserializeOwned> Reader<T> {
         Ok(Some(record))
     }
 
-    /// Returns the end of the last record that was read.
-    #[must_use]
-    pub const fn position(&self) -> Position {
-        self.end
-    }
-
     /// Returns the error for damage in the record that was last asked for.
-    #[must_use]
-    pub fn damaged(&self, damage: Damage) -> JournalError {
+    fn damaged(&self, damage: Damage) -> JournalError {
         let Position { offset, records, .. } = self.current;
         JournalError::Damaged { path: self.path.clone(), record: records + 1, offset, damage }
     }
@@ -81,7 +71,7 @@ impl<T: DeserializeOwned> Reader<T> {
     ///
     /// # Errors
     /// As for [`Self::next_record`].
-    pub fn into_journal(mut self) -> Result<Journal<T>, JournalError> {
+    pub(super) fn into_journal(mut self) -> Result<Journal<T>, JournalError> {
         while self.next_record()?.is_some() {}
         let Self { path, format, end, has_torn_tail, .. } = self;
         Ok(Journal { path, format, end, has_torn_tail, records: PhantomData })

@@ -44,7 +44,7 @@ impl Sample {
         expected.push("new".to_owned());
         journal.append(&["new".to_owned()]).unwrap();
         assert_eq!(journal.bytes(), fs::metadata(&self.path).unwrap().len());
-        assert_eq!(journal.read().unwrap(), expected);
+        assert_eq!(Journal::<String>::open(self.path.clone(), FORMAT).unwrap().1, expected);
     }
 }
 
@@ -136,7 +136,7 @@ fn oversized_record_is_refused() {
     let sample = Sample::new();
     let (mut journal, _) = sample.open(&sample.bytes).unwrap();
     assert!(matches!(journal.append(&["a".repeat(RECORD_BYTES_MAX)]), Err(JournalError::TooLarge { .. })));
-    assert_eq!(journal.read().unwrap(), sample.records);
+    assert_eq!(fs::read(&sample.path).unwrap(), sample.bytes);
 }
 
 proptest! {

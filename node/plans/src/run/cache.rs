@@ -68,7 +68,7 @@ impl Cache {
         }
         let records = [(key, value)];
         match &mut current.journal {
-            Some(journal) => drop(journal.append(&records).map_err(io::Error::other)?),
+            Some(journal) => journal.append(&records).map_err(io::Error::other)?,
             None => current.journal = Some(Journal::create(path, FORMAT, &records).map_err(io::Error::other)?),
         }
         current.results.extend(records);

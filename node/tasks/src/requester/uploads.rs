@@ -269,7 +269,7 @@ impl Uploads {
         }
         let has_doubled = state.proofs.len() > COMPACTED_RECORDS_MIN.max(2 * state.compacted);
         match &mut state.journal {
-            Some(journal) if !has_doubled => journal.append(&[proof]).map(drop),
+            Some(journal) if !has_doubled => journal.append(&[proof]),
             _ => self.compact(&mut state),
         }
     }
