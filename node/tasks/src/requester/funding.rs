@@ -26,7 +26,7 @@ use crate::services::{blocking, now};
 const BALANCE_CHECK: Duration = Duration::from_millis(250);
 /// Clients are told why a refund waits once it has taken this long.
 const REFUND_QUIET: Duration = Duration::from_secs(5);
-/// Delay before a token's refund is written again.
+/// Delay before a token's refund or a task's end is written again.
 const DISK_RETRY: Backoff = Backoff::from_millis(250, 30_000);
 /// Part of the balance that is not locked, so that the node can pay the fee of each release.
 const FEE_PER_PART: u64 = 100;
@@ -93,6 +93,17 @@ impl Funding {
             return self.settle_with_refund(token, bill.cost_uftns.saturating_add(bill.fees_uftns)).await;
         }
         self.task.log(Event::Settled);
+        // No later event writes those that a full disk has refused, and without them a restart would resume the task.
+        let task = Arc::clone(&self.task);
+        let flush = async move {
+            for retries in 0.. {
+                if task.journal.flush().is_ok() {
+                    break;
+                }
+                tokio::time::sleep(DISK_RETRY.delay(retries)).await;
+            }
+        };
+        spawn("task-funding", self.context.services.shutdown.clone().run_until_cancelled_owned(flush));
     }
 
     /// Pays for a part's accepted execution, if it has one. Afterwards the part is paid or waits for another attempt.

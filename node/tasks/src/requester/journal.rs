@@ -131,6 +131,12 @@ impl TaskJournal {
         writer.append(&[])
     }
 
+    /// Writes the events that could not be written earlier, unless the journal is removed.
+    pub(super) fn flush(&self) -> Result<(), StoreError> {
+        let mut writer = self.writer.lock();
+        if writer.log.is_some() { writer.append(&[]) } else { Ok(()) }
+    }
+
     /// Returns when all events so far are on disk. This function blocks, but does not hold up appends.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.writer.lock().append(&[])?;
@@ -260,6 +266,19 @@ pub(super) mod tests {
         journal.writer.lock().log = log;
         journal.append(at, &fee(3)).unwrap();
         assert_eq!(load(&store).unwrap().2, [(at, fee(1)), (at, fee(3))]);
+    }
+
+    #[test]
+    fn flush_writes_the_last_event_after_a_failed_write() {
+        let at = TimeMs(1);
+        let (_dir, store, journal) = stored(&submission());
+        let log = journal.writer.lock().log.take();
+        journal.append_eventually(at, &fee(1)).unwrap_err();
+        journal.writer.lock().log = log;
+        journal.flush().unwrap();
+        assert_eq!(load(&store).unwrap().2, [(at, fee(1))]);
+        journal.remove().unwrap();
+        journal.flush().unwrap();
     }
 
     #[test]
