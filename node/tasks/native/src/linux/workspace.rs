@@ -42,6 +42,8 @@ use crate::protocol::Launch;
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
 const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
 const SHARED_BYTES_MIN: u64 = 16 << 20;
+/// The programs that unpack these files refuse one with several hard links, which a shared input has.
+const UNSHARED_SUFFIXES: [&str; 4] = [".gz", ".tgz", ".bz2", ".xz"];
 /// If copying the inputs took this long, it is worth waiting as long for the file system's clock.
 const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
 const XATTR_BYTES_MAX: usize = 4_096;
@@ -205,9 +207,7 @@ impl Workspace {
             listings.insert(hash, self.listings.get(&hash).cloned().map_or_else(|| sources.listing(hash), Ok)?);
         }
         let merged = inputs::merge(mounts, &listings)?;
-        let is_large =
-            |entry: &TreeEntry| matches!(entry, TreeEntry::File(content) if content.size >= SHARED_BYTES_MIN);
-        if self.supports_overlay.is_none() && merged.values().any(|(entry, _)| is_large(entry)) {
+        if self.supports_overlay.is_none() && merged.iter().any(|(path, (entry, _))| is_shareable(path, entry)) {
             self.create_directory(LOWER.as_ref())?;
             self.renew_overlay_work()?;
             self.supports_overlay = Some(try_overlay()?);
@@ -223,7 +223,7 @@ impl Workspace {
             previous = path;
             let (layer, kind) = match entry.content() {
                 None => (WORK, Kind::Directory),
-                Some(content) if is_large(entry) && self.supports_overlay == Some(true) => {
+                Some(content) if is_shareable(path, entry) && self.supports_overlay == Some(true) => {
                     for parent in new_parents("", path) {
                         add(LOWER, parent, Entry::missing(Kind::Directory));
                     }
@@ -430,6 +430,11 @@ impl Workspace {
         }
         Ok(())
     }
+}
+
+fn is_shareable(path: &str, entry: &TreeEntry) -> bool {
+    let is_large = matches!(entry, TreeEntry::File(content) if content.size >= SHARED_BYTES_MIN);
+    is_large && !UNSHARED_SUFFIXES.iter().any(|suffix| path.ends_with(suffix))
 }
 
 fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {

@@ -137,3 +137,13 @@ async fn only_a_large_archive_becomes_a_file() {
         assert!(outcome.stdout.len() == bytes && outcome.files == [outcome.stdout.as_str()]);
     }
 }
+
+#[tokio::test]
+async fn large_compressed_input_can_be_unpacked_in_place() {
+    let packed = std::process::Command::new("sh").args(["-c", "head -c 17M /dev/urandom | gzip -1"]).output().unwrap();
+    for host in Host::each_mode() {
+        let mut run = host.shell("gunzip data.gz && test -s data");
+        host.mount(&mut run, "/", "data.gz", &packed.stdout);
+        host.succeed(run).await;
+    }
+}
