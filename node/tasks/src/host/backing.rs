@@ -88,7 +88,7 @@ mod tests {
         };
         let mut backing = Backing { escrow, deadline: TimeMs(2_000), now: TimeMs(1_000) };
         let run = RunId { task: Hash::ZERO, part: 0, attempt: 0, work: work.hash() };
-        let slot = Some(Slot { escrow: Hash::ZERO, index: 3 });
+        let slot = Slot { escrow: Hash::ZERO, index: 3 };
         let mut order = Order { run, agent, rate: Uftns(10), limit: Uftns(10), slot };
         change(&mut backing, &mut order);
         backing.covers(&order, &work, REQUESTER)
