@@ -482,7 +482,12 @@ impl Delivery {
         live: Option<&LivePart>,
     ) -> Result<()> {
         self.outcome.stopped_parts += 1;
-        self.outcome.unfinished.get_or_insert(row.part);
+        if self.task.group.is_some() && self.task.state != TaskState::Cancelled {
+            // A group may reach its minimum without this part.
+            self.record_loss(row, &"it was stopped before it had finished");
+        } else {
+            self.outcome.unfinished.get_or_insert(row.part);
+        }
         if let Some(live) = live {
             for (live, bytes) in [(&live.stdout, index.stdout_bytes), (&live.stderr, index.stderr_bytes)] {
                 live.print_rest(streams, bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;

@@ -6,7 +6,7 @@
 //! - [`placement`] ranks the agents in the registry, [`sybil`] chooses the ones to survey, and [`schedule`] assigns
 //!   parts to them. [`retries`] limits how often a part is tried, and [`recent_failures`] steers tasks and model calls
 //!   away from an agent that has just failed.
-//! - [`dispatch`] combines these into the next action of a running task.
+//! - [`dispatch`] combines these into the next action of a running task, and [`driver`] carries it out.
 //! - [`run`]: the state machines of one run, on its requester and on its host.
 //! - [`group`]: tasks that run everywhere or start together, and the [`minimum`] of parts that they need.
 //! - [`backlog`] holds the tasks that have not started, and decides which one starts next.
@@ -44,6 +44,7 @@ pub mod contexts;
 pub mod credit;
 pub mod deferral;
 pub mod dispatch;
+pub mod driver;
 pub mod filter;
 pub mod free_work;
 pub mod funds;
@@ -69,6 +70,8 @@ pub mod run;
 pub mod run_energy;
 pub mod schedule;
 pub mod secrets;
+#[cfg(test)]
+mod simulation;
 pub mod spec;
 pub mod sse;
 pub mod stall;

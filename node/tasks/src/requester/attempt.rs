@@ -10,8 +10,9 @@ use mesh30k_blobs::{BlobError, Blobs, Lease};
 use mesh30k_ledger::features::carbon::counted_energy_mj;
 use mesh30k_ledger::features::escrow::{EnergyMethod, TaskReceipt};
 use mesh30k_ledger::query;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs, TimeMs, Uftns, plain_line};
-use mesh30k_tasks_core::order::{RunId, Work};
+use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns, plain_line};
+use mesh30k_tasks_core::driver::{self, AttemptError, AttemptSpec};
+use mesh30k_tasks_core::order::Work;
 use mesh30k_tasks_core::record::{Accepted, Event};
 use mesh30k_tasks_core::run::{CallError, Phase};
 use mesh30k_tasks_core::status::{PartResult, PartRun, Stage};
@@ -22,12 +23,11 @@ use mesh30k_types::job::Job;
 use mesh30k_types::output::{Exit, OutputIndex, archive};
 use tokio::time::sleep;
 
-use super::attempt_state::{AttemptError, AttemptState};
+use super::attempt_state::AttemptState;
 use super::backlog::HeldReservation;
 use super::follow::Ordered;
 use super::funding::{Funding, HeldSlot};
 use super::links::RunHandle;
-use super::survey::Target;
 use crate::executor::Inputs;
 use crate::services::blocking;
 use crate::verifier::FUEL_MARGIN;
@@ -39,62 +39,25 @@ const STORE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 const STDERR_TAIL_BYTES: u64 = 300;
 
 /// What a successful attempt produced.
-pub(super) enum Obtained {
-    Free(FreeResult),
-    Payable(Payable),
-}
+pub(super) type Obtained = driver::Obtained<FreeRun, UnpaidRun>;
 
-/// A result that needs no payment. Dropping it lets its host delete its copy.
-pub(super) struct FreeResult {
-    pub(super) result: Box<PartResult>,
+/// The output of a run that needs no payment. Dropping it lets the host delete its copy.
+pub(super) struct FreeRun {
     pub(super) output: Lease,
     pub(super) run: Option<RunHandle>,
 }
 
-/// An execution to pay for. Dropping it releases the run and frees the slot.
-pub(super) struct Payable {
-    pub(super) execution: Box<Accepted>,
+/// The output of a run that is to be paid. Dropping it releases the run and frees the slot.
+pub(super) struct UnpaidRun {
     pub(super) output: Lease,
     pub(super) slot: HeldSlot,
     pub(super) run: RunHandle,
 }
 
-impl Obtained {
-    fn free(output: Lease, exit: Exit, measured: PartRun, run: Option<RunHandle>) -> Self {
-        let result = Box::new(PartResult { output: output.blob(), exit, run: Some(measured) });
-        Self::Free(FreeResult { result, output, run })
-    }
-
-    /// Returns how the program ended, unless its output is still encrypted.
-    pub(super) fn exit(&self) -> Option<&Exit> {
-        if let Self::Free(free) = self { Some(&free.result.exit) } else { None }
-    }
-
-    pub(super) fn fuel_and_wall_us(&self) -> (u64, u64) {
-        match self {
-            Self::Free(free) => free.result.run.map_or((0, 0), |run| (run.fuel, run.wall_us)),
-            Self::Payable(Payable { execution, .. }) => {
-                (execution.receipt.report.fuel, execution.receipt.report.wall_us)
-            }
-        }
-    }
-}
-
 /// An attempt. Dropping its future stops it.
 pub(super) struct Attempt {
     pub(super) funding: Funding,
-    pub(super) id: RunId,
-    pub(super) work: Work,
-    pub(super) target: Target,
-    /// The most fuel that a part of this task has used so far.
-    pub(super) fuel_seen: u64,
-    /// True if no other candidate can run the part.
-    pub(super) is_last_host: bool,
-    pub(super) is_free: bool,
-    /// Set if the host may have this run already, for example from before a restart of this node.
-    pub(super) ordered_at: Option<TimeMs>,
-    /// True if the part has tried this candidate before.
-    pub(super) is_repeating: bool,
+    pub(super) spec: AttemptSpec,
     /// The resources that the host holds for this run.
     pub(super) grant: Option<HeldReservation>,
     pub(super) state: Arc<AttemptState>,
@@ -103,10 +66,10 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
-        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| self.ordered_at.is_none()) {
+        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| self.spec.ordered_at.is_none()) {
             context.uploads.check_outputs(token).map_err(|error| AttemptError::Fatal(error.into()))?;
         }
-        let inputs = context.executor.stored(&self.work, context.services.me()).await.map_err(|error| {
+        let inputs = context.executor.stored(&self.spec.work, context.services.me()).await.map_err(|error| {
             AttemptError::Fatal(
                 error.reworded(|why| format!("an input is no longer stored ({why}); run the task again")),
             )
@@ -116,14 +79,14 @@ impl Attempt {
             match obtained {
                 Err(AttemptError::Call(CallError::Refused(Failure {
                     exit_code: Some(code), detail: stderr, ..
-                }))) if matches!(self.work, Work::Call(_)) => self.failure_result(code, &stderr)?,
+                }))) if matches!(self.spec.work, Work::Call(_)) => self.failure_result(code, &stderr)?,
                 obtained => obtained?,
             };
         self.grant.iter().for_each(HeldReservation::mark_gone);
-        if let Obtained::Free(free) = &obtained
-            && !matches!(free.result.exit, Exit::Code(0) | Exit::Stopped)
+        if let Obtained::Free(result, FreeRun { output, .. }) = &obtained
+            && !matches!(result.exit, Exit::Code(0) | Exit::Stopped)
         {
-            self.note_failure(free).await;
+            self.note_failure(&result.exit, output).await;
         }
         Ok(obtained)
     }
@@ -132,16 +95,21 @@ impl Attempt {
         let mut ordered = Box::pin(self.order(inputs)).await?;
         let mut delivery = Box::pin(self.follow(&mut ordered)).await?;
         // The ledger bounds the figures of a paid run.
-        let bounded =
-            |delivery: &Delivery| if self.is_free { self.funding.bounded(&delivery.report) } else { delivery.report };
+        let bounded = |delivery: &Delivery| {
+            if self.spec.is_free { self.funding.bounded(&delivery.report) } else { delivery.report }
+        };
         let report = bounded(&delivery);
         self.note_run(delivery.fetch_us, delivery.compile_us, report.wall_us, report.fuel);
         let reported = (report.energy_mj, report.energy_method);
-        let energy_mj =
-            counted_energy_mj(report.fuel, report.tokens, if self.is_free { delivery.cpu_us } else { 0 }, reported);
+        let energy_mj = counted_energy_mj(
+            report.fuel,
+            report.tokens,
+            if self.spec.is_free { delivery.cpu_us } else { 0 },
+            reported,
+        );
         self.state.set_energy_mj(energy_mj);
 
-        let (output, is_verified) = match (&self.work, delivery.receipt()) {
+        let (output, is_verified) = match (&self.spec.work, delivery.receipt()) {
             (Work::Job(job), Some(receipt)) if self.is_sampled(&receipt)? => {
                 (Box::pin(self.verify(job, inputs, &receipt)).await?, true)
             }
@@ -161,7 +129,7 @@ impl Attempt {
                 deficit_ug,
                 extra_ug: self.funding.task.take_extra_ug(),
             });
-            return Ok(Obtained::Payable(Payable { execution, output, slot, run }));
+            return Ok(Obtained::Payable(execution, UnpaidRun { output, slot, run }));
         }
 
         let exit = match &delivery.output {
@@ -180,7 +148,11 @@ impl Attempt {
         }
         let grid = (report.host, report.intensity_mg_per_kwh);
         let measured = PartRun {
-            agent: if self.target.candidate.is_local { self.target.candidate.id.agent } else { Some(report.agent) },
+            agent: if self.spec.target.candidate.is_local {
+                self.spec.target.candidate.id.agent
+            } else {
+                Some(report.agent)
+            },
             fuel: report.fuel,
             wall_us: report.wall_us,
             cpu_us: delivery.cpu_us,
@@ -190,9 +162,9 @@ impl Attempt {
             footprint: self.funding.context.services.footprint(energy_mj, grid, &self.funding.task.submission.payer),
             usage: delivery.usage,
             is_verified,
-            ..self.free_run()
+            ..self.unmeasured_run()
         };
-        Ok(Obtained::free(output, exit, measured, Some(run)))
+        Ok(free_result(output, exit, measured, Some(run)))
     }
 
     /// Stores an output. A patient attempt keeps trying, so that a full disk or a sleeping host loses no result.
@@ -204,7 +176,7 @@ impl Attempt {
                 Err(obstacle) => obstacle,
             };
             let is_patient =
-                self.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
+                self.spec.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
             self.state.set_obstacle(obstacle.clone());
             if !is_patient || self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
                 return Err(obstacle.into());
@@ -232,7 +204,7 @@ impl Attempt {
         let context = &self.funding.context;
         let report = &receipt.report;
         // No other host's result could be verified either.
-        let origin = context.executor.admit_local(&self.funding.task.submission, &self.work).map_err(|error| {
+        let origin = context.executor.admit_local(&self.funding.task.submission, &self.spec.work).map_err(|error| {
             AttemptError::Fatal(error.reworded(|why| {
                 format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
             }))
@@ -249,7 +221,7 @@ impl Attempt {
                     == (Some(report.output), report.fuel, report.exit_code) =>
             {
                 self.funding.task.note(
-                    self.id.part,
+                    self.spec.id.part,
                     Stage::Verified,
                     "this node got the same output and fuel".to_owned(),
                 );
@@ -273,9 +245,9 @@ impl Attempt {
                 "an input was damaged on this node's disk; run the task again",
             ));
         }
-        tracing::warn!(host = %report.host, part = self.id.part, "a host signed a false receipt");
+        tracing::warn!(host = %report.host, part = self.spec.id.part, "a host signed a false receipt");
         context.memory.on_lie(report.host);
-        self.funding.task.log(Event::Refuted { part: self.id.part, receipt: Box::new(*receipt), output });
+        self.funding.task.log(Event::Refuted { part: self.spec.id.part, receipt: Box::new(*receipt), output });
         context.save_memory().await;
         AttemptError::Lie
     }
@@ -299,7 +271,7 @@ impl Attempt {
             }
             DeliveredOutput::Blob(blob, ticket) if ticket.owner == host => {
                 match blobs.fetch(ticket, *blob, &[host]).await {
-                    Ok(fetched) if self.is_free => blocking(move || adopt(&blobs, me, &fetched)).await,
+                    Ok(fetched) if self.spec.is_free => blocking(move || adopt(&blobs, me, &fetched)).await,
                     fetched => fetched,
                 }
             }
@@ -316,13 +288,13 @@ impl Attempt {
         let exit = Exit::Code(code.max(1));
         let stderr = format!("{}\n", stderr.trim_end());
         let output = services.blobs.put(services.me(), &archive(exit.clone(), b"", stderr.as_bytes()))?;
-        Ok(Obtained::free(output, exit, self.free_run(), None))
+        Ok(free_result(output, exit, self.unmeasured_run(), None))
     }
 
-    const fn free_run(&self) -> PartRun {
+    const fn unmeasured_run(&self) -> PartRun {
         PartRun {
-            host: self.target.candidate.id.host,
-            agent: self.target.candidate.id.agent,
+            host: self.host(),
+            agent: self.spec.target.candidate.id.agent,
             fuel: 0,
             wall_us: 0,
             cpu_us: 0,
@@ -337,43 +309,48 @@ impl Attempt {
         }
     }
 
-    async fn note_failure(&self, free: &FreeResult) {
-        let path = free.output.path().to_owned();
+    async fn note_failure(&self, exit: &Exit, output: &Lease) {
+        let path = output.path().to_owned();
         let stderr = match blocking(move || read_stderr_tail(&path)).await {
             // The program may have printed a secret, which must not enter the journal.
             Ok(tail) if tail.is_empty() || self.funding.task.submission.has_secrets() => String::new(),
             Ok(tail) => format!(": {tail}"),
             Err(error) => format!("; cannot read its stderr: {error}"),
         };
-        let host = self.funding.context.name_of(self.target.candidate.id.host);
-        self.funding.task.note(
-            self.id.part,
-            Stage::Failed,
-            format!("on {host}, the program {}{stderr}", free.result.exit),
-        );
+        let host = self.funding.context.name_of(self.host());
+        self.funding.task.note(self.spec.id.part, Stage::Failed, format!("on {host}, the program {exit}{stderr}"));
     }
 
     /// A repeated order enters the timeline only when its run starts, so that refusals do not fill it.
     pub(super) fn note_start(&self) {
-        if self.state.mark_started() && self.is_repeating {
-            let host = self.target.candidate.id.host;
-            self.funding.task.note(self.id.part, Stage::Placed, format!("on node {host} again"));
+        if self.state.mark_started() && self.spec.is_repeating {
+            let host = self.host();
+            self.funding.task.note(self.spec.id.part, Stage::Placed, format!("on node {host} again"));
         }
     }
 
     fn note_run(&self, fetch_us: u64, compile_us: u64, wall_us: u64, fuel: u64) {
         self.note_start();
         let task = &self.funding.task;
-        let host = self.target.candidate.id.host;
+        let host = self.host();
         let span = |us: u64| SpanMs(us.div_ceil(1_000));
-        if !self.target.candidate.is_local {
-            task.note(self.id.part, Stage::Fetched, format!("node {host} had the inputs after {}", span(fetch_us)));
+        if !self.spec.target.candidate.is_local {
+            task.note(
+                self.spec.id.part,
+                Stage::Fetched,
+                format!("node {host} had the inputs after {}", span(fetch_us)),
+            );
         }
         let fuel = if fuel == 0 { String::new() } else { format!(", {fuel} fuel") };
         let compiled =
             if compile_us == 0 { String::new() } else { format!(", after compiling for {}", span(compile_us)) };
-        task.note(self.id.part, Stage::Ran, format!("on node {host} for {}{fuel}{compiled}", span(wall_us)));
+        task.note(self.spec.id.part, Stage::Ran, format!("on node {host} for {}{fuel}{compiled}", span(wall_us)));
     }
+}
+
+fn free_result(output: Lease, exit: Exit, measured: PartRun, run: Option<RunHandle>) -> Obtained {
+    let result = Box::new(PartResult { output: output.blob(), exit, run: Some(measured) });
+    Obtained::Free(result, FreeRun { output, run })
 }
 
 /// Makes a blob that was fetched from a host this node's own.

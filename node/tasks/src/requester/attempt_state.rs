@@ -2,43 +2,13 @@
 
 use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::clock::monotonic;
-use mesh30k_tasks_core::run::{CallError, Phase};
+use mesh30k_tasks_core::driver::Observation;
+use mesh30k_tasks_core::run::Phase;
 use mesh30k_tasks_core::run_energy::RunEnergy;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
-
-/// The reason why an attempt ended without a result.
-#[derive(Debug)]
-pub(super) enum AttemptError {
-    Call(CallError),
-    /// The part has no slot in an escrow.
-    Funding(Failure),
-    /// The receipt was false.
-    Lie,
-    /// The run had not started, and never will.
-    Withdrawn,
-    /// The task cannot continue on any host.
-    Fatal(Failure),
-}
-
-impl AttemptError {
-    /// Returns whether an at-most-once call has certainly not started. Other refusals can also interrupt a call.
-    pub(super) const fn has_not_started(&self) -> bool {
-        match self {
-            Self::Funding(_) => true,
-            Self::Call(CallError::Refused(failure)) => failure.code.has_not_started(),
-            _ => false,
-        }
-    }
-}
-
-impl<E: Into<CallError>> From<E> for AttemptError {
-    fn from(error: E) -> Self {
-        Self::Call(error.into())
-    }
-}
 
 /// Carries an attempt's phase to the driver, and the driver's requests back.
 #[derive(Default)]
@@ -61,8 +31,10 @@ struct Observed {
 }
 
 impl AttemptState {
-    pub(super) fn phase(&self) -> Phase {
-        self.observed.lock().phase
+    pub(super) fn observe(&self) -> Observation {
+        let Observed { phase, ran: (ran_ms, at), has_started, .. } = *self.observed.lock();
+        let since_ms = if phase == Phase::Running { monotonic().since_ms(at) } else { 0 };
+        Observation { phase, running_ms: ran_ms.saturating_add(since_ms), has_started }
     }
 
     pub(super) fn set_phase(&self, phase: Phase) {
@@ -73,20 +45,8 @@ impl AttemptState {
         observed.phase = phase;
     }
 
-    /// Returns for how long the run has run, as far as its host has been heard, in milliseconds.
-    pub(super) fn running_ms(&self, now: TimeMs) -> u64 {
-        let observed = self.observed.lock();
-        let (running_ms, at) = observed.ran;
-        if observed.phase == Phase::Running { running_ms.saturating_add(now.since_ms(at)) } else { running_ms }
-    }
-
     pub(super) fn set_running_ms(&self, running_ms: u64) {
         self.observed.lock().ran = (running_ms, monotonic());
-    }
-
-    /// Returns whether the run has been seen to start, whatever its phase is now.
-    pub(super) fn has_started(&self) -> bool {
-        self.observed.lock().has_started
     }
 
     /// Records that the run is running. Returns `true` the first time.

@@ -9,7 +9,6 @@ use mesh30k_tasks_core::record::Event;
 use mesh30k_tasks_core::run_energy::RunBounds;
 use mesh30k_tasks_core::spec::Program;
 
-use super::attempt::FreeResult;
 use super::attempt_state::AttemptState;
 use super::funding::Funding;
 
@@ -30,13 +29,6 @@ impl Funding {
         };
         if let Some(energy_mj) = state.energy().energy_mj(cores * UNKNOWN_CORE_MW, monotonic()) {
             self.task.log(Event::ExtraRun { footprint: self.footprint(host, energy_mj) });
-        }
-    }
-
-    /// Counts a result that is discarded, if there is one.
-    pub(super) fn count_discarded(&self, result: Option<FreeResult>) {
-        if let Some(run) = result.and_then(|free| free.result.run) {
-            self.task.log(Event::ExtraRun { footprint: run.footprint });
         }
     }
 

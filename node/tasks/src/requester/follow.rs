@@ -11,6 +11,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AgentId, NodeId, Skill, Uftns};
 use mesh30k_sandbox::archive_bytes_max;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
+use mesh30k_tasks_core::driver::AttemptError;
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::group::PartStart;
 use mesh30k_tasks_core::order::{INLINE_BYTES_MAX, Work};
@@ -19,7 +20,6 @@ use mesh30k_tasks_core::run::{CallError, Funds, KEEP_MS, Outcome, Plan, Started}
 use mesh30k_types::failure::Failure;
 
 use super::attempt::Attempt;
-use super::attempt_state::AttemptError;
 use super::funding::HeldSlot;
 use super::links::{RunHandle, RunView};
 use crate::attached::check_delegate;
@@ -44,22 +44,22 @@ impl Attempt {
         let task = &self.funding.task;
         let options = &task.submission.spec.options;
         self.sync_placement().await?;
-        let is_local = self.target.candidate.is_local;
+        let is_local = self.spec.target.candidate.is_local;
         let reservation = self.grant.as_ref().map(|grant| grant.id);
         let origin = if is_local { self.admit_here()? } else { Origin::OWN };
         let origin = Origin { reservation, is_held: options.together, ..origin };
         let inline = if is_local { Vec::new() } else { self.small_inputs(inputs).await? };
-        let paid = if self.is_free { None } else { Some(self.fund(self.first_need(), false).await?) };
-        task.mark_sent(self.id.part).await.map_err(AttemptError::Fatal)?;
+        let paid = if self.spec.is_free { None } else { Some(self.fund(self.first_need(), false).await?) };
+        task.mark_sent(self.spec.id.part).await.map_err(AttemptError::Fatal)?;
 
         let slot = paid.as_ref().map(|(slot, _)| slot);
         let mut plan = self.plan(slot);
         plan.order_bytes += inline.iter().map(Vec::len).sum::<usize>();
         let order = RunOrder {
-            work: self.work.clone(),
-            agent: self.target.agent,
+            work: self.spec.work.clone(),
+            agent: self.spec.target.agent,
             payment: slot.map(|slot| self.promise(slot)),
-            ticket: (!is_local).then(|| context.ticket(self.host(), &self.work, TICKET_VALID)),
+            ticket: (!is_local).then(|| context.ticket(self.host(), &self.spec.work, TICKET_VALID)),
             inputs: inline,
             chain: task.chain(),
             purpose: options.purpose.unwrap_or_default(),
@@ -67,10 +67,8 @@ impl Attempt {
             reservation,
             is_held: options.together,
         };
-        // A paid run may start again on a host that has lost it, unless it is part of a group.
-        let ordered_at = self.ordered_at.filter(|_| self.is_free || options.is_group());
-        let age_ms = ordered_at.map(|at| now().since_ms(at));
-        Ok(Ordered { run: context.order((self.host(), self.id), (order, origin), plan, age_ms), paid })
+        let age_ms = self.spec.followed_since(&task.submission).map(|at| now().since_ms(at));
+        Ok(Ordered { run: context.order((self.host(), self.spec.id), (order, origin), plan, age_ms), paid })
     }
 
     /// Follows a run until its host delivers. Passes on the driver's requests, a gang's start time, and new funds.
@@ -126,17 +124,13 @@ impl Attempt {
     fn plan(&self, slot: Option<&HeldSlot>) -> Plan {
         let funds = slot.map(|held| Funds { slot: held.slot, limit: held.limit });
         let kind = self.funding.context.services.kind();
-        let target = (&self.target.candidate, self.target.agent);
-        Plan::new(&self.funding.task.submission, &self.work, target, funds, kind, self.is_last_host)
+        let target = (&self.spec.target.candidate, self.spec.target.agent);
+        Plan::new(&self.funding.task.submission, &self.spec.work, target, funds, kind, self.spec.is_last_host)
     }
 
-    /// Waits until the placement is on disk, so that this node finds the run again even after a power loss.
     async fn sync_placement(&self) -> Result<(), Failure> {
         let task = &self.funding.task;
-        let spec = &task.submission.spec;
-        let outlives_node = self.is_free && !self.target.candidate.is_local;
-        let must_not_repeat = spec.options.is_group() || outlives_node && !spec.program.is_idempotent();
-        if self.ordered_at.is_some() || task.is_at_most_once() || !must_not_repeat {
+        if !self.spec.needs_synced_placement(&task.submission) {
             return Ok(());
         }
         let synced = task.sync().await;
@@ -150,11 +144,11 @@ impl Attempt {
         let submission = &self.funding.task.submission;
         // The agent may have been attached again with another allowlist since the survey.
         if submission.is_delegated()
-            && let Some(row) = self.target.agent.and_then(|agent| context.services.attached.row(agent))
+            && let Some(row) = self.spec.target.agent.and_then(|agent| context.services.attached.row(agent))
         {
             check_delegate(&row, &row.owner).map_err(|refusal| Failure::declined(refusal.detail))?;
         }
-        context.executor.admit_local(submission, &self.work)
+        context.executor.admit_local(submission, &self.spec.work)
     }
 
     /// Reads as many of the part's own inputs as fit into its order.
@@ -162,7 +156,7 @@ impl Attempt {
         let shared_mounts = self.funding.task.submission.spec.program.mounts().len();
         let mut small = Vec::new();
         let mut bytes_left = INLINE_BYTES_MAX;
-        for lease in inputs.of_part(self.work.stdin(), shared_mounts).take(INLINE_INPUTS_MAX) {
+        for lease in inputs.of_part(self.spec.work.stdin(), shared_mounts).take(INLINE_INPUTS_MAX) {
             if let Some(left) = bytes_left.checked_sub(lease.blob().size) {
                 bytes_left = left;
                 small.push(lease.clone());
@@ -199,7 +193,7 @@ impl Attempt {
     }
 
     const fn can_be_suspended(&self) -> bool {
-        !matches!(self.work, Work::Call(_))
+        !matches!(self.spec.work, Work::Call(_))
     }
 
     /// Tells the driver and the task's record what the host has reported.
@@ -212,16 +206,16 @@ impl Attempt {
         }
         if let Some(Started { error_us, clock_bound_us }) = view.start
             && task.record().start_at().is_some()
-            && task.record().start_of(self.id.part).is_none()
+            && task.record().start_of(self.spec.id.part).is_none()
         {
-            task.log(Event::PartStarted { part: self.id.part, start: PartStart { error_us, clock_bound_us } });
+            task.log(Event::PartStarted { part: self.spec.id.part, start: PartStart { error_us, clock_bound_us } });
         }
     }
 
     /// Limits a failure to what another node may claim.
     fn believe(&self, error: CallError) -> CallError {
         match error {
-            CallError::Refused(failure) if !self.target.candidate.is_local => {
+            CallError::Refused(failure) if !self.spec.target.candidate.is_local => {
                 failure.claimed_by_peer(self.funding.context.executor.kill_switch.is_frozen(self.agent())).into()
             }
             error => error,
@@ -230,7 +224,7 @@ impl Attempt {
 
     /// Checks everything about another node's delivery that does not need the job to run again.
     fn check(&self, held: Option<&HeldSlot>, delivery: &Delivery) -> Result<(), Failure> {
-        if self.target.candidate.is_local {
+        if self.spec.target.candidate.is_local {
             return Ok(());
         }
         let services = &self.funding.context.services;
@@ -241,9 +235,9 @@ impl Attempt {
                 let escrow = services.ledger.reader().read(|state| query::escrow(state, &slot.escrow))?;
                 escrow.map(|escrow| (escrow.task, slot.index))
             }
-            None => Some((self.id.task, self.id.part)),
+            None => Some((self.spec.id.task, self.spec.id.part)),
         };
-        let (is_plausible, size_max) = match &self.work {
+        let (is_plausible, size_max) = match &self.spec.work {
             Work::Job(job) => (fuel <= job.limits.fuel && delivery.usage.is_none(), archive_bytes_max(&job.limits)),
             // The quota of the blob store bounds a native output.
             Work::Native(_) => (fuel == 0 && delivery.usage.is_none(), u64::MAX),
@@ -260,11 +254,11 @@ impl Attempt {
             }
         };
         let price_max =
-            held.map_or(Uftns::ZERO, |held| held.limit.min(self.work.price(self.rate(), fuel, delivery.usage)));
-        let needs_signatures = held.is_some() || matches!(self.work, Work::Job(_));
+            held.map_or(Uftns::ZERO, |held| held.limit.min(self.spec.work.price(self.rate(), fuel, delivery.usage)));
+        let needs_signatures = held.is_some() || matches!(self.spec.work, Work::Job(_));
         let checks = [
             ("task", ordered == Some((task, part))),
-            ("job", (module, input) == (self.work.module(), self.id.work)),
+            ("job", (module, input) == (self.spec.work.module(), self.spec.id.work)),
             ("signer", (host, agent) == (self.host(), self.agent())),
             ("use of resources", is_plausible),
             ("token count", tokens == delivery.usage.map_or(0, Usage::tokens)),
@@ -280,14 +274,14 @@ impl Attempt {
     }
 
     pub(super) const fn host(&self) -> NodeId {
-        self.target.candidate.id.host
+        self.spec.target.candidate.id.host
     }
 
     pub(super) const fn rate(&self) -> Uftns {
-        self.target.candidate.rate
+        self.spec.target.candidate.rate
     }
 
     pub(super) fn agent(&self) -> AgentId {
-        self.target.agent.unwrap_or(AgentId(0))
+        self.spec.target.agent.unwrap_or(AgentId(0))
     }
 }

@@ -183,7 +183,7 @@ impl Funding {
             Step::Open(size) => self.open(size).await?,
             Step::Close(id) => self.drive(Payer::try_cancel(id, now())).await?,
             // The other parts keep their slots until this one is ready.
-            Step::Wait if self.task.is_gathering() => {
+            Step::Wait if self.task.record().is_gathering() => {
                 return Err(Failure::budget(format!(
                     "the limit of {max_cost} or the balance of {balance} does not cover all parts at once; raise \
                      --max-cost, or add funds"

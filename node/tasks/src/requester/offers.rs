@@ -14,6 +14,7 @@ use mesh30k_ledger::types::{AgentId, Capabilities, NodeId, Uftns};
 use mesh30k_membership_core::agent_state::AgentState;
 use mesh30k_membership_core::registry::{Breadth, Record};
 use mesh30k_runtime::clock::monotonic;
+use mesh30k_tasks_core::driver::Target;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest, matching};
 use mesh30k_tasks_core::run::IN_PROGRESS_MAX;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId};
@@ -22,7 +23,7 @@ use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use tokio::time::{Instant, timeout_at};
 
 use super::hosts::{OFFER_TIMEOUT, Shortlist};
-use super::survey::{SLOTS_MAX, Survey, Surveyor, Target};
+use super::survey::{SLOTS_MAX, Survey, Surveyor};
 use crate::wire::OfferFor;
 
 /// A quick survey stops this long after it has found its first candidate.

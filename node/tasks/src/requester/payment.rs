@@ -20,7 +20,7 @@ use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::OutputIndex;
 use tokio::time::sleep;
 
-use super::attempt::Payable;
+use super::attempt::UnpaidRun;
 use super::funding::Funding;
 use crate::seal::apply_to_blob;
 use crate::services::blocking;
@@ -45,10 +45,10 @@ pub(super) struct Payment {
 
 impl Payment {
     /// Stores what an attempt obtained and pays for it. Without `obtained`, continues from the part's stored state.
-    pub(super) async fn complete(&self, obtained: Option<Payable>) -> Result<(), Failure> {
+    pub(super) async fn complete(&self, obtained: Option<(Box<Accepted>, UnpaidRun)>) -> Result<(), Failure> {
         let _output = match obtained {
             None => None,
-            Some(Payable { execution, output, slot, run }) => {
+            Some((execution, UnpaidRun { output, slot, run })) => {
                 let unstored = |error: &dyn ToString| {
                     Failure::internal(format!("cannot store a result, so it was not paid: {}", error.to_string()))
                 };

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use mesh30k_blobs::{Lease, Protection};
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
-use mesh30k_tasks_core::record::{Event, PartState, PlacedRun, TaskRecord};
-use mesh30k_tasks_core::status::{PartResult, Stage, TaskState};
+use mesh30k_tasks_core::driver::losses_in_restart;
+use mesh30k_tasks_core::record::{Event, PartState, TaskRecord};
+use mesh30k_tasks_core::status::{PartResult, TaskState};
 use mesh30k_types::failure::Failure;
 
 use super::backlog::{self, Admission, Commands};
@@ -43,21 +44,21 @@ pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) 
     let submission = &stored.submission;
     stored.record().results().for_each(|(part, result)| task.0.remember(part, result));
     task.0.resume_refund_claims();
-    // The job for which an agent made a call did not survive the restart. Neither did the knowledge of which parts an
-    // agent has started.
-    let options = &submission.spec.options;
-    if (!options.callers.is_empty() || options.at_most_once) && stored.record().ended().is_none() {
-        stored.log(Event::Cancelling);
-    }
     let is_settled = stored.record().is_settled();
     let is_in_progress = is_in_progress(&stored.record());
+    let losses = losses_in_restart(submission, &stored.record());
+    for run in losses.runs {
+        task.0.context.release(run.on.host, run.id);
+    }
+    for event in losses.events {
+        stored.log(event);
+    }
     if is_settled || !is_in_progress && stored.record().ended().is_none() {
         idle.push(task.clone());
         return;
     }
     stored.mark_started();
-    abandon_lost_runs(&task.0);
-    let holds_class = TaskKind::of(options) == TaskKind::Queued && is_half_placed(&stored.record());
+    let holds_class = TaskKind::of(&submission.spec.options) == TaskKind::Queued && is_half_placed(&stored.record());
     let turn = holds_class.then(|| task.0.context.backlog.resume(task));
     let resumed = task.clone();
     spawn("task-resume", async move {
@@ -88,27 +89,6 @@ pub(super) fn start_backlog(context: Arc<Context>, commands: Commands, idle: Vec
         backlog::run(context, commands).await;
     };
     spawn("task-backlog", shutdown.run_until_cancelled_owned(run));
-}
-
-/// Gives up the runs that this node had ordered from itself. They ended with its process.
-/// A gang without a start time gives up all of its runs, and gathers again.
-fn abandon_lost_runs(Funding { context, task }: &Funding) {
-    let is_gathering = task.is_gathering();
-    let record = task.record();
-    let runs = record.placed_runs().filter(|_| record.ended().is_none());
-    let lost: Vec<_> = runs.filter(|run| is_gathering || run.on.host == task.submission.requester).copied().collect();
-    drop(record);
-    for PlacedRun { on, id: run, .. } in lost {
-        let part = run.part;
-        if task.submission.spec.options.is_group() && !is_gathering {
-            let failure = Failure::incomplete("this node restarted; the part may have run, so it is not repeated");
-            task.log(Event::PartFailed { part, failure });
-        } else {
-            context.release(on.host, run);
-            task.note(part, Stage::Retried, "the attempt was lost, because this node restarted".to_owned());
-            task.log(Event::Abandoned { part, on });
-        }
-    }
 }
 
 /// Returns whether a task has a run on a host, or money to look after.

@@ -2,12 +2,12 @@
 
 use mesh30k_ledger::types::Uftns;
 use mesh30k_tasks_core::attached::{OUTPUT_BYTES_MAX, Usage};
+use mesh30k_tasks_core::driver::AttemptError;
 use mesh30k_tasks_core::funds::Need;
 use mesh30k_tasks_core::order::{Order, Signed, Work};
 use mesh30k_types::failure::Failure;
 
 use super::attempt::Attempt;
-use super::attempt_state::AttemptError;
 use super::funding::HeldSlot;
 use crate::wire::OrderPayment;
 
@@ -24,9 +24,10 @@ impl Attempt {
     /// Returns the signed promise to pay for the run from a slot.
     pub(super) fn promise(&self, held: &HeldSlot) -> OrderPayment {
         let services = &self.funding.context.services;
-        let order = Order { run: self.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
+        let order =
+            Order { run: self.spec.id, agent: self.agent(), rate: self.rate(), limit: held.limit, slot: held.slot };
         let order = Signed::new(order, &services.ledger.reader().context(), &services.host_key.get());
-        OrderPayment { order, quote: self.target.quote }
+        OrderPayment { order, quote: self.spec.target.quote }
     }
 
     /// Returns the slot for the next order. `is_accepted` says whether the host has accepted an earlier one.
@@ -48,13 +49,15 @@ impl Attempt {
         let tokens = |prompt_bytes: u64, completion_tokens| {
             Some(Usage { prompt_tokens: u32::try_from(prompt_bytes / 2).unwrap_or(u32::MAX), completion_tokens })
         };
-        let price = |fuel, usage| self.work.price(self.rate(), fuel, usage).min(self.price_max());
-        if self.funding.task.is_at_most_once() && matches!(self.work, Work::Call(_)) {
+        let price = |fuel, usage| self.spec.work.price(self.rate(), fuel, usage).min(self.price_max());
+        if self.funding.task.is_at_most_once() && matches!(self.spec.work, Work::Call(_)) {
             let most = price(0, Some(Usage { completion_tokens: AT_MOST_ONCE_TOKENS, ..self.usage_max(0) }));
             return Need { least: most, wanted: most };
         }
-        let wanted =
-            price(FIRST_FUEL.max(self.fuel_seen.saturating_mul(2)), tokens(self.work.stdin().size, FIRST_TOKENS));
+        let wanted = price(
+            FIRST_FUEL.max(self.spec.fuel_seen.saturating_mul(2)),
+            tokens(self.spec.work.stdin().size, FIRST_TOKENS),
+        );
         Need { least: price(0, tokens(0, 1)), wanted }
     }
 
@@ -62,7 +65,7 @@ impl Attempt {
         if least <= limit || least > self.price_max() {
             return Err(Failure::declined(format!("the host asks {least}, which its own price does not justify")));
         }
-        let wanted = match self.work {
+        let wanted = match self.spec.work {
             Work::Job(_) => Uftns(limit.0.saturating_mul(RAISE_FACTOR)).clamp(least, self.price_max()),
             Work::Call(_) | Work::Native(_) => least,
         };
@@ -71,12 +74,12 @@ impl Attempt {
 
     /// Returns the price of the longest possible run.
     fn price_max(&self) -> Uftns {
-        let fuel = if let Work::Job(job) = &self.work { job.limits.fuel.saturating_add(FIRST_FUEL) } else { 0 };
-        self.work.price(self.rate(), fuel, Some(self.usage_max(OUTPUT_BYTES_MAX as u64)))
+        let fuel = if let Work::Job(job) = &self.spec.work { job.limits.fuel.saturating_add(FIRST_FUEL) } else { 0 };
+        self.spec.work.price(self.rate(), fuel, Some(self.usage_max(OUTPUT_BYTES_MAX as u64)))
     }
 
     pub(super) fn usage_max(&self, output_bytes: u64) -> Usage {
         let most = Usage { prompt_tokens: u32::MAX, completion_tokens: u32::MAX };
-        Usage::plausible(Some(most), self.work.stdin().size as usize, output_bytes as usize)
+        Usage::plausible(Some(most), self.spec.work.stdin().size as usize, output_bytes as usize)
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mesh30k_blobs::Lease;
-use mesh30k_ledger::types::{Hash, NodeId, SpanMs, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
 use mesh30k_tasks_core::payer::waiting_reason;
@@ -139,11 +139,6 @@ impl StoredTask {
         record.host_of(part).or_else(|| self.submission.pins.get(part as usize).map(|pin| pin.host))
     }
 
-    /// Returns whether the task is a gang without a start time, so that none of its runs can have started.
-    pub(super) fn is_gathering(&self) -> bool {
-        self.submission.spec.options.together && self.record().start_at().is_none()
-    }
-
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
         self.outputs.lock()
     }
@@ -241,20 +236,10 @@ impl StoredTask {
 
     /// Records the freeze that holds up the task, or that none does.
     pub(super) fn record_freeze(&self, freeze: Option<&Failure>) {
-        let was_frozen = self.record().is_frozen();
-        match freeze {
-            Some(freeze) if !was_frozen => self.log(Event::Frozen { detail: freeze.to_string() }),
-            None if was_frozen => self.log(Event::Thawed),
-            _ => {}
+        let change = self.record().change_of_freeze(freeze);
+        if let Some(change) = change {
+            self.log(change);
         }
-    }
-
-    /// Fails if the task has exceeded its timeout. Time in the backlog counts, but frozen time does not.
-    pub(super) fn check_timeout(&self) -> Result<(), Failure> {
-        let elapsed_ms = self.record().elapsed_ms(now());
-        let exceeded = self.submission.spec.options.timeout_ms.filter(|timeout_ms| elapsed_ms > *timeout_ms);
-        let Some(timeout) = exceeded.map(SpanMs) else { return Ok(()) };
-        Err(Failure::timed_out(format!("the task did not finish within its timeout of {timeout}")))
     }
 
     /// Returns a receiver that wakes up after every later change.
@@ -357,9 +342,17 @@ fn create_journal(store: &Store, tokens: &Tokens, submission: &mut Submission) -
     }
     let Err(error) = store.sync() else { return Ok(journal) };
     // A task that was refused should not start after a restart. If it does, it must still have its advance.
-    let refund = |()| submission.token.map_or(Ok(()), |(token, _)| tokens.settle_task(token, id, Uftns::ZERO));
-    if let Err(error) = journal.remove().map_err(TokenError::Store).and_then(refund) {
-        tracing::warn!(task = %id.short(), %error, "cannot undo a submission that is not on disk");
+    if journal.remove().is_err() {
+        return Err(TaskError::Unavailable(format!(
+            "task {} may or may not be stored: {error}; it can start when the node restarts, so fix the disk, restart \
+             the node, and submit the task again only if `mesh30k task list` does not show it",
+            id.short()
+        )));
+    }
+    if let Some((token, _)) = submission.token
+        && let Err(error) = tokens.settle_task(token, id, Uftns::ZERO)
+    {
+        tracing::warn!(task = %id.short(), %error, "cannot return the advance of a task that was not accepted");
     }
     Err(not_accepted(error))
 }

@@ -5,15 +5,14 @@ use std::collections::BTreeSet;
 use mesh30k_ledger::features::members::InvitedRole;
 use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
-use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, Hash, NetworkKind, NodeId, Scope, Skill, Uftns};
+use mesh30k_ledger::types::{AgentClass, AgentId, Capabilities, NetworkKind, NodeId, Scope, Skill, Uftns};
 use mesh30k_membership_core::registry::{Breadth, Record, Shortage};
 use mesh30k_tasks_core::dispatch::Coverage;
-use mesh30k_tasks_core::order::{AgentCall, Quote, Signed, Work};
+use mesh30k_tasks_core::driver::Target;
 use mesh30k_tasks_core::placement::{PlacementError, PlacementRequest};
 use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::schedule::{Candidate, CandidateId, net_mg_per_kwh};
 use mesh30k_tasks_core::spec::{AgentQuery, Program};
-use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 
 use super::context::Context;
@@ -26,19 +25,6 @@ pub(super) const SLOTS_MAX: u32 = 64;
 const AGENT_SLOTS: u32 = 4;
 /// The ranking weight at which a doubled price counts as much as a doubled response time.
 const EQUAL_WEIGHT_PPM: u32 = 1_000_000;
-
-/// A candidate with what is needed to send it an order.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Target {
-    pub(super) candidate: Candidate,
-    /// The agent that does the work. `None` only on a requester's own node that hosts no agents.
-    pub(super) agent: Option<AgentId>,
-    /// The name of an attached agent.
-    pub(super) name: Option<AgentName>,
-    pub(super) quote: Option<Signed<Quote>>,
-    /// The version of the native command or of the agent's program.
-    pub(super) fingerprint: Option<Hash>,
-}
 
 /// The result of a survey.
 #[derive(Clone, Debug, Default)]
@@ -395,21 +381,6 @@ impl Surveyor<'_> {
             fetch_bytes: 0,
             compile_bytes: 0,
             latency_ms: 0,
-        })
-    }
-}
-
-impl Target {
-    /// Returns what this target is asked to do for a part.
-    pub(super) fn work(&self, submission: &Submission, part: u32) -> Option<Work> {
-        let part = submission.spec.parts.get(part as usize)?;
-        Some(match &submission.spec.program {
-            Program::Wasm(program) => Work::Job(program.job(part)),
-            Program::Native(program) => Work::Native(program.job(part)),
-            Program::Agent(_) => {
-                let skill = submission.agents?.skill?;
-                Work::Call(AgentCall { agent: self.agent?, name: self.name?, skill, input: part.stdin })
-            }
         })
     }
 }

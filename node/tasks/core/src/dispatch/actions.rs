@@ -1,6 +1,6 @@
 //! Chooses the next action: places waiting parts, moves queued ones, and hedges stragglers.
 
-use mesh30k_ledger::types::{TimeMs, Uftns};
+use mesh30k_ledger::types::TimeMs;
 
 use super::{Action, Attempt, Dispatcher, Role};
 use crate::recent_failures::RecentFailures;
@@ -44,7 +44,7 @@ impl Dispatcher<'_> {
                 self.on_started(part, &placement.candidate, Role::Sole, now);
             }
             Action::Hedge(placement) => self.on_started(part, &placement.candidate, Role::Hedge, now),
-            Action::Resume(candidate, _) => self.on_started(part, candidate, Role::Sole, now),
+            Action::Resume(on, _) => self.on_started(part, &Candidate::without_offer(*on), Role::Sole, now),
             Action::Stop(on) => _ = self.attempts.entry((part, *on)).and_modify(|it| it.role = Role::Stopped),
             Action::Abandon(on) => _ = self.returning.remove(&(part, *on)),
             Action::Accept | Action::Fail(_) => self.on_part_ended(part),
@@ -80,22 +80,7 @@ impl Dispatcher<'_> {
     /// whether there are other hosts.
     fn resume_free_run(&self, record: &TaskRecord) -> Option<(u32, Action)> {
         self.coverage.as_ref()?;
-        let (part, id, order) =
-            self.returning.iter().find_map(|(part, on)| Some((*part, *on, record.run_on(*part, *on)?.free?)))?;
-        let candidate = Candidate {
-            id,
-            is_local: false,
-            rate: Uftns::ZERO,
-            mg_per_kwh: u64::MAX,
-            is_attested: false,
-            is_established: false,
-            slots: 0,
-            queued: 0,
-            fetch_bytes: 0,
-            compile_bytes: 0,
-            latency_ms: 0,
-        };
-        Some((part, Action::Resume(candidate, order)))
+        self.returning.iter().find_map(|&(part, on)| Some((part, Action::Resume(on, record.run_on(part, on)?.free?))))
     }
 
     /// Any other part goes back to its host once that makes an offer. The host may have finished it in the meantime.

@@ -1,6 +1,6 @@
 //! Dispatch: decides what a running task does next.
 //!
-//! The node's driver tells the [`Dispatcher`] what it observes, and carries out the [`Action`]s that it gets back. The
+//! The task's driver tells the [`Dispatcher`] what it observes, and carries out the [`Action`]s that it gets back. The
 //! dispatcher asks the task's [`Scheduler`] where a part should go, within the limits of [`Retries`] and of the hosts'
 //! probation. Nothing here is stored: after a restart, the dispatcher starts again from the [`TaskRecord`].
 //!
@@ -38,7 +38,7 @@ pub enum Action {
     /// Start an attempt.
     Start(Placement),
     /// Follow the free run that was placed before a restart.
-    Resume(Candidate, FreeOrder),
+    Resume(CandidateId, FreeOrder),
     /// Start a second attempt for a straggler.
     Hedge(Placement),
     /// Start another attempt, because the hosts of the others are silent. Those continue.
@@ -288,7 +288,7 @@ impl<'a> Dispatcher<'a> {
 }
 
 /// Returns the lowest key that an attempt of a part can have.
-const fn first_of(part: u32) -> (u32, CandidateId) {
+pub(crate) const fn first_of(part: u32) -> (u32, CandidateId) {
     (part, CandidateId { host: NodeId(0), agent: None })
 }
 

@@ -247,7 +247,7 @@ fn free_run_is_resumed_on_a_host_that_makes_no_offer() {
     assert_eq!(pool.record.run_id(0, on, Hash::ZERO).attempt, 77);
     pool.dispatcher = Dispatcher::new(&task, &pool.record, NetworkKind::Private, TimeMs(0));
     pool.dispatcher.on_survey(vec![host(0, 1)], Coverage::default());
-    assert!(matches!(pool.action(), Some((0, Action::Resume(candidate, _))) if candidate.id == on));
+    assert!(matches!(pool.action(), Some((0, Action::Resume(resumed, _))) if resumed == on));
     for (phase, expected) in [(Phase::Running, None), (Phase::Queued, Some((0, Action::Withdraw(on))))] {
         pool.dispatcher.on_phase(0, on, phase, TimeMs(pool.now_ms));
         pool.now_ms += HOUR_MS;

@@ -1,8 +1,9 @@
 //! Keeps frozen time out of a task's timeout, also across a restart.
 
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_ledger::types::{SpanMs, TimeMs};
+use mesh30k_types::failure::Failure;
 
-use super::TaskRecord;
+use super::{Event, Submission, TaskRecord};
 use crate::status::Stage;
 
 impl TaskRecord {
@@ -16,6 +17,26 @@ impl TaskRecord {
     #[must_use]
     pub fn elapsed_ms(&self, now: TimeMs) -> u64 {
         self.frozen_since.unwrap_or(now).since_ms(self.started)
+    }
+
+    /// Checks the task's timeout. Time in the backlog counts, but frozen time does not.
+    ///
+    /// # Errors
+    /// Returns `TimedOut` if the task has exceeded it.
+    pub fn check_timeout(&self, submission: &Submission, now: TimeMs) -> Result<(), Failure> {
+        let exceeded = submission.spec.options.timeout_ms.filter(|timeout_ms| self.elapsed_ms(now) > *timeout_ms);
+        let Some(timeout) = exceeded.map(SpanMs) else { return Ok(()) };
+        Err(Failure::timed_out(format!("the task did not finish within its timeout of {timeout}")))
+    }
+
+    /// Returns the event to log if `freeze` now holds up the task, or none does. Returns `None` if that is no change.
+    #[must_use]
+    pub fn change_of_freeze(&self, freeze: Option<&Failure>) -> Option<Event> {
+        match freeze {
+            Some(freeze) if !self.is_frozen() => Some(Event::Frozen { detail: freeze.to_string() }),
+            None if self.is_frozen() => Some(Event::Thawed),
+            _ => None,
+        }
     }
 
     pub(super) fn on_frozen(&mut self, at: TimeMs, detail: String) {
@@ -33,7 +54,6 @@ impl TaskRecord {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::Event;
     use crate::record::tests::submission;
 
     #[test]

@@ -14,6 +14,7 @@ use crate::status::Stage;
 #[derive(Clone, Debug)]
 pub(super) struct Group {
     all: bool,
+    together: bool,
     minimum: u32,
     start_at: Option<MeshTimeUs>,
     starts: BTreeMap<u32, PartStart>,
@@ -26,6 +27,7 @@ impl Group {
         spec.options.is_group().then(|| {
             Box::new(Self {
                 all: spec.options.all,
+                together: spec.options.together,
                 minimum: spec.minimum(),
                 start_at: None,
                 starts: BTreeMap::new(),
@@ -40,6 +42,12 @@ impl TaskRecord {
     #[must_use]
     pub fn start_at(&self) -> Option<MeshTimeUs> {
         self.group.as_ref()?.start_at
+    }
+
+    /// Returns whether the task is a gang without a start time, so that none of its runs can have started.
+    #[must_use]
+    pub fn is_gathering(&self) -> bool {
+        self.group.as_ref().is_some_and(|group| group.together && group.start_at.is_none())
     }
 
     /// Returns the start that a part's host has reported.

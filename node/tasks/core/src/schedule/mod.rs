@@ -103,6 +103,25 @@ struct Load {
     refusing_since: Option<TimeMs>,
 }
 
+impl Candidate {
+    /// Returns another node that has a free run of this task, but offers no room.
+    pub(crate) const fn without_offer(id: CandidateId) -> Self {
+        Self {
+            id,
+            is_local: false,
+            rate: Uftns::ZERO,
+            mg_per_kwh: u64::MAX,
+            is_attested: false,
+            is_established: false,
+            slots: 0,
+            queued: 0,
+            fetch_bytes: 0,
+            compile_bytes: 0,
+            latency_ms: 0,
+        }
+    }
+}
+
 impl Scheduler {
     /// Creates a scheduler without candidates.
     #[must_use]

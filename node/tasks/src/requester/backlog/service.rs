@@ -174,7 +174,8 @@ impl Service {
         let sequence = submission.sequence;
         let is_cancelling = stored.record().is_cancelling();
         // A journal that was restored from a backup may repeat a number.
-        if is_cancelling || stored.check_timeout().is_err() || self.waiting.contains_key(&sequence) {
+        let is_late = stored.record().check_timeout(&stored.submission, now()).is_err();
+        if is_cancelling || is_late || self.waiting.contains_key(&sequence) {
             return task.start(admission, None);
         }
         let at = monotonic();

@@ -1,74 +1,84 @@
 //! How a driver learns about hosts: first from the backlog, and then from its own surveys while a part needs one.
 
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_membership_core::registry::Breadth;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::backlog::Turn;
-use mesh30k_types::failure::Failure;
 
-use super::{Driver, Step};
+use super::DriverLoop;
+use super::effects::Step;
 use crate::requester::funding::Funding;
 use crate::requester::survey::{Survey, Surveyor};
 
-impl Driver<'_> {
+/// The state of a task's own surveys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Surveys {
+    /// No survey has answered yet.
+    First,
+    Due(TimeMs, Breadth),
+    InProgress,
+}
+
+impl DriverLoop<'_> {
     /// Places the first parts with the survey of the task's class, or else starts the first survey.
-    pub(super) fn begin(&mut self) -> Result<(), Failure> {
+    pub(super) fn begin(&mut self) {
         if let Some(probation) = self.turn.as_mut().and_then(|held| held.probation.take()) {
-            self.dispatcher.share_probation(probation);
+            self.driver.dispatcher.share_probation(probation);
         }
         let inherited = self.turn.as_mut().and_then(|held| Some((held.turn, held.survey.take()?)));
         let Some((turn, survey)) = inherited else {
             self.start_survey(Breadth::Narrow);
-            return Ok(());
+            return;
         };
         match turn {
-            Turn::Granted { on, .. } => self.dispatcher.on_granted(on),
-            Turn::Probe { since } => self.dispatcher.on_hostless(since),
+            Turn::Granted { on, .. } => self.driver.dispatcher.on_granted(on),
+            Turn::Probe { since } => self.driver.dispatcher.on_hostless(since),
             Turn::Paid | Turn::Resumed => {}
         }
         self.on_survey(survey);
-        self.act()
     }
 
     pub(super) fn on_survey(&mut self, survey: Survey) {
         let at = monotonic();
-        self.dispatcher.on_survey(survey.targets.iter().map(|target| target.candidate).collect(), survey.coverage());
+        let coverage = survey.coverage();
+        self.driver.on_survey(survey.targets, coverage);
         let breadth = match survey.breadth {
             None => Breadth::Narrow,
-            Some(searched) if self.targets.is_none() => searched,
-            Some(searched) => self.dispatcher.next_breadth(searched, &self.task.record(), at),
+            Some(searched) if self.surveys == Surveys::First => searched,
+            Some(searched) => self.driver.dispatcher.next_breadth(searched, &self.task.record(), at),
         };
-        self.next_survey = Some((at.plus_ms(self.dispatcher.survey_delay_ms(at)), breadth));
-        self.targets = Some(survey.targets);
+        self.surveys = Surveys::Due(at.plus_ms(self.driver.dispatcher.survey_delay_ms(at)), breadth);
     }
 
     pub(super) fn survey_if_due(&mut self) {
         let at = monotonic();
-        let Some((due, breadth)) = self.next_survey else { return };
-        if due <= at && !self.dispatcher.skip_survey(&self.task.record(), at) {
-            self.next_survey = None;
+        let Surveys::Due(due, breadth) = self.surveys else { return };
+        if due <= at && !self.driver.dispatcher.skip_survey(&self.task.record(), at) {
+            self.surveys = Surveys::InProgress;
             self.start_survey(breadth);
         }
     }
 
     /// Tells clients and the backlog once the task has started, and the backlog once its parts are placed.
     pub(super) fn report_start(&mut self, has_result: bool) {
-        let has_started = has_result || self.attempts.values().any(|running| running.state.phase().has_started());
-        let is_news = has_started && !self.task.is_gathering() && self.task.mark_started();
+        let has_started = has_result || self.driver.effects.states().any(|state| state.observe().phase.has_started());
+        let is_gathering = self.task.record().is_gathering();
+        let is_news = has_started && !is_gathering && self.task.mark_started();
         let Some(turn) = &mut self.turn else { return };
         if is_news {
             turn.on_running();
         }
         let record = self.task.record();
         let is_last_result = has_result && record.waiting().len() <= 1;
-        let dispatcher = &self.dispatcher;
+        let dispatcher = &self.driver.dispatcher;
         turn.pass_on_if(|| is_last_result || dispatcher.is_placed(&record) || dispatcher.has_no_usable_host(&record));
     }
 
     /// The first survey does not wait for slow hosts.
     fn start_survey(&self, breadth: Breadth) {
         let Funding { context, task } = self.funding.clone();
-        let is_quick = self.targets.is_none();
-        self.steps.push(Box::pin(async move {
+        let is_quick = self.surveys == Surveys::First;
+        self.driver.effects.steps.push(Box::pin(async move {
             let surveyor = Surveyor { context: &context, submission: &task.submission };
             Step::Surveyed(surveyor.survey(is_quick, breadth).await)
         }));

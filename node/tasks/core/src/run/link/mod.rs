@@ -37,7 +37,7 @@ const RELEASE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 const RELEASE_PATIENCE_MS: u64 = 3_600_000;
 /// The shortest time between two watches that report nothing, for a host that does not hold them.
 const WATCH_GAP_MS: u64 = 50;
-/// The time that a machine gets to reconnect after it was suspended or isolated.
+/// The time that a machine gets to reconnect after it was off, suspended or isolated.
 const RECONNECT_MS: u64 = 30_000;
 
 /// The reason why a request to another node has no useful answer.
@@ -172,6 +172,9 @@ impl<D: Clone> Link<D> {
         let mut run = Run::new(plan, State::Accepted, now);
         // Until the host reports it, the run is taken to have run all the time.
         run.ran = Some((age_ms, now));
+        if !plan.patience.is_repeatable {
+            run.excuse_until(now.plus_ms(RECONNECT_MS));
+        }
         self.add(id, run, renewal(&plan));
     }
 

@@ -7,8 +7,8 @@ use super::plan::{OnSilence, Plan};
 use super::{CallError, Surroundings};
 use crate::run::protocol::{Report, Started, Status};
 
-/// A host gets this long to stop a run. It covers the grace period after SIGTERM, and packing the files.
-const STOP_MS: u64 = 60_000;
+/// A host gets this long to stop a run. It covers the grace period after SIGTERM, and packing large files.
+const STOP_MS: u64 = 900_000;
 
 /// How far an attempt has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -207,7 +207,8 @@ impl<D> Run<D> {
             self.excuse_until(now);
         }
         match (self.wish, error) {
-            // A client waits for the stop, so it has no patience.
+            // A client waits for the stop, so it has no patience, unless this machine is still reconnecting.
+            (Wish::Stop { .. }, Some(_)) if now < self.excused_until => {}
             (Wish::Stop { .. }, Some(error)) => self.fail(error.clone()),
             (Wish::Stop { since }, None) if now.since_ms(since) > STOP_MS => {
                 self.fail(Failure::unavailable("the host has not stopped the run").into());

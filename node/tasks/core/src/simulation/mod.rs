@@ -1,33 +1,35 @@
 //! A deterministic simulation of one task, in virtual time.
 //!
-//! The requester is the real record, dispatcher and links, and each host is the real table of runs. Programs, disks,
-//! the network and the ledger are models. A seed chooses the task and its faults: crashes with a loss of unsynced writes,
-//! suspensions, partitions, lost and late messages, full disks, freezes and a cancellation.
+//! The requester is the real driver, dispatcher, record and links, and each host is the real table of runs. Programs,
+//! disks, the network and the ledger are models. A seed chooses the task and its faults: crashes with a loss of unsynced
+//! writes, suspensions, partitions, lost and late messages, full disks, freezes, a timeout and a cancellation.
 //!
 //! The [`Oracle`] watches what really happens on the hosts, and checks the invariants at each step.
 
 mod host;
+mod machine;
 mod oracle;
 mod requester;
+mod scenarios;
 
 use std::collections::BTreeMap;
 
 use mesh30k_backoff::SplitMix;
-use mesh30k_ledger::types::{NetworkKind, NodeId};
+use mesh30k_ledger::types::{NetworkKind, NodeId, TimeMs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::Limits;
 
 use self::host::{Answer, Host, Message};
-pub(super) use self::oracle::Oracle;
+use self::oracle::Oracle;
 use self::requester::Requester;
 use crate::record::{Submission, TaskRecord};
 use crate::spec::{NativeProgram, Program, WasmProgram};
 use crate::status::TaskState;
 
-pub(super) const STEP_MS: u64 = 1_000;
-pub(super) const MINUTE_MS: u64 = 60_000;
+const STEP_MS: u64 = 1_000;
+const MINUTE_MS: u64 = 60_000;
 /// The requester's node. It is a host as well.
-pub(super) const ME: NodeId = NodeId(0);
+const ME: NodeId = NodeId(0);
 /// Random faults begin within this time.
 const FAULTS_MS: u64 = 6 * MINUTE_MS;
 /// Number of times that messages go back and forth in one step.
@@ -35,28 +37,47 @@ const ROUNDS: usize = 3;
 
 /// The kinds of task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+enum Kind {
     Native,
     FreeWasi,
     PaidWasi,
     AtMostOnce,
+    /// Native parts that start together.
+    Gang,
+}
+
+/// Deliberate bugs, which prove that the oracle and the schedules can find real ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Bug {
+    /// The requester releases a result before its own copy is on disk.
+    ReleaseBeforeSync,
+    /// The requester pays for a result before it has stored that it will.
+    PayBeforeSync,
+    /// The requester counts the age of a run from its latest report.
+    AgeResetsAfterSilence,
+    /// After a restart, the requester orders its runs again instead of following them.
+    OrderAgainAfterRestart,
+    /// A host does not read its stored results when it starts.
+    HostForgetsResults,
 }
 
 /// A task and the machines for it.
 #[derive(Clone, Debug)]
-pub(super) struct Setup {
-    pub(super) kind: Kind,
+struct Setup {
+    kind: Kind,
     /// The run time of each part.
-    pub(super) parts_ms: Vec<u64>,
+    parts_ms: Vec<u64>,
     /// The slots of each node. The first is the requester, which has none if it does not take the task.
-    pub(super) slots: Vec<u32>,
+    slots: Vec<u32>,
     /// The node on which every program exits with code 1 at once.
-    pub(super) broken: Option<NodeId>,
+    broken: Option<NodeId>,
+    timeout_ms: Option<u64>,
+    bug: Option<Bug>,
 }
 
 /// Something that goes wrong for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+enum Fault {
     /// The node loses power. It loses its processes, and whatever it has not synced.
     Crash(NodeId),
     /// The machine sleeps, and so do its programs and its monotonic clock.
@@ -75,7 +96,7 @@ pub(super) enum Fault {
 
 /// The faults of a simulation, each with its start and its end.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Schedule(pub(super) Vec<(Fault, u64, u64)>);
+struct Schedule(pub(super) Vec<(Fault, u64, u64)>);
 
 /// The faults that are in effect during one step.
 struct Weather(Vec<Fault>);
@@ -87,10 +108,10 @@ enum Packet {
 }
 
 /// How a simulation has ended.
-pub(super) struct Ending {
-    pub(super) record: TaskRecord,
-    pub(super) oracle: Oracle,
-    pub(super) ended_ms: u64,
+struct Ending {
+    record: TaskRecord,
+    oracle: Oracle,
+    ended_ms: u64,
 }
 
 impl Weather {
@@ -110,13 +131,24 @@ impl Weather {
 }
 
 impl Setup {
+    fn new(kind: Kind, parts_ms: Vec<u64>, slots: &[u32]) -> Self {
+        Self { kind, parts_ms, slots: slots.to_vec(), broken: None, timeout_ms: None, bug: None }
+    }
+
+    fn has(&self, bug: Bug) -> bool {
+        self.bug == Some(bug)
+    }
+
     fn submission(&self) -> Submission {
         let mut submission = crate::record::tests::submission();
         submission.requester = ME;
+        submission.at = TimeMs(0);
         submission.spec.parts = vec![submission.spec.parts[0].clone(); self.parts_ms.len()];
         submission.spec.options.at_most_once = self.kind == Kind::AtMostOnce;
+        submission.spec.options.together = self.kind == Kind::Gang;
+        submission.spec.options.timeout_ms = self.timeout_ms;
         submission.spec.program = match self.kind {
-            Kind::Native | Kind::AtMostOnce => Program::Native(NativeProgram::default()),
+            Kind::Native | Kind::AtMostOnce | Kind::Gang => Program::Native(NativeProgram::default()),
             Kind::FreeWasi | Kind::PaidWasi => Program::Wasm(WasmProgram {
                 module: BlobRef::of(b""),
                 args: Vec::new(),
@@ -134,7 +166,7 @@ impl Setup {
 }
 
 /// Runs a task until it has ended and the faults are over. Panics if an invariant breaks.
-pub(super) fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
+fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending {
     let submission = setup.submission();
     let mut rng = SplitMix::new(seed);
     let mut oracle = Oracle::new(setup.kind);
@@ -159,7 +191,8 @@ pub(super) fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending 
         requester.step(&weather, &mut hosts, &mut oracle);
 
         for _ in 0..ROUNDS {
-            let mut sent: Vec<_> = requester.requests(&weather).map(|(to, it)| (to, Packet::Request(it))).collect();
+            let mut sent: Vec<_> =
+                requester.requests(&weather).into_iter().map(|(to, it)| (to, Packet::Request(it))).collect();
             for host in &mut hosts {
                 sent.extend(host.answers(&weather).into_iter().map(|(id, it)| (host.node, Packet::Answer(id, it))));
             }
@@ -198,15 +231,19 @@ pub(super) fn simulate(setup: &Setup, schedule: &Schedule, seed: u64) -> Ending 
 
 fn random_case(seed: u64) -> (Setup, Schedule) {
     let mut rng = SplitMix::new(seed);
-    let kinds = [Kind::Native, Kind::Native, Kind::Native, Kind::FreeWasi, Kind::PaidWasi, Kind::AtMostOnce];
+    let kinds =
+        [Kind::Native, Kind::Native, Kind::Native, Kind::FreeWasi, Kind::PaidWasi, Kind::AtMostOnce, Kind::Gang];
     let kind = kinds[rng.below(kinds.len() as u64) as usize];
     let longest_ms = [2_000, MINUTE_MS, 8 * MINUTE_MS][rng.below(3) as usize];
     let parts = 1 + rng.below(if longest_ms > MINUTE_MS { 3 } else { 12 });
-    let parts_ms = (0..parts).map(|_| rng.below(longest_ms)).collect();
+    let mut parts_ms: Vec<_> = (0..parts).map(|_| rng.below(longest_ms)).collect();
     let nodes = 2 + rng.below(3);
     let mut slots: Vec<_> = (0..nodes).map(|_| 1 + rng.below(2) as u32).collect();
     if kind == Kind::PaidWasi || rng.below(2) == 0 {
         slots[0] = 0;
+    }
+    if kind == Kind::Gang {
+        parts_ms.truncate(slots.iter().sum::<u32>() as usize);
     }
 
     let mut schedule = Schedule::default();
@@ -226,7 +263,9 @@ fn random_case(seed: u64) -> (Setup, Schedule) {
         let longest_ms = [5_000, 90_000, 7 * MINUTE_MS][rng.below(3) as usize];
         schedule.0.push((fault, start_ms, start_ms + STEP_MS + rng.below(longest_ms)));
     }
-    (Setup { kind, parts_ms, slots, broken: None }, schedule)
+    let timeout_ms = (rng.below(4) == 0).then(|| rng.below(2 * FAULTS_MS));
+    let broken = (kind == Kind::Native && rng.below(8) == 0).then(|| NodeId(rng.below(nodes)));
+    (Setup { timeout_ms, broken, ..Setup::new(kind, parts_ms, &slots) }, schedule)
 }
 
 /// Runs the seeds, or only the one in `SEED`. Checks that they have reached the cases that matter.
@@ -237,7 +276,7 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
         let (setup, schedule) = random_case(seed);
         let outcome = std::panic::catch_unwind(|| {
             let ending = simulate(&setup, &schedule, seed);
-            let may_fail = matches!(setup.kind, Kind::PaidWasi | Kind::AtMostOnce);
+            let may_fail = !matches!(setup.kind, Kind::Native | Kind::FreeWasi) || setup.timeout_ms.is_some();
             assert!(may_fail || ending.record.state() != TaskState::Failed, "a patient task has failed");
             ending
         });
@@ -255,6 +294,26 @@ fn check_seeds(seeds: std::ops::Range<u64>) {
 #[test]
 fn seeded_faults_break_no_invariant() {
     check_seeds(0..500);
+}
+
+#[test]
+fn planted_bugs_are_found() {
+    for (bug, symptom) in [
+        (Bug::ReleaseBeforeSync, "work was lost"),
+        (Bug::PayBeforeSync, "was paid twice"),
+        (Bug::AgeResetsAfterSilence, "an older run was stopped"),
+        (Bug::OrderAgainAfterRestart, "has started twice"),
+        (Bug::HostForgetsResults, "a stored result was reported as lost"),
+    ] {
+        let shows_symptom = |seed: &u64| {
+            let (setup, schedule) = random_case(*seed);
+            let setup = Setup { bug: Some(bug), ..setup };
+            let panic = std::panic::catch_unwind(|| simulate(&setup, &schedule, *seed)).err();
+            panic.and_then(|panic| panic.downcast::<String>().ok()).is_some_and(|message| message.contains(symptom))
+        };
+        let seed = (0..10_000).find(shows_symptom).unwrap_or_else(|| panic!("no schedule finds {bug:?}"));
+        println!("seed {seed} finds {bug:?}");
+    }
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use mesh30k_ledger::types::NodeId;
 use mesh30k_types::output::Exit;
 
-use super::simulation::{Ending, Fault, Kind, ME, MINUTE_MS, Schedule, Setup, simulate};
-use crate::status::TaskState;
+use super::{Ending, Fault, Kind, ME, MINUTE_MS, Schedule, Setup, simulate};
+use crate::status::{Stage, TaskState};
 
 const A: NodeId = NodeId(1);
 const B: NodeId = NodeId(2);
@@ -12,7 +12,7 @@ const SECOND_MS: u64 = 1_000;
 
 /// Runs one part of `length_ms` that starts on host A. `slots` are those of the requester, of A, and of any others.
 fn one_part(kind: Kind, length_ms: u64, slots: &[u32], faults: &[(Fault, u64, u64)]) -> Ending {
-    run(&Setup { kind, parts_ms: vec![length_ms], slots: slots.to_vec(), broken: None }, faults)
+    run(&Setup::new(kind, vec![length_ms], slots), faults)
 }
 
 fn run(setup: &Setup, faults: &[(Fault, u64, u64)]) -> Ending {
@@ -23,6 +23,11 @@ fn run(setup: &Setup, faults: &[(Fault, u64, u64)]) -> Ending {
 /// Returns the host and the start time in seconds of each execution.
 fn starts(ending: &Ending) -> Vec<(NodeId, u64)> {
     ending.oracle.executions.iter().map(|it| (it.host, it.started_ms / SECOND_MS)).collect()
+}
+
+/// Returns the details of the timeline's entries of one stage.
+fn timeline(ending: &Ending, stage: Stage) -> Vec<&str> {
+    ending.record.timeline().iter().filter(|entry| entry.stage == stage).map(|entry| &*entry.detail).collect()
 }
 
 fn result(ending: &Ending) -> (NodeId, Exit) {
@@ -71,7 +76,7 @@ fn both_runs_are_found_again_after_a_restart_of_the_requester() {
 
 #[test]
 fn failure_of_a_second_run_does_not_end_a_first_one_that_may_come_back() {
-    let setup = Setup { kind: Kind::Native, parts_ms: vec![20 * MINUTE_MS], slots: vec![0, 1, 1], broken: Some(B) };
+    let setup = Setup { broken: Some(B), ..Setup::new(Kind::Native, vec![20 * MINUTE_MS], &[0, 1, 1]) };
     let ending = run(&setup, &[(Fault::Partition(A), 10 * MINUTE_MS, 19 * MINUTE_MS)]);
     assert_eq!((starts(&ending).len(), result(&ending)), (2, (A, Exit::Code(0))));
 
@@ -100,6 +105,7 @@ fn result_waits_on_its_host_while_the_requester_cannot_store_it() {
 fn run_that_its_host_has_lost_starts_again_at_once() {
     let ending = one_part(Kind::Native, MINUTE_MS, &[0, 1], &[(Fault::Crash(A), 10_000, 12_000)]);
     assert!(matches!(starts(&ending)[..], [(A, _), (A, second)] if second < 25), "{:?}", starts(&ending));
+    assert_eq!(timeline(&ending, Stage::Retried), ["node 1: the run was lost; the host may have restarted"]);
 }
 
 #[test]
@@ -133,7 +139,7 @@ fn at_most_once_part_fails_instead_of_moving() {
 
 #[test]
 fn cancellation_returns_the_files_of_running_parts_and_starts_no_other() {
-    let setup = Setup { kind: Kind::Native, parts_ms: vec![MINUTE_MS; 4], slots: vec![0, 1], broken: None };
+    let setup = Setup::new(Kind::Native, vec![MINUTE_MS; 4], &[0, 1]);
     let ending = run(&setup, &[(Fault::Cancellation, 10_000, 11_000)]);
     assert_eq!((starts(&ending).len(), result(&ending)), (1, (A, Exit::Stopped)));
     assert_eq!((ending.record.state(), ending.record.parts_left()), (TaskState::Cancelled, 4));
@@ -145,4 +151,67 @@ fn cancellation_does_not_wait_for_a_silent_host_but_reaches_it_later() {
     let ending = one_part(Kind::Native, 60 * MINUTE_MS, &[0, 1], &faults);
     assert!(ending.ended_ms < 45_000, "{}", ending.ended_ms);
     assert!(ending.oracle.executions[0].ran_ms < 250_000);
+}
+
+#[test]
+fn timeout_that_passes_while_the_requester_is_away_discards_no_work() {
+    let away = [Fault::Crash(ME), Fault::Suspension(ME)];
+    let cases = [(MINUTE_MS, TaskState::Done, Exit::Code(0)), (60 * MINUTE_MS, TaskState::Failed, Exit::Stopped)];
+    for (length_ms, state, exit) in cases {
+        let setup = Setup { timeout_ms: Some(2 * MINUTE_MS), ..Setup::new(Kind::Native, vec![length_ms], &[0, 1]) };
+        for fault in away {
+            // The laptop needs a moment to find its network.
+            let ending = run(&setup, &[(fault, 10_000, 300_000), (Fault::Partition(ME), 300_000, 315_000)]);
+            assert_eq!((ending.record.state(), result(&ending)), (state, (A, exit.clone())), "{fault:?}");
+        }
+    }
+}
+
+#[test]
+fn cancellation_returns_the_files_although_the_requester_restarts() {
+    let faults = [(Fault::Cancellation, 10_000, 11_000), (Fault::Crash(ME), 11_000, 20_000)];
+    assert_eq!(result(&one_part(Kind::Native, MINUTE_MS, &[0, 1], &faults)), (A, Exit::Stopped));
+}
+
+#[test]
+fn broken_host_gets_few_parts() {
+    let setup = Setup { broken: Some(B), ..Setup::new(Kind::Native, vec![0; 300], &[0, 2, 2]) };
+    let ending = simulate(&setup, &Schedule::default(), 0);
+    assert_eq!((ending.record.parts_left(), ending.record.parts_failed()), (0, 0));
+    let wasted = starts(&ending).iter().filter(|(host, _)| *host == B).count();
+    assert!((1..=5).contains(&wasted), "the broken host got {wasted} parts");
+}
+
+#[test]
+fn task_waits_for_its_only_host_to_wake() {
+    let ending = one_part(Kind::Native, SECOND_MS, &[0, 1], &[(Fault::Suspension(A), 0, 60 * MINUTE_MS)]);
+    assert_eq!((starts(&ending).len(), ending.record.state()), (1, TaskState::Done));
+}
+
+#[test]
+fn restart_during_a_freeze_runs_nothing_until_the_thaw() {
+    for (node, slots, runs) in [(A, [0, 1], 2), (ME, [0, 1], 1), (ME, [1, 0], 2)] {
+        let faults = [(Fault::Freeze, 10_000, 200_000), (Fault::Crash(node), 20_000, 30_000)];
+        let ending = one_part(Kind::Native, MINUTE_MS, &slots, &faults);
+        assert_eq!((starts(&ending).len(), ending.record.state()), (runs, TaskState::Done));
+        let resumed = ending.record.timeline().iter().filter(|entry| entry.stage == Stage::Resumed);
+        assert_eq!(resumed.map(|entry| entry.at.0).collect::<Vec<_>>(), [200_000]);
+    }
+}
+
+#[test]
+fn gang_runs_once_whenever_its_requester_restarts() {
+    let setup = Setup::new(Kind::Gang, vec![3 * SECOND_MS; 2], &[0, 1, 1]);
+    for crash_ms in (0..8).map(|second| second * SECOND_MS) {
+        let ending = simulate(&setup, &Schedule(vec![(Fault::Crash(ME), crash_ms, crash_ms + 5_000)]), 0);
+        assert_eq!((starts(&ending).len(), ending.record.state()), (2, TaskState::Done), "{crash_ms}");
+    }
+}
+
+#[test]
+fn timeout_of_a_group_returns_the_files_of_its_running_parts() {
+    let setup = Setup { timeout_ms: Some(MINUTE_MS), ..Setup::new(Kind::Gang, vec![0, 60 * MINUTE_MS], &[0, 1, 1]) };
+    let ending = simulate(&setup, &Schedule::default(), 0);
+    let exits: Vec<_> = ending.record.results().map(|(_, result)| result.exit.clone()).collect();
+    assert_eq!((ending.record.state(), exits), (TaskState::Failed, vec![Exit::Code(0), Exit::Stopped]));
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use mesh30k_ledger::types::NodeId;
+use mesh30k_types::time::MeshTimeUs;
 
 use super::Kind;
 use crate::order::{RunId, Slot};
@@ -14,20 +15,20 @@ const AGE_ERROR_MS: u64 = 30_000;
 
 /// One execution of a program.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::run::tests) struct Execution {
-    pub(in crate::run::tests) host: NodeId,
-    pub(in crate::run::tests) id: RunId,
-    pub(in crate::run::tests) started_ms: u64,
-    pub(in crate::run::tests) ran_ms: u64,
+pub(super) struct Execution {
+    pub(super) host: NodeId,
+    pub(super) id: RunId,
+    pub(super) started_ms: u64,
+    pub(super) ran_ms: u64,
 }
 
 #[derive(Debug)]
-pub(in crate::run::tests) struct Oracle {
+pub(super) struct Oracle {
     kind: Kind,
     pub(super) now_ms: u64,
-    pub(in crate::run::tests) executions: Vec<Execution>,
+    pub(super) executions: Vec<Execution>,
     /// How often each of [`Self::CASES`] has happened.
-    pub(in crate::run::tests) reached: BTreeMap<&'static str, u64>,
+    pub(super) reached: BTreeMap<&'static str, u64>,
     /// The results that are on their hosts' disks.
     stored: BTreeSet<(NodeId, RunId)>,
     /// The execution whose result the requester has for each part, and the parts for which that is on its disk.
@@ -37,12 +38,14 @@ pub(in crate::run::tests) struct Oracle {
     dispensable: BTreeSet<(NodeId, RunId)>,
     /// The slots that the ledger has released, by part.
     payments: BTreeMap<u32, BTreeSet<Slot>>,
+    gang_start: Option<MeshTimeUs>,
     has_requester_crashed: bool,
 }
 
 impl Oracle {
     /// The situations that the seeds must reach, or else they prove little.
-    pub(super) const CASES: [&str; 7] = [
+    pub(super) const CASES: [&str; 8] = [
+        "a gang has started",
         "a second run was started",
         "a younger run was stopped",
         "a result was restored",
@@ -63,6 +66,7 @@ impl Oracle {
             durable: BTreeSet::new(),
             dispensable: BTreeSet::new(),
             payments: BTreeMap::new(),
+            gang_start: None,
             has_requester_crashed: false,
         }
     }
@@ -75,9 +79,16 @@ impl Oracle {
     /// Returns the index of the new execution.
     pub(super) fn on_started(&mut self, host: NodeId, id: RunId) -> usize {
         let is_repeated = self.executions.iter().any(|it| it.id.part == id.part);
-        assert!(!is_repeated || self.kind != Kind::AtMostOnce, "an at-most-once part has started twice: {id:?}");
+        let may_repeat = !matches!(self.kind, Kind::AtMostOnce | Kind::Gang);
+        assert!(!is_repeated || may_repeat, "a part that must not repeat has started twice: {id:?}");
         self.executions.push(Execution { host, id, started_ms: self.now_ms, ran_ms: 0 });
         self.executions.len() - 1
+    }
+
+    /// A host has got the start time of a held run.
+    pub(super) fn on_scheduled(&mut self, at: MeshTimeUs) {
+        assert_eq!(*self.gang_start.get_or_insert(at), at, "a gang has two start times");
+        self.reach("a gang has started");
     }
 
     pub(super) fn on_stored(&mut self, host: NodeId, id: RunId) {

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
+use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
-use super::{Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
+use super::{Bug, Fault, Kind, ME, Oracle, STEP_MS, Setup, Weather};
 use crate::order::{RunId, Slot};
 use crate::run::{
-    Admitted, Applied, Billing, Changes, Commands, Funds, HostAction, HostRuns, Limits, RunEvent, RunRef, Superseded,
-    Terms, Watch,
+    Admitted, Applied, Billing, Changes, Commands, Funds, HostAction, HostRuns, Limits, RunEvent, RunRef, StartTimes,
+    Started, Superseded, Terms, Watch,
 };
 
 const LIMITS: Limits = Limits { result_bytes: 1 << 30, sandbox_slots: 2 };
@@ -22,11 +23,13 @@ pub(super) type Order = Option<Funds>;
 pub(super) enum Message {
     Commands(u64, Commands<Order>),
     Watch(u64, Watch),
+    StartTimes(u64, StartTimes),
 }
 
 pub(super) enum Answer {
     Applied(Result<Applied, Superseded>),
     Changes(Result<Changes<Delivery>, Superseded>),
+    StartTimes,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,8 +48,16 @@ struct Process {
 #[derive(Clone, Debug)]
 enum Stage {
     Queued,
-    Running { execution: usize, is_terminated: bool },
-    Exited { delivery: Delivery, store_at_ms: Option<u64> },
+    /// The part of a gang has its slot, and waits for its start time.
+    Held,
+    Running {
+        execution: usize,
+        is_terminated: bool,
+    },
+    Exited {
+        delivery: Delivery,
+        store_at_ms: Option<u64>,
+    },
 }
 
 pub(super) struct Host<'a> {
@@ -130,6 +141,10 @@ impl<'a> Host<'a> {
                 }
                 self.answers.push((number, Answer::Applied(applied)));
             }
+            Message::StartTimes(number, times) => {
+                self.table().on_start_times(ME, times);
+                self.answers.push((number, Answer::StartTimes));
+            }
             Message::Watch(number, watch) => match self.table().on_watch(ME, &watch, now) {
                 Ok(()) => self.watches.push((number, watch, now.0 + u64::from(watch.hold_ms))),
                 Err(superseded) => self.answers.push((number, Answer::Changes(Err(superseded)))),
@@ -167,6 +182,9 @@ impl<'a> Host<'a> {
     fn boot(&mut self, oracle: &mut Oracle) {
         self.uptime_ms = 0;
         self.table = Some(HostRuns::new(oracle.now_ms * 1_000));
+        if self.setup.has(Bug::HostForgetsResults) {
+            return;
+        }
         for (run, process) in self.disk.clone() {
             let terms = self.terms(process.funds);
             self.table().restore(run, terms, OUTPUT_BYTES, 0, TimeMs(0));
@@ -177,21 +195,32 @@ impl<'a> Host<'a> {
     }
 
     fn start_programs(&mut self, oracle: &mut Oracle) {
-        let running = self.processes.values().filter(|it| matches!(it.stage, Stage::Running { .. })).count();
+        let running =
+            self.processes.values().filter(|it| matches!(it.stage, Stage::Held | Stage::Running { .. })).count();
         let queued = self.processes.iter().filter(|(_, it)| matches!(it.stage, Stage::Queued));
         let mut queue: Vec<_> = queued.map(|(run, _)| *run).collect();
         queue.sort_by_key(|run| run.serial);
         for run in queue.into_iter().take(self.slots.saturating_sub(running)) {
-            let execution = oracle.on_started(self.node, run.id);
-            self.process(run).stage = Stage::Running { execution, is_terminated: false };
             self.report(run, RunEvent::Running);
+            if self.setup.kind == Kind::Gang {
+                self.process(run).stage = Stage::Held;
+                self.report(run, RunEvent::Ready);
+            } else {
+                self.start_program(run, oracle);
+            }
         }
+    }
+
+    fn start_program(&mut self, run: RunRef, oracle: &mut Oracle) {
+        let execution = oracle.on_started(self.node, run.id);
+        self.process(run).stage = Stage::Running { execution, is_terminated: false };
     }
 
     fn advance(&mut self, run: RunRef, weather: &Weather, oracle: &mut Oracle) {
         let Process { funds, stage } = self.process(run).clone();
         match stage {
-            Stage::Queued => {}
+            Stage::Held if weather.has(Fault::Freeze) => self.report(run, RunEvent::Failed(Failure::frozen("drill"))),
+            Stage::Queued | Stage::Held => {}
             Stage::Running { execution, is_terminated } => {
                 let ran_ms = &mut oracle.executions[execution].ran_ms;
                 let is_paused = funds.is_some_and(|funds| price(*ran_ms) > funds.limit);
@@ -229,7 +258,7 @@ impl<'a> Host<'a> {
     fn check_funds(&mut self, run: RunRef, oracle: &Oracle) {
         let Process { funds: Some(funds), stage } = self.process(run).clone() else { return };
         let (least, has_exited) = match stage {
-            Stage::Queued => return,
+            Stage::Queued | Stage::Held => return,
             Stage::Running { execution, .. } => (price(oracle.executions[execution].ran_ms), false),
             Stage::Exited { delivery, .. } => (price(delivery.ran_ms), true),
         };
@@ -253,6 +282,15 @@ impl<'a> Host<'a> {
                 }
                 (HostAction::Withdraw, Some(Stage::Queued)) => self.report(run, RunEvent::Withdrawn),
                 (HostAction::Terminate, Some(Stage::Running { is_terminated, .. })) => *is_terminated = true,
+                (HostAction::Terminate, Some(Stage::Held)) | (HostAction::Schedule(_), Some(Stage::Queued)) => {
+                    self.report(run, RunEvent::Failed(Failure::unavailable("the job did not start")));
+                }
+                // The start is less than a step away.
+                (HostAction::Schedule(at), Some(Stage::Held)) => {
+                    oracle.on_scheduled(at);
+                    self.start_program(run, oracle);
+                    self.report(run, RunEvent::Started(Started { error_us: 0, clock_bound_us: None }));
+                }
                 (HostAction::Withdraw | HostAction::Terminate, Some(_)) => {}
                 (HostAction::Store { after_ms }, Some(Stage::Exited { store_at_ms, .. })) => {
                     *store_at_ms = Some(uptime_ms + after_ms);
@@ -277,7 +315,7 @@ impl<'a> Host<'a> {
             None if self.node == ME => Billing::Own,
             None => Billing::Free,
         };
-        Terms { billing, token: None, argument_bytes: 0, is_held: false }
+        Terms { billing, token: None, argument_bytes: 0, is_held: self.setup.kind == Kind::Gang }
     }
 
     fn report(&mut self, run: RunRef, event: RunEvent) {
