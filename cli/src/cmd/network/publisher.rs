@@ -67,7 +67,7 @@ pub(crate) fn start(config: &Config) -> Result<()> {
     let client = ApiClient::new(&config.api.listen.to_string());
     let thread = thread::Builder::new().name("publisher".into());
     if let Some(address) = config.network.publish() {
-        let publisher = Publisher::open(client, folder, address)?;
+        let publisher = Publisher::open(client, folder, address, Vec::new())?;
         thread.spawn(move || publisher.run()).context("starting a thread")?;
     } else if let Ok(Some(network)) = folder.network()
         && mirrors::is_mirrored(&network)
@@ -104,14 +104,13 @@ fn serve(listener: TcpListener, files: PublicFiles) -> Result<()> {
 
 impl Publisher {
     /// Starts to serve the node's network file at `address`.
-    fn open(client: ApiClient, folder: NodeDir, address: SocketAddr) -> Result<Self> {
+    fn open(client: ApiClient, folder: NodeDir, address: SocketAddr, contacts: Vec<String>) -> Result<Self> {
         let network = folder.network()?.filter(|file| !file.genesis().kind().is_membership_closed());
         let network = network.ok_or_else(|| {
             UsageError(format!("{PUBLISH_KEY} is set, but this node has no network file of a public network; unset it"))
         })?;
         let listener = bind(PUBLISH_KEY, address)?;
         let files = PublicFiles::default();
-        let contacts = Vec::new();
         let publisher = Self { client, folder, files, network, contacts, next_proposal: None, admitted: None };
         publisher.expose();
         serve(listener, publisher.files.clone())?;
@@ -121,13 +120,19 @@ impl Publisher {
     /// Waits until the node is a validator, and then starts to serve its network file.
     fn open_once_seated(client: ApiClient, folder: NodeDir, mut address: SocketAddr) -> Result<Self> {
         let account = KeyPolicy::single(read_account_key(&folder.account_key())?.public()).account();
-        while !client.validators().is_ok_and(|set| set.validators.iter().any(|seat| seat.account == account)) {
+        let contacts = loop {
+            // A file without contacts would send a new node only to the founder, who may be down.
+            if client.validators().is_ok_and(|set| set.validators.iter().any(|seat| seat.account == account))
+                && let Ok(contacts) = mirrors::contacts(&client)
+            {
+                break contacts;
+            }
             thread::sleep(SEAT_POLL);
-        }
+        };
         if address.ip().is_unspecified() {
             address.set_ip(dual_stack_wildcard());
         }
-        Self::open(client, folder, address)
+        Self::open(client, folder, address, contacts)
     }
 
     fn run(mut self) {
