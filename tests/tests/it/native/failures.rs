@@ -11,6 +11,7 @@ pub(super) fn check(lab: &Lab) {
     logs_are_live(lab.ana());
     cancelled_part_returns_its_incomplete_files(lab);
     ctrl_c_saves_the_incomplete_files(lab.ana());
+    group_keeps_the_files_of_a_part_that_runs_out_of_time(lab);
     terminal_gets_only_colours(lab.ana());
     retry_runs_only_the_failed_parts(lab);
     retry_keeps_edited_results(lab.ana());
@@ -83,6 +84,14 @@ fn ctrl_c_saves_the_incomplete_files(user: &Member) {
     let output = run.interrupt();
     assert!(output.code == Some(130) && output.stderr.contains("incomplete"), "{output:?}");
     assert_eq!(read(user, "halted/.stopped/part-0/state"), "state\n");
+}
+
+fn group_keeps_the_files_of_a_part_that_runs_out_of_time(lab: &Lab) {
+    lab.install("ben", "survey", "echo quick");
+    lab.install("cleo", "survey", "echo half >out/rows; sleep 600");
+    let run = "mesh30k run --all --remote --min 1 --timeout 10s --out surveyed -- survey";
+    exits(lab.ana(), 0, run, &["cleo", "was stopped", "1 incomplete file"]);
+    assert_eq!(ok(lab.ana(), "cat surveyed/.stopped/*/rows"), "half");
 }
 
 fn terminal_gets_only_colours(user: &Member) {

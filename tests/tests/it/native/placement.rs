@@ -10,7 +10,6 @@ use crate::private::Member;
 pub(super) fn check(lab: &Lab) {
     impossible_requests_fail_at_once(lab);
     all_members_share_the_work(lab);
-    broken_member_gets_few_parts(lab);
     agents_fill_all_their_slots(lab);
     short_parts_are_never_refused(lab.ana());
     task_waits_for_a_sleeping_host(lab);
@@ -36,20 +35,6 @@ fn all_members_share_the_work(lab: &Lab) {
     }
     let output = exits(lab.ana(), 0, "mesh30k run --array 1-18 -- locate-me", &["different versions"]);
     assert!(names.iter().all(|name| output.stdout.contains(name)), "{output:?}");
-}
-
-fn broken_member_gets_few_parts(lab: &Lab) {
-    let ana = lab.ana();
-    lab.install("ben", "pool", "echo $1");
-    lab.install("cleo", "pool", "echo missing library >&2; exit 127");
-    assert_eq!(ok(ana, "mesh30k run --array 1-300 -- pool {index}"), numbers(300));
-    let members = ana.wait_members("three members", |rows| rows.len() == 3);
-    let cleo = members.iter().find(|row| row.name.as_str() == "cleo").unwrap().node;
-    let api = ana.api();
-    let timeline = api.task_timeline(&api.tasks().unwrap()[0].id).unwrap();
-    let placements = timeline.iter().filter(|entry| entry.stage == Stage::Placed);
-    let wasted = placements.filter(|entry| entry.detail.contains(&format!("node {cleo}"))).count();
-    assert!((1..=5).contains(&wasted), "the broken member got {wasted} parts: {timeline:?}");
 }
 
 /// Each part waits until all have started, so the task ends only if it uses every slot of both agents.

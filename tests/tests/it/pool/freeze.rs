@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
+use mesh30k_api::tasks::Stage;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
 
 use crate::native::{joined, ok, started};
@@ -101,6 +102,11 @@ fn restarted_host_runs_nothing_until_the_thaw(ana: &Member, ben: &mut Member) {
     ok(ana, "mesh30k thaw --reason over");
     ben.prints("node jobs", "ana running");
     ben.prints("node jobs", "ben running");
+    wait_until("the timeline has both runs", OUTCOME_TIMEOUT, || {
+        let timeline = ana.api().task_timeline(&foreign.task.parse().unwrap()).unwrap();
+        let placements = timeline.iter().filter(|entry| entry.stage == Stage::Placed).count();
+        if placements >= 2 { Ok(()) } else { Err(format!("{timeline:?}")) }
+    });
 }
 
 #[test]

@@ -1,11 +1,11 @@
-//! Names, filters and bulk cancellation, and what `task show` says about a part's attempts and usage.
+//! Names, filters and bulk cancellation.
 
 use std::time::Duration;
 
 use mesh30k_api::tasks::{Stage, TaskPage, TaskStatus};
 use mesh30k_tests::wait::wait_until;
 
-use crate::native::{Lab, exits, ok, started};
+use crate::native::{exits, ok, started};
 use crate::private::Member;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -39,25 +39,6 @@ fn queued_tasks_are_listed_and_cancelled_in_bulk() {
     for task in &list(&ana, "")[..4] {
         assert!(!stages(&ana, task).contains(&Stage::Placed), "{task:?} has started");
     }
-}
-
-#[test]
-fn attempt_lost_in_host_restart_is_in_the_timeline() {
-    let mut lab = Lab::start();
-    lab.install("ben", "work", "sleep 600");
-    let id = ok(lab.ana(), "mesh30k run --detach --host ben --memory 64MiB -- work");
-    wait_for_count(lab.ana(), "running", 1);
-    lab.members[1].node = None;
-    lab.install("ben", "work", "sleep 0.3");
-    restart(&mut lab.members[1]);
-    ok(lab.ana(), &format!("mesh30k task wait {id}"));
-
-    let shown = ok(lab.ana(), &format!("mesh30k task show {id}"));
-    for words in ["the run was lost", "% of 1 core", " of 64"] {
-        assert!(shown.contains(words), "no `{words}` in {shown}");
-    }
-    let stages = stages(lab.ana(), &list(lab.ana(), "")[0]);
-    assert!(stages.iter().filter(|stage| **stage == Stage::Placed).count() >= 2, "{shown}");
 }
 
 pub(super) fn restart(member: &mut Member) {

@@ -6,6 +6,7 @@ mod listing;
 mod owner;
 mod people;
 mod queue;
+mod results;
 mod rolling_restart;
 mod secrets;
 mod shared_home;

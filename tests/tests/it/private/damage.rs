@@ -348,7 +348,7 @@ fn only_member_reports_a_deleted_store_and_keeps_its_tokens_and_schedules() {
     scene.member.node = None;
     fs::remove_dir_all(scene.member.dir().join("store")).unwrap();
     scene.restart("the loss of the store");
-    scene.member.prints("status", "the store was damaged");
+    scene.member.prints("status", "The store was damaged");
 }
 
 #[test]
