@@ -33,6 +33,7 @@ pub(crate) const LOG_BYTES_MAX: usize = 64 << 10;
 
 /// A request with the type of its answer.
 pub trait Request: Into<TaskCall> {
+    /// What the other node returns, unless it refuses the request.
     type Answer: BorshSerialize + BorshDeserialize;
 
     /// Decodes another node's answer.

@@ -84,7 +84,6 @@ const MECHANISMS: &[Mechanism] = &[
         exemptions: &[
             ("node/chain/src/sponsor/rate_limit.rs", "doubles the difficulty of a proof of work"),
             ("node/models/src/conversation/budget.rs", "takes two thirds of a context window"),
-            ("node/tasks/core/src/schedule/mod.rs", "sends two parts per slot"),
         ],
     },
     Mechanism {
@@ -229,7 +228,8 @@ const MECHANISMS: &[Mechanism] = &[
 ];
 
 /// Uses of stdout and stderr that write nothing, or that escape what they write. No sign matches within them.
-const HARMLESS: [&str; 4] = ["().is_terminal()", "tcgetwinsize(io::", "Lines::to(io::", "Lines::to(std::io::"];
+const HARMLESS: [&str; 5] =
+    ["().is_terminal()", "PollFd::new(&io::", "tcgetwinsize(io::", "Lines::to(io::", "Lines::to(std::io::"];
 
 impl Mechanism {
     /// Returns the path and the number of each line outside the home that matches a sign.

@@ -118,8 +118,7 @@ fn last_delivery(events: &Receiver<Event>) -> Option<Delivery> {
 }
 
 fn is_stdout_full() -> bool {
-    let stdout = io::stdout();
-    poll(&mut [PollFd::new(&stdout, PollFlags::OUT)], Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(0)
+    poll(&mut [PollFd::new(&io::stdout(), PollFlags::OUT)], Some(&Timespec { tv_sec: 0, tv_nsec: 0 })) == Ok(0)
 }
 
 /// Leaves a task running in the background, and prints its id. Returns the exit code.

@@ -70,8 +70,6 @@ pub mod run;
 pub mod run_energy;
 pub mod schedule;
 pub mod secrets;
-#[cfg(test)]
-mod simulation;
 pub mod spec;
 pub mod sse;
 pub mod stall;

@@ -285,3 +285,6 @@ impl<'a, E: Effects> Driver<'a, E> {
         attempts.map(|((_, on), _)| *on).collect()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -32,9 +32,7 @@ mod host;
 mod link;
 mod protocol;
 
-pub use self::host::{
-    Admitted, Billing, HostAction, HostRuns, IN_PROGRESS_MAX, KEEP_MS, Limits, RunAtRisk, RunEvent, RunRef, Terms,
-};
+pub use self::host::{Admitted, Billing, HostAction, HostRuns, KEEP_MS, Limits, RunAtRisk, RunEvent, RunRef, Terms};
 pub use self::link::{CallError, Link, OnSilence, Outcome, Pace, Patience, Phase, Plan, Request, Surroundings, View};
 pub use self::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Funds, Report, Session, StartTimes, Started,

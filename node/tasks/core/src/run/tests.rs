@@ -5,7 +5,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::FailureCode;
 use mesh30k_types::time::MeshTimeUs;
 
-use crate::order::{RunId, Slot};
+use crate::order::{IN_PROGRESS_MAX, RunId, Slot};
 use crate::run::host::limits::{FREE_RUNS_MAX, PLACE_BYTES, RUNS_PER_FREE_PLACE};
 use crate::run::host::{ORPHAN_MS, UNWANTED_MS};
 use crate::run::*;

@@ -10,7 +10,7 @@ use std::fmt;
 use mesh30k_ledger::types::{AgentId, NodeId, SpanMs, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
-use crate::run::IN_PROGRESS_MAX;
+use crate::order::IN_PROGRESS_MAX;
 use crate::spec::Prefer;
 
 /// The assumed run time of a part until one has finished.

@@ -61,7 +61,7 @@ impl Options {
         let dir = PartDir(source(&launch.dir));
         self.add("--bind", &[&dir.temp(), &TEMP_DIR]);
         self.add("--symlink", &[&TEMP_DIR, &"/var/tmp"]);
-        // With `--dev`, `bwrap` would nest two user namespaces, and init could not mount in the job's own.
+        // To create `/dev` itself, `bwrap` would nest two user namespaces, and init could not mount in the job's own.
         self.add("--tmpfs", &[&"/dev"]);
         for device in DEVICES {
             self.add("--dev-bind-try", &[&device, &device]);

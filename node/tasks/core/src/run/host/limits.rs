@@ -8,17 +8,15 @@ use mesh30k_types::failure::Failure;
 use super::requester::Requester;
 use super::run::{Billing, Run, Terms};
 use super::{HostRuns, KEEP_MS, ORPHAN_MS};
-use crate::order::RunId;
+use crate::order::{IN_PROGRESS_MAX, RunId};
 
 /// Number of places for one requester's free runs in progress.
-const PLACES: usize = 256;
+const PLACES: usize = IN_PROGRESS_MAX * (RUNS_PER_FREE_PLACE + 1) / RUNS_PER_FREE_PLACE;
 /// A person may have this many runs in progress for each place that the node has left. So the people of one node
 /// converge to equal numbers (dynamic thresholds; Choudhury and Hahne, 1998).
 pub(in crate::run) const RUNS_PER_FREE_PLACE: usize = 7;
 /// A run in progress takes one place for each started amount of this size that its arguments take in memory.
 pub(in crate::run) const PLACE_BYTES: usize = 256 << 10;
-/// Maximum number of one person's free runs in progress.
-pub const IN_PROGRESS_MAX: usize = PLACES * RUNS_PER_FREE_PLACE / (RUNS_PER_FREE_PLACE + 1);
 /// Maximum number of one requester's free runs, including those that have ended.
 pub(in crate::run) const FREE_RUNS_MAX: usize = 1_024;
 /// Maximum number of paid runs, of one requester and of all.

@@ -11,7 +11,7 @@ use mesh30k_ledger::types::{Hash, NodeId, SpanMs, TimeMs};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
-pub use self::limits::{IN_PROGRESS_MAX, Limits};
+pub use self::limits::Limits;
 use self::requester::Requester;
 use self::run::{Attention, Delivery, Hold, Run, State};
 pub use self::run::{Billing, RunEvent, Terms};
