@@ -115,15 +115,21 @@ pub(crate) fn read_tally(db: &DB) -> Result<Tally, StoreError> {
     }
 }
 
-/// Gives a database a new epoch, and starts its tally again. The caller then lowers the mark.
+/// Gives a database a new epoch, and a tally without gaps. The caller then sets the mark.
 pub(crate) fn begin_epoch(db: &DB) -> Result<Description, StoreError> {
     let path = db.path();
     let epoch = getrandom::u64().map_err(|error| StoreError::file(path, io::Error::other(error.to_string())))?;
+    // The numbers continue. Otherwise the old tally would satisfy the new mark if the whole new epoch were lost.
+    let earlier = match read_tally(db) {
+        Err(StoreError::Damaged { .. }) => Tally::default(),
+        tally => tally?,
+    };
+    let batches = earlier.last.saturating_add(1);
     let mut batch = WriteBatch::default();
     batch.put(EPOCH_KEY, epoch.to_le_bytes());
-    batch.put(tally::KEY, Tally { count: 1, last: 1 }.encode());
+    batch.put(tally::KEY, Tally { count: batches, last: batches }.encode());
     db.write(batch).and_then(|()| db.flush_wal(true)).map_err(|error| StoreError::database(path, error))?;
-    Ok(Description { epoch: Epoch(epoch), batches: 1 })
+    Ok(Description { epoch: Epoch(epoch), batches })
 }
 
 /// Returns whether the disk has [`ROOM_MIB`] free.

@@ -141,6 +141,29 @@ fn bad_block_does_not_cost_the_rest_of_its_file() {
 }
 
 #[test]
+fn loss_of_all_writes_since_a_repair_is_detected() {
+    let dir = scratch();
+    let write = |count: u8| {
+        let store = Store::open(dir.path()).unwrap();
+        for key in 0..count {
+            put(&store, Table::Tasks, &[key], b"value").unwrap();
+        }
+        store.sync().unwrap();
+        store.epoch()
+    };
+    write(20);
+    let mut epochs = vec![write(1)];
+    for _ in 0..2 {
+        for log in files(dir.path()).into_iter().filter(|file| file.extension().is_some_and(|it| it == "log")) {
+            fs::write(log, "").unwrap();
+        }
+        let epoch = write(1);
+        assert!(!epochs.contains(&epoch), "an earlier epoch is back, so its tasks could pay twice");
+        epochs.push(epoch);
+    }
+}
+
+#[test]
 fn deleted_store_and_interrupted_repair_are_reported() {
     let harms: [fn(&Path); 2] = [
         |dir| fs::remove_dir_all(dir.join(DIR)).unwrap(),
