@@ -214,7 +214,8 @@ impl Host {
         run.gate.started().await;
         self.report(run, RunEvent::Running);
         let fuel = async {
-            while matches!(work, Work::Job(_)) {
+            let Work::Job(_) = work else { return };
+            loop {
                 sleep(PROGRESS_EVERY).await;
                 self.report(run, RunEvent::Progress { fuel: run.meter.used() });
             }
