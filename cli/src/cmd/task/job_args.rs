@@ -25,6 +25,9 @@ const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Args)]
 pub(super) struct JobArgs {
+    /// Run a native job in a copy of the current directory, with the files that git tracks or would add.
+    #[arg(long, help_heading = "Input")]
+    pub(super) project: bool,
     /// Give every part this local directory or file; can be repeated.
     ///
     /// DEST is relative to a native job's working directory, and to / for a WebAssembly program. By default, a path
@@ -66,8 +69,9 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 11] {
+    pub(super) fn restrictions(&self) -> [Restriction; 12] {
         [
+            ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
             ("--env", !self.env.is_empty(), Kind::JOBS),
             ("--memory", self.memory.is_some(), Kind::JOBS),
