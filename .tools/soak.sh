@@ -16,7 +16,7 @@ prepare_all() {
     [ "$(id -u)" -eq 0 ] || die "the tests need root, for network namespaces, mounts and control groups"
     command -v micromamba >/dev/null || die "the tests need micromamba; see https://mamba.readthedocs.io"
     SOAK=1 .tools/setup.sh --tests
-    for name in uv checkers browser clients soak-clients llama-rpc wasi-programs; do
+    for name in uv checkers browser clients soak-clients lab llama-rpc wasi-programs; do
         .tools/stage.sh "tools: $name" ".tools/$name.sh" >/dev/null
     done
     make --no-print-directory build-tests
