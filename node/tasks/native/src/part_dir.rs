@@ -1,10 +1,10 @@
-//! The files of running parts: the directory of a sandbox, logs, and shared copies of large inputs.
+//! The files of running parts: the directory of a sandbox, and logs.
 //!
 //! A job can write to some subdirectories of its sandbox's directory, but not to that directory itself.
 
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use mesh30k_types::output::LogStream;
@@ -16,9 +16,6 @@ pub(crate) const TEMP: &str = "tmp";
 pub(crate) const SHARED_MEMORY: &str = "shm";
 /// Holds the file with the part's stdin.
 pub(crate) const STDIN: &str = "in";
-/// The lower layer and the work directory of the overlay. [`WORK`] is its upper layer.
-pub(crate) const LOWER: &str = "lower";
-pub(crate) const OVERLAY_WORK: &str = "overlay";
 
 const REMOVAL_ATTEMPTS: u32 = 16;
 
@@ -77,18 +74,6 @@ pub(crate) fn log_path(logs: &Path, stream: LogStream) -> PathBuf {
         LogStream::Stdout => "stdout",
         LogStream::Stderr => "stderr",
     })
-}
-
-/// Removes the shared copies of large inputs to which no sandbox has a link.
-pub(crate) fn remove_unused_copies(shared_copies: &Path) -> io::Result<()> {
-    for entry in fs::read_dir(shared_copies.parent().ok_or(ErrorKind::InvalidInput)?)? {
-        let path = entry?.path();
-        if path.file_stem() == shared_copies.file_name() && path.metadata().is_ok_and(|copy| copy.nlink() == 1) {
-            // Another helper may be removing it too.
-            drop(fs::remove_file(path));
-        }
-    }
-    Ok(())
 }
 
 /// Gives the owner back the permissions that a job may have removed.

@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::DELEGATED_VARIABLE;
-use crate::part_dir::{PartDir, log_path, remove_unused_copies};
+use crate::part_dir::{PartDir, log_path};
 use crate::protocol::{Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame};
 
 /// A helper exits after it has been idle for one to two times this long.
@@ -248,7 +248,6 @@ fn remove_files(launch: &Launch) {
         drop(fs::remove_file(log_path(&launch.logs, stream)));
     }
     drop(PartDir(launch.dir.to_path_buf()).remove());
-    drop(remove_unused_copies(&launch.shared_copies));
 }
 
 fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {

@@ -122,8 +122,6 @@ pub(crate) struct Launch {
     pub(crate) dir: HostPath,
     /// The path of the part's log files, without their extension.
     pub(crate) logs: HostPath,
-    /// The path of the large inputs that all sandboxes share, without their extension.
-    pub(crate) shared_copies: HostPath,
     /// Tells an environment from one that was deleted and built again at the same path.
     pub(crate) environment_inode: Option<u64>,
     /// The working directory, if it is not the one in `dir`.

@@ -129,7 +129,6 @@ pub struct Runner(Arc<Shared>);
 
 struct Shared {
     parts_dir: PathBuf,
-    shared_copies: PathBuf,
     next_part: AtomicU64,
     access: watch::Sender<Access>,
     /// Sockets that occupy the blocked ports at `[::1]`, without listening.
@@ -195,9 +194,8 @@ impl Runner {
         };
         let last_resort = settings.allows_unconfined.then_some(Confinement::Unconfined);
         Ok(Self(Arc::new(Shared {
-            shared_copies: parts_dir.join(first_part.to_string()),
             parts_dir,
-            next_part: AtomicU64::new(first_part.saturating_add(1)),
+            next_part: AtomicU64::new(first_part),
             access: watch::Sender::new(access),
             reservations: Mutex::default(),
             candidates: candidates.iter().copied().chain(last_resort).collect(),
@@ -355,7 +353,6 @@ impl Runner {
         Ok(Launch {
             task: None,
             has_broker: machine.features.can_broker_connections,
-            shared_copies: HostPath(self.0.shared_copies.clone()),
             environment_inode: None,
             logs: HostPath(dir.clone()),
             confinement: machine.confinement,

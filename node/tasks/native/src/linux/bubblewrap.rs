@@ -19,7 +19,7 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, move_into_link
 use super::exposure::{Exposure, Rule};
 use super::user::UserSwitch;
 use super::{processes, sys};
-use crate::part_dir::{LOWER, OVERLAY_WORK, PartDir, WORK};
+use crate::part_dir::PartDir;
 use crate::protocol::Launch;
 use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 
@@ -88,8 +88,7 @@ impl Options {
             }
         }
         self.add("--proc", &[&"/proc"]);
-        // Init covers this with the working directory.
-        self.add("--bind", &[&dir.0, &WORK_DIR]);
+        self.add("--bind", &[&dir.work(), &WORK_DIR]);
         // A writable tmpfs would hold memory that we do not measure.
         for path in in_memory {
             self.add("--remount-ro", &[&path]);
@@ -155,11 +154,8 @@ impl Bubblewrap {
             sys::exit(0);
         }
         mount_kernel_files(!launch.access.devices.is_empty())?;
-        // Only init's working directory still leads to the covered directory, which has the layers of the overlay.
-        std::env::set_current_dir(WORK_DIR)?;
-        sys::mount(WORK, WORK_DIR, c"", libc::MS_BIND, "")?;
         sys::drop_bounding_set()?;
-        enable_capabilities(false)
+        disable_capabilities()
     }
 }
 
@@ -183,31 +179,9 @@ fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {
     sys::mount("none", "/proc/sys", c"", PROC_FLAGS | libc::MS_BIND | libc::MS_REMOUNT | libc::MS_RDONLY, "")
 }
 
-/// Init keeps its capabilities in the sandbox's user namespace, but uses them only for the overlay.
-///
-/// They also protect it: a process cannot inspect or reschedule one that has more capabilities.
-fn enable_capabilities(are_enabled: bool) -> io::Result<()> {
-    let sets = capabilities(None)?;
-    let effective = if are_enabled { sets.permitted } else { CapabilitySet::empty() };
-    Ok(set_capabilities(None, CapabilitySets { effective, ..sets })?)
-}
-
-fn with_capabilities(action: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
-    enable_capabilities(true)?;
-    let result = action();
-    enable_capabilities(false).and(result)
-}
-
-/// Runs in init. Shows the large inputs in the working directory, and copies one there when the job changes it.
-pub(super) fn mount_overlay() -> io::Result<()> {
-    // Without `volatile`, unmounting would sync the host's whole file system.
-    let options =
-        format!("lowerdir={LOWER},upperdir={WORK},workdir={OVERLAY_WORK},userxattr,volatile,index=off,xino=off");
-    with_capabilities(|| sys::mount("overlay", WORK_DIR, c"overlay", libc::MS_NOSUID | libc::MS_NODEV, &options))
-}
-
-pub(super) fn unmount_overlay() -> io::Result<()> {
-    with_capabilities(|| sys::unmount(WORK_DIR))
+/// Init keeps its permitted capabilities, because a process cannot inspect or reschedule one that has more of them.
+fn disable_capabilities() -> io::Result<()> {
+    Ok(set_capabilities(None, CapabilitySets { effective: CapabilitySet::empty(), ..capabilities(None)? })?)
 }
 
 /// Runs in init. Returns whether its network namespace has sockets that could occupy an address of the next part.

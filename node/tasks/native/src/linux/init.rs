@@ -49,7 +49,6 @@ pub(super) enum Order {
         /// False if `/proc` is mounted with `hidepid`, which hides a non-dumpable process from the helper.
         is_visible: bool,
     },
-    TryOverlay,
     /// Comes with the program's descriptors, from 0 upwards.
     Spawn(Command),
 }
@@ -60,7 +59,6 @@ pub(super) struct Command {
     pub(super) args: Vec<Vec<u8>>,
     pub(super) env: Vec<Vec<u8>>,
     pub(super) work_dir: HostPath,
-    pub(super) has_overlay: bool,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -204,10 +202,6 @@ impl Server<'_> {
                     }
                     Report::Ready
                 }
-                Order::TryOverlay => match bubblewrap::mount_overlay() {
-                    Ok(()) => bubblewrap::unmount_overlay().map(|()| Report::Ready)?,
-                    Err(error) => Report::failed(&error),
-                },
                 Order::Spawn(command) => self.run(command)?,
             };
             send(self.link, &report)?;
@@ -216,10 +210,6 @@ impl Server<'_> {
     }
 
     fn run(&mut self, command: Command) -> io::Result<Report> {
-        let has_overlay = command.has_overlay;
-        if has_overlay {
-            bubblewrap::mount_overlay()?;
-        }
         let (first, has_started) = self.spawn(command)?;
         let mut totals = Totals::default();
         let status = loop {
@@ -242,8 +232,7 @@ impl Server<'_> {
             }
         }
         let has_own_network = self.launch.confinement == Confinement::Bubblewrap && !self.launch.access.has_network;
-        let is_clean = (!has_overlay || bubblewrap::unmount_overlay().is_ok())
-            && (!has_own_network || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any));
+        let is_clean = !has_own_network || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
         Ok(Report::Ended { exit, totals, is_clean })
     }
 

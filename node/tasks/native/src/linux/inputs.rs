@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fs::{self, File};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown};
+use std::io;
+use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
@@ -13,8 +13,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 
 use super::channel::Channel;
-use super::disk;
-use crate::protocol::{HostPath, Launch, SentTree};
+use crate::protocol::{HostPath, SentTree};
 
 /// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
 const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
@@ -89,35 +88,4 @@ pub(super) fn copy(source: &Path, target: &Path, mode: u32, owner: Option<u32>) 
     let mut file = File::options().write(true).create_new(true).mode(mode).open(target)?;
     io::copy(&mut File::open(source)?, &mut file)?;
     if owner.is_some() { fchown(&file, owner, owner) } else { Ok(()) }
-}
-
-/// Puts a large input into the lower layer of an overlay, where no job can change it.
-///
-/// That is a link to the blob, if the job's user owns it. Otherwise all sandboxes link to one copy, named `shared`.
-pub(super) fn link(
-    launch: &Launch,
-    source: &Path,
-    target: &Path,
-    shared: &Path,
-    owner: Option<u32>,
-) -> Result<(), Failure> {
-    let blob = File::open(source)?;
-    let metadata = blob.metadata()?;
-    let user =
-        owner.map_or_else(|| (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw()), |id| (id, id));
-    let is_ordinary = (metadata.uid(), metadata.gid()) == user && metadata.mode() & 0o700 == 0o600;
-    if is_ordinary && fs::hard_link(source, target).is_ok() {
-        return Ok(());
-    }
-    // The other helpers wait for the first copy. Without a lock, each makes its own.
-    drop(blob.lock());
-    match fs::hard_link(shared, target) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            disk::check_room(launch, &launch.dir, metadata.len())?;
-            copy(source, target, 0o644, owner)?;
-            drop(fs::hard_link(target, shared));
-            Ok(())
-        }
-        linked => Ok(linked?),
-    }
 }

@@ -82,7 +82,7 @@ impl Sandbox {
             None => self.init.insert(start_init(launch, &mut self.workspace, host)?),
         };
         let workspace = &mut self.workspace;
-        workspace.fill(launch, channel, &mut || init.try_overlay())?;
+        workspace.fill(launch, channel)?;
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
@@ -90,7 +90,7 @@ impl Sandbox {
 
         let ending = match init.commands.find(launch, &workspace.dir) {
             Ok(path) => {
-                let program = init.spawn(launch, &workspace.dir, &path, workspace.has_overlay(), &logs)?;
+                let program = init.spawn(launch, &workspace.dir, &path, &logs)?;
                 let ending = supervisor::supervise(launch, channel, init, program, &mut logs, &meter, &self.ranking);
                 init.free_memfds();
                 check_disk(launch, ending.as_ref().is_ok_and(|ending| ending.exit == Exit::Code(0)))?;

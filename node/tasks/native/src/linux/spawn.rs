@@ -174,19 +174,12 @@ impl Init {
         channel::read_frame(&self.link.messages)?.ok_or_else(init_died)
     }
 
-    /// Returns whether the kernel and the file system let init mount an overlay.
-    pub(super) fn try_overlay(&self) -> Result<bool, Failure> {
-        self.send(&Order::TryOverlay)?;
-        Ok(matches!(self.receive()?, Report::Ready))
-    }
-
     /// Orders the start of the part's program, which is the file at `path`.
     pub(super) fn spawn(
         &mut self,
         launch: &Launch,
         dir: &PartDir,
         path: &Path,
-        has_overlay: bool,
         logs: &[Log; 2],
     ) -> io::Result<Program> {
         let cores = launch.limits.cpus.map(Cores::claim).transpose()?;
@@ -201,7 +194,7 @@ impl Init {
         files.extend(logs.iter().map(Log::writer));
         files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
         sys::send_descriptors(&self.link.files, &files)?;
-        self.send(&Order::Spawn(command(launch, dir, path, has_overlay)))?;
+        self.send(&Order::Spawn(command(launch, dir, path)))?;
         Ok(Program { launcher: launcher.map(|(ours, _)| ours), _cores: cores })
     }
 
@@ -249,7 +242,7 @@ fn inner_dirs(launch: &Launch, dir: &PartDir) -> [PathBuf; 2] {
     }
 }
 
-fn command(launch: &Launch, dir: &PartDir, path: &Path, has_overlay: bool) -> Command {
+fn command(launch: &Launch, dir: &PartDir, path: &Path) -> Command {
     let [own_work_dir, temp_dir] = inner_dirs(launch, dir);
     let work_dir = launch.work_dir.clone().unwrap_or(HostPath(own_work_dir));
     let mut env: BTreeMap<&str, OsString> = ["HOME", "TMPDIR"].map(|name| (name, temp_dir.clone().into())).into();
@@ -264,7 +257,6 @@ fn command(launch: &Launch, dir: &PartDir, path: &Path, has_overlay: bool) -> Co
         args: launch.args.iter().map(|word| word.as_bytes().to_vec()).collect(),
         env: env.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()].concat()).collect(),
         work_dir,
-        has_overlay,
     }
 }
 

@@ -422,7 +422,7 @@ impl Supervisor<'_> {
             let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
             let elsewhere = Usage { bytes: unnamed.disk_bytes, entries: unnamed.disk_files + shared.usage.entries };
             let growth = disk.usage.plus(elsewhere).minus(self.disk.initial);
-            state.files = growth.minus(Usage { bytes: self.disk.shared_input_bytes, entries: 0 });
+            state.files = growth;
             state.incomplete_walks = if disk.has_gaps || shared.has_gaps { state.incomplete_walks + 1 } else { 0 };
             state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
             if self.disk.is_in_memory {

@@ -221,12 +221,6 @@ pub(super) fn mount(source: &str, target: &str, kind: &CStr, flags: libc::c_ulon
         .map(drop)
 }
 
-pub(super) fn unmount(target: &str) -> io::Result<()> {
-    let target = CString::new(target)?;
-    // SAFETY: The string ends with NUL.
-    checked(unsafe { libc::umount2(target.as_ptr(), 0) }).map(drop)
-}
-
 /// Empties the bounding set, so that not even user 0 keeps a capability across `exec`.
 pub(super) fn drop_bounding_set() -> io::Result<()> {
     for capability in 0..libc::c_ulong::from(u64::BITS) {

@@ -1,7 +1,7 @@
 //! The files of a sandbox. The workspace knows what should be there, and after a part it undoes only what has changed.
 //!
-//! Inputs are copies, which a job may change. With bubblewrap, large inputs are the lower layer of an overlay instead,
-//! so that all sandboxes share them until a job writes to one.
+//! Inputs of every size are copies, which a job may change. File systems with reflinks share their blocks. An overlay
+//! would share them everywhere, but without privileges it cannot rename a directory, and it shows the blobs' hard links.
 //!
 //! # Detecting changes
 //! The kernel sets an inode's change time (ctime) whenever its content or its attributes change, and a job cannot set
@@ -33,17 +33,11 @@ use super::channel::Channel;
 use super::disk::{self, Usage, Walk};
 use super::inputs::{self, Sources};
 use super::{sys, user};
-use crate::enforcement::Confinement;
-use crate::part_dir::{
-    LOWER, OUT, OVERLAY_WORK, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree, remove_unused_copies,
-};
+use crate::part_dir::{OUT, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
 use crate::protocol::Launch;
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
 const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
-const SHARED_BYTES_MIN: u64 = 16 << 20;
-/// The programs that unpack these files refuse one with several hard links, which a shared input has.
-const UNSHARED_SUFFIXES: [&str; 4] = [".gz", ".tgz", ".bz2", ".xz"];
 /// If copying the inputs took this long, it is worth waiting as long for the file system's clock.
 const CLOCK_WAIT_MAX: Duration = Duration::from_millis(10);
 const XATTR_BYTES_MAX: usize = 4_096;
@@ -55,15 +49,12 @@ pub(super) struct Workspace {
     /// The job's user, if that differs from the node's.
     pub(super) owner: Option<u32>,
     root: File,
-    shared_copies: PathBuf,
     file_system: u32,
     /// What should exist, by its path in `dir`.
     entries: BTreeMap<OsString, Entry>,
     /// The mounts that `entries` describes, and their listings.
     mounts: Vec<Mount>,
     listings: BTreeMap<Hash, Tree>,
-    /// `None` until an input needs an overlay.
-    supports_overlay: Option<bool>,
     /// The modification times of the entries that the last reset has removed.
     original_times: BTreeMap<OsString, Timespec>,
     /// The latest change time in `entries`.
@@ -89,8 +80,6 @@ enum Kind {
         content: BlobRef,
         is_executable: bool,
     },
-    /// A file in the lower layer.
-    Link(BlobRef),
 }
 
 struct State {
@@ -104,8 +93,6 @@ pub(super) struct DiskMeter {
     pub(super) dirs: Vec<PathBuf>,
     pub(super) shared_memory: PathBuf,
     pub(super) initial: Usage,
-    /// The size of the distinct shared inputs. It raises the part's limit, because changing such an input copies it.
-    pub(super) shared_input_bytes: u64,
     /// Whether the directories are on a tmpfs, so that their files use memory.
     pub(super) is_in_memory: bool,
 }
@@ -125,11 +112,9 @@ impl Workspace {
             owner: user::separate_id(launch),
             file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
             root,
-            shared_copies: launch.shared_copies.to_path_buf(),
             entries: BTreeMap::from([(OUT.into(), Entry::missing(Kind::Directory))]),
             mounts: Vec::new(),
             listings: BTreeMap::new(),
-            supports_overlay: (launch.confinement != Confinement::Bubblewrap).then_some(false),
             original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
@@ -144,7 +129,6 @@ impl Workspace {
     pub(super) fn remove(self) -> io::Result<()> {
         match self.dir.remove() {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            Ok(()) if self.supports_overlay == Some(true) => remove_unused_copies(&self.shared_copies),
             removed => removed,
         }
     }
@@ -172,71 +156,45 @@ impl Workspace {
         Ok(())
     }
 
-    /// Puts the part's inputs in place. `try_overlay` returns whether the sandbox can mount an overlay.
-    pub(super) fn fill(
-        &mut self,
-        launch: &Launch,
-        channel: &mut Channel,
-        try_overlay: &mut dyn FnMut() -> Result<bool, Failure>,
-    ) -> Result<(), Failure> {
+    /// Puts the part's inputs in place.
+    pub(super) fn fill(&mut self, launch: &Launch, channel: &mut Channel) -> Result<(), Failure> {
         let started = sys::time(ClockId::Monotonic);
         let mut sources = Sources::new(channel);
         if launch.mounts != self.mounts {
-            self.plan(&launch.mounts, &mut sources, try_overlay)?;
+            self.plan(&launch.mounts, &mut sources)?;
         }
         self.create_missing(launch, &mut sources)?;
         if let Some(stdin) = &launch.stdin {
             disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
             inputs::copy(stdin, &self.dir.stdin(), 0o644, None)?;
         }
-        if self.has_overlay() {
-            self.renew_overlay_work()?;
-        }
         Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
     }
 
     /// Changes the entries to those of other mounts, and removes the files that do not belong to them.
-    fn plan(
-        &mut self,
-        mounts: &[Mount],
-        sources: &mut Sources<'_>,
-        try_overlay: &mut dyn FnMut() -> Result<bool, Failure>,
-    ) -> Result<(), Failure> {
+    fn plan(&mut self, mounts: &[Mount], sources: &mut Sources<'_>) -> Result<(), Failure> {
         let mut listings = BTreeMap::new();
         for hash in mounts.iter().map(|mount| mount.tree.hash) {
             listings.insert(hash, self.listings.get(&hash).cloned().map_or_else(|| sources.listing(hash), Ok)?);
         }
         let merged = inputs::merge(mounts, &listings)?;
-        if self.supports_overlay.is_none() && merged.iter().any(|(path, (entry, _))| is_shareable(path, entry)) {
-            self.create_directory(LOWER.as_ref())?;
-            self.renew_overlay_work()?;
-            self.supports_overlay = Some(try_overlay()?);
-        }
 
         let mut planned = BTreeMap::from([(OsString::from(OUT), Entry::missing(Kind::Directory))]);
-        let mut add = |layer: &str, path: &str, entry: Entry| planned.insert(format!("{layer}/{path}").into(), entry);
+        let mut add = |path: &str, entry: Entry| planned.insert(format!("{WORK}/{path}").into(), entry);
         let mut previous = "";
         for (path, (entry, tree)) in &merged {
             for parent in new_parents(previous, path) {
-                add(WORK, parent, Entry::missing(Kind::Directory));
+                add(parent, Entry::missing(Kind::Directory));
             }
             previous = path;
-            let (layer, kind) = match entry.content() {
-                None => (WORK, Kind::Directory),
-                Some(content) if is_shareable(path, entry) && self.supports_overlay == Some(true) => {
-                    for parent in new_parents("", path) {
-                        add(LOWER, parent, Entry::missing(Kind::Directory));
-                    }
-                    (LOWER, Kind::Link(content))
-                }
-                Some(content) => {
-                    (WORK, Kind::Copy { content, is_executable: matches!(entry, TreeEntry::Executable(_)) })
-                }
+            let kind = match entry {
+                TreeEntry::Directory => Kind::Directory,
+                TreeEntry::File(content) => Kind::Copy { content: *content, is_executable: false },
+                TreeEntry::Executable(content) => Kind::Copy { content: *content, is_executable: true },
             };
-            add(layer, path, Entry { kind, tree: Some(*tree), state: None });
+            add(path, Entry { kind, tree: Some(*tree), state: None });
         }
 
-        let had_overlay = self.has_overlay();
         for (path, old) in std::mem::take(&mut self.entries) {
             match planned.get_mut(&path) {
                 Some(new) if new.kind == old.kind => new.state = old.state,
@@ -247,9 +205,6 @@ impl Workspace {
         self.entries = planned;
         self.mounts = mounts.to_vec();
         self.listings = listings;
-        if had_overlay {
-            remove_unused_copies(&self.shared_copies)?;
-        }
         Ok(())
     }
 
@@ -271,12 +226,6 @@ impl Workspace {
                 (Kind::Copy { content, is_executable }, Some(tree)) => {
                     let mode = if is_executable { 0o755 } else { 0o644 };
                     inputs::copy(sources.file(tree, content)?, &target, mode, self.owner)
-                }
-                (Kind::Link(content), Some(tree)) => {
-                    let shared = self.shared_copies.with_extension(content.hash.to_string());
-                    let source = sources.file(tree, content)?;
-                    inputs::link(launch, source, &target, &shared, self.owner)?;
-                    Ok(())
                 }
                 _ => self.create_directory(&path),
             };
@@ -303,12 +252,6 @@ impl Workspace {
         let path = self.dir.0.join(path);
         fs::create_dir(&path)?;
         if self.owner.is_some() { lchown(path, self.owner, self.owner) } else { Ok(()) }
-    }
-
-    /// A volatile overlay refuses a work directory that has been used.
-    fn renew_overlay_work(&self) -> io::Result<()> {
-        remove_tree(&self.dir.0.join(OVERLAY_WORK))?;
-        self.create_directory(OVERLAY_WORK.as_ref())
     }
 
     fn add_fixed(&mut self, path: OsString) -> io::Result<()> {
@@ -344,10 +287,6 @@ impl Workspace {
         Ok(())
     }
 
-    pub(super) fn has_overlay(&self) -> bool {
-        self.supports_overlay == Some(true) && self.entries.values().any(|entry| matches!(entry.kind, Kind::Link(_)))
-    }
-
     pub(super) fn meter(&self, launch: &Launch) -> io::Result<DiskMeter> {
         let mut dirs = launch.access.writable.iter().map(|dir| dir.canonicalize()).collect::<io::Result<Vec<_>>>()?;
         let mut initial = Walk::of(&dirs).usage;
@@ -355,22 +294,16 @@ impl Workspace {
         if launch.stdin.is_some() {
             initial = initial.plus(Usage { bytes: self.dir.stdin().metadata()?.len(), entries: 1 });
         }
-        let mut shared_inputs = BTreeMap::new();
         for entry in self.entries.values() {
             let bytes = match (entry.kind, &entry.state) {
                 (Kind::Copy { content, .. }, _) => content.size,
-                (Kind::Link(content), _) => {
-                    shared_inputs.insert(content.hash, content.size);
-                    continue;
-                }
                 (_, Some(state)) if !is_directory(&state.stat) => state.stat.st_size.cast_unsigned(),
                 _ => 0,
             };
             initial = initial.plus(Usage { bytes, entries: 1 });
         }
         let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
-        let shared_input_bytes = shared_inputs.into_values().fold(0, u64::saturating_add);
-        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, shared_input_bytes, is_in_memory })
+        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, is_in_memory })
     }
 
     /// Returns `false` if the part has certainly not touched `out/`.
@@ -386,10 +319,7 @@ impl Workspace {
         remove_tree(&self.dir.stdin())?;
         let mut changed_dirs = Vec::new();
         for (path, entry) in &mut self.entries {
-            // No job can change the lower layer.
-            let Some(state) = entry.state.as_ref().filter(|_| !path.as_bytes().starts_with(LOWER.as_bytes())) else {
-                continue;
-            };
+            let Some(state) = &entry.state else { continue };
             let current = stat(&self.root, path)?;
             if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
                 continue;
@@ -432,11 +362,6 @@ impl Workspace {
     }
 }
 
-fn is_shareable(path: &str, entry: &TreeEntry) -> bool {
-    let is_large = matches!(entry, TreeEntry::File(content) if content.size >= SHARED_BYTES_MIN);
-    is_large && !UNSHARED_SUFFIXES.iter().any(|suffix| path.ends_with(suffix))
-}
-
 fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {
     match rustix::fs::statat(root, path, AtFlags::SYMLINK_NOFOLLOW) {
         Err(Errno::NOENT) => Ok(None),
@@ -461,7 +386,7 @@ fn is_same_directory(recorded: &Stat, current: &Stat) -> bool {
     is_directory(current) && identity(recorded) == identity(current)
 }
 
-/// Returns the extended attributes of a directory. It first removes those that an overlay has set.
+/// Returns the extended attributes of a directory.
 fn xattrs(dir: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     let mut names = [0; XATTR_BYTES_MAX];
     let length = match rustix::fs::llistxattr(dir, &mut names) {
@@ -470,10 +395,6 @@ fn xattrs(dir: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
     };
     let mut xattrs = Vec::new();
     for name in names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-        if name.starts_with(b"user.overlay.") {
-            rustix::fs::lremovexattr(dir, name)?;
-            continue;
-        }
         let mut value = [0; XATTR_BYTES_MAX];
         let length = rustix::fs::lgetxattr(dir, name, &mut value)?;
         xattrs.push((name.to_vec(), value[..length].to_vec()));

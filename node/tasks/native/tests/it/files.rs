@@ -45,7 +45,7 @@ async fn job_cannot_change_the_blob_store(user: Option<u32>) {
         let before = state();
         let links: u64 = host.run(run).await.stdout.trim().parse().unwrap();
         assert_eq!(state(), before);
-        assert_eq!(links == 2, host.confinement == Confinement::Bubblewrap);
+        assert_eq!(links, 1);
     }
 }
 
@@ -110,8 +110,9 @@ test_as_each_user!(inputs_of_every_size_are_ordinary_files);
 async fn inputs_of_every_size_are_ordinary_files(user: Option<u32>) {
     let large = vec![b'x'; 17 << 20];
     for host in Host::each_mode_as(user) {
-        for change in ["echo row >>$f; sleep 0.1", "mv $f out/; rm out/*", "rm -r data; mkdir data", "chmod 0 $f", ":"]
-        {
+        let rename = "perl -e 'rename q(data), q(moved) and rename q(moved), q(data) or die'";
+        let changes = ["echo row >>$f; sleep 0.1", "mv $f out/; rm out/*", "rm -r data; mkdir data", "chmod 0 $f"];
+        for change in changes.into_iter().chain(["gzip -1 $f", rename, ":"]) {
             let script =
                 format!("stat -c '%s %a' small data/large; ls data; for f in small data/large; do {change}; done");
             let mut run = host.shell(&script);

@@ -112,10 +112,10 @@ async fn every_kind_of_output_counts() {
 }
 
 #[tokio::test]
-async fn repeated_large_input_raises_the_limit_only_once() {
+async fn large_inputs_do_not_raise_the_limit() {
     let host = Host::new(Confinement::Bubblewrap, None);
     let large = vec![1; 16 << 20];
-    let mut run = host.shell("head -c 20M /dev/zero >written; sleep 30");
+    let mut run = host.shell("head -c 2M /dev/zero >written; sleep 30");
     for name in ["a", "b"] {
         host.mount(&mut run, "/", name, &large);
     }
