@@ -48,14 +48,19 @@ impl BlobRef {
 }
 
 /// An entry of a [`Tree`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub enum TreeEntry {
     File(BlobRef),
     /// A directory. Only empty directories need an entry, because a path implies its parents.
     Directory,
     /// A file with the executable bit.
     Executable(BlobRef),
+    /// A symbolic link with its target, which may lead anywhere. Outside a sandbox, check it with [`is_inner_link`].
+    Link(String),
 }
+
+/// A [`TreeEntry`] with its modification time, in nanoseconds since 1970. Only native jobs see these times.
+pub type TimedEntry = (TreeEntry, Option<i64>);
 
 impl TreeEntry {
     /// Returns the entry of a file.
@@ -64,23 +69,29 @@ impl TreeEntry {
         if is_executable { Self::Executable(content) } else { Self::File(content) }
     }
 
-    /// Returns the content of a file, or `None` for a directory.
+    /// Returns the content of a file, or `None` for a directory or a link.
     #[must_use]
-    pub const fn content(self) -> Option<BlobRef> {
+    pub const fn content(&self) -> Option<BlobRef> {
         match self {
-            Self::File(blob) | Self::Executable(blob) => Some(blob),
-            Self::Directory => None,
+            Self::File(blob) | Self::Executable(blob) => Some(*blob),
+            Self::Directory | Self::Link(_) => None,
         }
     }
 }
 
 /// A directory with all its descendants. Its encoding is stored as an ordinary blob, whose hash names the directory.
 ///
-/// Every path passes [`check_path`], and no path lies below a file.
+/// Every path passes [`check_path`], and no path lies below a file or a link.
 ///
 /// The entries stay encoded, as a Borsh map, and clones share them. A decoded map could be twelve times as large.
+/// If any entry has a modification time, an `Option<i64>` for each entry follows the map. So a tree without times has a
+/// name that depends only on its content.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Tree(Arc<[u8]>);
+pub struct Tree {
+    bytes: Arc<[u8]>,
+    /// Where the map ends in `bytes`.
+    times_offset: usize,
+}
 
 /// The reason why a path or a tree is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -91,6 +102,8 @@ pub enum TreeError {
     Path(String),
     #[error("{0:?} is both a file and a directory")]
     FileIsDirectory(String),
+    #[error("the symbolic link {0:?} needs a target of 1 to {PATH_BYTES_MAX} bytes")]
+    LinkTarget(String),
     #[error("the blob is not a directory listing of at most {TREE_BYTES_MAX} bytes")]
     Malformed,
 }
@@ -106,6 +119,16 @@ pub fn check_path(path: &str) -> Result<(), TreeError> {
     if is_valid { Ok(()) } else { Err(TreeError::Path(path.chars().take(100).collect())) }
 }
 
+/// Returns whether a link at the valid `path` stays inside its tree, if all other links of the tree pass this check too.
+///
+/// `..` may only come first, because a name before it could be a link itself.
+#[must_use]
+pub fn is_inner_link(path: &str, target: &str) -> bool {
+    let names = target.split('/').filter(|name| !matches!(*name, "" | "."));
+    let steps_up = names.clone().take_while(|name| *name == "..").count();
+    !target.starts_with('/') && steps_up <= path.matches('/').count() && names.skip(steps_up).all(|name| name != "..")
+}
+
 /// Returns the parent directories of `path` that do not contain `previous`. Over sorted paths, this yields each once.
 pub fn new_parents<'a>(previous: &str, path: &'a str) -> impl Iterator<Item = &'a str> + use<'a> {
     let shared_bytes = previous.bytes().zip(path.bytes()).take_while(|(left, right)| left == right).count();
@@ -119,6 +142,19 @@ impl Tree {
     /// Fails if a path is invalid or lies below a file.
     pub fn new(entries: BTreeMap<String, TreeEntry>) -> Result<Self, TreeError> {
         Self::from_map_bytes(&encode(&entries))
+    }
+
+    /// Like [`Self::new`], but with modification times.
+    ///
+    /// # Errors
+    /// Same as [`Self::new`].
+    pub fn with_times(entries: &BTreeMap<String, TimedEntry>) -> Result<Self, TreeError> {
+        let map: Vec<_> = entries.iter().map(|(path, (entry, _))| (path, entry)).collect();
+        let mut bytes = encode(&map);
+        if entries.values().any(|(_, time)| time.is_some()) {
+            bytes.extend(entries.values().flat_map(|(_, time)| encode(time)));
+        }
+        Self::from_map_bytes(&bytes)
     }
 
     fn from_map_bytes(bytes: &[u8]) -> Result<Self, TreeError> {
@@ -141,16 +177,30 @@ impl Tree {
             {
                 return Err(TreeError::FileIsDirectory(file.to_owned()));
             }
-            files.extend(entry.content().map(|_| path));
+            if let TreeEntry::Link(target) = &entry
+                && (target.is_empty() || target.len() > PATH_BYTES_MAX || target.contains('\0'))
+            {
+                return Err(TreeError::LinkTarget(path.to_owned()));
+            }
+            files.extend((entry != TreeEntry::Directory).then_some(path));
             previous = path;
         }
-        if rest.is_empty() { Ok(Self(Arc::from(bytes))) } else { Err(TreeError::Malformed) }
+        if !rest.is_empty() {
+            check_times(rest, count)?;
+        }
+        Ok(Self { bytes: Arc::from(bytes), times_offset: bytes.len().saturating_sub(rest.len()) })
     }
 
     /// Returns the entries, sorted by path.
     pub fn entries(&self) -> impl Iterator<Item = (&str, TreeEntry)> {
-        let mut rest: &[u8] = self.0.get(size_of::<u32>()..).unwrap_or_default();
+        let mut rest: &[u8] = self.bytes.get(size_of::<u32>()..self.times_offset).unwrap_or_default();
         iter::from_fn(move || read_entry(&mut rest))
+    }
+
+    /// Returns the entries with their modification times, sorted by path.
+    pub fn timed_entries(&self) -> impl Iterator<Item = (&str, TimedEntry)> {
+        let mut times: &[u8] = self.bytes.get(self.times_offset..).unwrap_or_default();
+        self.entries().map(move |(path, entry)| (path, (entry, read_time(&mut times).ok().flatten())))
     }
 
     /// Returns the files, sorted by path.
@@ -161,7 +211,7 @@ impl Tree {
     /// Returns the canonical encoding.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
-        [TREE_MAGIC, &*self.0].concat()
+        [TREE_MAGIC, &*self.bytes].concat()
     }
 
     /// Decodes and validates a tree.
@@ -176,7 +226,7 @@ impl Tree {
 
 impl Default for Tree {
     fn default() -> Self {
-        Self(Arc::from(encode(&0_u32)))
+        Self { bytes: Arc::from(encode(&0_u32)), times_offset: size_of::<u32>() }
     }
 }
 
@@ -184,6 +234,19 @@ impl fmt::Debug for Tree {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_map().entries(self.entries()).finish()
     }
+}
+
+/// Checks that `bytes` are exactly `count` optional times, of which at least one is present.
+fn check_times(mut bytes: &[u8], count: u32) -> Result<(), TreeError> {
+    let mut has_time = false;
+    for _ in 0..count {
+        has_time |= read_time(&mut bytes)?.is_some();
+    }
+    if has_time && bytes.is_empty() { Ok(()) } else { Err(TreeError::Malformed) }
+}
+
+fn read_time(rest: &mut &[u8]) -> Result<Option<i64>, TreeError> {
+    Option::<i64>::deserialize_reader(rest).map_err(|_| TreeError::Malformed)
 }
 
 /// Reads one entry of an encoded map, without copying its path.
@@ -217,7 +280,7 @@ mod tests {
     fn decoding_validates_paths() {
         let file = TreeEntry::File(BlobRef::of(b"x"));
         let decoded = |paths: &[&str]| {
-            let entries: Vec<_> = paths.iter().map(|path| ((*path).to_owned(), file)).collect();
+            let entries: Vec<_> = paths.iter().map(|path| ((*path).to_owned(), file.clone())).collect();
             Tree::from_bytes(&[TREE_MAGIC, &encode(&entries)].concat())
         };
         assert_eq!(decoded(&["a/b", "a/c"]).unwrap().files().count(), 2);
@@ -231,9 +294,38 @@ mod tests {
     }
 
     #[test]
+    fn nothing_lies_below_a_link() {
+        let tree = |target: &str, other: &str| {
+            let link = TreeEntry::Link(target.to_owned());
+            Tree::new([("a".to_owned(), link), (other.to_owned(), TreeEntry::Directory)].into())
+        };
+        assert_eq!(tree("/etc", "b").unwrap().files().count(), 0);
+        assert_eq!(tree("/etc", "a/b"), Err(TreeError::FileIsDirectory("a".to_owned())));
+        assert_eq!(tree("", "b"), Err(TreeError::LinkTarget("a".to_owned())));
+    }
+
+    #[test]
+    fn inner_links_cannot_combine_to_leave_the_tree() {
+        assert_eq!(["c", "./c/", "..", "../c/d"].map(|target| is_inner_link("a/b", target)), [true; 4]);
+        assert_eq!(["/c", "../..", "./../../c", "top/.."].map(|target| is_inner_link("a/b", target)), [false; 4]);
+    }
+
+    #[test]
+    fn times_are_optional_and_have_one_encoding() {
+        let entries = |time| [("a", (TreeEntry::Directory, None)), ("b", (TreeEntry::Directory, time))];
+        let tree =
+            |time| Tree::with_times(&entries(time).map(|(path, entry)| (path.to_owned(), entry)).into()).unwrap();
+        for time in [None, Some(-1)] {
+            let bytes = tree(time).to_bytes();
+            assert!(Tree::from_bytes(&bytes).unwrap().timed_entries().eq(entries(time)));
+            assert_eq!(Tree::from_bytes(&[bytes.as_slice(), &[0, 0]].concat()), Err(TreeError::Malformed));
+        }
+    }
+
+    #[test]
     fn clones_share_the_encoded_entries() {
         let file = TreeEntry::Executable(BlobRef::of(b"x"));
-        let entries = BTreeMap::from([("a".to_owned(), TreeEntry::Directory), ("b".to_owned(), file)]);
+        let entries = BTreeMap::from([("a".to_owned(), TreeEntry::Directory), ("b".to_owned(), file.clone())]);
         let bytes = [TREE_MAGIC, &encode(&entries)].concat();
         let trees = vec![Tree::from_bytes(&bytes).unwrap(); 2];
         let addresses: Vec<_> = trees.iter().map(|tree| tree.entries().next().unwrap().0.as_ptr()).collect();

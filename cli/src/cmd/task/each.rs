@@ -83,7 +83,7 @@ pub(super) fn store(client: &ApiClient, files: &LocalTree, kind: Kind, line: &Co
     let mut listings = Vec::new();
     for (Draft { name, values }, entry) in drafts(files, kind).into_iter().zip(entries.into_values()) {
         if is_mounted {
-            listings.push(Tree::new(BTreeMap::from([(name.clone(), entry)]))?.to_bytes());
+            listings.push(Tree::new(BTreeMap::from([(name.clone(), entry.clone())]))?.to_bytes());
         }
         let stdin = if takes_path { empty } else { entry.content().unwrap_or(empty) };
         parts.push(PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() });

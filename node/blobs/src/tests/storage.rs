@@ -126,7 +126,7 @@ async fn one_question_reads_a_bounded_amount_of_listings() {
     // Each listing has more than half of the maximum size, and names one absent file of one byte.
     let [first, second] = [b"a", b"b"].map(|absent| {
         let file = TreeEntry::File(BlobRef::of(absent));
-        let entries = (0..40_000).map(|number| (format!("{number:0200}"), file));
+        let entries = (0..40_000).map(|number| (format!("{number:0200}"), file.clone()));
         node.put(&Tree::new(entries.collect()).unwrap().to_bytes())
     });
     assert_eq!(node.blobs.missing_bytes(node.id, &[first; 16]), 1);

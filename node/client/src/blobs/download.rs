@@ -6,7 +6,7 @@ use std::path::Path;
 
 use mesh30k_api::blobs::BlobRow;
 use mesh30k_files::confined::{ConfinedDir, Rules};
-use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, new_parents};
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, TreeError, is_inner_link, new_parents};
 
 use super::file_error;
 use crate::{ApiClient, ClientError};
@@ -69,7 +69,7 @@ impl ApiClient {
         fs::create_dir(&staging).map_err(file_error(target))?;
         let draft = staging.join(DRAFT);
         let saved = match ConfinedDir::open(&staging, RULES) {
-            Ok(dir) if row.is_directory => self.save_tree(row.blob, &dir),
+            Ok(dir) if row.is_directory => self.save_tree(row.blob, &dir, &staging),
             Ok(dir) => self.save_file(row.blob, &dir, Path::new(DRAFT), FILE_MODE),
             Err(error) => Ok(Err(io::Error::from(error))),
         };
@@ -93,7 +93,7 @@ impl ApiClient {
         }
     }
 
-    fn save_tree(&self, root: BlobRef, dir: &ConfinedDir) -> Result<io::Result<()>, ClientError> {
+    fn save_tree(&self, root: BlobRef, dir: &ConfinedDir, staging: &Path) -> Result<io::Result<()>, ClientError> {
         let invalid = |error: TreeError| self.unexpected("/v1/blobs", &error.to_string());
         if root.size > TREE_BYTES_MAX as u64 {
             return Err(invalid(TreeError::Malformed));
@@ -110,10 +110,22 @@ impl ApiClient {
                 TreeEntry::File(blob) => self.save_file(blob, dir, &draft.join(name), FILE_MODE)?,
                 TreeEntry::Executable(blob) => self.save_file(blob, dir, &draft.join(name), EXECUTABLE_MODE)?,
                 TreeEntry::Directory => create_directory(&draft.join(name)),
+                TreeEntry::Link(target) => save_link(dir, staging, name, &target),
             };
         }
         Ok(written)
     }
+}
+
+/// Creates a link of the draft. `staging` is the path of `dir`.
+fn save_link(dir: &ConfinedDir, staging: &Path, name: &str, target: &str) -> io::Result<()> {
+    if !is_inner_link(name, target) {
+        return Err(io::Error::other(format!("the symbolic link {name:?} leads out of the directory, to {target:?}")));
+    }
+    let path = Path::new(DRAFT).join(name);
+    // This fails if a parent is a link, which is possible on a file system that ignores case.
+    dir.create_directory(path.parent().ok_or(ErrorKind::InvalidInput)?)?;
+    std::os::unix::fs::symlink(target, staging.join(path))
 }
 
 /// Applies [`ENTRIES_MAX`] to the entries of `tree` and the directories that their paths imply.

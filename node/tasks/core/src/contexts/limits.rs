@@ -44,7 +44,7 @@ mod tests {
     fn copies_and_implied_directories_count() {
         let check = |files: usize, size| {
             let entry = TreeEntry::File(BlobRef { hash: Hash::ZERO, size });
-            check_size(&Tree::new((0..files).map(|index| (format!("{index}/file"), entry)).collect()).unwrap())
+            check_size(&Tree::new((0..files).map(|index| (format!("{index}/file"), entry.clone())).collect()).unwrap())
         };
         assert_eq!(check(2, BYTES_MAX / 2), Ok(BYTES_MAX));
         assert_eq!(check(2, u64::MAX), Err(SizeError::Bytes(u64::MAX)));

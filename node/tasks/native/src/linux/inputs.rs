@@ -8,7 +8,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, Tree, TreeEntry, new_parents};
+use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TimedEntry, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 
@@ -56,16 +56,19 @@ impl<'a> Sources<'a> {
 pub(super) fn merge(
     mounts: &[Mount],
     listings: &BTreeMap<Hash, Tree>,
-) -> Result<BTreeMap<String, (TreeEntry, Hash)>, Failure> {
-    let mut entries = BTreeMap::new();
+) -> Result<BTreeMap<String, (TimedEntry, Hash)>, Failure> {
+    let mut entries: BTreeMap<String, (TimedEntry, Hash)> = BTreeMap::new();
     let mut bytes = 0;
     let mut previous = String::new();
     for mount in mounts {
         let listing = listings.get(&mount.tree.hash).ok_or_else(|| Failure::internal("a mount was not fetched"))?;
-        for (path, entry) in [("", TreeEntry::Directory)].into_iter().chain(listing.entries()) {
+        for (path, entry) in [("", (TreeEntry::Directory, None))].into_iter().chain(listing.timed_entries()) {
             let path = format!("{}/{path}", mount.path).trim_matches('/').to_owned();
             let names = new_parents(&previous, &path).chain([path.as_str()]);
             bytes += names.map(|name| MERGED_ENTRY_BYTES + name.len()).sum::<usize>();
+            if let (TreeEntry::Link(target), _) = &entry {
+                bytes += target.len();
+            }
             if bytes > MERGED_BYTES_MAX {
                 return Err(Failure::invalid(format!(
                     "the merged listings of the mounts have at least {bytes} bytes, but the limit is \
@@ -77,8 +80,8 @@ pub(super) fn merge(
         }
     }
     entries.retain(|path, _| !path.is_empty() && path.split('/').next() != Some("out"));
-    // This checks that every path stays below the working directory, and that none lies below a file.
-    Tree::new(entries.iter().map(|(path, (entry, _))| (path.clone(), *entry)).collect())
+    // This checks that every path stays below the working directory, and that none lies below a file or a link.
+    Tree::new(entries.iter().map(|(path, ((entry, _), _))| (path.clone(), entry.clone())).collect())
         .map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;
     Ok(entries)
 }

@@ -17,7 +17,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::lchown;
+use std::os::unix::fs::{lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -67,11 +67,13 @@ struct Entry {
     kind: Kind,
     /// The directory of the mount that has the file.
     tree: Option<Hash>,
+    /// The modification time from that mount.
+    modified: Option<Timespec>,
     /// `None` while it does not exist.
     state: Option<State>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 enum Kind {
     /// The confinement refers to this inode, so it cannot be replaced.
     Fixed,
@@ -80,6 +82,8 @@ enum Kind {
         content: BlobRef,
         is_executable: bool,
     },
+    /// A symbolic link, with its target.
+    Symlink(String),
 }
 
 struct State {
@@ -99,7 +103,7 @@ pub(super) struct DiskMeter {
 
 impl Entry {
     const fn missing(kind: Kind) -> Self {
-        Self { kind, tree: None, state: None }
+        Self { kind, tree: None, modified: None, state: None }
     }
 }
 
@@ -164,6 +168,7 @@ impl Workspace {
             self.plan(&launch.mounts, &mut sources)?;
         }
         self.create_missing(launch, &mut sources)?;
+        self.restore_directory_times()?;
         if let Some(stdin) = &launch.stdin {
             disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
             inputs::copy(stdin, &self.dir.stdin(), 0o644, None)?;
@@ -182,8 +187,8 @@ impl Workspace {
         let mut planned = BTreeMap::from([(OsString::from(OUT), Entry::missing(Kind::Directory))]);
         let mut add = |path: &str, entry: Entry| planned.insert(format!("{WORK}/{path}").into(), entry);
         let mut previous = "";
-        for (path, (entry, tree)) in &merged {
-            for parent in new_parents(previous, path) {
+        for (path, ((entry, modified_ns), tree)) in &merged {
+            for parent in new_parents(previous, path).filter(|parent| !merged.contains_key(*parent)) {
                 add(parent, Entry::missing(Kind::Directory));
             }
             previous = path;
@@ -191,13 +196,16 @@ impl Workspace {
                 TreeEntry::Directory => Kind::Directory,
                 TreeEntry::File(content) => Kind::Copy { content: *content, is_executable: false },
                 TreeEntry::Executable(content) => Kind::Copy { content: *content, is_executable: true },
+                TreeEntry::Link(target) => Kind::Symlink(target.clone()),
             };
-            add(path, Entry { kind, tree: Some(*tree), state: None });
+            add(path, Entry { kind, tree: Some(*tree), modified: modified_ns.map(timespec), state: None });
         }
 
         for (path, old) in std::mem::take(&mut self.entries) {
             match planned.get_mut(&path) {
-                Some(new) if new.kind == old.kind => new.state = old.state,
+                Some(new) if new.kind == old.kind && (new.modified == old.modified || new.kind == Kind::Directory) => {
+                    new.state = old.state
+                }
                 _ if old.kind == Kind::Fixed => drop(planned.insert(path, old)),
                 _ => remove_tree(&self.dir.0.join(path))?,
             }
@@ -210,22 +218,26 @@ impl Workspace {
 
     fn create_missing(&mut self, launch: &Launch, sources: &mut Sources<'_>) -> Result<(), Failure> {
         let missing = self.entries.iter().filter(|(_, entry)| entry.state.is_none());
-        let missing: Vec<_> = missing.map(|(path, entry)| (path.clone(), entry.kind, entry.tree)).collect();
+        let missing: Vec<_> =
+            missing.map(|(path, entry)| (path.clone(), entry.kind.clone(), entry.tree, entry.modified)).collect();
         let copied =
-            missing.iter().map(|(_, kind, _)| if let Kind::Copy { content, .. } = kind { content.size } else { 0 });
+            missing.iter().map(|(_, kind, ..)| if let Kind::Copy { content, .. } = kind { content.size } else { 0 });
         let copied_bytes = copied.fold(0, u64::saturating_add);
         if copied_bytes > 0 {
             disk::check_room(launch, &self.dir.0, copied_bytes)?;
         }
         let original_times = std::mem::take(&mut self.original_times);
-        for (path, kind, tree) in missing {
+        for (path, kind, tree, modified) in missing {
             // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
             disk::check_room(launch, &self.dir.0, 0)?;
             let target = self.dir.0.join(&path);
-            let created = match (kind, tree) {
-                (Kind::Copy { content, is_executable }, Some(tree)) => {
+            let created = match (&kind, tree) {
+                (&Kind::Copy { content, is_executable }, Some(tree)) => {
                     let mode = if is_executable { 0o755 } else { 0o644 };
                     inputs::copy(sources.file(tree, content)?, &target, mode, self.owner)
+                }
+                (Kind::Symlink(text), _) => {
+                    symlink(text, &target).and_then(|()| lchown(&target, self.owner, self.owner))
                 }
                 _ => self.create_directory(&path),
             };
@@ -237,15 +249,34 @@ impl Workspace {
                 _ => error.into(),
             })?;
             // With a new time, `make` would take a restored target for up to date.
-            if let (Kind::Copy { .. }, Some(&time)) = (kind, original_times.get(&path)) {
-                let times = Timestamps { last_access: time, last_modification: time };
-                rustix::fs::utimensat(&self.root, path.as_os_str(), &times, AtFlags::SYMLINK_NOFOLLOW)
-                    .map_err(io::Error::from)?;
+            if kind != Kind::Directory
+                && let Some(time) = modified.or_else(|| original_times.get(&path).copied())
+            {
+                self.set_modified(&path, time)?;
             }
             let state = self.observe(&path)?;
             self.entries.entry(path).and_modify(|entry| entry.state = Some(state));
         }
         Ok(())
+    }
+
+    /// Runs after all entries exist, because adding one changes the modification time of its directory.
+    fn restore_directory_times(&mut self) -> io::Result<()> {
+        let directories = self.entries.iter().filter(|(_, entry)| entry.kind == Kind::Directory);
+        let timed = directories.filter_map(|(path, entry)| entry.modified.map(|time| (path.clone(), time)));
+        for (path, time) in timed.collect::<Vec<_>>() {
+            if stat(&self.root, &path)?.is_some_and(|current| modified_time(&current) != time) {
+                self.set_modified(&path, time)?;
+                let state = self.observe(&path)?;
+                self.entries.entry(path).and_modify(|entry| entry.state = Some(state));
+            }
+        }
+        Ok(())
+    }
+
+    fn set_modified(&self, path: &OsStr, time: Timespec) -> io::Result<()> {
+        let times = Timestamps { last_access: time, last_modification: time };
+        Ok(rustix::fs::utimensat(&self.root, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
 
     fn create_directory(&self, path: &OsStr) -> io::Result<()> {
@@ -256,7 +287,7 @@ impl Workspace {
 
     fn add_fixed(&mut self, path: OsString) -> io::Result<()> {
         let state = Some(self.observe(&path)?);
-        self.entries.insert(path, Entry { kind: Kind::Fixed, tree: None, state });
+        self.entries.insert(path, Entry { kind: Kind::Fixed, tree: None, modified: None, state });
         Ok(())
     }
 
@@ -295,7 +326,7 @@ impl Workspace {
             initial = initial.plus(Usage { bytes: self.dir.stdin().metadata()?.len(), entries: 1 });
         }
         for entry in self.entries.values() {
-            let bytes = match (entry.kind, &entry.state) {
+            let bytes = match (&entry.kind, &entry.state) {
                 (Kind::Copy { content, .. }, _) => content.size,
                 (_, Some(state)) if !is_directory(&state.stat) => state.stat.st_size.cast_unsigned(),
                 _ => 0,
@@ -333,8 +364,7 @@ impl Workspace {
                 return Err(io::Error::other("the job has changed a directory that cannot be replaced"));
             } else {
                 remove_tree(&host_path)?;
-                let modified = Timespec { tv_sec: state.stat.st_mtime, tv_nsec: state.stat.st_mtime_nsec as _ };
-                self.original_times.insert(path.clone(), modified);
+                self.original_times.insert(path.clone(), modified_time(&state.stat));
                 entry.state = None;
             }
         }
@@ -367,6 +397,14 @@ fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {
         Err(Errno::NOENT) => Ok(None),
         stat => Ok(Some(stat?)),
     }
+}
+
+fn timespec(ns: i64) -> Timespec {
+    Timespec { tv_sec: ns.div_euclid(1_000_000_000), tv_nsec: ns.rem_euclid(1_000_000_000) }
+}
+
+fn modified_time(stat: &Stat) -> Timespec {
+    Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ }
 }
 
 fn changed_ns(stat: &Stat) -> i128 {

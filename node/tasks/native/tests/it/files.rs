@@ -72,6 +72,34 @@ async fn invalid_outputs_are_named_and_good_ones_return(user: Option<u32>) {
     }
 }
 
+test_as_each_user!(every_part_gets_the_links_and_times_of_its_mounts);
+async fn every_part_gets_the_links_and_times_of_its_mounts(user: Option<u32>) {
+    for host in Host::each_mode_as(user) {
+        for seconds in [7, 7, 9] {
+            let mut run = host.shell("stat -c %Y dir dir/link; cat dir/link; ln -sf /etc dir/link; touch dir/new");
+            host.mount(&mut run, "/", "file", b"rain");
+            let entries = [("dir", TreeEntry::Directory), ("dir/link", TreeEntry::Link("../file".to_owned()))];
+            let entries = entries.map(|(path, entry)| (path.to_owned(), (entry, Some(seconds * 1_000_000_000))));
+            add_mount(
+                &mut run,
+                "/",
+                InputTree { listing: Tree::with_times(&entries.into()).unwrap(), files: [].into() },
+            );
+            assert_eq!(host.succeed(run).await.stdout, format!("{seconds}\n{seconds}\nrain"));
+        }
+    }
+}
+
+#[tokio::test]
+async fn mount_below_a_link_is_invalid() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let mut run = host.shell("true");
+    let listing = Tree::new([("link".to_owned(), TreeEntry::Link("..".to_owned()))].into()).unwrap();
+    add_mount(&mut run, "/", InputTree { listing, files: [].into() });
+    host.mount(&mut run, "/link/dir", "planted", b"");
+    assert_eq!(host.runner.run(run).await.unwrap_err().code, FailureCode::Invalid);
+}
+
 #[tokio::test]
 async fn mount_below_a_file_is_invalid() {
     let host = Host::new(Confinement::Bubblewrap, None);

@@ -83,7 +83,11 @@ impl FileSystem {
     }
 
     /// Adds a read-only entry and its parents at a path from the root. Directories are merged, and files are replaced.
-    pub(super) fn mount<'a>(&mut self, path: impl Iterator<Item = &'a str>, entry: TreeEntry) -> Result {
+    pub(super) fn mount<'a>(&mut self, path: impl Iterator<Item = &'a str>, entry: &TreeEntry) -> Result {
+        if matches!(entry, TreeEntry::Link(_)) {
+            let text = "a mount has a symbolic link, which only native jobs support; replace it with a copy";
+            return Err(SandboxError::BadModule(text.to_owned()).into());
+        }
         let mut dir = ROOT;
         let mut names = path.filter(|name| !name.is_empty()).peekable();
         while let Some(name) = names.next() {

@@ -68,9 +68,9 @@ impl Wasi {
 
     fn populate(&mut self, job: &Job, trees: &[Tree]) -> Result {
         for (mount, tree) in job.mounts.iter().zip(trees) {
-            self.fs.mount(mount.path.split('/'), TreeEntry::Directory)?;
+            self.fs.mount(mount.path.split('/'), &TreeEntry::Directory)?;
             for (path, entry) in tree.entries() {
-                self.fs.mount(mount.path.split('/').chain(path.split('/')), entry)?;
+                self.fs.mount(mount.path.split('/').chain(path.split('/')), &entry)?;
                 self.setup_fuel += fuel::HOST_FILE + fuel::PATH_BYTE * (mount.path.len() + path.len()) as u64;
             }
         }

@@ -23,6 +23,8 @@ pub(super) enum ContextError {
     Sender(NodeId, Failure),
     #[error("the sender has cancelled the switch")]
     Cancelled,
+    #[error("the context has a symbolic link; replace it with a copy")]
+    Link,
     #[error("unpacking needs {needed_mib} MiB, but the host's disk can spare {spare_mib} MiB; free up space there")]
     DiskFull { needed_mib: u64, spare_mib: u64 },
     #[error("the host would store {value} {unit}; the limit is {limit}; run `agent detach --delete-state` there")]

@@ -156,6 +156,9 @@ fn write_tree(target: &Path, tree: &Tree, sources: &BTreeMap<BlobRef, &Path>) ->
     fs::DirBuilder::new().recursive(true).mode(0o700).create(target)?;
     let confined = ConfinedDir::open(target, Rules { allows_hidden: true, is_durable: true })?;
     for (name, entry) in tree.entries() {
+        if matches!(entry, TreeEntry::Link(_)) {
+            return Err(ContextError::Link);
+        }
         let Some(blob) = entry.content() else {
             confined.create_directory(Path::new(name))?;
             continue;
