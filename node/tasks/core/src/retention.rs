@@ -9,6 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Deref;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 
@@ -93,7 +94,7 @@ pub struct ExpiryClock {
 impl ExpiryClock {
     /// Takes the submissions of all tasks. `now` is the wall-clock time.
     #[must_use]
-    pub fn new<'a>(submissions: impl Iterator<Item = &'a Submission>, now: TimeMs) -> Self {
+    pub fn new(submissions: impl Iterator<Item: Deref<Target = Submission>>, now: TimeMs) -> Self {
         // A time from a fast clock would otherwise protect all later tasks until it has passed.
         let recent = submissions.filter(|submission| submission.at <= now && now.since_ms(submission.at) <= RECENT_MS);
         Self { now, first_recent: recent.map(|submission| submission.sequence).min() }

@@ -66,7 +66,7 @@ pub(super) struct Attempt {
 impl Attempt {
     pub(super) async fn run(self) -> Result<Obtained, AttemptError> {
         let context = &self.funding.context;
-        if let Some((token, _)) = self.funding.task.submission.token.filter(|_| self.spec.ordered_at.is_none()) {
+        if let Some((token, _)) = self.funding.task.submission().token.filter(|_| self.spec.ordered_at.is_none()) {
             context.uploads.check_outputs(token).map_err(|error| AttemptError::Fatal(error.into()))?;
         }
         let inputs = context.executor.stored(&self.spec.work, context.services.me()).await.map_err(|error| {
@@ -159,7 +159,7 @@ impl Attempt {
             peak_memory_bytes: report.peak_memory_bytes,
             reported_energy_mj: report.energy_mj,
             energy_method: report.energy_method,
-            footprint: self.funding.context.services.footprint(energy_mj, grid, &self.funding.task.submission.payer),
+            footprint: self.funding.context.services.footprint(energy_mj, grid, &self.funding.task.submission().payer),
             usage: delivery.usage,
             is_verified,
             ..self.unmeasured_run()
@@ -176,7 +176,7 @@ impl Attempt {
                 Err(obstacle) => obstacle,
             };
             let is_patient =
-                self.spec.is_free && self.funding.task.submission.is_patient(self.funding.context.services.kind());
+                self.spec.is_free && self.funding.task.submission().is_patient(self.funding.context.services.kind());
             self.state.set_obstacle(obstacle.clone());
             if !is_patient || self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
                 return Err(obstacle.into());
@@ -194,7 +194,7 @@ impl Attempt {
         let bond = account.map_or(Ok(Uftns::ZERO), |account| {
             context.services.ledger.reader().read(|state| query::host_bond(state, &account))
         })?;
-        let verify = self.funding.task.submission.verify();
+        let verify = self.funding.task.submission().verify();
         let check_ppm = context.memory.trust(report.host).check_ppm(verify, report.price, report.fuel, bond);
         Ok(getrandom::u64().unwrap_or(0) % CERTAIN_PPM < check_ppm)
     }
@@ -204,11 +204,12 @@ impl Attempt {
         let context = &self.funding.context;
         let report = &receipt.report;
         // No other host's result could be verified either.
-        let origin = context.executor.admit_local(&self.funding.task.submission, &self.spec.work).map_err(|error| {
-            AttemptError::Fatal(error.reworded(|why| {
-                format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
-            }))
-        })?;
+        let origin =
+            context.executor.admit_local(&self.funding.task.submission(), &self.spec.work).map_err(|error| {
+                AttemptError::Fatal(error.reworded(|why| {
+                    format!("this node cannot verify a result: {why}; ask for less, or use --verify never")
+                }))
+            })?;
         self.state.set_phase(Phase::Verifying);
         let fuel_max = report.fuel.saturating_add(FUEL_MARGIN);
         let own = context.executor.rerun(job, inputs, fuel_max, origin).await;
@@ -313,7 +314,7 @@ impl Attempt {
         let path = output.path().to_owned();
         let stderr = match blocking(move || read_stderr_tail(&path)).await {
             // The program may have printed a secret, which must not enter the journal.
-            Ok(tail) if tail.is_empty() || self.funding.task.submission.has_secrets() => String::new(),
+            Ok(tail) if tail.is_empty() || self.funding.task.submission().has_secrets() => String::new(),
             Ok(tail) => format!(": {tail}"),
             Err(error) => format!("; cannot read its stderr: {error}"),
         };

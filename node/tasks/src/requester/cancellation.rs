@@ -59,7 +59,7 @@ fn mark(mut tasks: Vec<Task>) -> Vec<Task> {
 }
 
 async fn end(Task(Funding { context, task }): Task) -> Result<(), StoreError> {
-    context.backlog.on_cancelled(task.submission.sequence);
+    context.backlog.on_cancelled(task.submission().sequence);
     _ = timeout(END_WAIT, task.wait_for(TaskRecord::ended)).await;
     task.sync().await
 }

@@ -22,8 +22,8 @@ const CLOCK_CHECK: Duration = Duration::from_secs(1);
 
 /// Returns when the task should start, and records why. The task locks no money while it waits.
 pub(super) async fn wait_for_clean_power(Funding { context, task }: &Funding) {
-    let submission = &task.submission;
-    let options = &task.submission.spec.options;
+    let submission = &task.submission();
+    let options = &task.submission().spec.options;
     let Some(within_ms) = options.within_ms.filter(|_| task.record().is_deferred()) else { return };
     let services = &context.services;
     let mut deferral = Deferral::new(latest_start(submission.at, within_ms, options.timeout_ms), options.timeout_ms);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::{FutureExt as _, StreamExt as _};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::driver::Driver;
-use mesh30k_tasks_core::record::Event;
+use mesh30k_tasks_core::record::{Event, Submission};
 use mesh30k_tasks_core::retention::is_recent_failure;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::TaskState;
@@ -52,7 +52,8 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
             () = wait_for_clean_power(&funding) => {}
         }
         let secrets = funding.task.secrets().await;
-        let (state, failure) = DriverLoop::new(&funding, secrets, turn.as_mut()).run().await;
+        let submission = funding.task.submission();
+        let (state, failure) = DriverLoop::new(&funding, &submission, secrets, turn.as_mut()).run().await;
         turn = turn.and_then(HeldTurn::keep_if_paid);
         tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
         funding.task.log(Event::Ended { state, failure });
@@ -60,7 +61,7 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
     if is_recent_failure(&funding.task.record(), now()) {
         let Funding { context, task } = funding.clone();
         let keep = move || keep_inputs_for_retry(&context.services.blobs, [&*task]);
-        let submission = &funding.task.submission;
+        let submission = &funding.task.submission();
         read_listings(&funding.context, &submission.spec, submission.token.is_some(), keep).await;
     }
     admission.inputs.clear();
@@ -69,10 +70,15 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
 }
 
 impl<'a> DriverLoop<'a> {
-    fn new(funding: &'a Funding, secrets: Result<Secrets, Failure>, mut turn: Option<&'a mut HeldTurn>) -> Self {
+    fn new(
+        funding: &'a Funding,
+        submission: &'a Submission,
+        secrets: Result<Secrets, Failure>,
+        mut turn: Option<&'a mut HeldTurn>,
+    ) -> Self {
         let task = &*funding.task;
         let effects = NodeEffects::new(funding, turn.as_mut().and_then(|turn| turn.grant.take()));
-        let driver = Driver::new(&task.submission, secrets, funding.context.services.kind(), effects);
+        let driver = Driver::new(submission, secrets, funding.context.services.kind(), effects);
         Self { funding, task, driver, surveys: Surveys::First, turn }
     }
 

@@ -21,7 +21,7 @@ impl Funding {
 
     /// Counts an attempt on `host` whose result is missing or not needed, if its run has started.
     pub(super) fn count_lost_attempt(&self, host: NodeId, state: &AttemptState) {
-        let cores = match &self.task.submission.spec.program {
+        let cores = match &self.task.submission().spec.program {
             Program::Wasm(_) => 1,
             Program::Native(program) => u64::from(program.resources.cpus),
             // Run time says nothing about the work of an attached program.
@@ -34,7 +34,7 @@ impl Funding {
 
     /// Returns a host's report with no more run time and energy than the age of this task allows.
     pub(super) fn bounded(&self, report: &TaskReport) -> TaskReport {
-        let most = RunBounds::at_age(crate::services::now().since_ms(self.task.submission.at));
+        let most = RunBounds::at_age(crate::services::now().since_ms(self.task.submission().at));
         TaskReport {
             wall_us: report.wall_us.min(most.wall_us),
             energy_mj: report.energy_mj.min(most.energy_mj),
@@ -46,6 +46,6 @@ impl Funding {
     pub(super) fn footprint(&self, host: NodeId, energy_mj: u64) -> Option<Footprint> {
         let services = &self.context.services;
         let reading = services.live_mg_per_kwh().filter(|_| host == services.me());
-        services.footprint(energy_mj, (host, reading), &self.task.submission.payer)
+        services.footprint(energy_mj, (host, reading), &self.task.submission().payer)
     }
 }

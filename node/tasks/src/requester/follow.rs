@@ -42,7 +42,7 @@ impl Attempt {
     pub(super) async fn order(&self, inputs: &Inputs) -> Result<Ordered, AttemptError> {
         let context = &self.funding.context;
         let task = &self.funding.task;
-        let options = &task.submission.spec.options;
+        let options = &task.submission().spec.options;
         self.sync_placement().await?;
         let is_local = self.spec.target.candidate.is_local;
         let reservation = self.grant.as_ref().map(|grant| grant.id);
@@ -63,18 +63,18 @@ impl Attempt {
             inputs: inline,
             chain: task.chain(),
             purpose: options.purpose.unwrap_or_default(),
-            token: task.submission.token_name,
+            token: task.submission().token_name,
             reservation,
             is_held: options.together,
         };
-        let age_ms = self.spec.followed_since(&task.submission).map(|at| now().since_ms(at));
+        let age_ms = self.spec.followed_since(&task.submission()).map(|at| now().since_ms(at));
         Ok(Ordered { run: context.order((self.host(), self.spec.id), (order, origin), plan, age_ms), paid })
     }
 
     /// Follows a run until its host delivers. Passes on the driver's requests, a gang's start time, and new funds.
     pub(super) async fn follow(&self, ordered: &mut Ordered) -> Result<Arc<Delivery>, AttemptError> {
         let task = &self.funding.task;
-        let mut needs_start_time = task.submission.spec.options.together;
+        let mut needs_start_time = task.submission().spec.options.together;
         let mut is_stopping = false;
         loop {
             let view = ordered.run.view();
@@ -125,12 +125,12 @@ impl Attempt {
         let funds = slot.map(|held| Funds { slot: held.slot, limit: held.limit });
         let kind = self.funding.context.services.kind();
         let target = (&self.spec.target.candidate, self.spec.target.agent);
-        Plan::new(&self.funding.task.submission, &self.spec.work, target, funds, kind, self.spec.is_last_host)
+        Plan::new(&self.funding.task.submission(), &self.spec.work, target, funds, kind, self.spec.is_last_host)
     }
 
     async fn sync_placement(&self) -> Result<(), Failure> {
         let task = &self.funding.task;
-        if !self.spec.needs_synced_placement(&task.submission) {
+        if !self.spec.needs_synced_placement(&task.submission()) {
             return Ok(());
         }
         let synced = task.sync().await;
@@ -141,7 +141,7 @@ impl Attempt {
     /// Applies the owner's limits to a run on this node, and returns whom it runs for.
     fn admit_here(&self) -> Result<Origin, Failure> {
         let context = &self.funding.context;
-        let submission = &self.funding.task.submission;
+        let submission = &self.funding.task.submission();
         // The agent may have been attached again with another allowlist since the survey.
         if submission.is_delegated()
             && let Some(row) = self.spec.target.agent.and_then(|agent| context.services.attached.row(agent))
@@ -153,7 +153,7 @@ impl Attempt {
 
     /// Reads as many of the part's own inputs as fit into its order.
     async fn small_inputs(&self, inputs: &Inputs) -> Result<Vec<Vec<u8>>, Failure> {
-        let shared_mounts = self.funding.task.submission.spec.program.mounts().len();
+        let shared_mounts = self.funding.task.submission().spec.program.mounts().len();
         let mut small = Vec::new();
         let mut bytes_left = INLINE_BYTES_MAX;
         for lease in inputs.of_part(self.spec.work.stdin(), shared_mounts).take(INLINE_INPUTS_MAX) {

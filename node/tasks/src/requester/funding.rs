@@ -81,12 +81,12 @@ impl Funding {
             closing.await;
         }
         // A release that the task has given up may have overtaken the cancellation, and then belongs on the bill.
-        for (part, _) in (0..).zip(&self.task.submission.spec.parts) {
+        for (part, _) in (0..).zip(&self.task.submission().spec.parts) {
             if let Err(error) = self.release(part).await {
                 tracing::warn!(part, %error, "cannot tell whether a part was paid; the bill may be too low");
             }
         }
-        if let Some((token, advance)) = self.task.submission.token
+        if let Some((token, advance)) = self.task.submission().token
             && !advance.is_zero()
         {
             let bill = self.task.record().bill();
@@ -152,7 +152,7 @@ impl Funding {
     /// Takes one step towards a slot. Returns `None` if another step is needed.
     async fn step(&self, need: Need) -> Result<Option<HeldSlot>, Failure> {
         let ledger = &self.context.services.ledger;
-        let payer = self.task.submission.payer;
+        let payer = self.task.submission().payer;
         let mut changes = self.task.changes();
         let opened_late = {
             let record = self.task.record();
@@ -166,7 +166,7 @@ impl Funding {
             return Ok(None);
         }
         let balance = self.balance()?;
-        let listing = self.task.submission.listing;
+        let listing = self.task.submission().listing;
         let reserve =
             |amount| Ok(ledger.reader().read(|state| query::needed_reserve(state, &payer, amount, listing))?.total());
         let (step, room, max_cost) = {
@@ -208,13 +208,13 @@ impl Funding {
 
     /// Returns the payer's balance.
     fn balance(&self) -> Result<Uftns, Failure> {
-        let payer = &self.task.submission.payer;
+        let payer = &self.task.submission().payer;
         let account = self.context.services.ledger.reader().read(|state| query::account(state, payer))?;
         Ok(account.unwrap_or_default().balance)
     }
 
     async fn open(&self, size: EscrowSize) -> Result<(), Failure> {
-        let (module, capability) = self.task.submission.program();
+        let (module, capability) = self.task.submission().program();
         let mandate = self.task.record().mandate().cloned();
         let open = EscrowOpen {
             task: self.task.id(),
@@ -225,8 +225,8 @@ impl Funding {
             reserve_per_part: size.reserve,
             release_deadline: now().plus_ms(ESCROW_MS),
             mandate,
-            listing: self.task.submission.listing,
-            purpose: self.task.submission.spec.options.purpose.unwrap_or_default(),
+            listing: self.task.submission().listing,
+            purpose: self.task.submission().spec.options.purpose.unwrap_or_default(),
         };
         self.drive(Payer::open(open)).await.map_err(|failure| failure.context("cannot open an escrow"))
     }

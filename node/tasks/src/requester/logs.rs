@@ -97,7 +97,7 @@ impl Task {
     pub async fn stopped_logs(&self, only: Option<u32>) -> StoppedLogs {
         let task = &self.0.task;
         let mut answer = StoppedLogs::default();
-        if !matches!(task.submission.spec.program, Program::Native(_)) {
+        if !matches!(task.submission().spec.program, Program::Native(_)) {
             return answer;
         }
         let is_selected = |(_, run): &(NodeId, RunId)| only.is_none_or(|part| part == run.part);

@@ -80,7 +80,7 @@ impl Payment {
         }
         let Funding { context, task } = &self.funding;
         let kill_switch = &context.executor.kill_switch;
-        let may_wait = !task.submission.spec.options.fail_if_frozen;
+        let may_wait = !task.submission().spec.options.fail_if_frozen;
         let must_wait = || may_wait && kill_switch.is_frozen(agent) && !task.record().is_cancelling();
         // The ledger would reject the receipt of a frozen agent, and the part would have to run again.
         if must_wait() {
@@ -114,7 +114,7 @@ impl Payment {
             None => Err(Failure::declined("the encrypted output is no longer stored")),
         };
         let is_verified = execution.is_verified || decrypted.is_err();
-        let output = match (decrypted, &self.funding.task.submission.spec.program) {
+        let output = match (decrypted, &self.funding.task.submission().spec.program) {
             (Ok(output), _) => output,
             (Err(error), Program::Wasm(_)) => self.recompute(execution, &error).await?,
             (Err(Failure { code: FailureCode::Declined, detail: reason, .. }), _) => {
@@ -142,7 +142,7 @@ impl Payment {
             }
         };
         self.sync(&output).await.map_err(|error| error.context("cannot store a result"))?;
-        let payer = &self.funding.task.submission.payer;
+        let payer = &self.funding.task.submission().payer;
         let energy_mj = counted_energy_mj(report.fuel, report.tokens, 0, (report.energy_mj, report.energy_method));
         let estimate = || services.footprint(energy_mj, (report.host, report.intensity_mg_per_kwh), payer);
         let run = PartRun {
@@ -203,7 +203,7 @@ impl Payment {
         let report = &execution.receipt.report;
         let lock = report.seal.map(|seal| seal.lock);
         let started = monotonic();
-        let wait_ms = if self.funding.task.submission.agents.is_some() { CALL_KEY_WAIT_MS } else { JOB_KEY_WAIT_MS };
+        let wait_ms = if self.funding.task.submission().agents.is_some() { CALL_KEY_WAIT_MS } else { JOB_KEY_WAIT_MS };
         loop {
             match context.services.lock_status(report)? {
                 Some(LockStatus::Revealed(key)) => return Ok(key),
@@ -232,10 +232,10 @@ impl Payment {
         let failed = |error: Failure| {
             error.context(format_args!("a result is paid, but {why}, and this node cannot compute it"))
         };
-        let mut job = task.submission.job(self.part).ok_or_else(|| why.clone())?;
+        let mut job = task.submission().job(self.part).ok_or_else(|| why.clone())?;
         task.secrets().await.map_err(failed)?.add_to(&mut job.env);
         let work = Work::Job(job.clone());
-        let origin = context.executor.admit_local(&task.submission, &work).map_err(failed)?;
+        let origin = context.executor.admit_local(&task.submission(), &work).map_err(failed)?;
         let inputs = context.executor.stored(&work, context.services.me()).await.map_err(failed)?;
         let own = tokio::select! {
             own = context.executor.rerun(&job, &inputs, u64::MAX, origin) => own.map_err(failed)?.ok_or_else(|| why.clone())?,
@@ -283,14 +283,14 @@ impl Funding {
         self.task.log(Event::Finished { part, result });
         // Where work is paid, free runs stay off the ledger, and the next payment states the extra runs.
         if let Some(run) = free_run.filter(|_| !self.context.services.kind().is_work_paid()) {
-            let purpose = self.task.submission.spec.options.purpose.unwrap_or_default();
+            let purpose = self.task.submission().spec.options.purpose.unwrap_or_default();
             self.context.free_work.add_part(&run, purpose, self.task.take_extra_ug());
         }
     }
 
     /// Protects an output from eviction until a client reads it, and counts it against the storage of its token.
     pub(super) fn keep_output(&self, part: u32, output: Lease) {
-        if let Some((token, _)) = self.task.submission.token {
+        if let Some((token, _)) = self.task.submission().token {
             self.context.uploads.count_output(token, output.blob());
         }
         self.task.outputs().insert(part, output);
@@ -298,7 +298,7 @@ impl Funding {
 
     /// Adds a result to the cache, if the program allows that. A native failure may be the fault of its host.
     pub(super) fn remember(&self, part: u32, result: &PartResult) {
-        let submission = &self.task.submission;
+        let submission = &self.task.submission();
         let Some(key) = submission.cache_key(part) else { return };
         if submission.is_native() && result.exit.code() != 0 {
             return;

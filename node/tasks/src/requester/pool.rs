@@ -205,7 +205,7 @@ fn count_jobs(tasks: &Tasks) -> Vec<(Person, JobLoad)> {
     let mut backlog: BTreeMap<Person, JobLoad> = BTreeMap::new();
     for task in tasks.list() {
         let stored = &task.0.task;
-        let load = backlog.entry(stored.submission.person()).or_default();
+        let load = backlog.entry(stored.submission().person()).or_default();
         *load = load.saturating_add(JobLoad::queued(stored.record().unplaced_parts()));
     }
     hosted.iter().map(|job| (job.person, load_of(job))).chain(backlog).collect()

@@ -30,7 +30,7 @@ pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &
         let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
         files.extend(unread.map(|(_, result)| result.output));
         if !record.is_settled() {
-            let (module, inputs, trees) = inputs_of(&task.submission.spec);
+            let (module, inputs, trees) = inputs_of(&task.submission().spec);
             files.extend(inputs.into_iter().chain(module));
             directories.extend(trees);
         }
@@ -41,7 +41,7 @@ pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &
 /// Puts a stored task's results back into the cache. Resumes it if it is in progress, and else adds it to `idle`.
 pub(super) fn resume(task: &Task, idle: &mut Vec<Task>, protection: Protection) {
     let stored = &task.0.task;
-    let submission = &stored.submission;
+    let submission = &stored.submission();
     stored.record().results().for_each(|(part, result)| task.0.remember(part, result));
     task.0.resume_refund_claims();
     let is_settled = stored.record().is_settled();
@@ -120,8 +120,8 @@ async fn restore_results(funding: &Funding) {
 
 async fn readmit(Funding { context, task }: &Funding) -> Admission {
     // A missing input fails the task when its part is attempted.
-    let inputs = lease_remaining_inputs(context, &task.submission).await;
-    context.backlog.readmit(&task.submission, inputs)
+    let inputs = lease_remaining_inputs(context, &task.submission()).await;
+    context.backlog.readmit(&task.submission(), inputs)
 }
 
 /// Returns whether the results of all waiting parts are in the cache. This function blocks.
@@ -146,7 +146,7 @@ pub(super) fn take_cached_results(funding: &Funding) {
 }
 
 fn cached_result(Funding { context, task }: &Funding, part: u32) -> Option<(PartResult, Lease)> {
-    let submission = &task.submission;
+    let submission = &task.submission();
     if submission.spec.options.no_cache {
         return None;
     }

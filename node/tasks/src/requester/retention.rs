@@ -45,7 +45,7 @@ impl RetainedTasks {
             let retained = blocking(move || {
                 let clock = ExpiryClock::new(tasks.iter().map(Task::submission), expiry_time());
                 let describe =
-                    |task: &Task| (expire(&task.0.task, clock.time_for(task.submission())), task.is_delegated());
+                    |task: &Task| (expire(&task.0.task, clock.time_for(&task.submission())), task.is_delegated());
                 tasks.iter().map(describe).collect()
             });
             let forgotten = sweep(&mut retention, retained.await, is_owner, size, monotonic());
@@ -94,9 +94,9 @@ pub(super) fn keep_inputs_for_retry<'a>(blobs: &Blobs, tasks: impl IntoIterator<
     let mut files = Vec::new();
     let mut directories = Vec::new();
     let tasks: Vec<&StoredTask> = tasks.into_iter().collect();
-    let clock = ExpiryClock::new(tasks.iter().map(|task| &task.submission), expiry_time());
-    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission))) {
-        let (module, inputs, trees) = inputs_of(&task.submission.spec);
+    let clock = ExpiryClock::new(tasks.iter().map(|task| task.submission()), expiry_time());
+    for task in tasks.into_iter().filter(|task| is_recent_failure(&task.record(), clock.time_for(&task.submission()))) {
+        let (module, inputs, trees) = inputs_of(&task.submission().spec);
         files.extend(inputs.into_iter().chain(module));
         directories.extend(trees);
     }
@@ -110,7 +110,7 @@ fn expiry_time() -> TimeMs {
 
 /// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task for a sweep.
 fn expire(task: &StoredTask, at: TimeMs) -> Retained {
-    let retained = Retained::of(&task.submission, task.size, &task.record(), at);
+    let retained = Retained::of(&task.submission(), task.size, &task.record(), at);
     if !retained.is_needed {
         task.outputs().clear();
     }

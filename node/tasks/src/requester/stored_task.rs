@@ -31,7 +31,7 @@ pub(super) const QUIET_MS: u64 = 1_000;
 
 /// The shared state of one task. Every change to the record goes through the journal.
 pub(super) struct StoredTask {
-    pub(super) submission: Submission,
+    submission: Mutex<Arc<Submission>>,
     pub(super) size: Size,
     pub(super) journal: TaskJournal,
     pub(super) secret_file: SecretFile,
@@ -91,7 +91,7 @@ impl StoredTask {
         Self {
             size: Size::of(&submission.spec),
             secret_file: SecretFile::new(dir, submission.spec.id),
-            submission,
+            submission: Mutex::new(Arc::new(submission)),
             journal,
             funding: tokio::sync::Mutex::default(),
             stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
@@ -105,8 +105,13 @@ impl StoredTask {
         }
     }
 
-    pub(super) const fn id(&self) -> Hash {
-        self.submission.spec.id
+    /// Returns the submission with its amendments. It changes only while the task is not queued and has no driver.
+    pub(super) fn submission(&self) -> Arc<Submission> {
+        Arc::clone(&self.submission.lock())
+    }
+
+    pub(super) fn id(&self) -> Hash {
+        self.submission().spec.id
     }
 
     /// Returns the emissions of the extra runs since the last call, in micrograms, for the ledger's carbon report.
@@ -117,7 +122,7 @@ impl StoredTask {
 
     /// Returns who waits for this task, and for how much longer.
     pub(super) fn chain(&self) -> CallChain {
-        let options = &self.submission.spec.options;
+        let options = &self.submission().spec.options;
         let elapsed_ms = self.record().elapsed_ms(now());
         let remaining_ms = options.timeout_ms.map(|timeout_ms| timeout_ms.saturating_sub(elapsed_ms));
         let at_most_once = options.at_most_once || options.is_group();
@@ -126,7 +131,7 @@ impl StoredTask {
             callers: options.callers.clone(),
             at_most_once,
             must_not_queue: options.at_most_once,
-            is_delegated: self.submission.is_delegated(),
+            is_delegated: self.submission().is_delegated(),
         }
     }
 
@@ -136,7 +141,7 @@ impl StoredTask {
 
     /// Returns the host on which a part was placed last, or else the one to which it is pinned.
     pub(super) fn host_of(&self, record: &TaskRecord, part: u32) -> Option<NodeId> {
-        record.host_of(part).or_else(|| self.submission.pins.get(part as usize).map(|pin| pin.host))
+        record.host_of(part).or_else(|| self.submission().pins.get(part as usize).map(|pin| pin.host))
     }
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
@@ -147,8 +152,8 @@ impl StoredTask {
         self.sent.lock()
     }
 
-    pub(super) const fn is_at_most_once(&self) -> bool {
-        self.submission.spec.options.at_most_once
+    pub(super) fn is_at_most_once(&self) -> bool {
+        self.submission().spec.options.at_most_once
     }
 
     /// Fails if the journal may have lost a payment. The ledger cannot replace it: its state shows which slots of an
@@ -183,7 +188,7 @@ impl StoredTask {
 
     pub(super) fn status(&self) -> TaskStatus {
         let version = *self.version.borrow();
-        let mut status = self.record().status(&self.submission, version);
+        let mut status = self.record().status(&self.submission(), version);
         status.state = self.shown(status.state);
         if status.state == TaskState::Queued {
             status.reason = self.backlog_reason().or(status.reason);
@@ -227,7 +232,7 @@ impl StoredTask {
 
     /// Reads the task's secrets, which exist only until it ends.
     pub(super) async fn secrets(&self) -> Result<Secrets, Failure> {
-        if !self.submission.has_secrets() {
+        if !self.submission().has_secrets() {
             return Ok(Secrets::default());
         }
         let file = self.secret_file.clone();
@@ -274,7 +279,7 @@ impl StoredTask {
             {
                 tracing::warn!(task = %self.id().short(), %error, "cannot write a task's journal");
             }
-            if matches!(event, Event::Ended { .. }) && self.submission.has_secrets() {
+            if matches!(event, Event::Ended { .. }) && self.submission().has_secrets() {
                 self.secret_file.remove();
             }
             record.apply(at, event);

@@ -50,7 +50,7 @@ impl Task {
     /// Returns the spending token that submitted the task, or `None` if the node's owner did.
     #[must_use]
     pub fn token(&self) -> Option<TokenId> {
-        self.0.task.submission.token.map(|(token, _)| token)
+        self.0.task.submission().token.map(|(token, _)| token)
     }
 
     /// Returns whether a token, a login or an agent submitted the task, so that it lacks the owner's rights.
@@ -71,8 +71,8 @@ impl Task {
         self.submission().at > time || self.0.task.record().ended().is_some_and(|ended| ended > time)
     }
 
-    pub(crate) fn submission(&self) -> &Submission {
-        &self.0.task.submission
+    pub(crate) fn submission(&self) -> Arc<Submission> {
+        self.0.task.submission()
     }
 
     /// Returns whether an agent may have started a part of an at-most-once task.
@@ -84,13 +84,13 @@ impl Task {
     /// Returns whether the task runs a WASI program.
     #[must_use]
     pub fn is_sandboxed(&self) -> bool {
-        matches!(self.0.task.submission.spec.program, Program::Wasm(_))
+        matches!(self.0.task.submission().spec.program, Program::Wasm(_))
     }
 
     /// Returns whether the task runs a native program.
     #[must_use]
     pub fn is_native(&self) -> bool {
-        matches!(self.0.task.submission.spec.program, Program::Native(_))
+        matches!(self.0.task.submission().spec.program, Program::Native(_))
     }
 
     /// Returns up to `limit` parts, from the index `from`.
@@ -122,7 +122,7 @@ impl Task {
     }
 
     fn row(&self, record: &TaskRecord, part: u32) -> Option<PartRow> {
-        let name = self.0.task.submission.spec.parts.get(part as usize)?.name.clone();
+        let name = self.0.task.submission().spec.parts.get(part as usize)?.name.clone();
         let state = record.parts().get(part as usize)?;
         Some(PartRow {
             part,
@@ -216,7 +216,7 @@ impl Task {
     pub async fn cancel(&self) -> TaskStatus {
         if !self.status().state.has_ended() {
             self.0.task.log(Event::Cancelling);
-            self.0.context.backlog.on_cancelled(self.0.task.submission.sequence);
+            self.0.context.backlog.on_cancelled(self.0.task.submission().sequence);
         }
         self.settled().await
     }
@@ -236,19 +236,19 @@ impl Task {
         if !state.has_ended() {
             return conflict(&format!("the task is still {state}"));
         }
-        if task.submission.spec.options.together {
+        if task.submission().spec.options.together {
             return conflict("a task with --together has only one start time; run the command again instead");
         }
-        check_retry(&self.0.context.services, &task.submission, max_cost_uftns.is_some() || mandate.is_some())?;
+        check_retry(&self.0.context.services, &task.submission(), max_cost_uftns.is_some() || mandate.is_some())?;
         mandate.iter().try_for_each(check_mandate).map_err(|error| TaskError::Invalid(error.to_string()))?;
-        if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission.payer)) {
+        if mandate.as_ref().is_some_and(|it| (it.terms.task, it.terms.payer) != (task.id(), task.submission().payer)) {
             return Err(TaskError::Invalid(format!(
                 "the mandate must be for this task and from account {}",
-                task.submission.payer
+                task.submission().payer
             )));
         }
         if max_cost_uftns.is_some() && mandate.is_none() && task.record().mandate().is_some() {
-            let payer = task.submission.payer;
+            let payer = task.submission().payer;
             return Err(TaskError::Invalid(format!(
                 "account {payer} must approve the new limit; add --key with its key"
             )));
@@ -258,12 +258,12 @@ impl Task {
                 "the task's refund is still waiting for the ledger; try again later".to_owned(),
             ));
         }
-        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission.spec, &[]).await?;
+        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission().spec, &[]).await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
-        let admission = self.0.context.backlog.admit(&task.submission, inputs)?;
+        let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
         let _turn = task.funding.lock().await;
         let status = self.status();
-        let failed = failed || task.submission.agents.is_some();
+        let failed = failed || task.submission().agents.is_some();
         match status.state {
             _ if !status.is_settled => return conflict("the task is already being retried"),
             TaskState::Done if status.parts_failed == 0 => {
@@ -290,14 +290,14 @@ impl Task {
     /// Stores the secrets of a retry.
     async fn renew_secrets(&self, secrets: Secrets) -> Result<(), TaskError> {
         let task = &self.0.task;
-        let needed = task.submission.spec.options.secrets.names();
+        let needed = task.submission().spec.options.secrets.names();
         let given = secrets.names();
         if given != needed {
             return Err(TaskError::Invalid(format!(
                 "the task needs the secrets {needed:?}, but the retry has {given:?}"
             )));
         }
-        task.submission.spec.check_parts(&secrets).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        task.submission().spec.check_parts(&secrets).map_err(|error| TaskError::Invalid(error.to_string()))?;
         let file = task.secret_file.clone();
         let written = blocking(move || file.write(secrets)).await;
         written.map_err(|error| TaskError::Unavailable(format!("cannot store the task's secrets: {error}")))
@@ -308,10 +308,10 @@ impl Task {
         let lies: Vec<_> = self.0.task.record().false_receipts().copied().collect();
         let mut rows = Vec::new();
         for lie in lies {
-            if self.0.task.submission.has_secrets() {
+            if self.0.task.submission().has_secrets() {
                 let outcome = "not proved, because the validators would need the task's secrets".to_owned();
                 rows.push(ProofRow { host: lie.receipt.report.host, part: lie.part, transaction: None, outcome });
-            } else if let Some(job) = self.0.task.submission.job(lie.part) {
+            } else if let Some(job) = self.0.task.submission().job(lie.part) {
                 rows.push(Proof { context: &self.0.context, lie, job }.submit().await);
             }
         }
@@ -322,7 +322,7 @@ impl Task {
     pub(super) async fn enqueue(&self, admission: Admission) {
         let task = self.clone();
         let enqueued = blocking(move || {
-            if TaskKind::of(&task.0.task.submission.spec.options) == TaskKind::Queued && !is_cached(&task.0) {
+            if TaskKind::of(&task.0.task.submission().spec.options) == TaskKind::Queued && !is_cached(&task.0) {
                 task.0.context.backlog.push(task.clone(), admission);
             } else {
                 task.start(admission, None);

@@ -105,7 +105,7 @@ impl Tasks {
         for id in TaskJournal::ids(store)? {
             match StoredTask::read(store, dir, id) {
                 Ok(stored) => {
-                    next_sequence = stored.submission.sequence.saturating_add(1).max(next_sequence);
+                    next_sequence = stored.submission().sequence.saturating_add(1).max(next_sequence);
                     let task = Task::new(&context, stored);
                     tasks.insert(task.0.task.id(), task);
                 }

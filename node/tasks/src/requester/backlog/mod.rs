@@ -102,7 +102,7 @@ impl BacklogHandle {
 
     /// Gives a task the turn back that it had before a restart.
     pub(super) fn resume(&self, task: &Task) -> HeldTurn {
-        let submission = &task.0.task.submission;
+        let submission = &task.0.task.submission();
         self.send(Command::Resumed(task.clone()));
         HeldTurn {
             turn: Turn::Resumed,

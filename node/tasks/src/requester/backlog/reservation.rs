@@ -63,7 +63,7 @@ pub(super) async fn wait_for_grant(
     on: CandidateId,
     id: ReservationId,
 ) -> Result<(), CallError> {
-    let spec = &task.submission.spec;
+    let spec = &task.submission().spec;
     let (program, memory_bytes) = match (&spec.program, on.agent) {
         (Program::Wasm(wasm), _) => {
             (OfferFor::Wasm(wasm.module), wasm.limits.memory_bytes.saturating_add(wasm.limits.output_bytes))
@@ -73,7 +73,7 @@ pub(super) async fn wait_for_grant(
         (Program::Agent(_), None) => return Err(Failure::internal("the candidate for a call names no agent").into()),
     };
     let purpose = spec.options.purpose.unwrap_or_default();
-    let reservation = Reservation { id, token: task.submission.token_name, program, memory_bytes, purpose };
+    let reservation = Reservation { id, token: task.submission().token_name, program, memory_bytes, purpose };
     drop(task);
     loop {
         let pause = sleep(POLL_PAUSE);

@@ -170,11 +170,11 @@ impl Service {
     /// Queues a task. If it is cancelled or has timed out, starts its driver instead, which ends it.
     fn push(&mut self, task: Task, admission: Admission) {
         let stored = &task.0.task;
-        let submission = &stored.submission;
+        let submission = &stored.submission();
         let sequence = submission.sequence;
         let is_cancelling = stored.record().is_cancelling();
         // A journal that was restored from a backup may repeat a number.
-        let is_late = stored.record().check_timeout(&stored.submission, now()).is_err();
+        let is_late = stored.record().check_timeout(&stored.submission(), now()).is_err();
         if is_cancelling || is_late || self.waiting.contains_key(&sequence) {
             return task.start(admission, None);
         }
@@ -192,9 +192,9 @@ impl Service {
     }
 
     fn resume(&mut self, task: &StoredTask) {
-        let class = Class::of(&task.submission);
+        let class = Class::of(&task.submission());
         self.classes.entry(class).or_default().reason.set(waiting_behind(task));
-        self.backlog.resume(task.submission.sequence, class, monotonic());
+        self.backlog.resume(task.submission().sequence, class, monotonic());
     }
 
     /// Ends a waiting task, or queues it again in the same place if a freeze has extended its timeout.
@@ -227,7 +227,7 @@ impl Service {
         let Some(waiting) = self.waiting.get(&sequence) else { return };
         let Funding { context, task } = waiting.task.0.clone();
         self.steps.push(Box::pin(async move {
-            let submission = &task.submission;
+            let submission = &task.submission();
             let survey = Surveyor { context: &context, submission }.survey(is_quick, Breadth::Narrow).await;
             let candidates = survey.targets.iter().map(|target| target.candidate).collect();
             let found = (candidates, &survey.coverage());
@@ -263,7 +263,7 @@ impl Service {
 
     /// Returns the earliest time at which a task may have exceeded its timeout.
     fn deadline(&self, task: &StoredTask, at: TimeMs) -> Option<TimeMs> {
-        let remaining_ms = task.submission.spec.options.timeout_ms?.saturating_sub(task.record().elapsed_ms(now()));
+        let remaining_ms = task.submission().spec.options.timeout_ms?.saturating_sub(task.record().elapsed_ms(now()));
         let margin_ms = if task.record().is_frozen() { FREEZE_CHECK_MS } else { 1 };
         Some(at.plus_ms(remaining_ms).plus_ms(margin_ms))
     }

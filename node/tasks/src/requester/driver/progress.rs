@@ -19,8 +19,8 @@ impl DriverLoop<'_> {
     pub(super) fn disk_obstacle(&self) -> Option<Failure> {
         let context = &self.funding.context;
         let may_wait = !context.services.kind().is_membership_closed()
-            && self.task.submission.spec.is_patient()
-            && !self.task.submission.spec.options.is_group();
+            && self.task.submission().spec.is_patient()
+            && !self.task.submission().spec.options.is_group();
         if !may_wait || context.services.ledger.disk().has_room_for(0) {
             return None;
         }
@@ -32,7 +32,7 @@ impl DriverLoop<'_> {
         let names = |hosts: BTreeSet<NodeId>| {
             hosts.into_iter().map(|host| self.funding.context.name_of(host)).collect::<Vec<_>>().join(", ")
         };
-        let spec = &self.task.submission.spec;
+        let spec = &self.task.submission().spec;
         let program = &spec.program;
         let has_environment = matches!(program, Program::Native(native) if native.environment.is_some());
         let is_frozen = matches!(progress, Progress::Frozen(_));

@@ -79,7 +79,7 @@ impl DriverLoop<'_> {
         let Funding { context, task } = self.funding.clone();
         let is_quick = self.surveys == Surveys::First;
         self.driver.effects.steps.push(Box::pin(async move {
-            let surveyor = Surveyor { context: &context, submission: &task.submission };
+            let surveyor = Surveyor { context: &context, submission: &task.submission() };
             Step::Surveyed(surveyor.survey(is_quick, breadth).await)
         }));
     }
