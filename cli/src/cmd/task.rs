@@ -22,6 +22,7 @@ mod hazards;
 mod input;
 mod job_args;
 mod labels;
+mod limits;
 mod list;
 mod live;
 mod live_group;
@@ -51,6 +52,7 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::Uftns;
 
 use self::delivery::Delivery;
+use self::limits::LimitArgs;
 use self::logs::Logs;
 use self::output_dir::Consent;
 use self::report::Extra;
@@ -101,7 +103,9 @@ pub(crate) enum Task {
     #[command(after_help = "Examples:\n  mesh30k task cancel 5f0c9a1e\n  mesh30k task cancel --state queued")]
     Cancel(cancel::Cancel),
     /// Run the unfinished parts of a failed or cancelled task, and print the whole output.
-    #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e\n  \
+    ///
+    /// A native job may get new limits. Those that you omit stay as they are.
+    #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
                             mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
     /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
@@ -151,6 +155,8 @@ pub(crate) struct Retry {
     /// Also run the parts again whose exit code is not zero.
     #[arg(long)]
     failed: bool,
+    #[command(flatten)]
+    limits: LimitArgs,
     /// New spending limit for the whole task, in FTNS.
     #[arg(long, value_name = "FTNS", help_heading = "Payment")]
     max_cost: Option<Uftns>,
@@ -228,7 +234,9 @@ impl Retry {
     fn run(&self, session: &Session) -> Result<u8> {
         let (client, task) = self.fetch.task.find(session)?;
         let secrets = job_args::read_secrets(task.secret_names.clone())?;
-        let mut request = RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed, secrets };
+        let limits = self.limits.native()?;
+        let mut request =
+            RetryRequest { max_cost_uftns: self.max_cost, mandate: None, failed: self.failed, limits, secrets };
         if let Some(key) = &self.key {
             let default = Uftns(MAX_COST_DEFAULT.0.saturating_add(task.bill.cost_uftns.0));
             request.mandate = payer::mandate(&session.wallet(key)?, task.id, self.max_cost.unwrap_or(default))?;

@@ -35,8 +35,8 @@ pub use mesh30k_tasks_core::group::{GroupStatus, PartStart};
 pub use mesh30k_tasks_core::minimum::Minimum;
 pub use mesh30k_tasks_core::secrets::Secrets;
 pub use mesh30k_tasks_core::spec::{
-    AgentQuery, MAX_COST_DEFAULT, NativeProgram, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions, TaskSpec, Verify,
-    WasmProgram, check_name,
+    AgentQuery, MAX_COST_DEFAULT, NativeProgram, NewLimits, PARTS_MAX, PartSpec, Prefer, Program, TaskOptions,
+    TaskSpec, Verify, WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
@@ -231,6 +231,8 @@ pub struct RetryRequest {
     pub mandate: Option<Mandate>,
     /// Also run the parts again whose exit code is not zero.
     pub failed: bool,
+    /// For a native task: the limits of the parts that run again. Later retries keep them.
+    pub limits: NewLimits,
     /// The task's secrets. The node deleted their values when the task ended.
     pub secrets: Secrets,
 }

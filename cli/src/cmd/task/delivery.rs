@@ -19,6 +19,7 @@ use super::archive::{Archive, is_gone};
 use super::ended_parts::EndedParts;
 use super::failures::{Failures, Tail};
 use super::group;
+use super::limits::HigherLimits;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
 use super::local_time::local_time;
@@ -73,6 +74,7 @@ struct Waiting {
 #[derive(Default)]
 struct Outcome {
     failures: Failures,
+    higher_limits: HigherLimits,
     /// The first exit code that is not zero.
     exit_code: Option<u8>,
     /// The first requested part that has not ended.
@@ -262,8 +264,7 @@ impl Delivery {
             ));
         }
         if has_failures && self.task.group.is_none() && self.task.parts_failed > 0 && self.task.state.has_ended() {
-            messages.push(format!("`mesh30k task retry --failed {id}` runs the failed parts again, with the same files and limits. After a \
-                 change to those, start a new task."));
+            messages.push(self.outcome.higher_limits.advice(&id));
         }
         messages
     }
@@ -465,6 +466,7 @@ impl Delivery {
         self.streams.end_lines_of(row)?;
         if index.exit != Exit::Code(0) {
             self.outcome.exit_code.get_or_insert(index.exit.code());
+            self.outcome.higher_limits.add(&index.exit, self.task.resources);
             self.outcome.failures.add(&self.session, row, &index.exit.to_string(), &tail);
         }
         if !self.streams.is_discarded || index.stdout_bytes == 0 {

@@ -6,22 +6,19 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
-use clap::{Args, value_parser};
+use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind, ResourceRequest};
 
+use super::limits::LimitArgs;
 use super::quantity;
 use super::source::{Kind, Restriction};
 use super::template::{Placeholder, Template};
 use super::tree::{MountArg, Mounts};
 use crate::files::read_text;
 use crate::output::note;
-use crate::when::Span;
-
-/// A smaller `--memory` for a native job is taken for a missing unit: in Slurm, a plain number means MiB.
-const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -45,24 +42,14 @@ pub(super) struct JobArgs {
     /// Let a native job use the network; it then runs only on hosts that allow this.
     #[arg(long, help_heading = "Environment")]
     allow_network: bool,
-    /// Reserve this many cores for each part of a native job [default: 1]
-    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), help_heading = "Resources")]
-    cpus: Option<u32>,
-    /// Limit the memory of each part [default: the host's memory per core times --cpus, or 1GiB for WebAssembly]
-    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
-    memory: Option<u64>,
+    #[command(flatten)]
+    limits: LimitArgs,
     /// Reserve this many GPUs for each part of a native job [default: 0]
     #[arg(long, value_name = "N", help_heading = "Resources")]
     gpus: Option<u32>,
-    /// Stop each part of a native job after it has run for this time, such as 90s or 2h [default: no limit]
-    #[arg(long, value_name = "DURATION", help_heading = "Resources")]
-    time: Option<Span>,
     /// Limit the instructions of each part of a WebAssembly program [default: 3T, about ten minutes]
     #[arg(long, value_name = "N", value_parser = quantity::parse_count, help_heading = "Resources")]
     fuel: Option<u64>,
-    /// Limit the stdout, stderr and files of each part, in total [default: the host's limit, or 256MiB for WebAssembly]
-    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
-    max_output: Option<u64>,
     /// Allow cached results for a native job, and a second copy of a slow part.
     #[arg(long, help_heading = "Placement")]
     pub(super) idempotent: bool,
@@ -74,14 +61,14 @@ impl JobArgs {
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
             ("--env", !self.env.is_empty(), Kind::JOBS),
-            ("--memory", self.memory.is_some(), Kind::JOBS),
-            ("--max-output", self.max_output.is_some(), Kind::JOBS),
+            ("--memory", self.limits.memory.is_some(), Kind::JOBS),
+            ("--max-output", self.limits.max_output.is_some(), Kind::JOBS),
             ("--fuel", self.fuel.is_some(), &[Kind::Wasm]),
             ("--environment", self.environment.is_some(), &[Kind::Native]),
             ("--allow-network", self.allow_network, &[Kind::Native]),
-            ("--cpus", self.cpus.is_some(), &[Kind::Native]),
+            ("--cpus", self.limits.cpus.is_some(), &[Kind::Native]),
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
-            ("--time", self.time.is_some(), &[Kind::Native]),
+            ("--time", self.limits.time.is_some(), &[Kind::Native]),
             ("--idempotent", self.idempotent, &[Kind::Native]),
         ]
     }
@@ -131,23 +118,14 @@ impl JobArgs {
         let default = Limits::default();
         Limits {
             fuel: self.fuel.unwrap_or(default.fuel),
-            memory_bytes: self.memory.unwrap_or(default.memory_bytes),
-            output_bytes: self.max_output.unwrap_or(default.output_bytes),
+            memory_bytes: self.limits.memory.unwrap_or(default.memory_bytes),
+            output_bytes: self.limits.max_output.unwrap_or(default.output_bytes),
         }
     }
 
     fn resources(&self) -> Result<ResourceRequest> {
-        if let Some(bytes) = self.memory.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
-            bail!("--memory is {bytes} bytes, but a native job needs at least 1MiB; add a unit, as in 512MiB or 8GiB");
-        }
-        let default = ResourceRequest::default();
-        Ok(ResourceRequest {
-            cpus: self.cpus.unwrap_or(default.cpus),
-            memory_bytes: self.memory,
-            gpus: self.gpus.unwrap_or(default.gpus),
-            time_ms: self.time.map(|span| span.ms),
-            output_bytes: self.max_output,
-        })
+        let default = ResourceRequest { gpus: self.gpus.unwrap_or(0), ..ResourceRequest::default() };
+        Ok(self.limits.native()?.applied_to(default))
     }
 }
 

@@ -17,6 +17,7 @@ use serde_json::{Value, json};
 use super::archive::{Archive, is_gone};
 use super::ended_parts::EndedParts;
 use super::group;
+use super::limits::HigherLimits;
 use crate::member_names::{node_name, with_names};
 use crate::output::{from_now, or_dash};
 use crate::render::{Output, emit};
@@ -471,10 +472,17 @@ fn show_parts(out: &mut Output, session: &Session, task: &TaskStatus, mut parts:
     if hidden > 0 {
         out.line(format!(" ... and {} more; --json lists all parts", grouped(hidden as u64)));
     }
+    let mut higher_limits = HigherLimits::default();
     for row in parts.iter().filter(|row| row.has_failed()) {
+        if let Some(result) = &row.result {
+            higher_limits.add(&result.exit, task.resources);
+        }
         let exit = row.result.as_ref().map(|result| result.exit.to_string());
         let cause = exit.or_else(|| row.failure.as_ref().map(|failure| format!("has no result: {failure}")));
         out.lines(cause.map(|cause| format!("{} {}", part_label(row), with_names(session, &cause))));
+    }
+    if task.group.is_none() && task.parts_failed > 0 && task.state.has_ended() {
+        out.hint(higher_limits.advice(&task.id.short()));
     }
 }
 

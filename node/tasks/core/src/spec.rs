@@ -1,5 +1,6 @@
 //! The description of a task, as a client submits it.
 
+mod limits;
 mod options;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use mesh30k_types::native::{Environment, NativeJob, Requirements, ResourceReques
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::limits::NewLimits;
 pub use self::options::{check_mandate, check_name};
 use crate::attached::INPUT_BYTES_MAX;
 use crate::group::GROUP_PARTS_MAX;

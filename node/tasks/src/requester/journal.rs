@@ -1,6 +1,7 @@
 //! A task's journal: its submission, and then its events.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_store::{Batch, Epoch, Log, LogReader, Store, StoreError, Table};
@@ -87,13 +88,13 @@ impl TaskJournal {
         Ok(ids.into_iter().filter_map(|id| id.try_into().ok()).map(Hash).collect())
     }
 
-    /// Reads a journal, and folds its events into the state that `start` returns.
+    /// Reads a journal, and folds its events into its submission and into the state that `start` returns.
     pub(super) fn replay<S>(
         store: &Store,
         id: Hash,
         start: impl FnOnce(&Submission) -> S,
         apply: impl Fn(&mut S, Entry),
-    ) -> Result<(Self, Submission, S), StoreError> {
+    ) -> Result<(Self, Arc<Submission>, S), StoreError> {
         let mut reader = read(store, id);
         let Record::Submission { epoch, parts, mut submission } = reader.required_record()? else {
             return Err(reader.misplaced());
@@ -103,11 +104,13 @@ impl TaskJournal {
             submission.spec.parts.extend(further);
         }
         let mut state = start(&submission);
+        let mut submission = Arc::new(*submission);
         while let Some(record) = reader.next_record()? {
             let Record::Event(entry) = record else { return Err(reader.misplaced()) };
+            submission.amend(&entry.1);
             apply(&mut state, *entry);
         }
-        Ok((Self::new(reader.end().clone(), epoch), *submission, state))
+        Ok((Self::new(reader.end().clone(), epoch), submission, state))
     }
 
     /// Reads only the submission without its parts, which may be intact in a damaged journal.
@@ -232,7 +235,7 @@ pub(super) mod tests {
         (dir, store)
     }
 
-    fn load(store: &Store) -> Result<(TaskJournal, Submission, Vec<Entry>), StoreError> {
+    fn load(store: &Store) -> Result<(TaskJournal, Arc<Submission>, Vec<Entry>), StoreError> {
         TaskJournal::replay(store, Hash::ZERO, |_| Vec::new(), Vec::push)
     }
 
@@ -251,7 +254,7 @@ pub(super) mod tests {
     fn large_task_keeps_the_order_of_its_parts_and_needs_all_of_them() {
         let submission = with_parts(2 * PARTS_PER_RECORD + 1);
         let (_dir, store, _) = stored(&submission);
-        assert_eq!(load(&store).unwrap().1, submission);
+        assert_eq!(*load(&store).unwrap().1, submission);
         harm(&store, 3, |_| None);
         assert!(matches!(load(&store), Err(StoreError::MissingRecord { number: 3 })));
     }

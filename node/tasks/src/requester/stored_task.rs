@@ -66,7 +66,7 @@ impl StoredTask {
         let created = written.and_then(|()| create_journal(store, tokens, &mut submission));
         let journal = created.inspect_err(|_| secret_file.remove())?;
         let record = TaskRecord::new(&submission);
-        Ok(Self::new(dir, journal, submission, record, BTreeSet::new()))
+        Ok(Self::new(dir, journal, Arc::new(submission), record, BTreeSet::new()))
     }
 
     pub(super) fn read(store: &Store, dir: &Path, id: Hash) -> Result<Self, StoreError> {
@@ -87,11 +87,17 @@ impl StoredTask {
         Ok(Self::new(dir, journal, submission, record, sent))
     }
 
-    fn new(dir: &Path, journal: TaskJournal, submission: Submission, record: TaskRecord, sent: BTreeSet<u32>) -> Self {
+    fn new(
+        dir: &Path,
+        journal: TaskJournal,
+        submission: Arc<Submission>,
+        record: TaskRecord,
+        sent: BTreeSet<u32>,
+    ) -> Self {
         Self {
             size: Size::of(&submission.spec),
             secret_file: SecretFile::new(dir, submission.spec.id),
-            submission: Mutex::new(Arc::new(submission)),
+            submission: Mutex::new(submission),
             journal,
             funding: tokio::sync::Mutex::default(),
             stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
@@ -282,6 +288,7 @@ impl StoredTask {
             if matches!(event, Event::Ended { .. }) && self.submission().has_secrets() {
                 self.secret_file.remove();
             }
+            self.submission.lock().amend(&event);
             record.apply(at, event);
         });
     }

@@ -12,10 +12,11 @@ use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
 use mesh30k_tasks_core::record::{Event, PartState, Submission, TaskRecord};
 use mesh30k_tasks_core::secrets::Secrets;
-use mesh30k_tasks_core::spec::{Program, check_mandate};
+use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use mesh30k_tokens::TokenId;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
 use super::backlog::{Admission, HeldTurn};
@@ -228,7 +229,7 @@ impl Task {
     /// Fails if there is nothing to run again, or if an input is no longer stored.
     pub(super) async fn retry(
         &self,
-        RetryRequest { max_cost_uftns, mandate, failed, secrets }: RetryRequest,
+        RetryRequest { max_cost_uftns, mandate, failed, limits, secrets }: RetryRequest,
     ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
         let conflict = |reason: &str| Err(TaskError::Conflict(reason.to_owned()));
@@ -263,6 +264,7 @@ impl Task {
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
         let _turn = task.funding.lock().await;
         let status = self.status();
+        let resources = changed_resources(&task.submission().spec.program, limits)?;
         let failed = failed || task.submission().agents.is_some();
         match status.state {
             _ if !status.is_settled => return conflict("the task is already being retried"),
@@ -275,6 +277,9 @@ impl Task {
                 );
             }
             _ => self.renew_secrets(secrets).await?,
+        }
+        if let Some(resources) = resources {
+            task.log(Event::LimitsChanged(resources));
         }
         task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed });
         task.set_queue_state(QueueState::Starting);
@@ -342,6 +347,22 @@ impl Task {
     pub(super) fn new(context: &Arc<Context>, task: StoredTask) -> Self {
         Self(Funding { context: Arc::clone(context), task: Arc::new(task) })
     }
+}
+
+/// Returns what the parts of a retry ask for, if that changes.
+fn changed_resources(program: &Program, limits: NewLimits) -> Result<Option<ResourceRequest>, TaskError> {
+    if limits == NewLimits::default() {
+        return Ok(None);
+    }
+    // The limits of a WASI job belong to its hash, which the task's receipts and cached results name.
+    let Program::Native(program) = program else {
+        return Err(TaskError::Invalid(
+            "only a native job can be retried with other limits; start a new task with `mesh30k run`".to_owned(),
+        ));
+    };
+    let requirements = Requirements { resources: limits.applied_to(program.resources), ..program.requirements() };
+    requirements.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
+    Ok(Some(requirements.resources))
 }
 
 fn inline_archives(rows: Vec<PartRow>, read: impl Fn(&BlobRef) -> Option<Vec<u8>>) -> Vec<PartRow> {

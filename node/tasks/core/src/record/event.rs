@@ -1,5 +1,7 @@
 //! The entries of a task's journal.
 
+use std::sync::Arc;
+
 use mesh30k_ledger::features::carbon::Footprint;
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::features::pricing::Price;
@@ -8,6 +10,7 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
+use mesh30k_types::native::ResourceRequest;
 use mesh30k_types::time::MeshTimeUs;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +51,15 @@ pub struct Submission {
 }
 
 impl Submission {
+    /// Applies an event that changes what the task's parts run with, and ignores all others.
+    pub fn amend(self: &mut Arc<Self>, event: &Event) {
+        if let Event::LimitsChanged(resources) = event
+            && let Program::Native(program) = &mut Arc::make_mut(self).spec.program
+        {
+            program.resources = *resources;
+        }
+    }
+
     /// Returns the person whose task this is.
     #[must_use]
     pub const fn person(&self) -> Person {
@@ -292,6 +304,8 @@ pub enum Event {
     Settled,
     /// Clients have read all outputs, so the blob store may evict them.
     Read,
+    /// The parts of a native task ask for these resources from now on. It precedes a retry.
+    LimitsChanged(ResourceRequest),
     Retried {
         max_cost: Option<Uftns>,
         mandate: Option<Mandate>,

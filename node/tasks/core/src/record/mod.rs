@@ -193,6 +193,7 @@ impl TaskRecord {
                 self.reason = None;
             }
             Event::Read => self.is_read = true,
+            Event::LimitsChanged(_) => self.note(at, None, Stage::Queued, "the limits were changed".to_owned()),
             Event::Retried { max_cost, mandate, failed } => self.on_retried(at, max_cost, mandate, failed),
         }
     }
