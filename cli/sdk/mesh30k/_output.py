@@ -14,6 +14,8 @@ STDERR_TAIL_BYTES = 4096
 # The size in bytes of the fields of each variant of `Exit`. None stands for a string.
 EXIT_FIELD_BYTES = (1, None, 0, 0, 1, 8, 0, 4, None, 0)
 STOPPED_VARIANT = 9
+# The variants of `Omission`.
+OMISSIONS = ("deleted", "outside out/", "temporary", "link", "special", "invalid name", "sparse", "too many", "too large")
 # Control characters and bidirectional overrides, except for white space and the start of a colour sequence.
 UNPRINTABLE = re.compile(r"(?![\t\n\r]|\x1b\[[0-9:;]*m)[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
@@ -81,6 +83,10 @@ class Output:
         self.stderr = next_section()
         self.files = {check_path(read_text(index)): next_section() for _ in range(read_integer(index, 4))}
         self.executables = {read_text(index) for _ in range(read_integer(index, 4))}
+        self.links = {read_text(index): read_text(index) for _ in range(read_integer(index, 4))}
+        self.directories = {check_path(read_text(index)) for _ in range(read_integer(index, 4))}
+        #: The first few paths that the job changed but did not return, by their reason in `OMISSIONS`.
+        self.omitted = dict(read_omission(index) for _ in range(read_integer(index, 4)))
         if archive.tell() != archive.seek(0, io.SEEK_END):
             raise JobFailed(f"the output of {origin} does not match its index")
 
@@ -128,6 +134,15 @@ def read_exit_variant(index: IO[bytes]) -> int:
     size = EXIT_FIELD_BYTES[variant]
     read_exactly(index, read_integer(index, 4) if size is None else size)
     return variant
+
+
+def read_omission(index: IO[bytes]) -> tuple[str, list[str]]:
+    variant = read_integer(index, 1)
+    if variant >= len(OMISSIONS):
+        raise JobFailed(f"the output omits files for the unknown reason {variant}; update the Python SDK")
+    paths = [read_text(index) for _ in range(read_integer(index, 4))]
+    others = read_integer(index, 4)
+    return OMISSIONS[variant], [*paths, f"{others} more"] if others else paths
 
 
 def read_exactly(stream: IO[bytes], size: int) -> bytes:

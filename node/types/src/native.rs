@@ -16,10 +16,12 @@ use crate::job::{JobError, Mount, check_invocation};
 
 /// Maximum size of an environment file, and of the lock file that it resolves to, in bytes.
 pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
+/// The directory for output files in a job's working directory, unless the job runs a project.
+pub const OUT_DIR: &str = "out";
 /// Maximum length of a platform's name, in bytes.
 const PLATFORM_BYTES_MAX: usize = 32;
 
-/// One run of a native program in a fresh working directory. The files that it leaves in `out/` are its output.
+/// One run of a native program in a fresh working directory.
 #[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct NativeJob {
     /// The command line. A command without a slash is looked up in the environment, and then on the host.
@@ -28,10 +30,26 @@ pub struct NativeJob {
     pub stdin: BlobRef,
     /// The input files. The path `/` is the working directory, so the program finds the mount `/data` at `data`.
     pub mounts: Vec<Mount>,
+    pub outputs: Outputs,
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     /// Whether the program may use the network. The host's owner must allow it too.
     pub needs_network: bool,
+}
+
+/// Which files a job returns. Its archive names the other files that it has created, changed or deleted.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum Outputs {
+    /// The regular files in `out/`, which starts empty. Their paths are relative to it.
+    #[default]
+    OutDir,
+    /// Everything that the job creates or changes, by its path in the working directory. `out/` starts empty.
+    Changes,
+    /// Like `changes`, but `out` is an ordinary name.
+    Project,
 }
 
 /// What each part of a native task reserves on its host.
@@ -107,6 +125,7 @@ impl fmt::Debug for NativeJob {
             .field("env", &self.env.keys())
             .field("stdin", &self.stdin)
             .field("mounts", &self.mounts)
+            .field("outputs", &self.outputs)
             .field("environment", &self.environment)
             .field("resources", &self.resources)
             .field("needs_network", &self.needs_network)

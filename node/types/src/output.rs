@@ -8,10 +8,11 @@ use std::io::{self, Read};
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::{decode, encode};
+use mesh30k_ledger::types::visible;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::blob::{check_path, new_parents};
+use crate::blob::{PATH_BYTES_MAX, check_path, new_parents};
 
 /// Maximum size of an encoded [`OutputIndex`], in bytes. Each directory that its paths imply counts like a file.
 pub const INDEX_BYTES_MAX: usize = 16 << 20;
@@ -19,6 +20,10 @@ pub const INDEX_BYTES_MAX: usize = 16 << 20;
 pub const INDEX_ENTRY_BYTES: usize = 12;
 /// Maximum length of the text in an [`Exit`], in bytes. It is stored and shown on terminals, so it has no control characters.
 pub const EXIT_TEXT_BYTES_MAX: usize = 2_048;
+/// Maximum number of paths that a [`PathSample`] names.
+const SAMPLE_PATHS_MAX: usize = 10;
+/// Maximum length of a path in a [`PathSample`], in characters.
+const SAMPLE_PATH_CHARS_MAX: usize = 200;
 
 /// How a program ended. For a sandboxed job, this is the same on every host.
 #[derive(
@@ -99,13 +104,106 @@ pub struct OutputIndex {
     pub exit: Exit,
     pub stdout_bytes: u64,
     pub stderr_bytes: u64,
-    /// The size in bytes of each file in `/out`, by relative path. The contents follow in this order.
+    /// The size in bytes of each returned file, by relative path. The contents follow in this order.
     pub files: BTreeMap<String, u64>,
     /// The paths in `files` that have the executable bit.
     pub executables: BTreeSet<String>,
+    /// The target of each symbolic link. It may lead anywhere.
+    pub links: BTreeMap<String, String>,
+    /// The new directories that are empty.
+    pub directories: BTreeSet<String>,
+    /// The changes that the archive only names.
+    pub omitted: BTreeMap<Omission, PathSample>,
+}
+
+/// Why an archive does not contain something that the program has created or changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, BorshSerialize, BorshDeserialize, thiserror::Error)]
+pub enum Omission {
+    #[error("deleted by the job, but only on its host")]
+    Deleted,
+    #[error("not returned, because only out/ is")]
+    OutsideOutDir,
+    #[error("left in the job's $HOME or $TMPDIR, and not returned")]
+    Temporary,
+    #[error("symbolic links are not returned")]
+    Link,
+    #[error("devices, FIFOs and sockets are not returned")]
+    Special,
+    #[error("not returned, because the name is too long, has a backslash or is not UTF-8")]
+    InvalidName,
+    #[error("not returned, because sparse files have over 1 GiB of holes; compress them")]
+    Sparse,
+    #[error("not returned, because the names of all files have over 16 MiB; pack them with tar")]
+    TooMany,
+    #[error("not returned, because the output has reached its limit; raise --max-output")]
+    TooLarge,
+}
+
+/// The first few of any number of untrusted paths. It is displayed as one printable line.
+#[derive(Clone, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct PathSample {
+    first: BTreeSet<String>,
+    others: u32,
+}
+
+impl PathSample {
+    /// Adds a path. Those that come first in alphabetical order are kept, and the others are counted.
+    pub fn add(&mut self, path: &str) {
+        self.first.insert(path.chars().take(SAMPLE_PATH_CHARS_MAX).collect());
+        if self.first.len() > SAMPLE_PATHS_MAX {
+            self.first.pop_last();
+            self.others = self.others.saturating_add(1);
+        }
+    }
+
+    /// Adds all paths of another sample.
+    pub fn merge(&mut self, other: &Self) {
+        for path in &other.first {
+            self.add(path);
+        }
+        self.others = self.others.saturating_add(other.others);
+    }
+
+    /// Returns the number of paths, including those that are only counted.
+    #[must_use]
+    pub fn count(&self) -> usize {
+        self.first.len().saturating_add(self.others as usize)
+    }
+
+    fn is_bounded(&self) -> bool {
+        self.first.len() <= SAMPLE_PATHS_MAX && self.first.iter().all(|path| path.len() <= PATH_BYTES_MAX)
+    }
+}
+
+impl std::fmt::Display for PathSample {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let paths: Vec<_> = self.first.iter().map(|path| visible(path)).collect();
+        formatter.write_str(&paths.join(", "))?;
+        if self.others > 0 { write!(formatter, " and {} more", self.others) } else { Ok(()) }
+    }
 }
 
 impl OutputIndex {
+    /// Returns the index of a program that wrote no files.
+    #[must_use]
+    pub const fn new(exit: Exit, stdout_bytes: u64, stderr_bytes: u64) -> Self {
+        Self {
+            exit,
+            stdout_bytes,
+            stderr_bytes,
+            files: BTreeMap::new(),
+            executables: BTreeSet::new(),
+            links: BTreeMap::new(),
+            directories: BTreeSet::new(),
+            omitted: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the paths of the files, the links and the empty directories.
+    pub fn paths(&self) -> impl Iterator<Item = &String> {
+        self.files.keys().chain(self.links.keys()).chain(&self.directories)
+    }
+
     /// Returns the start of an archive: the length and the index.
     #[must_use]
     pub fn to_bytes(&self) -> Vec<u8> {
@@ -124,8 +222,12 @@ impl OutputIndex {
         let mut bytes = Vec::new();
         reader.take(u64::from(length).min(INDEX_BYTES_MAX as u64)).read_to_end(&mut bytes)?;
         let index: Self = decode(&bytes, INDEX_BYTES_MAX).map_err(|error| invalid(&error))?;
-        for path in index.files.keys() {
+        for path in index.paths() {
             check_path(path).map_err(|error| invalid(&error))?;
+        }
+        let has_long_target = index.links.values().any(|target| target.len() > PATH_BYTES_MAX);
+        if has_long_target || !index.omitted.values().all(PathSample::is_bounded) {
+            return Err(invalid(&"the target of a link or a list of omitted files is too long"));
         }
         let path_bytes = index.path_bytes();
         if path_bytes > INDEX_BYTES_MAX {
@@ -146,7 +248,7 @@ impl OutputIndex {
     fn path_bytes(&self) -> usize {
         let mut previous = "";
         let mut bytes = 0_usize;
-        for path in self.files.keys() {
+        for path in self.paths().collect::<BTreeSet<_>>() {
             for name in new_parents(previous, path).chain([path.as_str()]) {
                 bytes = bytes.saturating_add(INDEX_ENTRY_BYTES).saturating_add(name.len());
             }
@@ -159,9 +261,7 @@ impl OutputIndex {
 /// Returns the archive of a program that wrote no files.
 #[must_use]
 pub fn archive(exit: Exit, stdout: &[u8], stderr: &[u8]) -> Vec<u8> {
-    let stdout_bytes = stdout.len() as u64;
-    let stderr_bytes = stderr.len() as u64;
-    let index = OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() };
+    let index = OutputIndex::new(exit, stdout.len() as u64, stderr.len() as u64);
     [&index.to_bytes(), stdout, stderr].concat()
 }
 
@@ -180,8 +280,7 @@ mod tests {
     #[test]
     fn index_counts_each_implied_directory_once() {
         let read = |files: BTreeMap<String, u64>| {
-            let executables = BTreeSet::new();
-            let index = OutputIndex { exit: Exit::Code(0), stdout_bytes: 0, stderr_bytes: 0, files, executables };
+            let index = OutputIndex { files, ..OutputIndex::new(Exit::Code(0), 0, 0) };
             OutputIndex::read(&mut index.to_bytes().as_slice()).map(drop).map_err(|error| error.kind())
         };
         let deep = "a/".repeat(500);
@@ -193,15 +292,23 @@ mod tests {
     #[test]
     fn index_rejects_escaping_paths() {
         for path in ["../x", "/etc/passwd", "a/../../x"] {
-            let files = BTreeMap::from([(path.to_owned(), 0)]);
-            let index = OutputIndex {
-                exit: Exit::Code(0),
-                stdout_bytes: 0,
-                stderr_bytes: 0,
-                files,
-                executables: BTreeSet::new(),
-            };
-            assert!(OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(), "{path}");
+            let empty = OutputIndex::new(Exit::Code(0), 0, 0);
+            for index in [
+                OutputIndex { files: [(path.to_owned(), 0)].into(), ..empty.clone() },
+                OutputIndex { links: [(path.to_owned(), "a".to_owned())].into(), ..empty.clone() },
+                OutputIndex { directories: [path.to_owned()].into(), ..empty },
+            ] {
+                assert!(OutputIndex::read(&mut index.to_bytes().as_slice()).is_err(), "{path}");
+            }
         }
+    }
+
+    #[test]
+    fn sample_is_one_short_printable_line() {
+        let mut sample = PathSample::default();
+        for path in "k j i h g f e d c b a \n".split(' ') {
+            sample.add(path);
+        }
+        assert_eq!(sample.to_string(), r"\u000a, a, b, c, d, e, f, g, h, i and 2 more");
     }
 }

@@ -17,7 +17,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_sandbox::{check_module_header, programs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{JobError, MODULE_BYTES_MAX, Mount};
-use mesh30k_types::native::ResourceRequest;
+use mesh30k_types::native::{Outputs, ResourceRequest};
 use sha2::{Digest as _, Sha256};
 
 use crate::exit::UsageError;
@@ -170,6 +170,7 @@ fn native_task(command: &str) -> TaskSpec {
         args: vec![command.to_owned()],
         env: BTreeMap::new(),
         mounts: Vec::new(),
+        outputs: Outputs::OutDir,
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_tasks_core::spec::NativeProgram;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::native::{Environment, EnvironmentKind, ResourceRequest};
+use mesh30k_types::native::{Environment, EnvironmentKind, Outputs, ResourceRequest};
 
 use super::Arguments as _;
 use crate::services::{Services, blocking};
@@ -25,6 +25,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         args: arguments.word("command").map(str::to_owned).into_iter().collect(),
         env,
         mounts: Vec::new(),
+        outputs: Outputs::OutDir,
         environment: None,
         resources,
         // A run repeats an interrupted call without asking, which is safe only without the network.

@@ -17,7 +17,7 @@ use mesh30k_tasks_core::spec::{AgentQuery, PartSpec, Prefer, Program, TaskOption
 use mesh30k_types::blob::TreeEntry;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{Limits, Mount};
-use mesh30k_types::output::{Exit, OutputIndex};
+use mesh30k_types::output::{Exit, Omission, OutputIndex};
 use serde_json::json;
 
 use super::{Arguments as _, Kind, Output, StorageBudget, digest, is_at_most_once, native};
@@ -97,6 +97,7 @@ pub(crate) fn output(
         return Err(failure(call, &index.exit, &redacted_end(&stderr)));
     }
     output.value = if call.action.tool.is_none() && call.arguments.word("output") == Some("files") {
+        check_complete(&index)?;
         reader.seek_relative((index.stdout_bytes + index.stderr_bytes) as i64).map_err(unreadable)?;
         let files = index.files.into_iter().map(|(path, size)| {
             let content = output.file(services, &mut reader, size)?;
@@ -109,6 +110,21 @@ pub(crate) fn output(
         output.text_or_file(services, reader, index.stdout_bytes)?
     };
     Ok(output)
+}
+
+/// Fails if the files lack something from `out/`, or if the program wrote all of them elsewhere. A step cannot warn.
+fn check_complete(index: &OutputIndex) -> Result<(), Failure> {
+    for (omission, paths) in &index.omitted {
+        let is_harmless = match omission {
+            Omission::Deleted | Omission::Temporary => true,
+            Omission::OutsideOutDir => !index.files.is_empty(),
+            _ => false,
+        };
+        if !is_harmless {
+            return Err(Failure::invalid(format!("the program's files are incomplete: {paths}: {omission}")));
+        }
+    }
+    Ok(())
 }
 
 /// Limits the files that become arguments or JSON, because those are held in memory. All others are only referred to.

@@ -96,16 +96,20 @@ fn failed(status: &TaskStatus, failure_code: FailureCode, reason: &str) -> CallS
     CallState::Failed { failure_code, reason: format!("task {} failed: {reason}", status.id.short()) }
 }
 
-/// Reads an archive that has passed [`check_readable`].
+/// Reads an archive that has passed [`check_readable`]. The files that it omits are named at the end of stderr.
 fn read_archive(mut archive: impl Read) -> io::Result<Archive> {
     let index = OutputIndex::read(&mut archive)?;
     let mut next = |length: u64| {
         let mut bytes = Vec::new();
         archive.by_ref().take(length).read_to_end(&mut bytes).map(|_| bytes)
     };
-    let contents = [next(index.stdout_bytes)?, next(index.stderr_bytes)?];
+    let stdout = next(index.stdout_bytes)?;
+    let mut stderr = next(index.stderr_bytes)?;
+    for (omission, paths) in &index.omitted {
+        stderr.extend(format!("mesh30k: {paths}: {omission}\n").bytes());
+    }
     let files = index.files.into_iter().map(|(path, length)| Ok((path, Content::new(next(length)?))));
-    Ok((index.exit, contents, files.collect::<io::Result<_>>()?))
+    Ok((index.exit, [stdout, stderr], files.collect::<io::Result<_>>()?))
 }
 
 /// Describes an abnormal exit. A call cannot raise its limits, so the usual advice does not apply.
@@ -134,8 +138,7 @@ mod tests {
     #[test]
     fn archive_is_split_into_stdout_stderr_and_files() {
         let files = BTreeMap::from([("a".to_owned(), 1), ("b/c".to_owned(), 2)]);
-        let index =
-            OutputIndex { exit: Exit::Code(3), stdout_bytes: 3, stderr_bytes: 5, files, executables: [].into() };
+        let index = OutputIndex { files, ..OutputIndex::new(Exit::Code(3), 3, 5) };
         let read = read_archive([index.to_bytes().as_slice(), b"outerror\xffok"].concat().as_slice()).unwrap();
         let files = [("a", Content::Base64("/w==".into())), ("b/c", Content::Text("ok".into()))];
         let files = files.map(|(path, content)| (path.to_owned(), content)).into();

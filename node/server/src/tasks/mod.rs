@@ -116,8 +116,8 @@ async fn submit(
 fn check_login_task(spec: &TaskSpec) -> Result<(), ApiError> {
     let action = if matches!(spec.program, Program::Native(_)) {
         "run native programs"
-    } else if spec.options.output_dir.is_some() {
-        "set `output_dir`"
+    } else if spec.options.output_dir.is_some() || spec.options.work_dir.is_some() {
+        "set `output_dir` or `work_dir`"
     } else if !spec.options.secrets.is_empty() {
         "set `secrets`"
     } else {

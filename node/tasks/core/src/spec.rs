@@ -12,7 +12,7 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, Sp
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
-use mesh30k_types::native::{Environment, NativeJob, Requirements, ResourceRequest};
+use mesh30k_types::native::{Environment, NativeJob, Outputs, Requirements, ResourceRequest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -85,6 +85,8 @@ pub struct NativeProgram {
     pub env: BTreeMap<String, String>,
     #[serde(default)]
     pub mounts: Vec<Mount>,
+    #[serde(default)]
+    pub outputs: Outputs,
     /// The packages that the command needs. Without it, the command is one of the host's programs.
     #[serde(default)]
     pub environment: Option<Environment>,
@@ -167,6 +169,9 @@ pub struct TaskOptions {
     pub purpose: Option<Purpose>,
     /// The directory in which the client stores the output files. The node only records it.
     pub output_dir: Option<String>,
+    /// The client's working directory, below which it stores all other files. The node only records it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub work_dir: Option<String>,
     /// The agents that wait for this task, outermost first. The task never calls one of them. The node sets this when an
     /// agent makes a call for a job.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -339,7 +344,8 @@ impl TaskSpec {
             return Err(SpecError::Parts(self.parts.len()));
         }
         let names = self.parts.iter().map(|part| &part.name);
-        if names.chain([&self.label]).chain(&self.options.output_dir).any(|text| text.len() > TEXT_BYTES_MAX) {
+        let dirs = self.options.output_dir.iter().chain(&self.options.work_dir);
+        if names.chain([&self.label]).chain(dirs).any(|text| text.len() > TEXT_BYTES_MAX) {
             return Err(SpecError::Text);
         }
         self.options.check_lengths()?;
@@ -407,6 +413,12 @@ impl Program {
         if let Self::Native(program) = self { Some(program.resources) } else { None }
     }
 
+    /// Returns which files each part returns.
+    #[must_use]
+    pub const fn outputs(&self) -> Outputs {
+        if let Self::Native(program) = self { program.outputs } else { Outputs::OutDir }
+    }
+
     /// Returns the mounts that all parts share.
     #[must_use]
     pub fn mounts(&self) -> &[Mount] {
@@ -444,6 +456,7 @@ impl NativeProgram {
             env: self.env.clone(),
             stdin: part.stdin,
             mounts: [self.mounts.as_slice(), &part.mounts].concat(),
+            outputs: self.outputs,
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,

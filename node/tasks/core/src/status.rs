@@ -8,7 +8,7 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, TimeMs, TxId, Uftn
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
-use mesh30k_types::native::ResourceRequest;
+use mesh30k_types::native::{Outputs, ResourceRequest};
 use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,11 @@ pub struct TaskStatus {
     pub liars: Vec<NodeId>,
     /// The directory in which the client stores the output files.
     pub output_dir: Option<String>,
+    /// The client's working directory, below which it stores all other files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub work_dir: Option<String>,
+    #[serde(default)]
+    pub outputs: Outputs,
     /// The names of the task's secrets. A retry must supply their values again.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub secret_names: Vec<String>,
@@ -265,6 +270,8 @@ impl TaskStatus {
             bill: Bill::default(),
             liars: Vec::new(),
             output_dir: None,
+            work_dir: None,
+            outputs: Outputs::OutDir,
             secret_names: Vec::new(),
             is_settled: false,
             version: 0,

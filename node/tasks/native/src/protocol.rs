@@ -14,6 +14,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
+use mesh30k_types::native::Outputs;
 use mesh30k_types::output::Exit;
 
 use crate::enforcement::Confinement;
@@ -130,6 +131,7 @@ pub(crate) struct Launch {
     pub(crate) env: BTreeMap<String, String>,
     pub(crate) stdin: Option<HostPath>,
     pub(crate) mounts: Vec<Mount>,
+    pub(crate) outputs: Outputs,
     /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave it behind.
     pub(crate) output: HostPath,
     pub(crate) access: Access,
@@ -145,6 +147,7 @@ impl Launch {
         self.task.is_some()
             && self.task == first.task
             && self.confinement == first.confinement
+            && self.outputs == first.outputs
             && self.access == first.access
             && self.environment_inode == first.environment_inode
             && self.limits.cpus == first.limits.cpus

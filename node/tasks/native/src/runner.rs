@@ -15,7 +15,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
 use mesh30k_types::failure::{Failure, FailureCode};
-use mesh30k_types::native::{Capacity, NativeJob};
+use mesh30k_types::native::{Capacity, NativeJob, Outputs};
 use mesh30k_types::output::{Exit, OutputIndex};
 use parking_lot::Mutex;
 use tokio::net::TcpSocket;
@@ -288,6 +288,7 @@ impl Runner {
         let mut launch = self.launch(machine, run.job.needs_network)?;
         launch.task = Some(run.task);
         launch.mounts = run.job.mounts;
+        launch.outputs = run.job.outputs;
         launch.args = run.job.args;
         launch.is_held = run.hold.is_some();
         if launch.is_held {
@@ -364,6 +365,7 @@ impl Runner {
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             stdin: None,
             mounts: Vec::new(),
+            outputs: Outputs::OutDir,
             access: Access { has_network, ..self.0.access.borrow().clone() },
             limits: Limits { disk_reserve_bytes: self.0.disk_reserve_bytes, ..Limits::default() },
             is_foreign: false,

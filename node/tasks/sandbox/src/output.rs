@@ -38,7 +38,8 @@ pub(crate) async fn receive(
         return Err(violation("the name of the trap is not printable"));
     }
     let is_wasi_exit = matches!(index.exit, Exit::Code(_) | Exit::Trap(_) | Exit::OutOfFuel | Exit::OutputLimit);
-    if !is_wasi_exit || !index.executables.is_empty() {
+    let has_only_files = index.paths().count() == index.files.len() && index.omitted.is_empty();
+    if !is_wasi_exit || !has_only_files || !index.executables.is_empty() {
         return Err(violation("only a native program can have this output"));
     }
     Ok((index.exit, process.save(head, content_bytes, path, disk).await?))

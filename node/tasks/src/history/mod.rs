@@ -70,6 +70,7 @@ impl History {
         let mut status = task.status();
         if task.token() != self.viewer {
             status.output_dir = None;
+            status.work_dir = None;
         }
         status
     }

@@ -15,7 +15,7 @@ use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
-use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
+use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{
@@ -87,6 +87,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         env: job.env.clone(),
         stdin: blob,
         mounts: job.mounts.clone(),
+        outputs: Outputs::OutDir,
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,

@@ -168,7 +168,7 @@ class ExecutorTest(unittest.TestCase):
 
     def test_stopped_part_is_not_finished(self):
         for variant, ending in ((b"\x09", "stopped"), (b"\x09", {"code": 0}), (b"\0\0", "stopped")):
-            index = variant + struct.pack("<QQII", 0, 0, 0, 0)
+            index = variant + bytes(36)
             output = Output(io.BytesIO(struct.pack("<I", len(index)) + index), ending, "job")
             self.assertEqual(str(output.failure("memory=", "time=")), "job was stopped before it had finished")
 
@@ -247,7 +247,7 @@ class SharingTest(unittest.TestCase):
             calls = [_sharing.Call({}, None, PendingFuture(), b"", lambda _, it: it.outcome.read()) for _ in range(3)]
             [part] = dispatcher._divide(mock.Mock(), calls, 3, 0)
             stdout = struct.pack("<QQQ", 0, 0, 2) + b"ok" + struct.pack("<QQQ", 0, 0, 2) + b"o"
-            index = b"\x06" + struct.pack("<QQII", len(stdout), 0, 0, 0)
+            index = b"\x06" + struct.pack("<Q", len(stdout)) + bytes(28)
             output = Output(io.BytesIO(struct.pack("<I", len(index)) + index + stdout), ending, "job")
             with mock.patch.object(dispatcher, "_enqueue") as enqueue:
                 part.future.complete(lambda: part.read(output))

@@ -66,7 +66,7 @@ def test_interrupt_cancels_the_task(tmp_path):
 def test_host_cannot_write_undeclared_files(tmp_path):
     def output(*names):
         entries = b"".join(struct.pack("<I", len(name)) + name + bytes(8) for name in names)
-        index = bytes(18) + struct.pack("<I", len(names)) + entries + bytes(4)
+        index = bytes(18) + struct.pack("<I", len(names)) + entries + bytes(16)
         return Output(io.BytesIO(struct.pack("<I", len(index)) + index), {"code": 0}, "the job")
 
     store_result(tmp_path, ["result"], [], output(b"files/Snakefile", b"files/result", b"files/result2"))

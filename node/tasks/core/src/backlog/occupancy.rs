@@ -164,7 +164,8 @@ impl Weight {
         let secret_names = options.secrets.names();
         let no_value = String::new();
         let of_secrets = secret_names.iter().flat_map(|name| [name, &no_value]);
-        let strings = of_command.chain(of_secrets).chain([&spec.label]).chain(&options.output_dir);
+        let dirs = options.output_dir.iter().chain(&options.work_dir);
+        let strings = of_command.chain(of_secrets).chain([&spec.label]).chain(dirs);
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
         let part_bytes = spec.parts.iter().map(Self::part_bytes);
         let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers, &options.mandate)).len();

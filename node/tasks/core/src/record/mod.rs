@@ -230,6 +230,8 @@ impl TaskRecord {
             liars: self.liars.keys().copied().collect(),
             secret_names: submission.spec.options.secrets.names(),
             output_dir: submission.spec.options.output_dir.clone(),
+            work_dir: submission.spec.options.work_dir.clone(),
+            outputs: submission.spec.program.outputs(),
             is_settled: self.is_settled,
             version,
         }

@@ -1,17 +1,19 @@
 //! Writes the output archive of a part. All its processes have died, so its files no longer change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry, Rules};
-use mesh30k_types::blob::check_path;
+use mesh30k_files::confined::{ConfinedDir, Rules};
+use mesh30k_types::blob::{PATH_BYTES_MAX, new_parents};
 use mesh30k_types::failure::Failure;
-use mesh30k_types::output::{EXIT_TEXT_BYTES_MAX, Exit, INDEX_BYTES_MAX, OutputIndex};
+use mesh30k_types::native::{OUT_DIR, Outputs};
+use mesh30k_types::output::{Exit, INDEX_BYTES_MAX, Omission, OutputIndex};
 use rustix::fs::SeekFrom;
 
+use super::changes::{self, Change, Search};
 use super::channel::Channel;
 use super::disk;
 use super::log::Log;
@@ -19,7 +21,8 @@ use super::workspace::Workspace;
 use crate::part_dir::grant_access;
 use crate::protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, Launch};
 
-const OUT_DIR: &str = "out";
+/// The part of the index that is reserved for the exit and the names of omitted files.
+const RESERVED_INDEX_BYTES: usize = 128 << 10;
 /// The holes of sparse files become zeros in the archive, up to this many.
 const HOLE_BYTES_MAX: u64 = 1 << 30;
 /// What the index stores for a file besides its name, at most.
@@ -36,21 +39,29 @@ pub(super) fn write(
 ) -> Result<(Exit, Archive), Failure> {
     let [stdout_bytes, stderr_bytes] = logs.each_ref().map(|log| log.bytes);
     let mut selection = Selection {
-        index: OutputIndex { exit, stdout_bytes, stderr_bytes, files: BTreeMap::new(), executables: BTreeSet::new() },
+        outputs: launch.outputs,
+        index: OutputIndex::new(exit, stdout_bytes, stderr_bytes),
+        parents: BTreeSet::new(),
         bytes_left: launch.limits.written_bytes.unwrap_or(u64::MAX).saturating_sub(stdout_bytes + stderr_bytes),
         hole_bytes_left: HOLE_BYTES_MAX,
-        index_bytes_left: INDEX_BYTES_MAX - 2 * EXIT_TEXT_BYTES_MAX,
+        index_bytes_left: INDEX_BYTES_MAX - RESERVED_INDEX_BYTES,
     };
-    let work = if workspace.may_have_outputs() {
+    for path in changes::temporary_files(workspace) {
+        selection.omit(&path, Omission::Temporary);
+    }
+    let touched = workspace.touched_inputs(None);
+    let work = if touched.is_empty() {
+        None
+    } else {
         if workspace.dir.work().metadata()?.mode() & libc::S_IRWXU != libc::S_IRWXU {
             grant_access(&workspace.dir.work())?;
         }
         let rules = Rules { allows_hidden: true, is_durable: false };
         let work = ConfinedDir::open(&workspace.dir.work(), rules).map_err(io::Error::from)?;
-        selection.walk(&work)?;
-        Some(work)
-    } else {
-        None
+        let search = Search { workspace, outputs: launch.outputs, touched };
+        search.run(&work, &mut |path, change| selection.add(path, change))?;
+        let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();
+        Some(if is_below_out { work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)? } else { work })
     };
 
     let index = selection.index;
@@ -82,7 +93,7 @@ fn write_contents(
     }
     let Some(work) = work else { return Ok(()) };
     for (name, bytes) in index.files.iter().filter(|(_, bytes)| **bytes > 0) {
-        if io::copy(&mut work.file(&Path::new(OUT_DIR).join(name))?.take(*bytes), archive)? < *bytes {
+        if io::copy(&mut work.file(Path::new(name))?.take(*bytes), archive)? < *bytes {
             return Err(ErrorKind::UnexpectedEof.into());
         }
     }
@@ -98,78 +109,88 @@ fn hole_bytes(file: &File, metadata: &Metadata) -> io::Result<u64> {
 
 /// The files that go into the archive, and the room that remains.
 struct Selection {
+    outputs: Outputs,
     index: OutputIndex,
+    /// The directories that the paths in `index` imply.
+    parents: BTreeSet<String>,
     bytes_left: u64,
     hole_bytes_left: u64,
     index_bytes_left: usize,
 }
 
 impl Selection {
-    fn walk(&mut self, work: &ConfinedDir) -> io::Result<()> {
-        let mut pending = Vec::new();
-        match work.force_entry(Path::new(OUT_DIR)) {
-            Ok(Entry::Directory(_)) => pending.push(PathBuf::new()),
-            Err(error) if error.is_not_found() => {}
-            Err(ConfinedError::Io(error)) => return Err(error),
-            _ => self.reject(Path::new(""), "is no longer a directory"),
+    /// Puts the change at this path of the working directory into the archive, or names it.
+    fn add(&mut self, path: &str, change: Change) -> io::Result<()> {
+        let below_out = path.strip_prefix(OUT_DIR).and_then(|rest| rest.strip_prefix('/'));
+        if path == OUT_DIR && self.outputs != Outputs::Project {
+            self.fail(Exit::InvalidOutput("out/ is no longer a directory".to_owned()));
+            return Ok(());
         }
-        // Paths wait here instead of open directories, which could use up the file descriptors.
-        while let Some(parent) = pending.pop() {
-            let dir = work.directory(&Path::new(OUT_DIR).join(&parent))?;
-            for child in dir.names()? {
-                let child = child?;
-                let path = parent.join(&child);
-                let Some(name) = path.to_str().filter(|name| check_path(name).is_ok()) else {
-                    self.reject(&path, "has a name that is too long, has a backslash or is not UTF-8");
-                    continue;
-                };
-                match dir.force_entry(Path::new(&child)) {
-                    Ok(Entry::File(file)) => self.add(name, &file)?,
-                    Ok(Entry::Directory(_)) => pending.extend(self.add_directory(name).then_some(path)),
-                    Err(ConfinedError::Symlink(_)) => self.reject(&path, "is a symbolic link; copy the file instead"),
-                    Err(ConfinedError::Special(_)) => self.reject(&path, "is a device, a FIFO or a socket"),
-                    Err(error) => return Err(error.into()),
-                }
+        let returns_all = self.outputs != Outputs::OutDir;
+        let added = match (change, if returns_all { Some(path) } else { below_out }) {
+            (Change::Omitted(Omission::Deleted), _) => Err(Omission::Deleted),
+            (Change::EmptyDirectory, _) if !returns_all => Ok(()),
+            (_, None) => Err(Omission::OutsideOutDir),
+            (Change::Omitted(omission), _) => Err(omission),
+            (Change::Link(_), _) if !returns_all => Err(Omission::Link),
+            (Change::Link(target), Some(name)) => self.add_link(name, &target),
+            (Change::EmptyDirectory, Some(name)) => self.add_directory(name),
+            (Change::File(file), Some(name)) => {
+                let metadata = file.metadata()?;
+                self.add_file(name, &metadata, hole_bytes(&file, &metadata)?)
             }
-        }
-        Ok(())
-    }
-
-    /// Counts a directory against the index, as its reader does. Returns whether it fits.
-    fn add_directory(&mut self, name: &str) -> bool {
-        let Some(bytes_left) = self.index_bytes_left.checked_sub(ENTRY_BYTES + name.len()) else {
-            let mib = INDEX_BYTES_MAX >> 20;
-            self.reject(Path::new(""), &format!("has over {mib} MiB of file and directory names; pack them with tar"));
-            return false;
         };
-        self.index_bytes_left = bytes_left;
-        true
-    }
-
-    fn add(&mut self, name: &str, file: &File) -> io::Result<()> {
-        let metadata = file.metadata()?;
-        let is_executable = metadata.mode() & libc::S_IXUSR != 0;
-        let index_bytes = ENTRY_BYTES + name.len() * (1 + usize::from(is_executable));
-        let hole_bytes = hole_bytes(file, &metadata)?;
-        if hole_bytes > self.hole_bytes_left {
-            self.reject(Path::new(name), &format!("is sparse, with {} MiB of holes; compress it", hole_bytes >> 20));
-        } else if index_bytes > self.index_bytes_left {
-            self.reject(Path::new(""), &format!("has over {} files; pack them with tar", self.index.files.len()));
-        } else if metadata.len() > self.bytes_left {
-            self.fail(Exit::OutputLimit);
-        } else {
-            self.hole_bytes_left -= hole_bytes;
-            self.index_bytes_left -= index_bytes;
-            self.bytes_left -= metadata.len();
-            self.index.files.insert(name.to_owned(), metadata.len());
-            self.index.executables.extend(is_executable.then(|| name.to_owned()));
+        let Err(omission) = added else { return Ok(()) };
+        self.omit(path, omission);
+        // A part fails if it loses content that is meant as a result. Any other file may be scratch data.
+        match omission {
+            _ if below_out.is_none() && self.outputs != Outputs::Project => {}
+            Omission::TooLarge => self.fail(Exit::OutputLimit),
+            Omission::InvalidName | Omission::Sparse | Omission::TooMany => {
+                let name: String = path.chars().take(SHOWN_NAME_CHARS_MAX).collect();
+                self.fail(Exit::InvalidOutput(format!("{} was {omission}", name.escape_debug())));
+            }
+            _ => {}
         }
         Ok(())
     }
 
-    fn reject(&mut self, path: &Path, reason: &str) {
-        let name: String = path.to_string_lossy().chars().take(SHOWN_NAME_CHARS_MAX).collect();
-        self.fail(Exit::InvalidOutput(format!("out/{} {reason}", name.escape_debug())));
+    fn add_file(&mut self, name: &str, metadata: &Metadata, hole_bytes: u64) -> Result<(), Omission> {
+        let is_executable = metadata.mode() & libc::S_IXUSR != 0;
+        let hole_bytes_left = self.hole_bytes_left.checked_sub(hole_bytes).ok_or(Omission::Sparse)?;
+        let bytes_left = self.bytes_left.checked_sub(metadata.len()).ok_or(Omission::TooLarge)?;
+        self.reserve_entry(name, if is_executable { name.len() } else { 0 })?;
+        self.hole_bytes_left = hole_bytes_left;
+        self.bytes_left = bytes_left;
+        self.index.files.insert(name.to_owned(), metadata.len());
+        self.index.executables.extend(is_executable.then(|| name.to_owned()));
+        Ok(())
+    }
+
+    fn add_link(&mut self, name: &str, target: &Path) -> Result<(), Omission> {
+        let target = target.to_str().filter(|target| target.len() <= PATH_BYTES_MAX).ok_or(Omission::Link)?;
+        self.reserve_entry(name, target.len())?;
+        self.index.links.insert(name.to_owned(), target.to_owned());
+        Ok(())
+    }
+
+    fn add_directory(&mut self, name: &str) -> Result<(), Omission> {
+        self.reserve_entry(name, 0)?;
+        self.index.directories.insert(name.to_owned());
+        Ok(())
+    }
+
+    /// Counts an entry and its directories against the index, as its reader does.
+    fn reserve_entry(&mut self, name: &str, extra_bytes: usize) -> Result<(), Omission> {
+        let parents: Vec<_> = new_parents("", name).filter(|parent| !self.parents.contains(*parent)).collect();
+        let bytes: usize = parents.iter().chain([&name]).map(|path| ENTRY_BYTES + path.len()).sum();
+        self.index_bytes_left = self.index_bytes_left.checked_sub(bytes + extra_bytes).ok_or(Omission::TooMany)?;
+        self.parents.extend(parents.into_iter().map(str::to_owned));
+        Ok(())
+    }
+
+    fn omit(&mut self, path: &str, omission: Omission) {
+        self.index.omitted.entry(omission).or_default().add(path);
     }
 
     /// Records the first thing that went wrong.

@@ -11,6 +11,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{BlobRef, TREE_BYTES_MAX, TimedEntry, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
+use mesh30k_types::native::{OUT_DIR, Outputs};
 
 use super::channel::Channel;
 use crate::protocol::{HostPath, SentTree};
@@ -50,11 +51,13 @@ impl<'a> Sources<'a> {
     }
 }
 
-/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty.
+/// Merges the mounts into the contents of the working directory. A later mount wins, and `out/` stays empty
+/// unless the part runs a project.
 ///
 /// Each entry comes with the hash of the directory that has it.
 pub(super) fn merge(
     mounts: &[Mount],
+    outputs: Outputs,
     listings: &BTreeMap<Hash, Tree>,
 ) -> Result<BTreeMap<String, (TimedEntry, Hash)>, Failure> {
     let mut entries: BTreeMap<String, (TimedEntry, Hash)> = BTreeMap::new();
@@ -79,7 +82,8 @@ pub(super) fn merge(
             entries.insert(path, (entry, mount.tree.hash));
         }
     }
-    entries.retain(|path, _| !path.is_empty() && path.split('/').next() != Some("out"));
+    entries
+        .retain(|path, _| !path.is_empty() && (outputs == Outputs::Project || !Path::new(path).starts_with(OUT_DIR)));
     // This checks that every path stays below the working directory, and that none lies below a file or a link.
     Tree::new(entries.iter().map(|(path, ((entry, _), _))| (path.clone(), entry.clone())).collect())
         .map_err(|error| Failure::invalid(format!("cannot merge the mounts: {error}")))?;

@@ -10,6 +10,7 @@ mod broker;
 mod bubblewrap;
 mod caller;
 mod cgroup;
+mod changes;
 mod channel;
 pub(crate) mod command_line;
 mod cpu;

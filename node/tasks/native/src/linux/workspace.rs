@@ -25,6 +25,7 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
+use mesh30k_types::native::Outputs;
 use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
 use rustix::io::Errno;
 use rustix::time::ClockId;
@@ -48,6 +49,7 @@ pub(super) struct Workspace {
     pub(super) dir: PartDir,
     /// The job's user, if that differs from the node's.
     pub(super) owner: Option<u32>,
+    outputs: Outputs,
     root: File,
     file_system: u32,
     /// What should exist, by its path in `dir`.
@@ -92,6 +94,19 @@ struct State {
     xattrs: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
+/// What a path of the working directory held when the part started.
+#[derive(PartialEq, Eq)]
+pub(super) enum Input {
+    Directory,
+    File {
+        content: BlobRef,
+        is_executable: bool,
+    },
+    Symlink(PathBuf),
+    /// A file that an earlier attempt has written, so that it is an output even if it is unchanged.
+    Restored,
+}
+
 /// The directories to which a part can write, and what they held when it started.
 pub(super) struct DiskMeter {
     pub(super) dirs: Vec<PathBuf>,
@@ -115,8 +130,9 @@ impl Workspace {
             dir: PartDir(launch.dir.to_path_buf()),
             owner: user::separate_id(launch),
             file_system: rustix::fs::fstatfs(&root)?.f_type as u32,
+            outputs: launch.outputs,
             root,
-            entries: BTreeMap::from([(OUT.into(), Entry::missing(Kind::Directory))]),
+            entries: initial_entries(launch.outputs),
             mounts: Vec::new(),
             listings: BTreeMap::new(),
             original_times: BTreeMap::new(),
@@ -182,9 +198,9 @@ impl Workspace {
         for hash in mounts.iter().map(|mount| mount.tree.hash) {
             listings.insert(hash, self.listings.get(&hash).cloned().map_or_else(|| sources.listing(hash), Ok)?);
         }
-        let merged = inputs::merge(mounts, &listings)?;
+        let merged = inputs::merge(mounts, self.outputs, &listings)?;
 
-        let mut planned = BTreeMap::from([(OsString::from(OUT), Entry::missing(Kind::Directory))]);
+        let mut planned = initial_entries(self.outputs);
         let mut add = |path: &str, entry: Entry| planned.insert(format!("{WORK}/{path}").into(), entry);
         let mut previous = "";
         for (path, ((entry, modified_ns), tree)) in &merged {
@@ -337,11 +353,41 @@ impl Workspace {
         Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, is_in_memory })
     }
 
-    /// Returns `false` if the part has certainly not touched `out/`.
-    pub(super) fn may_have_outputs(&self) -> bool {
-        let state = self.entries.get(OsStr::new(OUT)).and_then(|entry| entry.state.as_ref());
-        let current = stat(&self.root, OUT.as_ref()).ok().flatten();
-        !state.zip(current).is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
+    /// Returns `false` if the part has certainly not touched this entry of the sandbox's directory.
+    pub(super) fn is_touched(&self, path: &OsStr) -> bool {
+        self.entries.get(path).is_none_or(|entry| self.may_differ(path, entry))
+    }
+
+    fn may_differ(&self, path: &OsStr, entry: &Entry) -> bool {
+        let both = entry.state.as_ref().zip(stat(&self.root, path).ok().flatten());
+        !both.is_some_and(|(state, current)| is_unchanged(&state.stat, &current, self.sealed_ns))
+    }
+
+    /// Returns whether this path of the working directory existed when the part started.
+    pub(super) fn has_input(&self, path: &str) -> bool {
+        path.is_empty() || self.entries.contains_key(Path::new(WORK).join(path).as_os_str())
+    }
+
+    /// Returns the inputs that the part may have changed or removed, by their paths in the working directory. That
+    /// directory has the empty path. The entries below `restored_dir` are always among them.
+    pub(super) fn touched_inputs(&self, restored_dir: Option<&str>) -> BTreeMap<&str, Input> {
+        let mut touched = BTreeMap::new();
+        for (path, entry) in &self.entries {
+            let Some(text) = path.to_str() else { continue };
+            let (top, name) = text.split_once('/').unwrap_or((text, ""));
+            let is_restored = restored_dir.is_some_and(|dir| Path::new(name).starts_with(dir));
+            if top != WORK || !(is_restored || self.may_differ(path, entry)) {
+                continue;
+            }
+            let input = match &entry.kind {
+                Kind::Fixed | Kind::Directory => Input::Directory,
+                _ if is_restored => Input::Restored,
+                &Kind::Copy { content, is_executable } => Input::File { content, is_executable },
+                Kind::Symlink(target) => Input::Symlink(target.into()),
+            };
+            touched.insert(name, input);
+        }
+        touched
     }
 
     /// Removes everything that the last part has added or changed. [`Self::fill`] creates what is then missing.
@@ -438,4 +484,12 @@ fn xattrs(dir: &Path) -> io::Result<Vec<(Vec<u8>, Vec<u8>)>> {
         xattrs.push((name.to_vec(), value[..length].to_vec()));
     }
     Ok(xattrs)
+}
+
+/// Returns the entries of a working directory without inputs.
+fn initial_entries(outputs: Outputs) -> BTreeMap<OsString, Entry> {
+    match outputs {
+        Outputs::OutDir | Outputs::Changes => BTreeMap::from([(OUT.into(), Entry::missing(Kind::Directory))]),
+        Outputs::Project => BTreeMap::new(),
+    }
 }

@@ -6,7 +6,8 @@ use std::os::unix::fs::MetadataExt as _;
 use mesh30k_native::{Archive, Confinement, InputTree};
 use mesh30k_types::blob::{Tree, TreeEntry};
 use mesh30k_types::failure::FailureCode;
-use mesh30k_types::output::Exit;
+use mesh30k_types::native::Outputs;
+use mesh30k_types::output::{Exit, OutputIndex};
 
 use crate::host::{Host, add_mount, test_as_each_user};
 
@@ -52,12 +53,9 @@ async fn job_cannot_change_the_blob_store(user: Option<u32>) {
 test_as_each_user!(invalid_outputs_are_named_and_good_ones_return);
 async fn invalid_outputs_are_named_and_good_ones_return(user: Option<u32>) {
     let cases = [
-        ("ln -s /etc/passwd bad", "out/bad is a symbolic link"),
-        ("ln -s /etc bad", "out/bad is a symbolic link"),
-        ("mkfifo 'b\nd'", r"out/b\nd is a device, a FIFO"),
         (r"touch 'a\b'", "backslash"),
         (r"touch $(printf '\377')", "UTF-8"),
-        ("truncate -s 100G bad", "out/bad is sparse"),
+        ("truncate -s 100G bad", "out/bad was not returned, because sparse"),
         ("perl -e 'for (1..100) { mkdir 1 x 99; chdir 1 x 99; chmod 0, q(..) }'", "too long"),
     ];
     for host in Host::each_mode_as(user) {
@@ -86,6 +84,45 @@ async fn every_part_gets_the_links_and_times_of_its_mounts(user: Option<u32>) {
                 InputTree { listing: Tree::with_times(&entries.into()).unwrap(), files: [].into() },
             );
             assert_eq!(host.succeed(run).await.stdout, format!("{seconds}\n{seconds}\nrain"));
+        }
+    }
+}
+
+fn omitted(index: &OutputIndex) -> Vec<String> {
+    index.omitted.iter().map(|(omission, paths)| format!("{omission:?}: {paths}")).collect()
+}
+
+test_as_each_user!(everything_but_the_files_in_out_is_only_named);
+async fn everything_but_the_files_in_out_is_only_named(user: Option<u32>) {
+    let script = "echo >stray; mkdir ~/.cache; echo >~/.cache/a; echo >~/notes
+                  cd out; echo good >good; ln -s /etc/passwd file; ln -s /etc dir; mkfifo 'b\nd'";
+    for host in Host::each_mode_as(user) {
+        let outcome = host.succeed(host.shell(script)).await;
+        assert_eq!(outcome.files, ["good\n"]);
+        let expected =
+            ["OutsideOutDir: stray", "Temporary: notes", "Link: out/dir, out/file", r"Special: out/b\u000ad"];
+        assert_eq!(omitted(&outcome.index), expected);
+    }
+}
+
+test_as_each_user!(project_returns_exactly_its_changes);
+async fn project_returns_exactly_its_changes(user: Option<u32>) {
+    let cases = [
+        ("touch out/a/f; mkdir __pycache__; echo >__pycache__/a.pyc", "", ""),
+        ("printf y 1<>out/a/f", "out/a/f", ""),
+        ("mv out/a/f g; ln -s g latest; mkdir -p new/empty", "g latest new/empty", "Deleted: out/a/f"),
+        ("rm -r out", "", "Deleted: out/a/f"),
+        ("rm -r out; mkdir -p out/a", "", "Deleted: out/a/f"),
+        ("rm -r out; ln -s /etc out", "out", "Deleted: out/a/f"),
+    ];
+    for host in Host::each_mode_as(user) {
+        for (script, returned, named) in cases {
+            let mut run = host.shell(script);
+            run.job.outputs = Outputs::Project;
+            host.mount(&mut run, "/", "out/a/f", b"x");
+            let index = host.succeed(run).await.index;
+            assert_eq!(index.paths().cloned().collect::<Vec<_>>().join(" "), returned, "{script}");
+            assert_eq!(omitted(&index).concat(), named, "{script}");
         }
     }
 }

@@ -14,7 +14,7 @@ use mesh30k_native::{Archive, Confinement, InputTree, Logs, NativeExecution, Nat
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
-use mesh30k_types::native::{Capacity, NativeJob, ResourceRequest};
+use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::{Exit, LogStream, OutputIndex};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -147,6 +147,7 @@ impl Host {
             env: BTreeMap::new(),
             stdin: BlobRef::of(b"input"),
             mounts: Vec::new(),
+            outputs: Outputs::OutDir,
             environment: None,
             resources: ResourceRequest { time_ms: Some(120_000), ..ResourceRequest::default() },
             needs_network: false,
@@ -216,7 +217,8 @@ impl Host {
 
     /// Ends the idle sandbox at once: it gives way to another task, whose part leaves no reusable sandbox.
     pub(crate) async fn evict_sandbox(&self) {
-        let run = self.shell("mkfifo out/invalid");
+        let mut run = self.shell("echo too long");
+        run.job.resources.output_bytes = Some(1);
         self.run(NativeRun { task: Hash::of(run.output.as_os_str().as_encoded_bytes()), ..run }).await;
     }
 }

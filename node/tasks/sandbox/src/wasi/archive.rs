@@ -1,6 +1,6 @@
 //! Collects a program's output into the archive format of [`mesh30k_types::output`].
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use mesh30k_types::blob::PATH_BYTES_MAX;
@@ -38,15 +38,7 @@ impl Wasi {
             self.files_below(output_dir).map_or((Exit::OutputLimit, BTreeMap::new()), |all| (exit, all));
         let contents = [stdout, stderr].into_iter().chain(files.values().copied()).collect();
         let files = files.into_iter().map(|(path, bytes)| (path, bytes.len() as u64)).collect();
-        // WASI has no file modes.
-        let executables = BTreeSet::new();
-        let index = OutputIndex {
-            exit,
-            stdout_bytes: stdout.len() as u64,
-            stderr_bytes: stderr.len() as u64,
-            files,
-            executables,
-        };
+        let index = OutputIndex { files, ..OutputIndex::new(exit, stdout.len() as u64, stderr.len() as u64) };
         Archive { index, contents }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The attempts by native code inside the confinement are unit tests of the worker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesh30k_ledger::codec::encode;
@@ -117,7 +117,7 @@ async fn lying_worker_is_rejected() {
     let finished = |fuel: u64| encode(&encode(&(2_u8, fuel, 0_u64)));
     let archive = |exit, stdout_bytes, path: &str| {
         let files = BTreeMap::from([(path.to_owned(), 1)]);
-        let index = OutputIndex { exit, stdout_bytes, stderr_bytes: 0, files, executables: BTreeSet::new() };
+        let index = OutputIndex { files, ..OutputIndex::new(exit, stdout_bytes, 0) };
         [finished(1), index.to_bytes(), vec![0]].concat()
     };
     std::fs::write(&replies, archive(Exit::Code(7), 0, "control")).unwrap();

@@ -1,0 +1,154 @@
+//! Finds what a part has created, changed or deleted. All its processes have died, so its files no longer change.
+//!
+//! The [`Workspace`] knows from change times which inputs the part may have touched. Only their directories are listed,
+//! and only their contents are compared.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
+use mesh30k_types::blob::{BlobRef, check_path};
+use mesh30k_types::native::{OUT_DIR, Outputs};
+use mesh30k_types::output::Omission;
+
+use super::workspace::{Input, Workspace};
+use crate::part_dir::TEMP;
+
+/// Directories that tools fill again when they are missing.
+const CACHE_DIRS: [&str; 4] = ["__pycache__", ".mypy_cache", ".pytest_cache", ".ruff_cache"];
+/// The prefixes of what common tools leave in `$HOME` and `$TMPDIR`.
+const SCRATCH_PREFIXES: &str = ".cache .conda .config .ipython .java .keras .mamba .npm .nv .tmp .triton .wget-hsts \
+                                Rtmp __pycache__ hsperfdata_ joblib_ matplotlib- node-compile-cache ompi. pymp- \
+                                pytest-of- tmp torchinductor_ uv-";
+/// Maximum number of entries of `$HOME` and `$TMPDIR` that are examined.
+const TEMPORARY_ENTRIES_MAX: usize = 10_000;
+
+/// What has happened at one path of the working directory.
+pub(super) enum Change {
+    File(File),
+    /// A symbolic link, with its target.
+    Link(PathBuf),
+    EmptyDirectory,
+    Omitted(Omission),
+}
+
+type Report<'a> = dyn FnMut(&str, Change) -> io::Result<()> + 'a;
+
+/// One walk over the working directory.
+pub(super) struct Search<'a> {
+    pub(super) workspace: &'a Workspace,
+    pub(super) outputs: Outputs,
+    /// The result of [`Workspace::touched_inputs`]. The walk removes those that it finds.
+    pub(super) touched: BTreeMap<&'a str, Input>,
+}
+
+impl Search<'_> {
+    /// Reports each change with its path. Those below `out/` come first, so that they get the room in the archive.
+    pub(super) fn run(mut self, work: &ConfinedDir, report: &mut Report<'_>) -> io::Result<()> {
+        self.touched.remove("");
+        self.walk(work, "", report)?;
+        for (path, input) in self.touched {
+            if matches!(input, Input::File { .. } | Input::Symlink(_)) {
+                report(path, Change::Omitted(Omission::Deleted))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn walk(&mut self, work: &ConfinedDir, top: &str, report: &mut Report<'_>) -> io::Result<()> {
+        // Paths wait here instead of open directories, which could use up the file descriptors.
+        let mut pending = vec![top.to_owned()];
+        while let Some(parent) = pending.pop() {
+            self.list(work, &parent, &mut pending, report)?;
+        }
+        Ok(())
+    }
+
+    fn list(
+        &mut self,
+        work: &ConfinedDir,
+        parent: &str,
+        pending: &mut Vec<String>,
+        report: &mut Report<'_>,
+    ) -> io::Result<()> {
+        let dir = work.directory(parent.as_ref())?;
+        let mut names = dir.names()?.collect::<Result<Vec<_>, _>>()?;
+        if names.is_empty() && !self.workspace.has_input(parent) {
+            report(parent, Change::EmptyDirectory)?;
+        }
+        names.sort_by_key(|name| name != OUT_DIR);
+        let skips_caches = self.outputs == Outputs::Project || !Path::new(parent).starts_with(OUT_DIR);
+        for name in names {
+            let joined = Path::new(parent).join(&name);
+            let Some(path) = joined.to_str().filter(|path| check_path(path).is_ok()) else {
+                report(&joined.to_string_lossy(), Change::Omitted(Omission::InvalidName))?;
+                continue;
+            };
+            let input = self.touched.remove(path);
+            let is_skipped = match input {
+                Some(_) => false,
+                None if self.workspace.has_input(path) => !self.has_touched_below(path),
+                None => skips_caches && CACHE_DIRS.iter().any(|cache| name == *cache),
+            };
+            if is_skipped {
+                continue;
+            }
+            match dir.force_entry(name.as_ref()) {
+                Ok(Entry::Directory(_)) if path == OUT_DIR => self.walk(work, path, report)?,
+                Ok(Entry::Directory(_)) => pending.push(path.to_owned()),
+                Ok(Entry::File(file)) if equals_input(&file, input.as_ref())? => {}
+                Ok(Entry::File(file)) => report(path, Change::File(file))?,
+                Err(ConfinedError::Symlink(_)) => {
+                    let target = fs::read_link(self.workspace.dir.work().join(path))?;
+                    if input != Some(Input::Symlink(target.clone())) {
+                        report(path, Change::Link(target))?;
+                    }
+                }
+                Err(ConfinedError::Special(_)) => report(path, Change::Omitted(Omission::Special))?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn has_touched_below(&self, dir: &str) -> bool {
+        let prefix = format!("{dir}/");
+        let touched: &BTreeMap<&str, Input> = &self.touched;
+        touched.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
+    }
+}
+
+fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
+    let Some(&Input::File { content: BlobRef { hash, size }, is_executable }) = input else { return Ok(false) };
+    let metadata = file.metadata()?;
+    if metadata.len() != size || (metadata.mode() & libc::S_IXUSR != 0) != is_executable {
+        return Ok(false);
+    }
+    Ok(blake3::Hasher::new().update_reader(file)?.finalize() == hash.0)
+}
+
+/// Returns the files that the part has left in `$HOME` and `$TMPDIR`, without caches and unreadable directories.
+pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
+    let mut files = Vec::new();
+    let mut pending = Vec::from_iter(workspace.is_touched(TEMP.as_ref()).then(PathBuf::new));
+    let mut entries_left = TEMPORARY_ENTRIES_MAX;
+    while let Some(parent) = pending.pop() {
+        let Ok(children) = fs::read_dir(workspace.dir.temp().join(&parent)) else { continue };
+        for child in children.flatten().take(entries_left) {
+            entries_left -= 1;
+            let path = parent.join(child.file_name());
+            let name = path.to_string_lossy().into_owned();
+            match child.file_type() {
+                _ if SCRATCH_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) => {}
+                Ok(kind) if kind.is_dir() => pending.push(path),
+                // An empty file is a lock or a mount point.
+                Ok(kind) if kind.is_file() && child.metadata().is_ok_and(|file| file.len() > 0) => files.push(name),
+                _ => {}
+            }
+        }
+    }
+    files
+}
