@@ -13,7 +13,8 @@
 //! 3. [`failure_detector`]: probes of suspected hosts. [`duties`]: the transactions that a node submits automatically.
 //! 4. [`mesh`]: heartbeats, freezes and queries.
 //!
-//! In a private mesh, [`private`] also admits new members and chooses the validators.
+//! In a private mesh, [`private`] also admits new members and chooses the validators, and [`tunnel`] carries byte
+//! streams between members.
 //!
 //! Only the ledger decides which nodes vote in a sector. Gossip is never authoritative.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
@@ -31,4 +32,5 @@ pub mod private;
 pub mod probe;
 pub mod reachability;
 pub mod sectors;
+pub mod tunnel;
 mod validator_key;

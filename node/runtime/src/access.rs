@@ -117,6 +117,8 @@ rules! {
     MODEL = on_lane(lanes::MODEL, "model", lanes::MODEL.from(), (600_000, 256), "queueing one call, sending 256 KiB of an answer, or signing one receipt");
     /// A tunnel to a member that holds part of a model. llama.cpp opens many in turn while it loads.
     RPC = on_lane(lanes::RPC, "rpc", lanes::RPC.from(), (60_000, 64), "in a private mesh, one byte stream to the model service, or to an `rpc-server` that runs for the sender");
+    /// A tunnel from a member that submits its tasks through this node.
+    VIA = on_lane(lanes::VIA, "via", lanes::VIA.from(), (60_000, 64), "in a private mesh, one request to the task API, within the limits of the sender's token");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
     /// An application to join a private mesh, or a check whether the sender is a member.

@@ -34,14 +34,19 @@ pub const TASK: Lane = Lane::TASK.only_from(PeerClass::Member);
 pub const MODEL: Lane = Lane::new("model").with_max_body_bytes((2 << 20) + 1_024).only_from(PeerClass::Member);
 /// Tunnels for llama.cpp's RPC protocol, in a private mesh. Only their setup has a size limit.
 pub const RPC: Lane = Lane::new("rpc").with_max_body_bytes(1 << 10).only_from(PeerClass::Member);
+/// Tunnels that each carry one request of `run --via` to a member's task API.
+pub const VIA: Lane = Lane::new("via").with_max_body_bytes(8 << 10).only_from(PeerClass::Member);
 /// Dial-back requests that test a node's reachability.
 pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
 /// Applications to join a private mesh. It is the only lane that a peer without membership may use there.
 pub const ADMISSION: Lane =
     Lane::new("admission").with_max_body_bytes(256 << 10).with_max_request_bytes(4 << 10).open_to_guests();
 
+/// The lanes that carry tunnels instead of messages.
+pub const TUNNELS: [Lane; 2] = [RPC, VIA];
+
 /// All lanes.
-pub const ALL: [Lane; 16] = [
+pub const ALL: [Lane; 17] = [
     RAFT,
     RAFT_APPEND,
     SYNC,
@@ -56,6 +61,7 @@ pub const ALL: [Lane; 16] = [
     TASK,
     MODEL,
     RPC,
+    VIA,
     DIAL_BACK,
     ADMISSION,
 ];

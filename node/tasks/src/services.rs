@@ -17,6 +17,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, NetworkKind, NodeId, TimeMs, Uftns};
 use mesh30k_membership::mesh::MeshHandle;
+use mesh30k_membership::tunnel::Tunnels;
 use mesh30k_native::{Environments, Runner};
 use mesh30k_p2p::Control;
 use mesh30k_resources::Monitor;
@@ -85,6 +86,12 @@ impl Services {
     #[must_use]
     pub fn account(&self) -> AccountId {
         self.ledger.wallet().account()
+    }
+
+    /// Returns the handle for tunnels to other members.
+    #[must_use]
+    pub fn tunnels(&self) -> Tunnels {
+        Tunnels { ledger: self.ledger.reader().clone(), control: self.control.clone(), shutdown: self.shutdown.clone() }
     }
 
     /// Returns the kind of the network.

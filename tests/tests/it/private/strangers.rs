@@ -83,10 +83,11 @@ fn served(target: &Member, key: Keypair, requests: Vec<(Lane, Vec<u8>)>) -> BTre
         let mut served = BTreeSet::new();
         for (protocol, body) in tries {
             let opened = streams.open_stream(peer, StreamProtocol::try_from_owned(protocol.clone()).unwrap()).await;
+            let is_tunnel = lanes::TUNNELS.iter().any(|lane| protocol == lane.to_string());
             let is_served = match (opened, body) {
                 // A tunnel has no frames. The node greets a member with one byte, and closes the stream of a guest.
-                (Ok(mut stream), _) if protocol == lanes::RPC.to_string() => stream.read_exact(&mut [0]).await.is_ok(),
-                (Err(OpenStreamError::Io(_)), _) if protocol == lanes::RPC.to_string() => false,
+                (Ok(mut stream), _) if is_tunnel => stream.read_exact(&mut [0]).await.is_ok(),
+                (Err(OpenStreamError::Io(_)), _) if is_tunnel => false,
                 (Ok(stream), Some(body)) => is_handled(stream, &body).await,
                 (Ok(_), None) => true,
                 (Err(OpenStreamError::UnsupportedProtocol(_)), None) => false,

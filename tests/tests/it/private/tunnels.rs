@@ -16,7 +16,7 @@ use super::Member;
 const AGENT: AgentId = AgentId(7);
 /// The encoding of `Channel::Rpc`.
 const RPC_CHANNEL: u8 = 1;
-/// A node checks its tunnels every second.
+/// A node checks its tunnels twice a second.
 const CLOSED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The sockets with which one member borrows from another.
@@ -76,5 +76,6 @@ pub(super) fn end_with_the_lenders_removal(operator: &Member) {
     // An honest node would exit, which also closes the tunnel.
     cleo.node.as_ref().unwrap().signal(Signal::STOP);
     operator.shell.run_ok("mesh member remove cleo");
+    near.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
     assert_closed(&near, "the tunnel to a removed member");
 }
