@@ -337,7 +337,9 @@ impl CarbonReport {
                 (Operation::RecordFreeWork(free), Effect::FreeWorkRecorded(recorded)) => {
                     let worker = (recorded.host, free.agent);
                     let footprint = &recorded.footprint;
-                    let key = use_key(state, time, signed.tx.account, worker, (free.purpose, free.method), footprint)?;
+                    let submitter = free.submitter.map(|node| query::node(state, node)).transpose()?.flatten();
+                    let requester = submitter.map_or(signed.tx.account, |node| node.account);
+                    let key = use_key(state, time, requester, worker, (free.purpose, free.method), footprint)?;
                     let figures = Use::of_free_work(free, footprint, query::hardware(state, recorded.host)?.as_ref());
                     self.add_row(&UseRow { key, figures });
                 }

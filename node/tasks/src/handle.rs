@@ -17,6 +17,7 @@ use mesh30k_p2p::{AcceptError, Inbound, Inbox, PeerId};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_runtime::supervise::{spawn, spawn_restarted};
 use mesh30k_runtime::{access, lanes};
+use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::run::{Commands, StartTimes, Watch};
 use mesh30k_tasks_core::spec::AgentQuery;
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
@@ -272,7 +273,7 @@ impl TaskHandle {
     /// # Errors
     /// Fails if the ledger cannot be read.
     pub async fn quotes(&self) -> Result<QuotesAnswer, TaskError> {
-        let own = self.host.offer(self.services.me(), OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await;
+        let own = self.host.offer(self.services.me().into(), OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await;
         self.tasks.quotes(&own).await
     }
 
@@ -340,8 +341,8 @@ impl TaskHandle {
         }
         Ok(match call {
             TaskCall::Offer(request) => {
-                let OfferRequest { program, mounts } = *request;
-                accept::<OfferRequest>(self.host.offer(from.id, program, mounts).await?)
+                let OfferRequest { program, mounts, token } = *request;
+                accept::<OfferRequest>(self.host.offer(Person { node: from.id, token }, program, mounts).await?)
             }
             TaskCall::Commands(batch) => accept::<Commands<RunOrder>>(self.host.apply(peer, &from, *batch).await?),
             TaskCall::Watch(watch) => accept::<Watch>(self.host.watch(from.id, *watch).await),

@@ -108,6 +108,8 @@ requests! {
 pub struct OfferRequest {
     pub program: OfferFor,
     pub mounts: Vec<BlobRef>,
+    /// The named token that submitted the task, or `None` for the node's owner.
+    pub token: Option<AgentName>,
 }
 
 /// Names the transaction that has paid for an output.

@@ -4,11 +4,14 @@ use std::str::FromStr;
 use std::{fmt, io};
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_ledger::types::NodeId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Maximum length of an agent name, in bytes.
 pub const NAME_BYTES_MAX: usize = 32;
+/// A member's token has this name, followed by the member's node id. A member's own name may be reused, but its id is not.
+const MEMBER_PREFIX: &str = "node:";
 
 /// An agent name that is safe to use in a URL and to print on a terminal. It is unique on its node. The full name
 /// `name@account` adds the account of that node.
@@ -29,6 +32,20 @@ impl AgentName {
     #[must_use]
     pub fn as_str(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default().trim_end_matches('\0')
+    }
+
+    /// Returns the name of the token with which `member` submits tasks through another member's node.
+    #[must_use]
+    pub fn of_member(member: NodeId) -> Self {
+        let mut bytes = format!("{MEMBER_PREFIX}{}", member.0).into_bytes().into_iter();
+        Self(std::array::from_fn(|_| bytes.next().unwrap_or(0)))
+    }
+
+    /// The inverse of [`Self::of_member`].
+    #[must_use]
+    pub fn member(self) -> Option<NodeId> {
+        let member = NodeId(self.as_str().strip_prefix(MEMBER_PREFIX)?.parse().ok()?);
+        (Self::of_member(member) == self).then_some(member)
     }
 
     /// Returns `true` if a name may contain this character.

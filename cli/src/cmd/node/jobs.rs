@@ -153,7 +153,11 @@ fn cells(session: &Session, job: &JobRow) -> Vec<String> {
 }
 
 fn person(session: &Session, job: &JobRow) -> String {
-    job.person.label(node_name(session, job.person.node))
+    let node = node_name(session, job.person.node);
+    match job.person.submitter() {
+        Some(submitter) => format!("{} via {node}", node_name(session, submitter)),
+        None => job.person.label(node),
+    }
 }
 
 /// Says what a draining node waits for.

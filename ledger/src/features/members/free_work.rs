@@ -44,6 +44,8 @@ pub struct RecordFreeWork {
     pub intensity_mg_per_kwh: Option<u64>,
     /// The emissions of verification runs, retries and hedged parts, in micrograms of CO2e. Only the carbon report uses it.
     pub extra_ug: u64,
+    /// The member that submitted the work through the sender. The work counts for it instead, unless it was removed.
+    pub submitter: Option<NodeId>,
 }
 
 /// A batch of free work was recorded.
@@ -66,9 +68,9 @@ impl RecordFreeWork {
     pub const MG_PER_KWH_MAX: u64 = MAX_INTENSITY_MG_PER_KWH;
 
     pub(crate) fn apply(&self, working: &mut WorkingState<'_>, call: &Call<'_>) -> Result<FreeWorkRecorded, ExecError> {
-        let requester = working.must_be_member(&call.account)?.account;
+        let sender = working.must_be_member(&call.account)?.account;
         let Self { batch, parts, fuel, tokens, cpu_us, intensity_mg_per_kwh: reading, .. } = *self;
-        let usage: Usage = working.read(&Usage::key(&requester))?.unwrap_or_default();
+        let usage: Usage = working.read(&Usage::key(&sender))?.unwrap_or_default();
         within(Field::Batch, batch, usage.last_batch.saturating_add(1), u64::MAX - 1)?;
         within(Field::Parts, parts, 1, Self::PARTS_MAX)?;
         within(Field::CpuTime, cpu_us, 0, parts.saturating_mul(Self::PART_CPU_US_MAX))?;
@@ -77,11 +79,16 @@ impl RecordFreeWork {
             Some(host) => host,
             None => working.read(&index::departed(self.host))?.ok_or(Rejection::UnknownNode(self.host))?,
         };
+        let submitter: Option<NodeRecord> = match self.submitter {
+            Some(node) => working.read(&NodeRecord::key(node))?,
+            None => None,
+        };
+        let requester = submitter.map_or(sender, |node| node.account);
 
         let energy_mj = counted_energy_mj(fuel, tokens, cpu_us, (self.energy_mj, self.method));
         let footprint = working.footprint(energy_mj, (&host, reading), &requester, &working.regions()?)?;
         let work = WorkTotals { parts, fuel, cpu_us, energy_mj, carbon_ug: footprint.carbon_ug };
-        working.write(Usage::key(&requester), &Usage { last_batch: batch, ..usage });
+        working.write(Usage::key(&sender), &Usage { last_batch: batch, ..usage });
         working.count_usage(&requester, &host.account, &work)?;
         Ok(FreeWorkRecorded { host: host.id, parts, footprint })
     }

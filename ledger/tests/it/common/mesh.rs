@@ -104,6 +104,7 @@ pub const fn free_batch() -> RecordFreeWork {
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
         extra_ug: 0,
+        submitter: None,
     }
 }
 

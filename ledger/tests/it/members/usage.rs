@@ -94,3 +94,14 @@ fn work_in_the_requesters_own_country_saves_nothing() {
     sums.add_block(&world.state, &block, &execution.outcomes).unwrap();
     assert_eq!(sums.total().avoided_ug(), -121);
 }
+
+#[test]
+fn work_counts_for_its_submitter_unless_that_is_gone() {
+    let mut world = mesh(2);
+    for (batch, node) in [(1, 2), (2, 2), (3, 9)] {
+        let work = RecordFreeWork { batch, submitter: Some(NodeId(node)), ..free_batch() };
+        world.must(&key(1), Operation::RecordFreeWork(work));
+    }
+    let usage = [1, 2].map(|n| query::usage(&world.state, &id_of(&key(n))).unwrap());
+    assert_eq!(usage.map(|it| (it.requested.parts, it.last_batch)), [(2, 3), (4, 0)]);
+}

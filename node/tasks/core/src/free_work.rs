@@ -82,7 +82,7 @@ fn takes(batch: &RecordFreeWork, work: &RecordFreeWork) -> bool {
     let kind = |it: &RecordFreeWork| {
         // The ledger counts a job's reported energy only if its batch has CPU time, and neither fuel nor tokens.
         let is_metered = it.fuel > 0 || it.tokens > 0;
-        (it.host, it.agent, it.purpose, it.method, is_metered, it.cpu_us > 0)
+        (it.submitter, it.host, it.agent, it.purpose, it.method, is_metered, it.cpu_us > 0)
     };
     batch.batch == UNSEALED
         && kind(batch) == kind(work)
@@ -113,6 +113,7 @@ mod tests {
             energy_mj: 10,
             intensity_mg_per_kwh: None,
             extra_ug: 3,
+            submitter: None,
         }
     }
 

@@ -30,6 +30,19 @@ pub struct Person {
 }
 
 impl Person {
+    /// Returns the member that has submitted the work through [`Self::node`], if that is not the node's own work.
+    #[must_use]
+    pub fn submitter(&self) -> Option<NodeId> {
+        self.token?.member()
+    }
+
+    /// Returns the person for whom the work counts. Only [`Self::node`] vouches for that, so the result must never
+    /// grant access, for example to a cache.
+    #[must_use]
+    pub fn accountable(self) -> Self {
+        self.submitter().map_or(self, Self::from)
+    }
+
     /// Returns `member` for the owner of that member's node, and otherwise `token@member`.
     #[must_use]
     pub fn label(&self, member_name: impl Display) -> String {

@@ -11,6 +11,7 @@ use mesh30k_tasks_core::consent;
 use mesh30k_tasks_core::order::native_module;
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::Claim;
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
 use tokio::sync::watch;
@@ -43,6 +44,9 @@ impl Executor {
         let is_foreign = self.is_foreign(person);
         wanted.check().map_err(|error| Failure::invalid(error.to_string()))?;
         // Consent comes first, because the other refusals describe the machine.
+        if let Some(submitter) = person.submitter() {
+            self.check_submitter(submitter)?;
+        }
         if requester != services.me() {
             self.check_consent(requester)?;
             self.check_network(wanted.needs_network)?;
@@ -72,10 +76,18 @@ impl Executor {
     }
 
     /// Checks that this host runs a native job from another node now.
-    pub(crate) async fn check_native(&self, job: &NativeJob, requester: NodeId) -> Result<(), Failure> {
+    pub(crate) async fn check_native(&self, job: &NativeJob, person: Person) -> Result<(), Failure> {
         job.check().map_err(|error| Failure::invalid(error.to_string()))?;
         check_listings(&job.mounts)?;
-        self.native_offer(&job.requirements(), requester.into()).await.map(drop)
+        self.native_offer(&job.requirements(), person).await.map(drop)
+    }
+
+    /// A member gains no host by submitting through another one.
+    fn check_submitter(&self, submitter: NodeId) -> Result<(), Failure> {
+        if self.services.ledger.reader().roster().is_removed(submitter) || self.services.is_leaving(submitter)? {
+            return Err(Failure::declined("the task's submitter was removed from the mesh"));
+        }
+        if submitter == self.services.me() { Ok(()) } else { self.check_consent(submitter) }
     }
 
     /// Checks that this node's owner has agreed to run native jobs from another node.
@@ -99,6 +111,9 @@ impl Executor {
         let is_foreign = options.origin.is_foreign();
         if inputs.requester == services.me() && options.origin.token.is_some() {
             self.check_token_job(job.needs_network).await?;
+            if let Some(submitter) = options.origin.token.and_then(AgentName::member) {
+                self.check_submitter(submitter)?;
+            }
         }
         let needs = self.needs(&job.resources, is_foreign)?;
         let priority = match options.origin.foreign_priority {

@@ -68,9 +68,10 @@ impl Executor {
     }
 
     /// Returns whose fair share work counts against. On a public network, another node could invent names.
+    /// The result must never grant access; see [`Person::accountable`].
     pub(super) fn shareholder(&self, node: NodeId, token: Option<AgentName>) -> Person {
         let is_trusted = self.services.kind().trusts_reports() || node == self.services.me();
-        Person { node, token: token.filter(|_| is_trusted) }
+        Person { node, token: token.filter(|_| is_trusted) }.accountable()
     }
 
     async fn wait_for_turn(&self, requester: NodeId, reservation: &Reservation) -> Result<bool, Failure> {
@@ -89,7 +90,7 @@ impl Executor {
     async fn pool_and_claim(&self, requester: NodeId, wanted: &Reservation) -> Result<(Arc<Pool>, Claim), Failure> {
         let services = &self.services;
         let person = self.shareholder(requester, wanted.token);
-        let is_foreign = self.is_foreign(person);
+        let is_foreign = self.is_foreign(Person { node: requester, token: wanted.token });
         let purpose = if requester == services.me() { Purpose::default() } else { wanted.purpose };
         let account_priority = || {
             let node =

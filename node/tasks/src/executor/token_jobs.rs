@@ -16,7 +16,9 @@ impl Executor {
     pub(crate) fn is_foreign(&self, person: Person) -> bool {
         let is_app =
             |name: AgentName| self.services.tokens.rows().iter().any(|row| row.name == name && row.jobs.is_none());
-        person.node != self.services.me() || person.token.is_some_and(|name| !is_app(name))
+        person.node != self.services.me()
+            || person.submitter().is_some()
+            || person.token.is_some_and(|name| !is_app(name))
     }
 
     /// Applies the owner's limits to work that was submitted on this node, and returns who it runs for.

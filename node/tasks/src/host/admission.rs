@@ -9,6 +9,7 @@ use mesh30k_runtime::access;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_tasks_core::attached::INPUT_BYTES_MAX;
 use mesh30k_tasks_core::order::{AgentCall, INLINE_BYTES_MAX, RunId, Work};
+use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::placement::PlacementError;
 use mesh30k_tasks_core::run::{Admitted, Billing, Terms};
 use mesh30k_types::agent_name::AgentName;
@@ -152,7 +153,7 @@ impl Host {
         }
         match &order.work {
             Work::Native(job) => {
-                self.executor.check_native(job, from.id).await?;
+                self.executor.check_native(job, Person { node: from.id, token: order.token }).await?;
                 self.check_offering().map(drop)
             }
             Work::Job(job) => {

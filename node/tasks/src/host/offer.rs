@@ -4,6 +4,7 @@ use mesh30k_api::resources::OfferState;
 use mesh30k_ledger::types::{AgentId, Hash, NodeId, Uftns};
 use mesh30k_runtime::budget::KeyedBudget;
 use mesh30k_tasks_core::order::{Quote, Signed, rate_under_load};
+use mesh30k_tasks_core::person::Person;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::MOUNTS_MAX;
@@ -38,17 +39,18 @@ impl Host {
     /// Returns this host's price and load, and how much of a task's shared files it lacks.
     pub(crate) async fn offer(
         &self,
-        from: NodeId,
+        person: Person,
         program: OfferFor,
         blobs: Vec<BlobRef>,
     ) -> Result<HostOffer, Failure> {
         let services = &self.services;
+        let from = person.node;
         if !matches!(program, OfferFor::Agent(_)) {
             self.executor.kill_switch.check_node_thawed()?;
         }
         let Availability { slots, queued, fingerprint, rate } = match &program {
             OfferFor::Wasm(_) => self.wasm_availability()?,
-            OfferFor::Native(requirements) => self.native_availability(requirements, from).await?,
+            OfferFor::Native(requirements) => self.native_availability(requirements, person).await?,
             OfferFor::Agent(agent) => self.agent_availability(*agent, from)?,
         };
         let module = if let OfferFor::Wasm(module) = program { Some(module) } else { None };
@@ -90,9 +92,9 @@ impl Host {
         Ok(Availability { slots: load.slots, queued: queued.saturating_add(penalty), fingerprint: None, rate })
     }
 
-    async fn native_availability(&self, requirements: &Requirements, from: NodeId) -> Result<Availability, Failure> {
+    async fn native_availability(&self, requirements: &Requirements, person: Person) -> Result<Availability, Failure> {
         self.check_enabled()?;
-        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, from.into()).await?;
+        let NativeOffer { slots, queued, fingerprint } = self.executor.native_offer(requirements, person).await?;
         let penalty = saturation_penalty(self.check_offering()?);
         Ok(Availability { slots, queued: queued.saturating_add(penalty), fingerprint, rate: None })
     }

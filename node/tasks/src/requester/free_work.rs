@@ -77,7 +77,7 @@ impl FreeWork {
 
     /// Adds a part that ran without an escrow. Call this after the task has logged the result: a crash in between then
     /// omits the part, and cannot count it twice.
-    pub(super) fn add_part(&self, run: &PartRun, purpose: Purpose, extra_ug: u64) {
+    pub(super) fn add_part(&self, run: &PartRun, submitter: Option<NodeId>, purpose: Purpose, extra_ug: u64) {
         // An attached program that failed has no measurements.
         let Some(footprint) = run.footprint else { return };
         let intensity = footprint.intensity;
@@ -95,6 +95,7 @@ impl FreeWork {
             energy_mj: run.reported_energy_mj,
             intensity_mg_per_kwh: (intensity.source == IntensitySource::Host).then_some(intensity.mg_per_kwh),
             extra_ug,
+            submitter,
         });
     }
 
@@ -115,6 +116,7 @@ impl FreeWork {
             energy_mj: energy.energy_mj,
             intensity_mg_per_kwh: live_mg_per_kwh,
             extra_ug: 0,
+            submitter: None,
         });
     }
 

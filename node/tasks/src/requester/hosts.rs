@@ -14,6 +14,7 @@ use mesh30k_tasks_core::placement::{MeshView, Order, PlacementError, PlacementRe
 use mesh30k_tasks_core::schedule::net_mg_per_kwh;
 use mesh30k_tasks_core::spec::Prefer;
 use mesh30k_tasks_core::sybil::{Standing, shortlist};
+use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 
@@ -128,8 +129,9 @@ impl Context {
         host: NodeId,
         program: OfferFor,
         mounts: Vec<BlobRef>,
+        token: Option<AgentName>,
     ) -> Result<HostOffer, Failure> {
-        Ok(self.call(host, OfferRequest { program, mounts }, OFFER_TIMEOUT).await?)
+        Ok(self.call(host, OfferRequest { program, mounts, token }, OFFER_TIMEOUT).await?)
     }
 
     /// Asks the hosts that a task would survey for their quotes. `own` is this node's offer.
@@ -145,7 +147,7 @@ impl Context {
             if host == services.me() {
                 return own.clone();
             }
-            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new()).await
+            self.offer(host, OfferFor::Wasm(BlobRef::of(b"")), Vec::new(), None).await
         });
         let offers = join_all(offers).await;
         for ((host, bond_uftns), offer) in bonds.into_iter().zip(offers) {

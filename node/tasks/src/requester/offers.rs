@@ -168,7 +168,7 @@ impl Surveyor<'_> {
         };
         let started = monotonic();
         let mounts = submission.spec.program.mounts().iter().map(|mount| mount.tree).collect();
-        let offer = self.context.offer(host, program, mounts).await?;
+        let offer = self.context.offer(host, program, mounts, submission.token_name).await?;
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
             None if submission.is_native() => Uftns::ZERO,

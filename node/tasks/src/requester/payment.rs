@@ -284,7 +284,8 @@ impl Funding {
         // Where work is paid, free runs stay off the ledger, and the next payment states the extra runs.
         if let Some(run) = free_run.filter(|_| !self.context.services.kind().is_work_paid()) {
             let purpose = self.task.submission().spec.options.purpose.unwrap_or_default();
-            self.context.free_work.add_part(&run, purpose, self.task.take_extra_ug());
+            let submitter = self.task.submission().person().submitter();
+            self.context.free_work.add_part(&run, submitter, purpose, self.task.take_extra_ug());
         }
     }
 

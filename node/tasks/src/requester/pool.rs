@@ -129,7 +129,8 @@ impl PoolView {
 
     async fn collect(&self, names: BTreeMap<NodeId, String>) -> PoolUsage {
         let answers = join_all(names.keys().map(|node| self.ask(*node))).await;
-        let loads = answers.iter().flatten().flat_map(|report| report.people.iter().copied());
+        let loads = answers.iter().flatten().flat_map(|report| &report.people);
+        let loads = loads.map(|(person, load)| (person.accountable(), *load));
         let person_row = |(person, load): (Person, JobLoad)| {
             let name = person.label(self.tasks.context().name_of(person.node));
             PersonRow { person, name, load }

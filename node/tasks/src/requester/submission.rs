@@ -364,7 +364,8 @@ async fn find_sellers(
     } else if services.kind().is_membership_closed() && available.is_empty() && sellers.is_empty() {
         // Without a quorum, the registry takes every agent for offline.
         let offers =
-            join_all(offline.iter().map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new()))).await;
+            join_all(offline.iter().map(|it| context.offer(it.host, OfferFor::Agent(it.agent), Vec::new(), None)))
+                .await;
         available.extend(offline.into_iter().zip(offers).filter_map(|(record, offer)| offer.is_ok().then_some(record)));
     }
     sellers.extend(available.into_iter().filter_map(|record| {

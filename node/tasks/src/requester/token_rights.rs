@@ -23,11 +23,16 @@ pub(super) fn authorize(
     spec: &mut TaskSpec,
 ) -> Result<Option<AgentName>, TaskError> {
     let row = services.tokens.row(token);
+    let is_member = row.is_some_and(|row| row.name.member().is_some());
     let is_native = matches!(spec.program, Program::Native(_));
     let options = &mut spec.options;
     if is_native && row.is_none_or(|row| row.jobs.is_none()) {
         let advice = "ask the node's owner for a token from `mesh30k node token add NAME --jobs`";
         return Err(TaskError::Invalid(format!("this token may not run native jobs; {advice}")));
+    }
+    // An agent would take this node for the caller, so the member could bypass its allow list.
+    if is_member && matches!(spec.program, Program::Agent(_)) {
+        return Err(TaskError::Invalid("agents cannot be called through another member; remove --via".to_owned()));
     }
     if options.mandate.is_some() {
         return Err(TaskError::Invalid("a token pays from its spending limit; remove --key".to_owned()));

@@ -130,7 +130,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ("reserve", call(reservation.into())),
         ("withdraw", command(Command::Withdraw)),
         ("log", call(LogRequest { run, stream: LogStream::Stderr, offset: 1 }.into())),
-        ("offer", call(OfferRequest { program: OfferFor::Wasm(blob), mounts: vec![blob] }.into())),
+        ("offer", call(OfferRequest { program: OfferFor::Wasm(blob), mounts: vec![blob], token: None }.into())),
         ("request", command(Command::Order(request))),
         ("refusal", encode(&(1_u8, Answer::<Watch>::Err(Failure::of_exit(3, "no".to_owned()))))),
     ]

@@ -51,6 +51,7 @@ pub fn free_work(batch: u64) -> RecordFreeWork {
         energy_mj: 6,
         intensity_mg_per_kwh: Some(360_000),
         extra_ug: 0,
+        submitter: None,
     }
 }
 
