@@ -66,6 +66,7 @@ pub struct LoginAnswer {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
+    /// The name `node:ID` lets that member submit tasks through this node. Its token has no secret.
     pub name: AgentName,
     /// Lifetime spending limit of the token.
     pub limit_uftns: Uftns,

@@ -17,6 +17,8 @@
 //! [`serve`] runs the server. Until the node is initialised, [`Starting`] answers on the same listener. Routes that
 //! need the mesh return 503 until the node is registered and its [`Member`] components are running.
 //!
+//! `via` carries task requests between members. They enter at layer 2, with the member's token.
+//!
 //! [`serve_public`] is a separate server for a public port. It shares only the accept loop with the API.
 //!
 //! The router and the OpenAPI [`description`] are built from the same route table, so they cannot diverge. Clients
@@ -90,6 +92,7 @@ mod trends;
 mod tuning;
 mod usage;
 mod versions;
+mod via;
 mod why;
 mod work;
 

@@ -49,11 +49,12 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
         shares: Shares::default(),
         work_shares: Shares::default(),
     });
-    let api: Router = routes().router.merge(dashboard::files()).with_state(state);
+    let api: Router = routes().router.merge(dashboard::files()).with_state(state.clone());
     let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));
     let gateways = mesh30k_mcp::routes(for_tools);
     let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
-    connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown).await;
+    let members = super::via::serve(state, app.clone(), shutdown.clone());
+    tokio::join!(members, connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown));
     Ok(())
 }
 
@@ -77,6 +78,7 @@ pub(super) fn routes() -> Routes {
         .merge(super::report::routes())
         .merge(super::tuning::routes())
         .merge(tasks::routes())
+        .merge(super::via::routes())
         .merge(signer::routes())
         .merge(super::openai::routes())
         .get("/v1/openapi.json", super::openapi::serve, "Get this OpenAPI description")

@@ -39,7 +39,8 @@ async fn list(State(state): State<ApiState>) -> Answer<Vec<TokenRow>> {
 
 async fn create(State(state): State<ApiState>, Body(request): Body<TokenRequest>) -> Answer<TokenAnswer> {
     let token = state.tokens().create(request)?;
-    let earlier_tasks = unfinished_tasks(&state, request.name).filter(|count| *count > 0);
+    let earlier_tasks =
+        unfinished_tasks(&state, request.name).filter(|count| *count > 0 && request.name.member().is_none());
     Ok(Json(TokenAnswer { token, earlier_tasks }))
 }
 

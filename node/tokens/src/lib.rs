@@ -3,6 +3,7 @@
 //! A login token lets a browser use the dashboard until it expires. A spending token can spend from the node's account,
 //! up to a limit. An attached agent that may spend has the same kind of limit under its name, without a secret.
 //! A spending token with job rights stands for a person, who may also upload files and submit tasks.
+//! The token of another member ([`AgentName::of_member`]) has no secret that leaves the node: the mesh authenticates it.
 //!
 //! What a token has spent changes with every paid call, and is in the node's store. The tokens themselves are
 //! credentials, and are in a file with a spare copy, so that damage to the store cannot undo a revocation.
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use mesh30k_api::tokens::{
     CallSettings, ISSUER_SEPARATOR, JobRights, LoginAnswer, OWNER_TOKEN_FILE, OwnerToken, TokenRequest, TokenRow,
 };
-use mesh30k_ledger::types::{Hash, TimeMs, Uftns};
+use mesh30k_ledger::types::{Hash, NodeId, TimeMs, Uftns};
 use mesh30k_platform::process::own_uid;
 use mesh30k_runtime::private_file::{self, FileError};
 use mesh30k_store::{Batch, Store, StoreError, Table};
@@ -117,6 +118,8 @@ pub struct Tokens {
     folder: PathBuf,
     store: Store,
     owner: TokenId,
+    /// The secret part of [`Self::bearer_of_member`]. It exists only in this process.
+    member_secret: Arc<str>,
     spenders: Arc<Mutex<Spenders>>,
     /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not held during a write.
     changing: Arc<Mutex<()>>,
@@ -143,6 +146,11 @@ pub fn contains_token(text: &str) -> bool {
 #[must_use]
 pub fn id_of(token: &str) -> TokenId {
     Hash::of(token.as_bytes())
+}
+
+/// No secret has this id. A member whose token is revoked and added again finds its earlier tasks.
+fn id_of_member(member: NodeId) -> TokenId {
+    Hash::derive("mesh30k member token v1", &[&member.0.to_le_bytes()])
 }
 
 /// Returns the amount that a token will have spent after a charge of `wanted`.
@@ -191,7 +199,16 @@ impl Tokens {
         let spenders = Arc::new(Mutex::new(load_spenders(folder, &store)?));
         let logins = Arc::new(Mutex::new(private_file::load(&folder.join(LOGINS_FILE))?));
         let folder = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-        Ok(Self { folder, store, owner: id_of(&owner.token), spenders, changing: Arc::default(), logins })
+        let member_secret = fresh()?.into();
+        Ok(Self {
+            folder,
+            store,
+            owner: id_of(&owner.token),
+            member_secret,
+            spenders,
+            changing: Arc::default(),
+            logins,
+        })
     }
 
     #[must_use]
@@ -244,7 +261,20 @@ impl Tokens {
     /// Returns the id of `token` if it is a spending token.
     #[must_use]
     pub fn spender(&self, token: &str) -> Option<TokenId> {
-        Some(id_of(token)).filter(|id| self.spenders.lock().contains_key(id))
+        let id = match token.split_once('/') {
+            Some((secret, member)) if id_of(secret) == id_of(&self.member_secret) => {
+                id_of_member(NodeId(member.parse().ok()?))
+            }
+            _ => id_of(token),
+        };
+        self.spenders.lock().contains_key(&id).then_some(id)
+    }
+
+    /// Returns the bearer token that the node adds to the requests of an authenticated member, if the owner has added
+    /// a token for it.
+    #[must_use]
+    pub fn bearer_of_member(&self, member: NodeId) -> Option<String> {
+        self.job_rights(id_of_member(member)).map(|_| format!("{}/{}", self.member_secret, member.0))
     }
 
     /// Returns a spending token's name, limit and amount spent.
@@ -267,18 +297,24 @@ impl Tokens {
         rows
     }
 
-    /// Creates a spending token and returns its secret.
+    /// Creates a spending token and returns its secret, which is empty for a member's token.
     ///
     /// # Errors
     /// Returns [`TokenError`] if the name is taken, there are too many tokens, or the token cannot be saved.
     pub fn create(&self, request: TokenRequest) -> Result<String, TokenError> {
         let name = request.name;
-        let token = fresh()?;
+        let (id, token) = match name.member() {
+            Some(member) => (id_of_member(member), String::new()),
+            None => fresh().map(|token| (id_of(&token), token))?,
+        };
         self.change(|spenders| {
             if spenders.values().any(|it| it.grant.name == name) {
                 return Err(TokenError::Taken(name));
             }
-            spenders.insert(id_of(&token), Spender::new(request));
+            if name.member().is_some() {
+                self.forget_spending(id)?;
+            }
+            spenders.insert(id, Spender::new(request));
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })?;
         Ok(token)
@@ -306,14 +342,18 @@ impl Tokens {
             }
             let request = TokenRequest { name, limit_uftns, jobs: None, model_calls: CallSettings::default() };
             if !spenders.contains_key(&id) {
-                // The store may still have the spending of a revoked limit with this name.
-                let mut batch = Batch::default();
-                batch.delete(Table::Spending, &id.0);
-                self.store.write(batch)?;
+                self.forget_spending(id)?;
             }
             spenders.entry(id).or_insert_with(|| Spender::new(request)).grant.limit_uftns = limit_uftns;
             if spenders.len() > TOKENS_MAX { Err(TokenError::TooMany) } else { Ok(()) }
         })
+    }
+
+    /// The store may still have the spending of a revoked token with the same id.
+    fn forget_spending(&self, id: TokenId) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        batch.delete(Table::Spending, &id.0);
+        self.store.write(batch)
     }
 
     /// Revokes the spending token called `name`.

@@ -17,6 +17,12 @@ pub const AS_LOGIN_HEADER: &str = "mesh30k-as-login";
 const ONE_SEGMENT: &str = "/one";
 const ALL_SEGMENTS: &str = "/all";
 
+/// Returns whether `/v1/via/{member}` carries requests for `path` to another member. There, they have [`Scope::Jobs`].
+#[must_use]
+pub fn is_carried_via(path: &str) -> bool {
+    ["/v1/tasks", "/v1/blob", "/v1/environments"].iter().any(|prefix| path.starts_with(prefix))
+}
+
 /// The kind of a token, which decides its permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {

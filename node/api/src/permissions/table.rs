@@ -239,6 +239,8 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /v1/tokens",
             "POST /v1/tokens/{name}/revoke",
             "POST /v1/transactions/batch",
+            "GET /v1/via/{member}/{*path}",
+            "POST /v1/via/{member}/{*path}",
         ],
     ),
     (

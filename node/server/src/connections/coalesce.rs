@@ -13,14 +13,14 @@ use hyper::body::{Frame, SizeHint};
 const FRAME_BYTES_MIN: usize = 4 << 10;
 
 /// Wraps a request body, and copies its data into frames that own only their bytes. Trailers are dropped.
-pub(super) struct Coalesced<B> {
+pub(crate) struct Coalesced<B> {
     inner: B,
     pending: Vec<u8>,
     has_ended: bool,
 }
 
 impl<B> Coalesced<B> {
-    pub(super) const fn new(inner: B) -> Self {
+    pub(crate) const fn new(inner: B) -> Self {
         Self { inner, pending: Vec::new(), has_ended: false }
     }
 }

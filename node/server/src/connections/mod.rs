@@ -32,7 +32,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use self::coalesce::Coalesced;
+pub(super) use self::coalesce::Coalesced;
 use self::connection::{Connection, IdleQueue, ResponseBody};
 use self::stall::StallTimeout;
 
@@ -79,7 +79,7 @@ impl Limits {
     }
 
     fn stall_of(&self, path: &str) -> Duration {
-        if path.starts_with("/v1/blobs") || path.ends_with("/output") { self.transfer_stall } else { self.stall }
+        if path.contains("/v1/blobs") || path.ends_with("/output") { self.transfer_stall } else { self.stall }
     }
 }
 
