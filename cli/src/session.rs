@@ -189,6 +189,14 @@ impl Session {
         }
     }
 
+    /// Returns the name of a token. That of a member's token is followed by the member's name.
+    pub(crate) fn token_label(&self, token: AgentName) -> String {
+        match token.member() {
+            Some(member) => format!("{token} ({})", self.node_label(member)),
+            None => token.to_string(),
+        }
+    }
+
     fn member(&self, name: &str) -> Result<Option<&MemberRow>> {
         Ok(self.try_members()?.iter().find(|member| member.name.as_str() == name))
     }

@@ -1,6 +1,6 @@
 //! `mesh30k task`: runs programs on the mesh as if they were local.
 //!
-//! The node owns each task. This module only prepares the input and delivers the output:
+//! A node owns each task, and `via` finds that node. This module only prepares the input and delivers the output:
 //! 1. `request` builds the task. `source` stores the program as a blob, `input`, `each` and `tree` store the input,
 //!    and `payer` authorises the node to pay.
 //! 2. `run` submits the task, and cancels it on Ctrl-C or a closed stdout.
@@ -42,6 +42,7 @@ pub(crate) mod source;
 mod streams;
 mod template;
 mod tree;
+mod via;
 
 use std::path::{self, PathBuf};
 
@@ -64,7 +65,7 @@ use crate::session::Session;
 /// List, inspect, cancel and retry tasks.
 #[derive(Subcommand)]
 pub(crate) enum Task {
-    /// List this node's tasks and model calls, newest first.
+    /// List this node's tasks and model calls, and your tasks on other members, newest first.
     #[command(after_help = "Examples:\n  mesh30k task list\n  mesh30k task list --state queued --name sweep")]
     List(list::List),
     /// Show a task's state, usage, parts and timeline.
@@ -200,9 +201,7 @@ fn id_prefix(text: &str) -> Result<String, &'static str> {
 
 impl TaskId {
     fn find(&self, session: &Session) -> Result<(ApiClient, TaskStatus)> {
-        let client = session.home_node()?;
-        let task = client.find_task(&self.id)?;
-        Ok((client, task))
+        via::find(session, &self.id)
     }
 
     /// Like [`Self::find`], but refuses a model call and a damaged task, whose output cannot be read.

@@ -330,7 +330,7 @@ fn hash_file(file: File) -> io::Result<BlobRef> {
 }
 
 /// Returns a function that turns a reason into an error about `path`.
-fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientError {
+pub(crate) fn file_error<E: Display>(path: &Path) -> impl FnOnce(E) -> ClientError {
     move |reason| ClientError::File { path: path.to_owned(), reason: reason.to_string() }
 }
 

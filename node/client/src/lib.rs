@@ -7,7 +7,7 @@
 //! - [`transaction_file`] implements dry runs, offline signing and the collection of several signatures.
 //! - [`signing_key`] signs with a secret key or through [`ssh_agent`].
 //! - [`models`] asks a language model or a council.
-//! - [`tasks`] submits tasks and reads their results.
+//! - [`tasks`] submits tasks and reads their results. With [`via`], another member keeps them.
 //!
 //! # Example
 //!
@@ -47,6 +47,7 @@ pub mod ssh_agent;
 pub mod tasks;
 pub mod transaction_file;
 pub mod urls;
+pub mod via;
 pub mod wallet;
 
 use std::panic::resume_unwind;
@@ -54,6 +55,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use mesh30k_api::permissions::is_carried_via;
 use mesh30k_api::problem::{Problem, SERVER};
 use mesh30k_tasks_core::json::parse_untrusted;
 use serde::Serialize;
@@ -65,6 +67,7 @@ use ureq::unversioned::transport::{Connector as _, DefaultConnector};
 use self::credentials::Credentials;
 use self::server_user::ServerUser;
 pub use self::server_user::check_token_recipient;
+use self::via::Via;
 
 /// Default request timeout.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -140,6 +143,7 @@ pub struct ApiClient {
     timeout: Duration,
     credentials: Credentials,
     server_user: ServerUser,
+    via: Option<Via>,
 }
 
 impl ApiClient {
@@ -162,13 +166,17 @@ impl ApiClient {
         let config = config.http_status_as_error(false).max_idle_age(REUSE_MAX).build();
         let connector = DefaultConnector::default().chain(server_user.clone());
         let agent = ureq::Agent::with_parts(config, connector, resolver::LiteralFirst);
-        Self { agent, base, timeout, credentials: Credentials::Owner(Arc::default()), server_user }
+        Self { agent, base, timeout, credentials: Credentials::Owner(Arc::default()), server_user, via: None }
     }
 
     /// Returns a client with the same address and token, and another request timeout.
     #[must_use]
     pub fn with_new_timeout(&self, timeout: Duration) -> Self {
-        Self { credentials: self.credentials.clone(), ..Self::build(&self.base, timeout, self.server_user.clone()) }
+        Self {
+            credentials: self.credentials.clone(),
+            via: self.via.clone(),
+            ..Self::build(&self.base, timeout, self.server_user.clone())
+        }
     }
 
     /// Returns the node's base URL.
@@ -231,7 +239,10 @@ impl ApiClient {
     }
 
     fn url(&self, path: &str) -> String {
-        format!("{}{path}", self.base)
+        match &self.via {
+            Some(via) if is_carried_via(path) => format!("{}/v1/via/{}{path}", self.base, via.member.0),
+            _ => format!("{}{path}", self.base),
+        }
     }
 
     fn read<T: DeserializeOwned>(&self, path: &str, answer: Answer) -> Result<T, ClientError> {

@@ -51,7 +51,7 @@ impl ApiClient {
         }
         // The pooled connections have not been checked, so the client needs a new pool.
         let checked = Self::build(&self.base, self.timeout, ServerUser(Arc::new(Mutex::new(Some(uid)))));
-        Self { credentials: self.credentials, ..checked }
+        Self { credentials: self.credentials, via: self.via, ..checked }
     }
 
     /// Returns the addresses of a URL that has the form of a node's own: `http://IP:PORT` or `http://localhost:PORT`.

@@ -77,7 +77,8 @@ pub fn task(label: String, program: Program, stdins: &[BlobRef]) -> TaskSpec {
 impl ApiClient {
     /// Submits a task and returns once the node has stored it. Submitting the same task again returns the first one.
     pub fn submit_task(&self, spec: &TaskSpec) -> Result<TaskStatus, ClientError> {
-        self.post("/v1/tasks", spec)
+        self.record_via(spec)?;
+        self.vetted(spec.id, self.post("/v1/tasks", spec)?)
     }
 
     /// Asks the hosts for their current rates and load.
@@ -98,7 +99,9 @@ impl ApiClient {
                 Some(id) => format!("&before={id}"),
                 None => String::new(),
             };
-            self.get(&format!("{path}&limit={wanted}{cursor}"))
+            let page: TaskPage = self.get(&format!("{path}&limit={wanted}{cursor}"))?;
+            let tasks = page.tasks.into_iter().map(|task| self.vetted("", task)).collect::<Result<_, _>>()?;
+            Ok(TaskPage { tasks, ..page })
         })
     }
 
@@ -109,12 +112,12 @@ impl ApiClient {
 
     /// Returns the status of the only task whose id starts with the hexadecimal digits in `prefix`.
     pub fn find_task(&self, prefix: &str) -> Result<TaskStatus, ClientError> {
-        self.get(&format!("/v1/tasks/{prefix}"))
+        self.vetted(prefix, self.get(&format!("/v1/tasks/{prefix}"))?)
     }
 
     /// Returns the status of a task once its version exceeds `after`, or after [`POLL`].
     pub fn poll_task(&self, id: &Hash, after: u64) -> Result<TaskStatus, ClientError> {
-        self.get(&format!("/v1/tasks/{id}?after={after}&wait_ms={}", POLL.as_millis()))
+        self.vetted(id, self.get(&format!("/v1/tasks/{id}?after={after}&wait_ms={}", POLL.as_millis()))?)
     }
 
     /// Waits until a task has ended and its unspent money is refunded. A failed task is not an error. A damaged task
@@ -214,7 +217,7 @@ impl ApiClient {
 
     /// Cancels a task and waits for the refund. The task keeps the results that it has.
     pub fn cancel_task(&self, id: &Hash) -> Result<TaskStatus, ClientError> {
-        self.post(&format!("/v1/tasks/{id}/cancel"), &())
+        self.vetted(id, self.post(&format!("/v1/tasks/{id}/cancel"), &())?)
     }
 
     /// Cancels many tasks, and returns once that is on the node's disk. It does not wait for refunds.
@@ -224,7 +227,7 @@ impl ApiClient {
 
     /// Runs the unfinished parts of a failed or cancelled task.
     pub fn retry_task(&self, id: &Hash, request: &RetryRequest) -> Result<TaskStatus, ClientError> {
-        self.post(&format!("/v1/tasks/{id}/retry"), request)
+        self.vetted(id, self.post(&format!("/v1/tasks/{id}/retry"), request)?)
     }
 
     /// Proves a task's false receipts to the validators. This discloses the input of the affected parts.
@@ -280,6 +283,7 @@ fn join_pages(
             // The node has forgotten that task meanwhile, so continue from the previous one.
             Err(ClientError::Refused(problem)) if problem.status == 404 && before.is_some() => drop(list.tasks.pop()),
             Err(error) => return Err(error),
+            Ok(page) if page.tasks.is_empty() => list.older = 0,
             Ok(page) => {
                 list.older = page.older;
                 list.tasks.extend(page.tasks);

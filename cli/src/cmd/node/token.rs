@@ -1,7 +1,7 @@
 //! `mesh30k node token`: spending tokens. A token lets a program pay from the node's account without the account key.
 //! With job rights, it lets another person run jobs through the node.
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Subcommand;
 use mesh30k_api::blobs::BlobRefs;
 use mesh30k_api::tasks::Prefer;
@@ -28,15 +28,18 @@ pub(crate) enum Token {
     /// In an editor or another OpenAI client, the base URL is the node's API address followed by /openai/v1, by default
     /// `http://127.0.0.1:7400/openai/v1`.
     #[command(after_help = "Examples:\n  mesh30k node token add editor\n  mesh30k node token add bob --jobs\n  \
-                            mesh30k node token add editor --spend 5")]
+                            mesh30k node token add laptop --member\n  mesh30k node token add editor --spend 5")]
     Add {
         /// Name of the token.
         name: AgentName,
         /// Let the holder use `mesh30k run` and the Python SDK, including confined native jobs.
-        #[arg(long)]
+        #[arg(long, group = "job_rights")]
         jobs: bool,
+        /// Let the member NAME submit tasks through this node with `mesh30k run --via`; it needs no secret.
+        #[arg(long, group = "job_rights", conflicts_with_all = ["purpose", "prefer"])]
+        member: bool,
         /// Space for the holder's inputs and unread outputs [default: a quarter of the blob store]
-        #[arg(long, value_name = "SIZE", requires = "jobs", value_parser = parse_bytes)]
+        #[arg(long, value_name = "SIZE", requires = "job_rights", value_parser = parse_bytes)]
         storage: Option<u64>,
         /// Purpose of its model calls, which sets their priority; a request may declare only a lower one.
         ///
@@ -72,20 +75,32 @@ impl Token {
     pub(crate) fn run(self, session: &Session) -> Result<Output> {
         let owner = || anyhow::Ok(session.client()?.as_owner()?);
         match self {
-            Self::Add { name, jobs, storage, purpose, prefer, spend } => {
-                let jobs = jobs.then_some(JobRights { storage_bytes: storage });
+            Self::Add { name, jobs, member, storage, purpose, prefer, spend } => {
+                let name = if member { name_of_member(session, name)? } else { name };
+                ensure!(member || name.member().is_none(), "the name {name} is reserved for a member; add --member");
+                let jobs = (jobs || member).then_some(JobRights { storage_bytes: storage });
                 let model_calls = CallSettings { purpose, prefer };
                 add(session, &owner()?, TokenRequest { name, limit_uftns: spend, jobs, model_calls })
             }
             Self::Use { url } => save(session, &url),
-            Self::List => list(&owner()?),
-            Self::Revoke { name } => revoke(&owner()?, name),
+            Self::List => list(session, &owner()?),
+            Self::Revoke { name } => revoke(session, &owner()?, name),
             Self::Owner => {
                 let answer = TokenAnswer { token: owner()?.token()?, earlier_tasks: None };
                 Ok(Output::new(&answer).with_line(answer.token))
             }
         }
     }
+}
+
+/// Returns the name of the token of another member.
+fn name_of_member(session: &Session, member: AgentName) -> Result<AgentName> {
+    let node = session.node(member.as_str())?;
+    ensure!(
+        session.members().iter().any(|row| row.node == node && !row.is_self),
+        "{member} is not another member of a private mesh; see `mesh30k mesh member list`"
+    );
+    Ok(AgentName::of_member(node))
 }
 
 fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Output> {
@@ -95,6 +110,14 @@ fn add(session: &Session, owner: &ApiClient, request: TokenRequest) -> Result<Ou
     }
     let answer: TokenAnswer = owner.post("/v1/tokens", &request)?;
     let mut out = Output::new(&answer);
+    if let Some(member) = name.member() {
+        let member = session.node_label(member);
+        out.line(format!("{member} may now submit tasks through this node, with `mesh30k run --via`"));
+        out.hint(format_args!(
+            "This node will store their inputs, secrets and results. To end that, run `mesh30k node token revoke {name}`."
+        ));
+        return Ok(out);
+    }
     let spending = if limit_uftns.is_zero() && !session.members().is_empty() {
         "use the mesh's free agents".to_owned()
     } else {
@@ -134,7 +157,7 @@ fn save(session: &Session, url: &str) -> Result<Output> {
     Ok(out)
 }
 
-fn list(owner: &ApiClient) -> Result<Output> {
+fn list(session: &Session, owner: &ApiClient) -> Result<Output> {
     let rows: Vec<TokenRow> = owner.get("/v1/tokens")?;
     let mut out = Output::new(&rows);
     let cells = |row: &TokenRow| {
@@ -145,15 +168,18 @@ fn list(owner: &ApiClient) -> Result<Output> {
         };
         let CallSettings { purpose, prefer } = row.model_calls;
         let [spent, limit] = [row.spent_uftns, row.limit_uftns].map(|amount| amount.to_string());
-        vec![row.name.to_string(), spent, limit, jobs, or_dash(purpose), or_dash(prefer)]
+        vec![session.token_label(row.name), spent, limit, jobs, or_dash(purpose), or_dash(prefer)]
     };
     out.table(&["token", "spent", "limit", "jobs", "purpose", "prefer"], &[1, 2], rows.iter().map(cells).collect());
     Ok(out)
 }
 
-fn revoke(owner: &ApiClient, name: AgentName) -> Result<Output> {
+fn revoke(session: &Session, owner: &ApiClient, name: AgentName) -> Result<Output> {
+    let is_token = owner.get::<Vec<TokenRow>>("/v1/tokens")?.iter().any(|row| row.name == name);
+    // The node reports a name that is neither a token nor a member.
+    let name = if is_token { name } else { name_of_member(session, name).unwrap_or(name) };
     let answer: RevokeAnswer = owner.post(&format!("/v1/tokens/{name}/revoke"), &())?;
-    let mut out = Output::new(&answer).with_line(format!("{name} is revoked"));
+    let mut out = Output::new(&answer).with_line(format!("{} is revoked", session.token_label(name)));
     let tasks = match answer.unfinished_tasks {
         Some(0) => return Ok(out),
         Some(tasks) => count(tasks, "unfinished task"),

@@ -1,14 +1,16 @@
 //! `mesh30k task cancel`: cancels tasks by id, or all that match a filter.
 
-use anyhow::Result;
+use std::collections::BTreeMap;
+
+use anyhow::{Result, anyhow};
 use clap::{ArgGroup, Args};
-use mesh30k_api::tasks::{CancelRequest, NamePattern, TaskFilter, TaskState};
+use mesh30k_api::tasks::{CancelAnswer, CancelRequest, NamePattern, TaskFilter, TaskState};
 use mesh30k_client::ApiClient;
 use mesh30k_terminal::count;
 use mesh30k_types::agent_name::AgentName;
 
 use super::request::one_of;
-use super::{id_prefix, report, run};
+use super::{id_prefix, report, run, via};
 use crate::output::note;
 use crate::render::Output;
 use crate::session::Session;
@@ -36,33 +38,61 @@ pub(crate) struct Cancel {
 
 impl Cancel {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
-        let client = session.home_node()?;
-        let filter = TaskFilter { state: self.state, name: self.name, token: self.person, own: self.person.is_none() };
-        let request = match self.id.as_slice() {
-            [] => CancelRequest::Filter(filter),
-            [id] => return cancel_one(&client, id),
-            _ => CancelRequest::Ids(self.id),
-        };
-        let answer = client.cancel_tasks(&request)?;
+        if let [id] = self.id.as_slice() {
+            return cancel_one(session, id);
+        }
+        let mut answer = CancelAnswer { cancelled: Vec::new() };
+        let mut failures = Vec::new();
+        for (client, request) in self.requests(session)? {
+            match client.cancel_tasks(&request) {
+                Ok(more) => answer.cancelled.extend(more.cancelled),
+                Err(error) if client.via().is_some() => failures.push(via::explain(&client, &error)),
+                Err(error) => return Err(error.into()),
+            }
+        }
         let mut out = Output::new(&answer);
         out.line(format!("cancelled {}", count(answer.cancelled.len(), "task")));
-        if answer.cancelled.is_empty() {
+        if !failures.is_empty() {
+            out.fail(anyhow!("tasks with --via may still run: {}", failures.join("; ")));
+        } else if answer.cancelled.is_empty() {
             out.hint("No selected task is queued or running; see `mesh30k task list`.");
         }
         Ok(out)
     }
+
+    /// Returns one request for each node that may keep selected tasks, starting with the user's own.
+    fn requests(self, session: &Session) -> Result<Vec<(ApiClient, CancelRequest)>> {
+        let home = session.home_node()?;
+        let members = if self.person.is_none() { via::members(&home)? } else { Vec::new() };
+        if self.id.is_empty() {
+            let filter =
+                TaskFilter { state: self.state, name: self.name, token: self.person, own: self.person.is_none() };
+            let clients = [home].into_iter().chain(members);
+            return Ok(clients.map(|client| (client, CancelRequest::Filter(filter.clone()))).collect());
+        }
+        if members.is_empty() {
+            return Ok(vec![(home, CancelRequest::Ids(self.id))]);
+        }
+        let mut by_member = BTreeMap::new();
+        for prefix in &self.id {
+            let (client, task) = via::find(session, prefix)?;
+            let member = client.via().map(|via| via.member);
+            by_member.entry(member).or_insert((client, Vec::new())).1.push(task.id.to_string());
+        }
+        Ok(by_member.into_values().map(|(client, ids)| (client, CancelRequest::Ids(ids))).collect())
+    }
 }
 
 /// Cancels one task, waits for its refund, and reports its bill.
-fn cancel_one(client: &ApiClient, prefix: &str) -> Result<Output> {
-    let task = client.find_task(prefix)?;
+fn cancel_one(session: &Session, prefix: &str) -> Result<Output> {
+    let (client, task) = via::find(session, prefix)?;
     if task.is_settled {
         note("The task has already ended, so there is nothing to cancel.");
     }
-    let task = run::cancel(client, &task.id)?;
+    let task = run::cancel(&client, &task.id)?;
     let mut out = Output::new(&task).with_line(report::cancelled(&task));
     // The hint is optional, so a failed request must not hide the bill.
-    if report::has_stopped_parts(client, &task).unwrap_or(false) {
+    if report::has_stopped_parts(&client, &task).unwrap_or(false) {
         out.hint(report::stopped_hint(&task));
     }
     Ok(out)

@@ -31,6 +31,7 @@ use super::ended_parts::EndedParts;
 use super::output_dir::Consent;
 use super::reconnect::{is_outage, retrying};
 use super::report::has_stopped_parts;
+use super::via;
 use crate::machine::Machine;
 use crate::output::{note, sentence};
 use crate::session::Session;
@@ -67,7 +68,8 @@ struct Collector<'a> {
 /// Passes a task to the collector, and starts that if it is not running.
 pub(super) fn hand_over(client: &ApiClient, task: &TaskStatus) -> Result<()> {
     // Machines may share a home directory, and each has its own loopback addresses and paths.
-    let identity = serde_json::to_vec(&(Machine::this(), client.base(), task.token))?;
+    let member = client.via().map(|via| via.member);
+    let identity = serde_json::to_vec(&(Machine::this(), client.base(), task.token, member))?;
     let dir = data_home()?.join(INBOXES_DIR).join(Hash::of(&identity).to_string());
     let inbox = Inbox::post(&dir, task.id).with_context(|| format!("cannot write to {}", dir.display()))?;
     Ok(inbox.start_collector(client)?)
@@ -95,6 +97,7 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     }
     // The command itself reports an unreachable node.
     let Ok(client) = session.home_client() else { return Ok(()) };
+    let client = via::client_of(client, ids.first())?;
     // Only the submitter sees a task's output directory.
     if ids.iter().take(PROBES_MAX).any(|id| client.task(id).is_ok_and(|task| task.output_dir.is_some())) {
         inbox.start_collector(&client)?;
@@ -105,7 +108,9 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
 /// Serves the inbox `dir` until no task is left, or the node stays unreachable.
 pub(super) fn run(session: &Session, dir: PathBuf) -> Result<()> {
     let inbox = Inbox { dir, lock: File::from(io::stdin().as_fd().try_clone_to_owned()?) };
-    let client = session.home_client()?;
+    // One node keeps all tasks of an inbox.
+    let waiting = &inbox.list(POSTED)? | &inbox.list(TAKEN)?;
+    let client = via::client_of(session.home_client()?, waiting.first())?;
     let mut collector = Collector { session, client, pending: VecDeque::new(), partial: BTreeMap::new() };
     collector.add(inbox.list(TAKEN)?);
     loop {

@@ -1,17 +1,23 @@
 //! `mesh30k task list`: the newest tasks that match a filter.
 
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
 use anyhow::Result;
 use clap::Args;
 use mesh30k_api::tasks::{NamePattern, TaskFilter, TaskPage, TaskState, TaskStatus};
-use mesh30k_ledger::types::TimeMs;
+use mesh30k_client::in_parallel;
+use mesh30k_client::via::TASKS_MAX;
+use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_terminal::{count, grouped};
 use mesh30k_types::agent_name::AgentName;
 
 use super::report::{program, state};
 use super::request::one_of;
+use super::via;
 use crate::member_names::with_names;
-use crate::output::{from_now, or_dash};
+use crate::output::{from_now, note, or_dash};
 use crate::render::Output;
 use crate::session::Session;
 
@@ -42,17 +48,22 @@ pub(crate) struct List {
 impl List {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let filter = TaskFilter { state: self.state, name: self.name, token: self.person, own: self.mine };
-        let client = session.home_node()?;
-        let page = client.list_tasks(&filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
+        let Listing { page, keepers, gaps } = Listing::fetch(session, &filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
+        warn_of(&gaps);
         // A script would not notice that rows are missing.
         let mut out = if page.older > 0 && self.limit.is_none() {
             let filter = filter.clone();
-            Output::lazy(move || Ok(client.list_tasks(&filter, usize::MAX)?.tasks))
+            let session = session.clone();
+            Output::lazy(move || {
+                let all = Listing::fetch(&session, &filter, usize::MAX)?;
+                warn_of(&(&all.gaps - &gaps));
+                Ok(all.page.tasks)
+            })
         } else {
             Output::new(&page.tasks)
         };
         if !page.tasks.is_empty() {
-            show_table(&mut out, session, &page.tasks);
+            show_table(&mut out, session, &page.tasks, &keepers);
         }
         match (page.tasks.len(), page.older) {
             (0, 0) if filter == TaskFilter::default() => {
@@ -63,6 +74,51 @@ impl List {
             _ => out.hint(hidden_rows(&page, &filter)),
         }
         Ok(out)
+    }
+}
+
+/// The newest tasks on the user's own node, and on the members that `run --via` has named.
+struct Listing {
+    page: TaskPage,
+    /// The member that keeps each task, unless the user's own node does.
+    keepers: BTreeMap<Hash, String>,
+    /// Why the tasks of some members are missing.
+    gaps: BTreeSet<String>,
+}
+
+impl Listing {
+    fn fetch(session: &Session, filter: &TaskFilter, limit: usize) -> Result<Self> {
+        let home = session.home_node()?;
+        let mut page = home.list_tasks(filter, limit)?;
+        let mut keepers = BTreeMap::new();
+        let mut gaps = BTreeSet::new();
+        let members = if filter.token.is_none() { via::members(&home)? } else { Vec::new() };
+        let answers = in_parallel(&members, |client| client.list_tasks(filter, limit.min(TASKS_MAX)));
+        for (client, answer) in members.iter().zip(answers) {
+            match answer {
+                Ok(more) => {
+                    let name = via::name(session, client).unwrap_or_default();
+                    keepers.extend(more.tasks.iter().map(|task| (task.id, name.clone())));
+                    page.older += more.older.min(TASKS_MAX);
+                    page.queued += more.queued.min(TASKS_MAX);
+                    page.running += more.running.min(TASKS_MAX);
+                    page.tasks.extend(more.tasks);
+                    page.tasks.sort_by_key(|task| Reverse(task.created));
+                }
+                Err(error) => {
+                    gaps.insert(via::explain(client, &error));
+                }
+            }
+        }
+        page.older += page.tasks.len().saturating_sub(limit);
+        page.tasks.truncate(limit);
+        Ok(Self { page, keepers, gaps })
+    }
+}
+
+fn warn_of(gaps: &BTreeSet<String>) {
+    for gap in gaps {
+        note(format_args!("warning: tasks with --via are missing from this list: {gap}"));
     }
 }
 
@@ -77,7 +133,7 @@ fn hidden_rows(page: &TaskPage, filter: &TaskFilter) -> String {
     format!("{hidden} not shown, of {} {scope}; add --limit {total} to list all.", grouped(total as u64))
 }
 
-fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus]) {
+fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus], keepers: &BTreeMap<Hash, String>) {
     let now = TimeMs(wall_ms());
     let row = |task: &TaskStatus| {
         vec![
@@ -101,7 +157,8 @@ fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus]) {
         }
     };
     add_unless_empty("name", &|task| task.name.clone());
-    add_unless_empty("person", &|task| task.token.map(String::from));
+    add_unless_empty("person", &|task| task.token.map(|token| session.token_label(token)));
+    add_unless_empty("via", &|task| keepers.get(&task.id).cloned());
     add_unless_empty("reason", &|task| {
         if let Some(reason) = &task.reason
             && !task.state.has_ended()

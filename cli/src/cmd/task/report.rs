@@ -358,7 +358,8 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     let fields = [
         ("task", Some(task.id.to_string())),
         ("name", task.name.clone()),
-        ("user", task.token.map(|token| token.to_string())),
+        ("user", task.token.map(|token| session.token_label(token))),
+        ("via", super::via::name(session, client)),
         ("program", Some(program(task))),
         ("state", Some(format!("{}{exit}", state(task)))),
         ("reason", task.reason.clone()),

@@ -17,7 +17,7 @@ use super::output_dir::{Consent, OutputDir};
 use super::source::{Kind, Restriction, Source, native_hint};
 use super::template::{CommandLine, Placeholder};
 use super::tree::Mounts;
-use super::{hazards, payer};
+use super::{hazards, payer, via};
 use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;
@@ -43,6 +43,11 @@ pub(crate) struct Request {
     /// Print the task's id and return at once; continue with `task wait`.
     #[arg(long, conflicts_with_all = ["overwrite", "save_hidden"])]
     detach: bool,
+    /// Let this always-on member keep the task, so that it continues while your machine is off.
+    ///
+    /// The member sees the inputs and secrets. Its owner agrees once, with `mesh30k node token add YOU --member`.
+    #[arg(long, value_name = "MEMBER", conflicts_with_all = ["local", "key"], help_heading = "Placement")]
+    via: Option<String>,
     /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a name.
     #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
     name: Option<String>,
@@ -142,7 +147,7 @@ impl Request {
             }
         }
 
-        let client = session.home_node()?;
+        let client = self.client(session, &source)?;
         if kind == Kind::Native && self.placement.remote && !client.status()?.kind.is_membership_closed() {
             bail!(
                 "with --remote, any stranger could read this job's inputs and forge its results; name hosts with --host"
@@ -165,6 +170,15 @@ impl Request {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
         }
         Ok(Prepared { client, spec, is_detached: self.detach, consent: self.consent })
+    }
+
+    /// Returns a client for the node that will keep the task.
+    fn client(&self, session: &Session, source: &Source) -> Result<ApiClient> {
+        let Some(member) = &self.via else { return session.home_node() };
+        if source.kind() == Kind::Agent || matches!(source, Source::Blob(_) | Source::Published(_)) {
+            bail!("--via works only for a native command, or a WebAssembly file or URL; remove --via");
+        }
+        via::connect(session, member)
     }
 
     fn source(&self, session: &Session) -> Result<Source> {

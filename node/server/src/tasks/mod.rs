@@ -95,6 +95,10 @@ async fn submit(
     if !matches!(caller, Caller::Owner) && !spec.options.callers.is_empty() {
         return Err(ApiError::bad_request("only the node sets `callers`; remove it"));
     }
+    // A client may delay its body until its token, and with it the token's name and limits, is gone.
+    if caller.token().is_some_and(|token| state.tokens().job_rights(token).is_none()) {
+        return Err(ApiError::unauthorized("the token was revoked during this request"));
+    }
     if matches!(caller, Caller::Login) {
         check_login_task(&spec)?;
         spec.options.is_delegated = true;
