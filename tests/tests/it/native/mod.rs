@@ -6,6 +6,7 @@ pub(crate) mod lan;
 mod placement;
 mod real_programs;
 mod soak;
+pub(crate) mod via;
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;

@@ -11,6 +11,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 
 use super::{MESH, Member};
 use crate::models::{StandIn, wait_for_servers};
+use crate::native::via;
 
 const DEFAULT_API_PORT: u16 = 7_400;
 /// Timeout for storing or fetching a large file.
@@ -98,6 +99,30 @@ fn members_behind_nat_work_through_a_reachable_one() {
     let paths = "direct to ana, dora; by relay to cleo";
     ben.enter().prints("status", paths);
     assert!(unwrapped(&ben.enter().shell.run(&["doctor"]).stdout).contains(paths));
+}
+
+/// Two symmetric NATs leave only the path through the relay.
+#[test]
+#[ignore = "starts another mesh: make soak"]
+fn laptop_behind_nat_fetches_what_finished_while_it_was_off() {
+    let mut internet = Internet::create();
+    let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
+    let mut host = crate::native::machine("server");
+    host.shell = host.shell.with("MESH30K_NATIVE_ALLOW", "all");
+    let server = Site::start(internet.machine(Some(Router::Symmetric)), host, ["join", &ana.enter().invite("")]);
+    let mut laptop = ana.add("laptop", internet.machine(Some(Router::Symmetric)));
+    for site in [&server, &laptop] {
+        site.enter().wait_members("all have met", |members| members.iter().filter(|it| it.is_online).count() == 3);
+    }
+    server.script("mesh30k node token add laptop --member && mesh30k node drain");
+    let id = via::submit_parts(laptop.enter());
+
+    laptop.member.node = None;
+    via::work_through_the_night(server.enter(), 1);
+    laptop.member.node = Some(laptop.enter().shell.start(&["join"]));
+    laptop.member.wait_ready();
+    via::fetch_parts(laptop.enter(), &id);
+    assert_eq!(laptop.paths().relayed_members.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["server"]);
 }
 
 /// The second machine stands for a container, and the LAN for Docker's bridge.
