@@ -16,6 +16,19 @@ FILE = b"\0"
 DIRECTORY = b"\1"
 EXECUTABLE = b"\2"
 
+# What stays at home, as in cli/src/cmd/task/tree/omissions.rs. A test there compares the lists.
+SECRETS = """
+    .env.* .env-* .env_* *.env .envrc .renviron .netrc .npmrc .pypirc .pgpass .my.cnf .s3cfg .boto .htpasswd .*_history
+    .ssh .gnupg .aws .azure .kube .docker/config.json .config/gcloud .config/gh .dvc/config.local huggingface/token
+    .git/config .git/modules .git-credentials .hg/hgrc id_rsa id_dsa id_ecdsa id_ed25519 *.key *.p12 *.pfx *.jks *.kdbx
+    .*token *.token token.json kaggle.json rclone.conf .cdsapirc *.tfstate client_secret*.json .vault*pass* .*api*key*
+    credentials .credentials* credentials.json credentials.toml credentials.y*ml
+    secrets .secret* secrets.json secrets.toml secrets.y*ml !*.example !*.sample !*.template !example.env
+"""
+CACHES = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store mesh30k-results"
+TOOL_DIRS = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped"
+KEY_BYTES_MAX = 16 << 10
+
 
 class Uploader:
     """Uploads each version of a file once, unless the node has evicted it."""
@@ -53,6 +66,22 @@ def encode_blob(blob: Json) -> bytes:
     return bytes.fromhex(blob["hash"]) + struct.pack("<Q", blob["size"])
 
 
+def stays_at_home(path: Path) -> bool:
+    """Returns whether `path` may be a secret, or is the state of a local tool."""
+    if path.name in TOOL_DIRS.split() or (path / "pyvenv.cfg").exists() or (path / "conda-meta").exists():
+        return True
+    if path.name.startswith(".") and path.parent == Path.home().resolve():
+        return True
+    lower = Path(str(path).lower())
+    matches = [pattern for pattern in SECRETS.split() if lower.match(pattern.lstrip("!"))]
+    if matches and not matches[-1].startswith("!"):
+        return True
+    if path.suffix in ("", ".pem", ".json", ".asc", ".p8") and path.is_file() and path.stat().st_size <= KEY_BYTES_MAX:
+        content = path.read_bytes()
+        return b"-----BEGIN" in content and b"PRIVATE KEY" in content
+    return False
+
+
 def walk(name: str, source: Path, *, includes_hidden: bool) -> Iterator[tuple[str, Path]]:
     """Yields `source` and everything below it, each with its path below `name`."""
     root = source.resolve(strict=True)
@@ -63,9 +92,12 @@ def walk(name: str, source: Path, *, includes_hidden: bool) -> Iterator[tuple[st
             raise ValueError(f"the symbolic link {path} leaves {source} or forms a loop; replace it with a copy")
         yield name, target
         for child in path.iterdir() if target.is_dir() else ():
-            if includes_hidden or not child.name.startswith("."):
+            if not includes_hidden and child.name in CACHES.split():
+                continue
+            steps = {target / child.name, child.resolve(), *child.resolve().parents} - {target, *target.parents}
+            if includes_hidden or not any(map(stays_at_home, steps)):
                 yield from visit(f"{name}/{child.name}", child, (*ancestors, target))
             else:
-                log.warning("mesh30k skips the hidden file %s; to send it, name it in mounts=", child)
+                log.warning("mesh30k skips %s, a possible secret or local state; to send it, name it in mounts=", child)
 
     return visit(name, source, ())

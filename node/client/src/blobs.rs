@@ -19,13 +19,13 @@ use mesh30k_api::blobs::{
 };
 use mesh30k_api::calls::Content;
 use mesh30k_ledger::types::{Hash, NodeId};
-use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::blob::{BlobRef, TimedEntry, Tree, TreeEntry};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use ureq::http::StatusCode;
 use ureq::{AsSendBody, SendBody};
 
-pub use self::directory::{Directory, LocalEntry, LocalTree, Selection};
+pub use self::directory::{Candidate, Directory, LocalEntry, LocalTree, Selection};
 use crate::{ApiClient, ClientError, in_parallel};
 
 /// Maximum number of blobs per request that asks which ones the node lacks.
@@ -65,10 +65,18 @@ impl ApiClient {
     /// # Errors
     /// Same as [`Self::put_blob_file`].
     pub fn put_blob_files(&self, tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
+        self.put_timed_blob_files(tree).map(without_times)
+    }
+
+    /// Like [`Self::put_blob_files`], but also returns the modification times.
+    ///
+    /// # Errors
+    /// Same as [`Self::put_blob_file`].
+    pub fn put_timed_blob_files(&self, tree: &LocalTree) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
         let entries = hash_entries(tree)?;
-        let files = tree.values().zip(entries.values()).filter_map(|(local, entry)| match local {
+        let files = tree.values().zip(entries.values()).filter_map(|(local, (entry, _))| match local {
             LocalEntry::File(path) => Some((entry.content()?, path.as_path())),
-            LocalEntry::Directory => None,
+            LocalEntry::Directory { .. } | LocalEntry::Link { .. } => None,
         });
         self.put_files(&files.collect())?;
         Ok(entries)
@@ -278,7 +286,7 @@ impl ApiClient {
 pub fn blob_ref(path: &Path) -> Result<BlobRef, ClientError> {
     if path.is_dir() {
         let directory = Directory::read(path, &Selection::default())?;
-        let tree = Tree::new(hash_entries(&directory.entries)?).map_err(file_error(path))?;
+        let tree = Tree::new(without_times(hash_entries(&directory.entries)?)).map_err(file_error(path))?;
         return Ok(BlobRef::of(&tree.to_bytes()));
     }
     File::open(path).and_then(hash_file).map_err(file_error(path))
@@ -319,7 +327,11 @@ fn check_unchanged(path: &Path, hashed: BlobRef, sent: BlobRef) -> Result<(), Cl
     if sent == hashed { Ok(()) } else { Err(file_error(path)("the file changed during the upload; try again")) }
 }
 
-fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TreeEntry>, ClientError> {
+fn without_times(entries: BTreeMap<String, TimedEntry>) -> BTreeMap<String, TreeEntry> {
+    entries.into_iter().map(|(name, (entry, _))| (name, entry)).collect()
+}
+
+fn hash_entries(tree: &LocalTree) -> Result<BTreeMap<String, TimedEntry>, ClientError> {
     tree.iter().map(|(name, entry)| Ok((name.clone(), entry.hash()?))).collect()
 }
 

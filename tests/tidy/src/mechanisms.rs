@@ -120,6 +120,8 @@ const MECHANISMS: &[Mechanism] = &[
             ("starts_with(…root)", "if !path.canonicalize()?.starts_with(&self.root) {"),
         ],
         exemptions: &[
+            ("cli/src/cmd/task/tree/omissions.rs", "tells whether the user sends their home directory"),
+            ("node/client/src/blobs/directory.rs", "classifies the links in the user's own directory"),
             ("node/tasks/native/src/linux/", "filters and brokers the system calls of a native job"),
             ("node/platform/src/disk.rs", "compares paths only to stop syncing parent directories at the root"),
         ],

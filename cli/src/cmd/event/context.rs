@@ -10,6 +10,7 @@ use mesh30k_api::events::Recipient;
 use mesh30k_arrival_core::event::ContextRef;
 use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
+use mesh30k_files::confined::is_hidden;
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::wall_ms;
 use mesh30k_tasks_core::contexts::{PIN_PREFIX, check_size};
@@ -65,8 +66,14 @@ fn upload(owner: &ApiClient, path: &Path) -> Result<Tree> {
 /// Lists a directory. A single file becomes a directory that contains it.
 fn list(path: &Path) -> Result<LocalTree> {
     if path.is_dir() {
-        let selection = Selection { skips_hidden: true, ..Selection::default() };
-        let Directory { entries, hidden, .. } = Directory::read(path, &selection)?;
+        let mut hidden = Vec::new();
+        let Directory { entries, .. } = Directory::read_filtered(path, &Selection::default(), &mut |entry| {
+            let is_visible = entry.location.strip_prefix(entry.root).is_ok_and(|inner| !inner.iter().any(is_hidden));
+            if !is_visible {
+                hidden.push(entry.path.to_owned());
+            }
+            is_visible
+        })?;
         if let Some(first) = hidden.first() {
             note(format_args!("skipping hidden files, such as {first:?}"));
         }

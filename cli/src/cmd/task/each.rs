@@ -22,6 +22,8 @@ use super::tree;
 
 /// The directory in which a part finds its file. It also keeps a name with a leading dash from acting as an option.
 const INPUT_DIR: &str = "in";
+/// Files that only describe their directory to git, and get no part.
+const GIT_MARKERS: [&str; 4] = [".gitattributes", ".gitignore", ".gitkeep", ".keep"];
 
 /// Lists the files below `dir`, and checks that this kind of program can take them.
 pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<LocalTree> {
@@ -34,7 +36,8 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         bail!("--each and --out are both {shown}, so results could replace their inputs; choose another --out");
     }
     let mut files = tree::list(dir, selection)?;
-    files.retain(|_, entry| matches!(entry, LocalEntry::File(_)));
+    let is_marker = |name: &str| GIT_MARKERS.iter().any(|marker| Path::new(name).ends_with(marker));
+    files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_marker(name));
     if files.is_empty() {
         bail!("{shown} contains no files");
     }
@@ -78,12 +81,12 @@ pub(super) fn store(client: &ApiClient, files: &LocalTree, kind: Kind, line: &Co
     let takes_path = line.uses(Placeholder::Path);
     let is_mounted = kind == Kind::Wasm || takes_path || line.uses(Placeholder::Name);
     let empty = client.put_blob_bytes(&[])?;
-    let entries = client.put_blob_files(files)?;
+    let entries = tree::store_files(client, files, kind)?;
     let mut parts = Vec::new();
     let mut listings = Vec::new();
-    for (Draft { name, values }, entry) in drafts(files, kind).into_iter().zip(entries.into_values()) {
+    for (Draft { name, values }, (entry, time)) in drafts(files, kind).into_iter().zip(entries.into_values()) {
         if is_mounted {
-            listings.push(Tree::new(BTreeMap::from([(name.clone(), entry.clone())]))?.to_bytes());
+            listings.push(Tree::with_times(&BTreeMap::from([(name.clone(), (entry.clone(), time))]))?.to_bytes());
         }
         let stdin = if takes_path { empty } else { entry.content().unwrap_or(empty) };
         parts.push(PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() });

@@ -70,10 +70,7 @@ pub(super) struct Input {
     /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the index.
     #[arg(long, value_name = "INDICES", conflicts_with_all = ["each", "split"], help_heading = "Input")]
     array: Option<Array>,
-    /// Also send the hidden files, such as .env and .git, in the directories of --each and --mount.
-    #[arg(long, help_heading = "Input")]
-    hidden: bool,
-    /// Follow symbolic links that lead out of the directories of --each and --mount.
+    /// Follow symbolic links that lead out of the directories of --project, --each and --mount.
     #[arg(long, help_heading = "Input")]
     follow_links: bool,
 }
@@ -132,11 +129,11 @@ impl Input {
 
     /// Returns the rules for reading directories. `output_dir` is the canonical path of `--out`.
     pub(super) fn selection(&self, has_mounts: bool, output_dir: Option<PathBuf>) -> Result<Selection> {
-        if (self.hidden || self.follow_links) && self.each.is_none() && !has_mounts {
-            bail!("--hidden and --follow-links apply only to --each and --mount; to send a file, name it with --mount");
+        if self.follow_links && self.each.is_none() && !has_mounts {
+            bail!("--follow-links applies only to --project, --each and --mount; to send a file, name it with --mount");
         }
         let excluded = output_dir.into_iter().collect();
-        Ok(Selection { skips_hidden: !self.hidden, follows_links: self.follow_links, excluded })
+        Ok(Selection { follows_links: self.follow_links, excluded, ..Selection::default() })
     }
 
     /// Decides how the input divides, without contacting the node.

@@ -23,6 +23,8 @@ use crate::output::note;
 #[derive(Args)]
 pub(super) struct JobArgs {
     /// Run a native job in a copy of the current directory, with the files that git tracks or would add.
+    ///
+    /// Ignored files and secrets stay on this machine, and a warning names them; --mount sends them.
     #[arg(long, help_heading = "Input")]
     pub(super) project: bool,
     /// Give every part this local directory or file; can be repeated.
@@ -89,7 +91,7 @@ impl JobArgs {
                 program.args.extend_from_slice(args);
                 program.env = env;
                 program.limits = self.limits();
-                program.mounts.extend(mounts.store(client)?);
+                program.mounts.extend(mounts.store(client, Kind::Wasm)?);
             }
             Program::Native(program) => {
                 program.args = args.to_vec();
@@ -98,7 +100,7 @@ impl JobArgs {
                 program.needs_network = self.allow_network;
                 program.is_idempotent = self.idempotent;
                 program.environment = self.environment.as_deref().map(|file| resolve(client, file)).transpose()?;
-                program.mounts = mounts.store(client)?;
+                program.mounts = mounts.store(client, Kind::Native)?;
             }
         }
         Ok(())

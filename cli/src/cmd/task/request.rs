@@ -136,16 +136,22 @@ impl Request {
         self.check_options(kind)?;
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
-        let selection = self.input.selection(!self.job.mount.is_empty(), canonical_output)?;
+        let selection = self.input.selection(self.job.project || !self.job.mount.is_empty(), canonical_output)?;
         let division = self.input.division(kind, &selection)?;
         let line = self.command_line(kind, &division)?;
-        let mut mounts = Mounts::read(&self.job.mount, kind, &selection)?;
+        let current = || fs::canonicalize(".").context("cannot find the current directory");
+        let project = self.job.project.then(current).transpose()?;
+        let mut mounts = Mounts::read(project.as_deref(), &self.job.mount, kind, &selection)?;
         if kind == Kind::Native {
-            let current = fs::canonicalize(".").context("cannot find the current directory")?;
+            let current = current()?;
             for message in mounts.add_named(&self.args, &current) {
                 note(message);
             }
+            if let Some(dir) = selection.excluded.first() {
+                mounts.add_output_dir(dir, &self.args, &current);
+            }
         }
+        mounts.note_omitted();
 
         let client = self.client(session, &source)?;
         if kind == Kind::Native && self.placement.remote && !client.status()?.kind.is_membership_closed() {

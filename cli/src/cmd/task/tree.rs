@@ -1,4 +1,8 @@
-//! `--mount`, and the files that a native command names: the local files that all parts see.
+//! `--project`, `--mount`, and the files that a native command names: the local files that all parts see.
+
+mod git;
+mod omissions;
+mod project;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -9,10 +13,10 @@ use std::str::FromStr;
 use anyhow::{Context as _, Result, bail};
 use mesh30k_client::ApiClient;
 use mesh30k_client::blobs::{Directory, LocalEntry, LocalTree, Selection};
-use mesh30k_files::confined::is_hidden;
-use mesh30k_types::blob::{Tree, check_path};
+use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
 
+use self::omissions::{Omissions, Reason};
 use super::hazards::{is_code, option_value};
 use super::source::Kind;
 use super::template::Template;
@@ -25,6 +29,8 @@ const TMP: &str = "tmp";
 const SYSTEM_DIRS: [&str; 11] = ["bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr"];
 /// Maximum number of paths in a notice.
 const SHOWN_MAX: usize = 3;
+/// A job also has mounts for its part's files, for its own Python packages and for its checkpoint.
+const LAYERS_MAX: usize = MOUNTS_MAX - 3;
 
 /// One `--mount` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +70,9 @@ fn is_below(path: &str, dir: &str) -> bool {
 #[derive(Debug, Default)]
 pub(super) struct Mounts {
     layers: Vec<(String, LocalTree)>,
+    omitted: Omissions,
+    /// In a project, `out` is an ordinary name.
+    is_project: bool,
 }
 
 /// What a word of a native command refers to on this machine.
@@ -76,21 +85,30 @@ enum Reference {
 }
 
 impl Mounts {
-    /// Lists the files of all `--mount` arguments.
-    pub(super) fn read(args: &[MountArg], kind: Kind, selection: &Selection) -> Result<Self> {
+    /// Lists the files of the project, if its canonical directory is given, and of all `--mount` arguments.
+    pub(super) fn read(project: Option<&Path>, args: &[MountArg], kind: Kind, selection: &Selection) -> Result<Self> {
+        let selection = Selection { is_exact: kind == Kind::Native, ..selection.clone() };
+        let is_project = project.is_some();
         let mut layers = Vec::new();
+        let mut omitted = Omissions::new();
+        if let Some(root) = project {
+            let (files, left_out) = project::list(root, &selection)?;
+            layers.push((String::new(), files));
+            omitted = left_out;
+        }
         for MountArg { local, destination } in args {
             let shown = local.display();
-            if is_below(destination, OUT) || (kind == Kind::Wasm && is_below(destination, TMP)) {
+            if (!is_project && is_below(destination, OUT)) || (kind == Kind::Wasm && is_below(destination, TMP)) {
                 bail!("cannot mount {shown} at {destination}, where the program writes; use --mount {shown}:DEST");
             }
             let canonical = fs::canonicalize(local).with_context(|| format!("cannot mount {shown}"))?;
+            omitted.retain(|path, _| !path.starts_with(without_dot(local)));
             if canonical.is_dir() {
                 let mut selection = selection.clone();
-                if destination.is_empty() {
+                if destination.is_empty() && !is_project {
                     selection.excluded.push(canonical.join(OUT));
                 }
-                layers.push((destination.clone(), list(local, &selection)?));
+                layers.push((destination.clone(), select(local, &selection, &mut omitted)?));
                 continue;
             }
             if !canonical.is_file() {
@@ -102,7 +120,23 @@ impl Mounts {
             }
             layers.push((parent.to_owned(), BTreeMap::from([(name.to_owned(), LocalEntry::File(local.clone()))])));
         }
-        Ok(Self { layers })
+        Ok(Self { layers, omitted, is_project })
+    }
+
+    /// Creates the canonical directory of `--out` in a native job, if the job's script or its arguments may refer to it.
+    pub(super) fn add_output_dir(&mut self, dir: &Path, args: &[String], current: &Path) {
+        let Some(name) = dir.strip_prefix(current).ok().and_then(Path::to_str).and_then(relative) else { return };
+        let may_be_used = !self.layers.is_empty() || args.iter().any(|arg| arg.contains(&name));
+        if may_be_used && !name.is_empty() && !self.merged().contains_key(&name) {
+            self.layers.insert(0, (String::new(), [(name, LocalEntry::Directory { modified_ns: None })].into()));
+        }
+    }
+
+    /// Names what has stayed at home.
+    pub(super) fn note_omitted(&self) {
+        for message in omissions::notices(&self.omitted) {
+            note(message);
+        }
     }
 
     /// Adds the files below the canonical directory `current` that a native command names. Returns notices about them,
@@ -120,10 +154,10 @@ impl Mounts {
             if is_code(arg, &args[..position]) {
                 let words = arg.split(|c: char| c.is_whitespace() || "\"'=;&|<>(),".contains(c));
                 let paths = words.filter(|word| word.contains(['.', '/'])).filter_map(constant_path);
-                unsent.extend(paths.filter(|path| reference(path, current, &mounted).is_some()));
+                unsent.extend(paths.filter(|path| reference(path, current, &mounted, self.is_project).is_some()));
             }
             for path in [arg, option_value(arg)].into_iter().filter_map(constant_path) {
-                match reference(&path, current, &mounted) {
+                match reference(&path, current, &mounted, self.is_project) {
                     Some(Reference::File(name)) => drop(named.insert(name, LocalEntry::File(current.join(path)))),
                     Some(Reference::Unsent) => drop(unsent.insert(path)),
                     None => {}
@@ -134,7 +168,8 @@ impl Mounts {
         let mut notices: Vec<_> = unsent.iter().take(SHOWN_MAX).map(|path| mount_hint(path)).collect();
         notices.extend(args.first().and_then(|command| command_hint(command, current)));
         if !named.is_empty() {
-            notices.insert(0, format!("sending {}, which the command names", summary(named.keys())));
+            notices.insert(0, format!("sending {}, which the command names", summary(named.keys(), SHOWN_MAX)));
+            self.omitted.retain(|path, _| !path.to_str().is_some_and(|name| named.contains_key(name)));
             self.layers.push((String::new(), named));
         }
         notices
@@ -142,13 +177,13 @@ impl Mounts {
 
     /// Stores the files in the node. Each layer keeps its own listing if possible, so that a change to a script does
     /// not rename the large directory beside it.
-    pub(super) fn store(&self, client: &ApiClient) -> Result<Vec<Mount>> {
+    pub(super) fn store(&self, client: &ApiClient, kind: Kind) -> Result<Vec<Mount>> {
         let store = |dir: &str, files: &LocalTree| -> Result<Mount> {
-            let tree = Tree::new(client.put_blob_files(files)?)?;
+            let tree = Tree::with_times(&store_files(client, files, kind)?)?;
             Ok(Mount { path: format!("/{dir}"), tree: client.put_blob_bytes(&tree.to_bytes())? })
         };
-        // `--each` needs one more mount. A native job may have a directory `tmp`, which is no valid mount point.
-        if self.layers.len() >= MOUNTS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
+        // A native job may have a directory `tmp`, which is no valid mount point.
+        if self.layers.len() > LAYERS_MAX || self.layers.iter().any(|(dir, _)| is_below(dir, TMP)) {
             return Ok(vec![store("", &self.merged())?]);
         }
         self.layers.iter().map(|(dir, files)| store(dir, files)).collect()
@@ -158,8 +193,8 @@ impl Mounts {
         let mut merged = LocalTree::new();
         for (dir, files) in &self.layers {
             let prefix = if dir.is_empty() { String::new() } else { format!("{dir}/") };
-            if files.is_empty() && !dir.is_empty() {
-                merged.insert(dir.clone(), LocalEntry::Directory);
+            if !dir.is_empty() {
+                merged.insert(dir.clone(), LocalEntry::Directory { modified_ns: None });
             }
             merged.extend(files.iter().map(|(name, entry)| (format!("{prefix}{name}"), entry.clone())));
         }
@@ -175,7 +210,7 @@ fn constant_path(word: &str) -> Option<String> {
 }
 
 /// Returns `None` if `path` does not exist on this machine, or if the job has it anyway.
-fn reference(path: &str, current: &Path, mounted: &LocalTree) -> Option<Reference> {
+fn reference(path: &str, current: &Path, mounted: &LocalTree, is_project: bool) -> Option<Reference> {
     // Most arguments are not paths, so any error means only that there is nothing to send.
     let target = fs::canonicalize(current.join(path)).ok()?;
     let Some(name) = relative(path) else {
@@ -183,13 +218,20 @@ fn reference(path: &str, current: &Path, mounted: &LocalTree) -> Option<Referenc
         let is_system = inner.is_empty() || inner == TMP || SYSTEM_DIRS.iter().any(|dir| is_below(inner, dir));
         return (!is_system).then_some(Reference::Unsent);
     };
+    // Nothing can be mounted below a link, so a path that leads through one stands for its target.
+    let inner = target.strip_prefix(current).ok();
+    let is_link = |name: &str| matches!(mounted.get(name), Some(LocalEntry::Link { .. }));
+    let has_link = Path::new(&name).ancestors().filter_map(Path::to_str).any(is_link);
+    let name = inner.and_then(Path::to_str).filter(|_| has_link).map_or(name, str::to_owned);
+    let is_output = |path: &Path| !is_project && path.starts_with(OUT);
     let first_inside = mounted.range(format!("{name}/")..).next();
     let is_mounted = mounted.contains_key(&name) || first_inside.is_some_and(|(path, _)| is_below(path, &name));
-    if name.is_empty() || is_mounted || is_below(&name, OUT) {
+    if name.is_empty() || is_mounted || is_output(name.as_ref()) {
         return None;
     }
-    let is_visible = |path: &Path| !path.iter().any(is_hidden) && !path.starts_with(OUT);
-    let is_sent = target.is_file() && is_visible(name.as_ref()) && target.strip_prefix(current).is_ok_and(is_visible);
+    // An argument such as `--exclude .env` is no request to send a secret.
+    let is_secret = [&current.join(path), &target].into_iter().any(|path| omissions::is_secret(path, current));
+    let is_sent = target.is_file() && !is_secret && inner.is_some_and(|inner| !is_output(inner));
     Some(if is_sent { Reference::File(name) } else { Reference::Unsent })
 }
 
@@ -215,20 +257,38 @@ fn mount_hint(path: &str) -> String {
 
 /// Lists a local directory, and prints a notice about what is left out.
 pub(super) fn list(dir: &Path, selection: &Selection) -> Result<LocalTree> {
-    let Directory { entries, hidden, excluded } = Directory::read(dir, selection)?;
-    if !hidden.is_empty() {
-        note(format_args!("skipping hidden files: {}; add --hidden to send them", summary(hidden.iter())));
-    }
-    if !excluded.is_empty() {
-        note(format_args!("skipping {}, because output goes there", summary(excluded.iter())));
+    let mut omitted = Omissions::new();
+    let entries = select(dir, selection, &mut omitted)?;
+    for message in omissions::notices(&omitted) {
+        note(message);
     }
     Ok(entries)
 }
 
+fn select(dir: &Path, selection: &Selection, omitted: &mut Omissions) -> Result<LocalTree> {
+    let Directory { entries, excluded, .. } = Directory::read_filtered(dir, selection, &mut |entry| {
+        let Some(reason) = omissions::reason(entry) else { return true };
+        omitted.insert(without_dot(entry.path).to_owned(), reason);
+        false
+    })?;
+    omitted.extend(excluded.iter().map(|path| (without_dot(path).to_owned(), Reason::Output)));
+    Ok(entries)
+}
+
+fn without_dot(path: &Path) -> &Path {
+    path.strip_prefix(".").unwrap_or(path)
+}
+
+/// Stores files in the node. Only a native job gets their times, so other cached results depend on the content alone.
+pub(super) fn store_files(client: &ApiClient, files: &LocalTree, kind: Kind) -> Result<BTreeMap<String, TimedEntry>> {
+    let entries = client.put_timed_blob_files(files)?.into_iter();
+    Ok(entries.map(|(name, (entry, time))| (name, (entry, time.filter(|_| kind == Kind::Native)))).collect())
+}
+
 /// Names the first few of `paths`, on one line.
-fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>) -> String {
-    let more = paths.len().saturating_sub(SHOWN_MAX);
-    let shown: Vec<_> = paths.take(SHOWN_MAX).map(|path| format!("{:?}", path.as_ref())).collect();
+fn summary(paths: impl ExactSizeIterator<Item: AsRef<Path>>, shown_max: usize) -> String {
+    let more = paths.len().saturating_sub(shown_max);
+    let shown: Vec<_> = paths.take(shown_max).map(|path| format!("{:?}", path.as_ref())).collect();
     let shown = shown.join(", ");
     if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
@@ -263,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn only_visible_files_below_the_current_directory_are_sent_unasked() {
+    fn only_ordinary_files_below_the_current_directory_are_sent_unasked() {
         let (_home, current) = project();
         let sent = |args: &[&str]| {
             let mut mounts = Mounts::default();
@@ -285,15 +345,30 @@ mod tests {
     }
 
     #[test]
+    fn named_files_join_the_project_and_leave_the_warning() {
+        let (_home, current) = project();
+        fs::write(current.join(".gitignore"), "*.csv").unwrap();
+        symlink("data", current.join("latest")).unwrap();
+        let mut mounts = Mounts::read(Some(&current), &[], Kind::Native, &Selection::default()).unwrap();
+        mounts.add_named(&["cat", "latest/a.csv", "alias"].map(String::from), &current);
+        let sent = [".gitignore", "alias", "data", "data/a.csv", "latest", "out", "out/old.txt", "python", "run.sh"];
+        assert_eq!(mounts.merged().keys().collect::<Vec<_>>(), sent);
+        assert!(mounts.omitted.keys().eq([".env", "outer"].map(Path::new)));
+    }
+
+    #[test]
     fn later_mount_wins_and_old_output_stays_behind() {
         let (_home, current) = project();
         fs::remove_file(current.join("outer")).unwrap();
         let mount = |text| format!("{}/{text}", current.display()).parse::<MountArg>().unwrap();
-        let selection = Selection { skips_hidden: true, ..Selection::default() };
-        let mut mounts = Mounts::read(&[":.", "run.sh:data/a.csv"].map(mount), Kind::Native, &selection).unwrap();
+        let selection = Selection::default();
+        let mut mounts = Mounts::read(None, &[":.", "run.sh:data/a.csv"].map(mount), Kind::Native, &selection).unwrap();
         assert!(mounts.add_named(&["./run.sh", "data"].map(String::from), &current).is_empty());
-        assert_eq!(mounts.merged().keys().collect::<Vec<_>>(), ["data/a.csv", "python", "run.sh"]);
+        assert_eq!(
+            mounts.merged().keys().collect::<Vec<_>>(),
+            ["alias", "data", "data/a.csv", "out", "python", "run.sh"]
+        );
         assert_eq!(mounts.merged()["data/a.csv"], LocalEntry::File(current.join("run.sh")));
-        assert!(Mounts::read(&[mount("out")], Kind::Native, &selection).is_err());
+        assert!(Mounts::read(None, &[mount("out")], Kind::Native, &selection).is_err());
     }
 }

@@ -1,36 +1,53 @@
 //! The directory walker that selects the local files to upload.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirEntry, File};
-use std::os::unix::fs::PermissionsExt as _;
+use std::fs::{self, DirEntry, File, Metadata};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use mesh30k_files::confined::is_hidden;
-use mesh30k_types::blob::{TREE_BYTES_MAX, TreeEntry, check_path};
+use mesh30k_types::blob::{TREE_BYTES_MAX, TimedEntry, TreeEntry, check_path, is_inner_link};
 
 use super::{file_error, hash_file};
 use crate::ClientError;
 
 /// The most that an entry adds to a listing besides its path, in bytes.
 const ENTRY_BYTES: usize = 45;
+/// What a modification time adds to that.
+const TIME_BYTES: usize = 9;
 const OWNER_EXECUTES: u32 = 0o100;
+/// How often a file is read before we give up, if it changes each time.
+const READ_ATTEMPTS: u32 = 3;
 
 /// Which entries of a directory to take.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
-    /// Whether to leave out names that start with a dot.
-    pub skips_hidden: bool,
-    /// Whether symbolic links may lead out of the directory. Links that stay inside are always followed.
+    /// Whether to list inner links as links, and all directories with their times. Otherwise, links become copies.
+    pub is_exact: bool,
+    /// Whether an entry that cannot be listed goes to [`Directory::unsupported`], instead of being an error.
+    pub skips_unsupported: bool,
+    /// Whether symbolic links may lead out of the directory. Such a link becomes a copy.
     pub follows_links: bool,
     /// The canonical paths of entries to leave out.
     pub excluded: Vec<PathBuf>,
 }
 
-/// A local file, or an empty directory.
+/// An entry about which a filter decides. A link that becomes a copy is offered twice: as itself, and as its target.
+pub struct Candidate<'a> {
+    /// The path through which it was found.
+    pub path: &'a Path,
+    /// Where it is: its name in its canonical directory.
+    pub location: &'a Path,
+    /// The canonical path of the listed directory.
+    pub root: &'a Path,
+    pub is_dir: bool,
+}
+
+/// A local file, directory or symbolic link. Times are in nanoseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalEntry {
     File(PathBuf),
-    Directory,
+    Directory { modified_ns: Option<i64> },
+    Link { target: String, modified_ns: i64 },
 }
 
 /// Local entries by their path in a tree.
@@ -40,8 +57,8 @@ pub type LocalTree = BTreeMap<String, LocalEntry>;
 #[derive(Debug, Default)]
 pub struct Directory {
     pub entries: LocalTree,
-    /// What was left out because it, or the target of its link, is hidden.
-    pub hidden: Vec<PathBuf>,
+    /// What was left out because of [`Selection::skips_unsupported`], each with the problem.
+    pub unsupported: Vec<(PathBuf, String)>,
     /// What was left out because of [`Selection::excluded`].
     pub excluded: Vec<PathBuf>,
 }
@@ -52,26 +69,53 @@ impl Directory {
     /// # Errors
     /// Fails for a special file, a name that is not UTF-8, and a link that is broken, circular or not allowed.
     pub fn read(path: &Path, selection: &Selection) -> Result<Self, ClientError> {
+        Self::read_filtered(path, selection, &mut |_| true)
+    }
+
+    /// Like [`Self::read`], but only for the entries that `filter` accepts. It never enters a refused directory.
+    ///
+    /// # Errors
+    /// Same as [`Self::read`].
+    pub fn read_filtered(path: &Path, selection: &Selection, filter: &mut dyn FnMut(&Candidate<'_>) -> bool) -> Result<Self, ClientError> {
         let root = fs::canonicalize(path).map_err(file_error(path))?;
-        let mut walk = Walk { selection, root: &root, ancestors: Vec::new(), found: Self::default(), listing_bytes: 0 };
+        let mut walk = Walk { selection, filter, root: &root, ancestors: Vec::new(), found: Self::default(), listing_bytes: 0 };
         walk.visit(path, &root, "")?;
         Ok(walk.found)
     }
 }
 
 impl LocalEntry {
-    pub(super) fn hash(&self) -> Result<TreeEntry, ClientError> {
-        let Self::File(path) = self else { return Ok(TreeEntry::Directory) };
-        let file = File::open(path).map_err(file_error(path))?;
-        let mode = file.metadata().map_err(file_error(path))?.permissions().mode();
-        let content = hash_file(file).map_err(file_error(path))?;
-        Ok(TreeEntry::of_file(content, mode & OWNER_EXECUTES != 0))
+    pub(super) fn hash(&self) -> Result<TimedEntry, ClientError> {
+        match self {
+            Self::File(path) => hash_one_version(path),
+            Self::Directory { modified_ns } => Ok((TreeEntry::Directory, *modified_ns)),
+            Self::Link { target, modified_ns } => Ok((TreeEntry::Link(target.clone()), Some(*modified_ns))),
+        }
     }
+}
+
+/// Hashes a file during a time in which nobody writes to it. The upload then checks the content against this hash.
+fn hash_one_version(path: &Path) -> Result<TimedEntry, ClientError> {
+    let version = |file: &Metadata| (file.ino(), file.len(), file.ctime(), file.ctime_nsec());
+    for _ in 0..READ_ATTEMPTS {
+        let file = File::open(path).map_err(file_error(path))?;
+        let before = file.metadata().map_err(file_error(path))?;
+        let content = hash_file(file).map_err(file_error(path))?;
+        if version(&before) == version(&path.metadata().map_err(file_error(path))?) {
+            return Ok((TreeEntry::of_file(content, before.mode() & OWNER_EXECUTES != 0), Some(modified_ns(&before))));
+        }
+    }
+    Err(file_error(path)("the file changed during the upload; wait for the program that writes it, or move the file"))
+}
+
+fn modified_ns(metadata: &Metadata) -> i64 {
+    metadata.mtime().saturating_mul(1_000_000_000).saturating_add(metadata.mtime_nsec())
 }
 
 /// A depth-first traversal. The limits on the length of a path and the size of the listing bound it.
 struct Walk<'a> {
     selection: &'a Selection,
+    filter: &'a mut dyn FnMut(&Candidate<'_>) -> bool,
     root: &'a Path,
     /// The canonical paths of the directories that are being visited.
     ancestors: Vec<PathBuf>,
@@ -86,68 +130,102 @@ impl Walk<'_> {
         children.sort_by_cached_key(DirEntry::file_name);
         self.ancestors.push(canonical.to_owned());
         for child in children {
-            let Some(target) = self.select(&child, canonical)? else { continue };
-            let path = child.path();
-            let name = child.file_name().into_string();
-            let name = name.map_err(|_| file_error(&path)("the name is not valid UTF-8; rename the file"))?;
-            self.add(path, &target, format!("{prefix}{name}"))?;
+            let added = self.add(&child, canonical, prefix);
+            if self.listing_bytes > TREE_BYTES_MAX {
+                let limit = format!("too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive instead");
+                return Err(file_error(self.root)(limit));
+            }
+            match added {
+                Err(ClientError::File { path, reason }) if self.selection.skips_unsupported => {
+                    self.found.unsupported.push((path, reason));
+                }
+                other => other?,
+            }
         }
         self.ancestors.pop();
         Ok(())
     }
 
-    /// Returns the canonical path of an entry of the canonical directory `parent`, or `None` if it is left out.
-    fn select(&mut self, child: &DirEntry, parent: &Path) -> Result<Option<PathBuf>, ClientError> {
+    /// Adds an entry of the canonical directory `parent`, unless it is left out.
+    fn add(&mut self, child: &DirEntry, parent: &Path, prefix: &str) -> Result<(), ClientError> {
         let path = child.path();
-        if self.selection.skips_hidden && is_hidden(&child.file_name()) {
-            self.found.hidden.push(path);
-            return Ok(None);
+        let mut location = parent.join(child.file_name());
+        if !self.accepts(&path, &location, child.file_type().map_err(file_error(&path))?.is_dir()) {
+            return Ok(());
         }
-        let is_link = child.file_type().map_err(file_error(&path))?.is_symlink();
-        let target =
-            if is_link { fs::canonicalize(&path).map_err(file_error(&path))? } else { parent.join(child.file_name()) };
-        if self.selection.excluded.contains(&target) {
-            self.found.excluded.push(path);
-            return Ok(None);
-        }
-        if !self.selection.follows_links {
-            let inner = target.strip_prefix(self.root).map_err(|_| {
-                file_error(&path)(
-                    "the symbolic link leads out of the directory; replace it with a copy, or give `mesh30k run` the \
-                     option --follow-links",
-                )
-            })?;
-            if self.selection.skips_hidden && inner.iter().any(is_hidden) {
-                self.found.hidden.push(path);
-                return Ok(None);
+        let name = child.file_name().into_string();
+        let name = name.map_err(|_| file_error(&path)("the name is not valid UTF-8; rename the file"))?;
+        let name = format!("{prefix}{name}");
+        check_path(&name).map_err(file_error(&path))?;
+        self.listing_bytes += name.len() + ENTRY_BYTES + if self.selection.is_exact { TIME_BYTES } else { 0 };
+
+        let mut metadata = child.metadata().map_err(file_error(&path))?;
+        if metadata.is_symlink() {
+            if let Some(target) = self.kept_link(&location, &name) {
+                self.listing_bytes += target.len();
+                self.found.entries.insert(name, LocalEntry::Link { target, modified_ns: modified_ns(&metadata) });
+                return Ok(());
+            }
+            location = self.follow(&path)?;
+            metadata = location.metadata().map_err(file_error(&path))?;
+            if !self.accepts(&path, &location, metadata.is_dir()) {
+                return Ok(());
             }
         }
-        if self.ancestors.iter().any(|ancestor| ancestor.starts_with(&target)) {
-            return Err(file_error(&path)("the symbolic link leads to a directory that contains it; remove it"));
-        }
-        Ok(Some(target))
-    }
 
-    fn add(&mut self, path: PathBuf, target: &Path, name: String) -> Result<(), ClientError> {
-        check_path(&name).map_err(file_error(&path))?;
-        self.listing_bytes += name.len() + ENTRY_BYTES;
-        if self.listing_bytes > TREE_BYTES_MAX {
-            let limit = format!("too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive instead");
-            return Err(file_error(self.root)(limit));
-        }
-        let kind = fs::metadata(target).map_err(file_error(&path))?.file_type();
-        if kind.is_file() {
+        if self.selection.excluded.contains(&location) {
+            self.found.excluded.push(path);
+            if self.selection.is_exact && metadata.is_dir() {
+                self.found.entries.insert(name, LocalEntry::Directory { modified_ns: None });
+            }
+        } else if metadata.is_file() {
             self.found.entries.insert(name, LocalEntry::File(path));
-        } else if kind.is_dir() {
+        } else if metadata.is_dir() {
             let known = self.found.entries.len();
-            self.visit(&path, target, &format!("{name}/"))?;
-            if self.found.entries.len() == known {
-                self.found.entries.insert(name, LocalEntry::Directory);
+            self.visit(&path, &location, &format!("{name}/"))?;
+            if self.selection.is_exact || self.found.entries.len() == known {
+                self.found.entries.insert(name, LocalEntry::Directory { modified_ns: Some(modified_ns(&metadata)) });
             }
         } else {
             return Err(file_error(&path)("sockets, pipes and devices cannot be stored; move it out of the directory"));
         }
         Ok(())
+    }
+
+    fn accepts(&mut self, path: &Path, location: &Path, is_dir: bool) -> bool {
+        (self.filter)(&Candidate { path, location, root: self.root, is_dir })
+    }
+
+    /// Returns the target that a link has in the listing, or `None` if it cannot stay a link.
+    fn kept_link(&self, location: &Path, name: &str) -> Option<String> {
+        // Below a link that has become a copy, a relative target would mean something else.
+        if !self.selection.is_exact || location != self.root.join(name) {
+            return None;
+        }
+        let written = fs::read_link(location).ok()?.into_os_string().into_string().ok();
+        let portable = written.filter(|target| is_inner_link(name, target));
+        let Ok(target) = fs::canonicalize(location) else { return portable };
+        let inner = target.strip_prefix(self.root).ok()?;
+        // git-annex keeps the content of its files there, and the repository is not sent.
+        if inner.iter().any(|name| name == ".git") {
+            return None;
+        }
+        portable.or_else(|| Some(format!("./{}{}", "../".repeat(name.matches('/').count()), inner.to_str()?)))
+    }
+
+    /// Returns the canonical target of a link that becomes a copy.
+    fn follow(&self, path: &Path) -> Result<PathBuf, ClientError> {
+        let target = fs::canonicalize(path).map_err(file_error(path))?;
+        if !self.selection.follows_links && !target.starts_with(self.root) && !self.selection.excluded.contains(&target) {
+            return Err(file_error(path)(
+                "the symbolic link leads out of the directory; replace it with a copy, or give `mesh30k run` the \
+                 option --follow-links",
+            ));
+        }
+        if self.ancestors.iter().any(|ancestor| ancestor.starts_with(&target)) {
+            return Err(file_error(path)("the symbolic link leads to a directory that contains it; remove it"));
+        }
+        Ok(target)
     }
 }
 
@@ -155,7 +233,7 @@ impl Walk<'_> {
 mod tests {
     use std::ffi::OsStr;
     use std::os::unix::ffi::OsStrExt as _;
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
     use std::os::unix::net::UnixListener;
 
     use mesh30k_types::blob::BlobRef;
@@ -172,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn hidden_and_excluded_entries_are_reported() {
+    fn filtered_and_excluded_entries_are_left_out() {
         let dir = with_files(&["a", ".env", "b/.git/config", "results/old"]);
         symlink(".env", dir.path().join("alias")).unwrap();
         let excluded = vec![dir.path().join("results").canonicalize().unwrap()];
-        let selection = Selection { skips_hidden: true, follows_links: false, excluded };
-        let found = Directory::read(dir.path(), &selection).unwrap();
+        let selection = Selection { excluded, ..Selection::default() };
+        let mut is_visible = |entry: &Candidate<'_>| ![".env", ".git"].iter().any(|name| entry.location.ends_with(name));
+        let found = Directory::read_filtered(dir.path(), &selection, &mut is_visible).unwrap();
         assert_eq!(found.entries.keys().collect::<Vec<_>>(), ["a", "b"]);
-        assert_eq!(found.hidden, [".env", "alias", "b/.git"].map(|name| dir.path().join(name)));
         assert_eq!(found.excluded, [dir.path().join("results")]);
     }
 
@@ -195,11 +273,24 @@ mod tests {
     }
 
     #[test]
+    fn exact_listing_keeps_inner_links_and_makes_them_relative() {
+        let dir = with_files(&["a/file"]);
+        let absolute = dir.path().join("a/file");
+        let cases = [("file", "file"), ("..", ".."), ("later", "later"), (absolute.to_str().unwrap(), "./../a/file")];
+        for (written, expected) in cases {
+            symlink(written, dir.path().join("a/link")).unwrap();
+            let found = Directory::read(dir.path(), &Selection { is_exact: true, ..Selection::default() }).unwrap();
+            assert_eq!(found.entries["a/link"].hash().unwrap().0, TreeEntry::Link(expected.to_owned()));
+            fs::remove_file(dir.path().join("a/link")).unwrap();
+        }
+    }
+
+    #[test]
     fn executable_bit_is_kept() {
         let dir = with_files(&["script"]);
         let path = dir.path().join("script");
         fs::set_permissions(&path, fs::Permissions::from_mode(0o700)).unwrap();
-        assert_eq!(LocalEntry::File(path).hash().unwrap(), TreeEntry::Executable(BlobRef::of(b"")));
+        assert_eq!(LocalEntry::File(path).hash().unwrap().0, TreeEntry::Executable(BlobRef::of(b"")));
     }
 
     #[test]
@@ -212,8 +303,8 @@ mod tests {
         let file = TreeEntry::File(BlobRef::of(b"rain"));
         let empty = TreeEntry::Directory;
         let entries: Vec<_> =
-            found.entries.iter().map(|(name, entry)| (name.as_str(), entry.hash().unwrap())).collect();
-        assert_eq!(entries, [("a/empty", empty), ("a/file", file), ("b/empty", empty), ("b/file", file)]);
+            found.entries.iter().map(|(name, entry)| (name.as_str(), entry.hash().unwrap().0)).collect();
+        assert_eq!(entries, [("a/empty", empty.clone()), ("a/file", file.clone()), ("b/empty", empty), ("b/file", file)]);
     }
 
     #[test]

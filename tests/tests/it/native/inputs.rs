@@ -7,7 +7,8 @@ pub(super) fn check(user: &Member) {
     awkward_names_come_back(user);
     outputs_neither_collide_nor_become_inputs(user);
     scripts_and_mounts_are_found(user);
-    hidden_and_linked_files_need_an_option(user);
+    secrets_and_outer_links_need_an_option(user);
+    project_is_what_git_would_add(user);
     large_files_work(user);
     records_stay_whole(user);
     parts_have_their_own_index_and_directory(user);
@@ -49,17 +50,35 @@ fn scripts_and_mounts_are_found(user: &Member) {
     assert_eq!(ok(user, &format!("mesh30k node blob get {} --out again >&2; again/show.sh data", stored.hash)), "rain");
 }
 
-fn hidden_and_linked_files_need_an_option(user: &Member) {
+fn secrets_and_outer_links_need_an_option(user: &Member) {
     for name in ["a.txt", ".env", ".git/config"] {
         write(user, &format!("repo/{name}"), format!("{name}\n"));
     }
     for arguments in ["--each repo -- cat", "--mount repo -- ls -A repo"] {
-        assert_eq!(exits(user, 0, &format!("mesh30k run --remote {arguments}"), &["--hidden"]).stdout, "a.txt\n");
+        assert_eq!(
+            exits(user, 0, &format!("mesh30k run --remote {arguments}"), &["repo/.env", "repo/.git", "--mount"]).stdout,
+            "a.txt\n"
+        );
     }
-    assert_eq!(ok(user, "mesh30k run --each repo --hidden -- cat"), ".env .git/config a.txt");
+    write(user, "repo/.zarray", "shape");
+    assert_eq!(ok(user, "mesh30k run --mount repo --mount repo/.env -- sh -c 'cd repo; cat .env .z*'"), ".env shape");
     ok(user, "mkdir samples; ln -s ../repo/a.txt samples/one");
     exits(user, MESH_FAILED, "mesh30k run --each samples -- cat", &["samples/one", "--follow-links"]);
     assert_eq!(ok(user, "mesh30k run --each samples --follow-links -- cat"), "a.txt");
+}
+
+fn project_is_what_git_would_add(user: &Member) {
+    write(user, "project/.gitignore", "results\nsamples\n");
+    write(user, "project/look.sh", "#!/bin/sh -e\nstat -c '%N %F %y' out out/* link; touch results/plots/new\n");
+    for name in ["out/table", "samples/a", "venv/pyvenv.cfg", ".env"] {
+        write(user, &format!("project/{name}"), name);
+    }
+    ok(user, "cd project; chmod +x look.sh; mkdir -p results/plots; ln -s out/table link; touch -d @7 out/table");
+    let run = "cd project; mesh30k run --remote --project";
+    let warning = r#"not sent: "samples" (ignored by git); ".env" (may be secret); if"#;
+    exits(user, 0, &format!("{run} -- sh -c 'test ! -e venv -a ! -e samples/a -a ! -e .env'"), &[warning]);
+    let look = "env TZ=UTC LC_ALL=C ./look.sh";
+    assert_eq!(ok(user, &format!("{run} -- {look}")), ok(user, &format!("cd project; {look}")));
 }
 
 fn large_files_work(user: &Member) {
