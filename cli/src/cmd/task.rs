@@ -15,6 +15,7 @@ mod collector;
 mod delivery;
 mod each;
 mod ended_parts;
+mod environment;
 mod escrow;
 mod failures;
 mod group;

@@ -2,23 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::env::VarError;
-use std::ffi::OsStr;
-use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::job::Limits;
-use mesh30k_types::native::{ENVIRONMENT_BYTES_MAX, Environment, EnvironmentKind, ResourceRequest};
+use mesh30k_types::native::ResourceRequest;
 
 use super::limits::LimitArgs;
-use super::quantity;
 use super::source::{Kind, Restriction};
 use super::template::{Placeholder, Template};
 use super::tree::{MountArg, Mounts};
-use crate::files::read_text;
-use crate::output::note;
+use super::{environment, quantity};
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -38,9 +34,12 @@ pub(super) struct JobArgs {
     /// A secret is never shown or logged, and the node deletes it when the task ends. The task's hosts can read it.
     #[arg(long, value_name = "NAME[=VALUE]", value_parser = variable, help_heading = "Environment")]
     env: Vec<(String, Option<String>)>,
-    /// Run a native job with the packages of a conda environment.yml or a Python requirements.txt.
+    /// Run a native job with the packages of a conda environment.yml, a requirements.txt or a pyproject.toml.
+    ///
+    /// A uv.lock beside a pyproject.toml sets the versions, and `pyproject.toml[test]` adds an extra or a group. With
+    /// --project, the default is the project's own file, and `none` selects the host's packages.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
-    environment: Option<PathBuf>,
+    environment: Option<String>,
     /// Let a native job use the network; it then runs only on hosts that allow this.
     #[arg(long, help_heading = "Environment")]
     allow_network: bool,
@@ -99,8 +98,8 @@ impl JobArgs {
                 program.resources = self.resources()?;
                 program.needs_network = self.allow_network;
                 program.is_idempotent = self.idempotent;
-                program.environment = self.environment.as_deref().map(|file| resolve(client, file)).transpose()?;
                 program.mounts = mounts.store(client, Kind::Native)?;
+                environment::apply(client, self.environment.as_deref(), self.project, program)?;
             }
         }
         Ok(())
@@ -129,18 +128,6 @@ impl JobArgs {
         let default = ResourceRequest { gpus: self.gpus.unwrap_or(0), ..ResourceRequest::default() };
         Ok(self.limits.native()?.applied_to(default))
     }
-}
-
-fn resolve(client: &ApiClient, file: &Path) -> Result<Environment> {
-    let shown = file.display();
-    let kind = match file.extension().and_then(OsStr::to_str) {
-        Some("yml" | "yaml") => EnvironmentKind::Conda,
-        Some("txt" | "in") => EnvironmentKind::Python,
-        _ => bail!("--environment takes a conda file (.yml, .yaml) or Python requirements (.txt, .in), not {shown}"),
-    };
-    let text = read_text(file, ENVIRONMENT_BYTES_MAX)?;
-    note(format_args!("resolving {shown}"));
-    client.resolve_environment(kind, &text).with_context(|| format!("cannot resolve {shown}"))
 }
 
 /// Takes the values of secrets from this process's environment.
