@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::fs::{self, File};
-use std::io;
+use std::fs::{File, TryLockError};
+use std::io::{self, Read as _};
 use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::path::Path;
 
@@ -14,12 +14,15 @@ use mesh30k_types::job::Mount;
 use mesh30k_types::native::{OUT_DIR, Outputs};
 
 use super::channel::Channel;
-use crate::protocol::{HostPath, SentTree};
+use super::disk;
+use crate::protocol::{self, HostPath, Launch, SentTree};
 
 /// Maximum size of a part's merged listings. It leaves a full listing room for the path of its mount.
 const MERGED_BYTES_MAX: usize = 2 * TREE_BYTES_MAX;
 /// What each file and directory counts against [`MERGED_BYTES_MAX`] besides its path, as a file does in a listing.
 const MERGED_ENTRY_BYTES: usize = 45;
+/// A copy checks the disk and the node's requests after each step of this size.
+pub(super) const STEP_BYTES: u64 = 16 << 20;
 
 /// The directories that the node has sent for the current part. Their paths are valid only until it ends.
 pub(super) struct Sources<'a> {
@@ -42,6 +45,30 @@ impl<'a> Sources<'a> {
     pub(super) fn listing(&mut self, hash: Hash) -> Result<Tree, Failure> {
         let listing = Tree::from_bytes(&self.tree(hash)?.listing);
         listing.map_err(|error| Failure::internal(format!("cannot read the listing of a mount: {error}")))
+    }
+
+    /// Copies a file of the directory `tree`. `left_bytes` counts down what all inputs of the part still need.
+    pub(super) fn copy(
+        &mut self,
+        launch: &Launch,
+        tree: Hash,
+        content: BlobRef,
+        target: &mut File,
+        left_bytes: &mut u64,
+    ) -> Result<(), Failure> {
+        let mut source = File::open(&**self.file(tree, content)?)?;
+        loop {
+            let copied_bytes = io::copy(&mut source.by_ref().take(STEP_BYTES), target)?;
+            *left_bytes = left_bytes.saturating_sub(copied_bytes);
+            if copied_bytes < STEP_BYTES {
+                return Ok(());
+            }
+            disk::check_room(launch, &launch.dir, *left_bytes)?;
+            self.channel.update()?;
+            if self.channel.wanted.is_stopped {
+                return Err(protocol::stopped_before_start());
+            }
+        }
     }
 
     /// Returns where a file of the directory `tree` is stored.
@@ -90,9 +117,28 @@ pub(super) fn merge(
     Ok(entries)
 }
 
-/// Copies `source` to a new file. `owner` is the job's user, if that differs from the node's.
-pub(super) fn copy(source: &Path, target: &Path, mode: u32, owner: Option<u32>) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(target)?;
-    io::copy(&mut File::open(source)?, &mut file)?;
-    if owner.is_some() { fchown(&file, owner, owner) } else { Ok(()) }
+/// Creates the file for a copy. `owner` is the job's user, if that differs from the node's.
+pub(super) fn create(target: &Path, mode: u32, owner: Option<u32>) -> io::Result<File> {
+    let file = File::options().write(true).create_new(true).mode(mode).open(target)?;
+    if owner.is_some() {
+        fchown(&file, owner, owner)?;
+    }
+    Ok(file)
+}
+
+/// A shared lock on the blob of a sandbox's largest input. It tells other sandboxes that a copy occupies the disk.
+pub(super) struct Claim(File);
+
+impl Claim {
+    pub(super) fn new(blob: &Path) -> io::Result<Self> {
+        let file = File::open(blob)?;
+        // Without the lock, another part only fails where it could have waited.
+        drop(file.try_lock_shared());
+        Ok(Self(file))
+    }
+
+    /// Gives the claim up. Returns whether another sandbox has one for the same blob.
+    pub(super) fn release(self) -> bool {
+        matches!(self.0.try_lock(), Err(TryLockError::WouldBlock))
+    }
 }

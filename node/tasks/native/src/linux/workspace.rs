@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::Outputs;
 use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
@@ -32,7 +32,7 @@ use rustix::time::ClockId;
 
 use super::channel::Channel;
 use super::disk::{self, Usage, Walk};
-use super::inputs::{self, Sources};
+use super::inputs::{self, Claim, STEP_BYTES, Sources};
 use super::{sys, user};
 use crate::part_dir::{OUT, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
 use crate::protocol::Launch;
@@ -57,6 +57,8 @@ pub(super) struct Workspace {
     /// The mounts that `entries` describes, and their listings.
     mounts: Vec<Mount>,
     listings: BTreeMap<Hash, Tree>,
+    /// `None` while the inputs are small.
+    claim: Option<Claim>,
     /// The modification times of the entries that the last reset has removed.
     original_times: BTreeMap<OsString, Timespec>,
     /// The latest change time in `entries`.
@@ -135,6 +137,7 @@ impl Workspace {
             entries: initial_entries(launch.outputs),
             mounts: Vec::new(),
             listings: BTreeMap::new(),
+            claim: None,
             original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
@@ -183,11 +186,16 @@ impl Workspace {
         if launch.mounts != self.mounts {
             self.plan(&launch.mounts, &mut sources)?;
         }
-        self.create_missing(launch, &mut sources)?;
+        self.create_missing(launch, &mut sources).map_err(|failure| {
+            // The disk may have no room for another copy. Then the part waits for one that uses the same inputs.
+            let may_wait = matches!(failure.code, FailureCode::Failed | FailureCode::Internal)
+                && self.claim.take().is_some_and(Claim::release);
+            if may_wait { Failure::unavailable(failure.detail) } else { failure }
+        })?;
         self.restore_directory_times()?;
         if let Some(stdin) = &launch.stdin {
             disk::check_room(launch, &self.dir.0, stdin.metadata()?.len())?;
-            inputs::copy(stdin, &self.dir.stdin(), 0o644, None)?;
+            io::copy(&mut File::open(&**stdin)?, &mut inputs::create(&self.dir.stdin(), 0o644, None)?)?;
         }
         Ok(self.seal(sys::time(ClockId::Monotonic).saturating_sub(started) >= CLOCK_WAIT_MAX)?)
     }
@@ -220,7 +228,7 @@ impl Workspace {
         for (path, old) in std::mem::take(&mut self.entries) {
             match planned.get_mut(&path) {
                 Some(new) if new.kind == old.kind && (new.modified == old.modified || new.kind == Kind::Directory) => {
-                    new.state = old.state
+                    new.state = old.state;
                 }
                 _ if old.kind == Kind::Fixed => drop(planned.insert(path, old)),
                 _ => remove_tree(&self.dir.0.join(path))?,
@@ -236,34 +244,40 @@ impl Workspace {
         let missing = self.entries.iter().filter(|(_, entry)| entry.state.is_none());
         let missing: Vec<_> =
             missing.map(|(path, entry)| (path.clone(), entry.kind.clone(), entry.tree, entry.modified)).collect();
-        let copied =
-            missing.iter().map(|(_, kind, ..)| if let Kind::Copy { content, .. } = kind { content.size } else { 0 });
-        let copied_bytes = copied.fold(0, u64::saturating_add);
-        if copied_bytes > 0 {
-            disk::check_room(launch, &self.dir.0, copied_bytes)?;
+        let copies = missing.iter().filter_map(|(_, kind, tree, _)| match kind {
+            Kind::Copy { content, .. } => tree.map(|tree| (tree, *content)),
+            _ => None,
+        });
+        let mut left_bytes = copies.clone().map(|(_, content)| content.size).fold(0, u64::saturating_add);
+        if left_bytes >= STEP_BYTES
+            && let Some((tree, largest)) = copies.max_by_key(|(_, content)| content.size)
+        {
+            self.claim = Some(Claim::new(sources.file(tree, largest)?)?);
         }
         let original_times = std::mem::take(&mut self.original_times);
         for (path, kind, tree, modified) in missing {
             // Even an empty input takes an inode, and other sandboxes may be filling the disk too.
-            disk::check_room(launch, &self.dir.0, 0)?;
+            disk::check_room(launch, &self.dir.0, left_bytes)?;
             let target = self.dir.0.join(&path);
-            let created = match (&kind, tree) {
-                (&Kind::Copy { content, is_executable }, Some(tree)) => {
-                    let mode = if is_executable { 0o755 } else { 0o644 };
-                    inputs::copy(sources.file(tree, content)?, &target, mode, self.owner)
-                }
-                (Kind::Symlink(text), _) => {
-                    symlink(text, &target).and_then(|()| lchown(&target, self.owner, self.owner))
-                }
-                _ => self.create_directory(&path),
-            };
-            created.map_err(|error| match error.kind() {
+            let cannot_create = |error: io::Error| match error.kind() {
                 ErrorKind::InvalidFilename => {
                     let name = Path::new(&path).strip_prefix(WORK).unwrap_or(path.as_ref());
                     Failure::invalid(format!("cannot create the input {name:?}: {error}"))
                 }
                 _ => error.into(),
-            })?;
+            };
+            match (&kind, tree) {
+                (&Kind::Copy { content, is_executable }, Some(tree)) => {
+                    let mode = if is_executable { 0o755 } else { 0o644 };
+                    let mut file = inputs::create(&target, mode, self.owner).map_err(cannot_create)?;
+                    sources.copy(launch, tree, content, &mut file, &mut left_bytes)?;
+                }
+                (Kind::Symlink(text), _) => {
+                    symlink(text, &target).map_err(cannot_create)?;
+                    lchown(&target, self.owner, self.owner)?;
+                }
+                _ => self.create_directory(&path).map_err(cannot_create)?,
+            }
             // With a new time, `make` would take a restored target for up to date.
             if kind != Kind::Directory
                 && let Some(time) = modified.or_else(|| original_times.get(&path).copied())

@@ -139,26 +139,55 @@ async fn full_disk_is_the_failure_of_the_host() {
     host.succeed(host.shell("true")).await;
 }
 
-#[tokio::test]
-async fn full_disk_ends_only_the_part_that_has_written_the_most() {
+/// All helpers join the namespace of the returned process, in which the parts are on a small disk.
+async fn host_with_disk(size: &str) -> (Host, tokio::process::Child) {
     let mut host = Host::new(Confinement::Landlock, None);
-    // All helpers join one namespace, in which the parts are on a small disk.
-    let script = "mount -t tmpfs -o size=16m,nr_inodes=6000 tmpfs $0/parts; echo; exec sleep 600";
+    let script = format!("mount -t tmpfs -o size={size},nr_inodes=6000 tmpfs $0/parts; echo; exec sleep 600");
     let mut disk = tokio::process::Command::new("unshare");
-    disk.args(["-rm", "sh", "-ec", script]).arg(&host.settings.dir).stdout(std::process::Stdio::piped());
+    disk.args(["-rm", "sh", "-ec", &script]).arg(&host.settings.dir).stdout(std::process::Stdio::piped());
     let mut disk = disk.kill_on_drop(true).spawn().unwrap();
     disk.stdout.as_mut().unwrap().read_u8().await.unwrap();
     let target = disk.id().unwrap().to_string();
     let helper = ["nsenter", "--user", "--mount", "--preserve-credentials", "--target", &target, HELPER];
     host.settings.helper = helper.map(Into::into).into();
     host.runner = Runner::with_candidates(host.settings.clone(), &[host.confinement]).unwrap();
+    (host, disk)
+}
+
+async fn wait_for_log(host: &Host, disk: &tokio::process::Child) {
+    let parts = format!("/proc/{}/root{}/parts", disk.id().unwrap(), host.settings.dir.display());
+    let has_log = || std::fs::read_dir(&parts).unwrap().flatten().any(|entry| entry.path().extension().is_some());
+    eventually("the other job runs", has_log).await;
+}
+
+#[tokio::test]
+async fn part_waits_only_if_another_copy_of_its_input_fills_the_disk() {
+    let (host, disk) = host_with_disk("24m").await;
+    let with_input = |bytes: usize| {
+        let mut run = host.shell("echo; sleep 30");
+        host.mount(&mut run, "/", "large", &vec![1; bytes]);
+        host.runner.run(run)
+    };
+    assert_eq!(with_input(24 << 20).await.unwrap_err().code, FailureCode::Failed);
+    let second = async {
+        wait_for_log(&host, &disk).await;
+        with_input(16 << 20).await
+    };
+    let refused = tokio::select! {
+        first = with_input(16 << 20) => first,
+        second = second => second,
+    };
+    assert_eq!(refused.unwrap_err().code, FailureCode::Unavailable);
+}
+
+#[tokio::test]
+async fn full_disk_ends_only_the_part_that_has_written_the_most() {
+    let (host, disk) = host_with_disk("16m").await;
 
     let (stop, stopped) = watch::channel(false);
     let innocent = host.shell("head -c 1M /dev/zero >file; while :; do echo; sleep 0.05; done");
-    let parts = format!("/proc/{target}/root{}/parts", host.settings.dir.display());
-    let has_log = || std::fs::read_dir(&parts).unwrap().flatten().any(|entry| entry.path().extension().is_some());
     let (outcome, ()) = tokio::join!(host.run(NativeRun { stop: stopped, ..innocent }), async {
-        eventually("the other job runs", has_log).await;
+        wait_for_log(&host, &disk).await;
         for script in ["head -c 15000K /dev/zero >large; sleep 30", "seq 2500 | xargs touch; sleep 30"] {
             assert_eq!(host.runner.run(host.shell(script)).await.unwrap_err().code, FailureCode::Failed, "{script}");
         }
