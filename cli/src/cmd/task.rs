@@ -4,7 +4,7 @@
 //! 1. `request` builds the task. `source` stores the program as a blob, `input`, `each` and `tree` store the input,
 //!    and `payer` authorises the node to pay.
 //! 2. `run` submits the task, and cancels it on Ctrl-C or a closed stdout.
-//! 3. `delivery` streams each part's `archive` to stdout, stderr and the `output_dir`, and `report` prints the bill.
+//! 3. `delivery` streams each part's `archive` to stdout, stderr and the `destination`, and `report` prints the bill.
 //!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
 //!    The `collector` saves the files of detached tasks.
 
@@ -13,11 +13,13 @@ mod array;
 mod cancel;
 mod collector;
 mod delivery;
+mod destination;
 mod each;
 mod ended_parts;
 mod environment;
 mod escrow;
 mod failures;
+mod file_names;
 mod group;
 mod hazards;
 mod input;
@@ -121,7 +123,7 @@ pub(crate) enum Task {
     /// This discloses the program and the input of the affected parts to the validators and the sector's coordinator.
     #[command(after_help = "Example: mesh30k task prove 5f0c9a1e")]
     Prove(TaskId),
-    /// Save the files of detached tasks. `run --detach --out` starts this in the background.
+    /// Save the files of detached tasks. `run --detach` starts this in the background.
     #[command(hide = true, after_help = "Example: mesh30k task collect inbox")]
     Collect {
         /// Directory that receives the ids of the tasks.
@@ -142,11 +144,14 @@ pub(crate) struct TaskId {
 pub(crate) struct Fetch {
     #[command(flatten)]
     task: TaskId,
-    /// Save the files that the program wrote to out/ in this directory [default: the one given to `mesh30k run`]
+    /// Save the output files in this directory [default: the one given to `mesh30k run`]
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
+    /// Do not add .untrusted to file names that your tools might run, such as conftest.py or .git; trust the hosts.
+    #[arg(long)]
+    keep_names: bool,
 }
 
 /// Arguments of `task retry`.
@@ -166,7 +171,7 @@ pub(crate) struct Retry {
     #[arg(long, help_heading = "Payment")]
     key: Option<String>,
     /// Print the task's id and return at once.
-    #[arg(long, conflicts_with_all = ["output", "overwrite", "save_hidden"])]
+    #[arg(long, conflicts_with_all = ["output", "overwrite", "keep_names"])]
     detach: bool,
 }
 
@@ -220,9 +225,13 @@ impl TaskId {
 }
 
 impl Fetch {
+    const fn consent(&self) -> Consent {
+        Consent { keeps_names: self.keep_names, ..self.consent }
+    }
+
     fn delivery(&self, session: &Session) -> Result<Delivery> {
         let (client, task) = self.task.find_with_output(session)?;
-        Delivery::new(client, task, self.output.as_deref(), self.consent, session)
+        Delivery::new(client, task, self.output.as_deref(), self.consent(), session)
     }
 
     fn result(&self, session: &Session, part: Option<u32>) -> Result<u8> {
@@ -243,13 +252,13 @@ impl Retry {
         }
         let recorded_dir = task.output_dir.as_deref().map(PathBuf::from);
         let given_dir = self.fetch.output.as_deref().map(path::absolute).transpose()?;
-        let is_same_dir = recorded_dir.is_some() && (given_dir.is_none() || given_dir == recorded_dir);
+        let is_same_dir = collector::records_directory(&task) && (given_dir.is_none() || given_dir == recorded_dir);
         let earlier = if is_same_dir { Some(client.task_parts(&task.id)?) } else { None };
         let task = client.retry_task(&task.id, &request)?;
         if self.detach {
             return run::detach(&client, &task, Extra::new());
         }
-        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), self.fetch.consent, session)?;
+        let mut delivery = Delivery::new(client, task, self.fetch.output.as_deref(), self.fetch.consent(), session)?;
         if let Some(earlier) = earlier {
             delivery.continue_after(&earlier);
         }

@@ -39,7 +39,7 @@ use crate::session::Session;
 const INBOXES_DIR: &str = "collectors.d";
 const LOCK_FILE: &str = "lock";
 const MACHINE_FILE: &str = "machine.json";
-/// The suffixes of a task's file: handed over, known to a collector, and given up (with the error as its content).
+/// The suffixes of a task's file: handed over, known to a collector, and ended with a warning (which is its content).
 const POSTED: &str = "";
 const TAKEN: &str = ".taken";
 const FAILED: &str = ".failed";
@@ -57,12 +57,23 @@ struct Inbox {
     lock: File,
 }
 
+/// How far the files of a task are saved.
+enum Progress {
+    Unfinished,
+    Saved { warning: Option<String> },
+}
+
 /// Visits its tasks in turn (round robin).
 struct Collector<'a> {
     session: &'a Session,
     client: ApiClient,
     pending: VecDeque<Hash>,
     partial: BTreeMap<Hash, (Delivery, EndedParts)>,
+}
+
+/// Returns whether the task says where its files go.
+pub(super) const fn records_directory(task: &TaskStatus) -> bool {
+    task.output_dir.is_some() || task.work_dir.is_some()
 }
 
 /// Passes a task to the collector, and starts that if it is not running.
@@ -99,7 +110,7 @@ fn revive_inbox(session: &Session, dir: &Path) -> Result<()> {
     let Ok(client) = session.home_client() else { return Ok(()) };
     let client = via::client_of(client, ids.first())?;
     // Only the submitter sees a task's output directory.
-    if ids.iter().take(PROBES_MAX).any(|id| client.task(id).is_ok_and(|task| task.output_dir.is_some())) {
+    if ids.iter().take(PROBES_MAX).any(|id| client.task(id).is_ok_and(|task| records_directory(&task))) {
         inbox.start_collector(&client)?;
     }
     Ok(())
@@ -153,15 +164,14 @@ impl Inbox {
         Ok(())
     }
 
-    fn record_error(&self, id: Hash, error: &anyhow::Error) -> io::Result<()> {
-        fs::write(self.path(id, TAKEN), sentence(error))?;
+    fn record_warning(&self, id: Hash, warning: &str) -> io::Result<()> {
+        fs::write(self.path(id, TAKEN), warning)?;
         fs::rename(self.path(id, TAKEN), self.path(id, FAILED))
     }
 
     fn report_errors(&self) -> io::Result<()> {
         for id in self.list(FAILED)? {
-            let cause = fs::read_to_string(self.path(id, FAILED))?;
-            note(format_args!("warning: background saving of task {} failed: {cause}", id.short()));
+            note(fs::read_to_string(self.path(id, FAILED))?);
             fs::remove_file(self.path(id, FAILED))?;
         }
         Ok(())
@@ -215,41 +225,48 @@ impl Collector<'_> {
             && let Some(id) = self.pending.pop_front()
         {
             match self.save(id) {
-                Ok(false) => unfinished.push(id),
-                Ok(true) => fs::remove_file(inbox.path(id, TAKEN))?,
+                Ok(Progress::Unfinished) => unfinished.push(id),
+                Ok(Progress::Saved { warning: Some(warning) }) => inbox.record_warning(id, &warning)?,
+                Ok(Progress::Saved { warning: None }) => fs::remove_file(inbox.path(id, TAKEN))?,
                 Err(error) if is_outage(&self.client.task(&id)) => return Err(error),
-                Err(error) => inbox.record_error(id, &error)?,
+                Err(error) => {
+                    let warning =
+                        format!("warning: background saving of task {} failed: {}", id.short(), sentence(&error));
+                    inbox.record_warning(id, &warning)?;
+                }
             }
         }
         self.pending.extend(unfinished);
         Ok(())
     }
 
-    /// Saves the new files of a task. Returns `true` if it will have no more.
-    fn save(&mut self, id: Hash) -> Result<bool> {
+    /// Saves the new files of a task.
+    fn save(&mut self, id: Hash) -> Result<Progress> {
         let (mut delivery, mut ended) = match self.partial.remove(&id) {
             Some(partial) => partial,
             None => {
                 let task = match retrying(|| self.client.task(&id)) {
                     // The node has forgotten the task, as it does after a bulk cancellation.
-                    Err(ClientError::Refused(problem)) if problem.status == 404 => return Ok(true),
+                    Err(ClientError::Refused(problem)) if problem.status == 404 => {
+                        return Ok(Progress::Saved { warning: None });
+                    }
                     task => task?,
                 };
                 let has_ended = task.state.has_ended();
                 let has_room = has_ended || self.partial.len() < PARTIAL_MAX;
                 let has_results = task.parts_done > 0 || (has_ended && has_stopped_parts(&self.client, &task)?);
                 if !has_results || !has_room {
-                    return Ok(has_ended);
+                    return Ok(if has_ended { Progress::Saved { warning: None } } else { Progress::Unfinished });
                 }
                 let delivery = Delivery::new(self.client.clone(), task, None, Consent::default(), self.session)?;
                 (delivery, EndedParts::without_waiting())
             }
         };
-        let is_complete = delivery.catch_up(&mut ended)?;
-        if !is_complete {
-            self.partial.insert(id, (delivery, ended));
+        if delivery.catch_up(&mut ended)? {
+            return Ok(Progress::Saved { warning: delivery.replacements() });
         }
-        Ok(is_complete)
+        self.partial.insert(id, (delivery, ended));
+        Ok(Progress::Unfinished)
     }
 }
 

@@ -13,9 +13,10 @@ use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_terminal::count;
-use mesh30k_types::output::{Exit, OutputIndex};
+use mesh30k_types::output::{Exit, Omission, OutputIndex, PathSample};
 
 use super::archive::{Archive, is_gone};
+use super::destination::Destination;
 use super::ended_parts::EndedParts;
 use super::failures::{Failures, Tail};
 use super::group;
@@ -23,7 +24,7 @@ use super::limits::HigherLimits;
 use super::live::LivePart;
 use super::live_group::LiveGroup;
 use super::local_time::local_time;
-use super::output_dir::{Consent, Ending, Origin, OutputDir};
+use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer};
 use super::reconnect::retrying;
 use super::report::{self, Extra};
 use super::streams::{ClosedStdout, LocalStreams};
@@ -43,7 +44,7 @@ pub(super) struct Delivery {
     client: ApiClient,
     task: TaskStatus,
     streams: LocalStreams,
-    dir: Option<OutputDir>,
+    destination: Option<Destination>,
     /// Whether the command has followed the task to its end.
     has_followed: bool,
     /// After a retry into the task's own directory, the parts that had succeeded before it.
@@ -85,6 +86,8 @@ struct Outcome {
     evicted_parts: usize,
     /// Number of output files that were skipped because there is no output directory.
     unsaved_files: usize,
+    /// What the hosts have named instead of returning it.
+    omitted: BTreeMap<Omission, PathSample>,
     /// Number of parts that were stopped, and of their incomplete files.
     stopped_parts: usize,
     stopped_files: usize,
@@ -94,8 +97,16 @@ struct Outcome {
     delivered: BTreeMap<u32, Hash>,
 }
 
+impl Outcome {
+    fn add_omitted(&mut self, index: &OutputIndex) {
+        for (omission, paths) in &index.omitted {
+            self.omitted.entry(*omission).or_default().merge(paths);
+        }
+    }
+}
+
 impl Delivery {
-    /// Prepares to write files to `output`, or else to the directory that the task records.
+    /// Prepares to write files to `output`, or else to the directories that the task records.
     pub(super) fn new(
         client: ApiClient,
         task: TaskStatus,
@@ -103,16 +114,15 @@ impl Delivery {
         consent: Consent,
         session: &Session,
     ) -> Result<Self> {
-        let path = output.or(task.output_dir.as_deref().map(Path::new));
-        let dir = path.map(|path| OutputDir::open(path, local_time(&client, task.created)?, consent)).transpose();
-        let dir = dir.map_err(|error| with_advice(&task, error))?;
+        let destination =
+            open_destination(&client, &task, output, consent).map_err(|error| with_advice(&task, error))?;
         let streams = LocalStreams::open(group::is_labelled(&task))?;
         Ok(Self {
             session: session.clone(),
             client,
             task,
             streams,
-            dir,
+            destination,
             has_followed: false,
             kept_parts: None,
             live: None,
@@ -159,8 +169,24 @@ impl Delivery {
                 return Ok(false);
             }
         }
+        self.complete_files();
         self.check_saved()?;
         Ok(true)
+    }
+
+    /// Says which earlier files this delivery has replaced, if any.
+    pub(super) fn replacements(&self) -> Option<String> {
+        self.dirs().find_map(OutputDir::replacements)
+    }
+
+    fn dirs(&self) -> impl Iterator<Item = &OutputDir> {
+        self.destination.iter().flat_map(Destination::dirs)
+    }
+
+    fn complete_files(&mut self) {
+        if let Some(destination) = &mut self.destination {
+            destination.complete();
+        }
     }
 
     /// Delivers the parts that already have a result, or `only` one of them.
@@ -179,13 +205,15 @@ impl Delivery {
     }
 
     /// Prints the bill and everything that went wrong, and returns the program's exit code.
-    pub(super) fn finish(self, extra: Extra) -> Result<u8> {
+    pub(super) fn finish(mut self, extra: Extra) -> Result<u8> {
         let id = self.task.id.short();
         emit(self.report(extra))?;
+        let applied =
+            self.check_delivered().and_then(|()| self.destination.as_mut().map_or(Ok(()), Destination::update_project));
         for message in self.messages() {
             note(message);
         }
-        self.check_delivered()?;
+        applied?;
         if self.outcome.is_stdout_wrong {
             bail!("discard this output: it mixes two attempts; get the correct output with `mesh30k task result {id}`");
         }
@@ -213,10 +241,17 @@ impl Delivery {
 
     /// Says where the incomplete files are, and which files were refused. This replaces [`Self::finish`] after Ctrl-C.
     pub(super) fn finish_cancelled(self) {
-        let refusal = self.dir.as_ref().and_then(|dir| dir.refusal(&self.task.id.short()));
-        for message in self.stopped_message().into_iter().chain(refusal) {
+        let refusals = self.dirs().filter_map(OutputDir::refusal);
+        for message in self.file_messages(false).into_iter().chain(refusals) {
             note(message);
         }
+    }
+
+    /// Says where the files are, and names those that did not come back.
+    fn file_messages(&self, has_succeeded: bool) -> Vec<String> {
+        let saved = self.destination.iter().flat_map(|destination| destination.messages(has_succeeded));
+        let omitted = self.outcome.omitted.iter().map(|(omission, paths)| format!("warning: {paths}: {omission}"));
+        saved.chain(omitted).chain(self.stopped_message()).collect()
     }
 
     fn stopped_message(&self) -> Option<String> {
@@ -226,9 +261,10 @@ impl Delivery {
         let id = self.task.id.short();
         let parts = count(self.outcome.stopped_parts, "stopped part");
         let files = count(self.outcome.stopped_files, "incomplete file");
-        let left = match &self.dir {
+        let dirs: Vec<_> = self.dirs().filter_map(|dir| Some(dir.stopped_dir()?.display().to_string())).collect();
+        let left = match dirs.first() {
             _ if self.outcome.stopped_files == 0 => "no files".to_owned(),
-            Some(dir) => format!("{files} in {}", dir.stopped_dir().display()),
+            Some(_) => format!("{files} in {}", dirs.join(" and ")),
             None => format!("{files}, which `mesh30k task result {id} --out DIR` saves"),
         };
         Some(format!("{parts} left {left}; for the output so far, see `mesh30k task logs {id}`"))
@@ -246,10 +282,7 @@ impl Delivery {
         if has_failures && self.task.state == TaskState::Done {
             messages.extend(group::minimum(&self.task));
         }
-        if let Some(dir) = &self.dir {
-            messages.extend(dir.messages(!has_failures && self.outcome.unfinished.is_none()));
-        }
-        messages.extend(self.stopped_message());
+        messages.extend(self.file_messages(!has_failures && self.outcome.unfinished.is_none()));
         if self.outcome.evicted_parts > 0 {
             let parts = count(self.outcome.evicted_parts, "part");
             messages.push(format!(
@@ -287,6 +320,7 @@ impl Delivery {
     }
 
     fn conclude(mut self, result: Result<()>) -> Result<Self> {
+        self.complete_files();
         self.streams.reset();
         self.streams.progress.finish();
         result.map_err(|error| with_advice(&self.task, error))?;
@@ -324,9 +358,13 @@ impl Delivery {
             self.unacknowledged.push(self.next_part);
         }
         let mut parts = std::mem::take(&mut self.unacknowledged);
-        parts.retain(|part| self.dir.as_ref().is_none_or(|dir| !dir.is_unsaved(*part)));
-        if let Some(dir) = &mut self.dir {
-            dir.sync()?;
+        parts.retain(|part| !self.dirs().any(|dir| dir.is_unsaved(*part)));
+        // The collector leaves a task unread if it has saved nothing of it.
+        if self.streams.is_discarded && self.dirs().next().is_none() {
+            parts.clear();
+        }
+        if let Some(destination) = &mut self.destination {
+            destination.sync()?;
         }
         let acknowledged = retrying(|| self.client.acknowledge_parts(&self.task.id, &parts));
         delivered.and(acknowledged.map_err(Into::into))
@@ -367,19 +405,23 @@ impl Delivery {
         if row.result.is_none() {
             return Ok(None);
         }
-        let Some(dir) = &mut self.dir else { return Ok(None) };
+        let Some(destination) = &mut self.destination else { return Ok(None) };
         let origin_of = if group::is_labelled(&self.task) { Origin::of_member } else { Origin::new };
         let mut archive = match Archive::open(&self.client, self.task.id, row) {
             // The loss is reported when the part's streams are due.
             Err(error) if is_gone(&error) => {
-                dir.note_evicted(origin_of(row.part, &row.name, Ending::Succeeded));
+                destination.note_evicted(&origin_of(row.part, &row.name, Ending::Succeeded))?;
                 return Ok(None);
             }
             archive => archive?,
         };
-        let mut index = archive.read_index()?;
+        let index = archive.read_index()?;
         let stream_bytes = index.stdout_bytes.saturating_add(index.stderr_bytes);
         let is_buffered = self.live.is_none() && stream_bytes <= BUFFERED_BYTES_MAX - self.buffered_bytes;
+        if !is_buffered && index.paths().next().is_none() {
+            archive.close()?;
+            return Ok(None);
+        }
         let mut streams = Vec::new();
         if is_buffered {
             archive.copy_to(stream_bytes, &mut streams)?;
@@ -392,9 +434,9 @@ impl Delivery {
         if index.exit == Exit::Stopped {
             self.outcome.stopped_files += index.files.len();
         }
-        for (path, bytes) in std::mem::take(&mut index.files) {
-            dir.save(&origin, &path, index.executables.remove(&path), |mut file| archive.copy_to(bytes, &mut file))?;
-        }
+        destination.save(&origin, &index, &mut archive)?;
+        self.outcome.add_omitted(&index);
+        let index = OutputIndex::new(index.exit, index.stdout_bytes, index.stderr_bytes);
         self.outcome.delivered.insert(row.part, archive.finish()?);
         self.buffered_bytes += streams.len() as u64;
         // The node need not hold large files until a slow earlier part ends, unless stdout is still to be written.
@@ -428,9 +470,10 @@ impl Delivery {
         }
         let index = archive.read_index()?;
         self.print(row, &index, &mut archive, live.as_ref())?;
-        if self.dir.is_some() {
+        if self.outcome.delivered.contains_key(&row.part) {
             return Ok(archive.close()?);
         }
+        self.outcome.add_omitted(&index);
         if index.exit == Exit::Stopped {
             self.outcome.stopped_files += index.files.len();
         } else {
@@ -495,7 +538,7 @@ impl Delivery {
                 live.print_rest(streams, bytes, |stream, bytes| self.streams.print_of(row, stream, bytes))?;
             }
         }
-        if self.dir.is_some() || index.files.is_empty() {
+        if self.destination.is_some() || index.files.is_empty() {
             self.unacknowledged.push(row.part);
         }
         Ok(())
@@ -508,9 +551,7 @@ impl Delivery {
 
     /// Fails if a file was refused, so that a script does not go on with a stale or missing one.
     fn check_saved(&self) -> Result<()> {
-        if let Some(dir) = &self.dir
-            && let Some(refusal) = dir.refusal(&self.task.id.short())
-        {
+        if let Some(refusal) = self.dirs().find_map(OutputDir::refusal) {
             bail!(refusal);
         }
         Ok(())
@@ -532,6 +573,19 @@ impl Delivery {
         }
         Ok(())
     }
+}
+
+fn open_destination(
+    client: &ApiClient,
+    task: &TaskStatus,
+    output: Option<&Path>,
+    consent: Consent,
+) -> Result<Option<Destination>> {
+    let out = output.or(task.output_dir.as_deref().map(Path::new));
+    // The task's own directory has no older files, so the exact time is not worth a request.
+    let created = if out.is_some() { local_time(client, task.created)? } else { task.created };
+    let work_dir = task.work_dir.as_deref().map(Path::new);
+    Destination::open(Producer { id: task.id.short(), created }, task.outputs, work_dir, out, consent)
 }
 
 /// Returns the size of the archive that came with a row.

@@ -8,7 +8,7 @@ use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::job::Limits;
-use mesh30k_types::native::ResourceRequest;
+use mesh30k_types::native::{Outputs, ResourceRequest};
 
 use super::limits::LimitArgs;
 use super::source::{Kind, Restriction};
@@ -96,6 +96,7 @@ impl JobArgs {
                 program.args = args.to_vec();
                 program.env = env;
                 program.resources = self.resources()?;
+                program.outputs = if self.project { Outputs::Project } else { Outputs::Changes };
                 program.needs_network = self.allow_network;
                 program.is_idempotent = self.idempotent;
                 program.mounts = mounts.store(client, Kind::Native)?;

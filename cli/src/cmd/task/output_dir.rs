@@ -1,8 +1,8 @@
-//! The `--out` directory.
+//! A directory that receives output files.
 //!
 //! The paths come from a remote program, so they are untrusted. A [`ConfinedDir`] keeps every write inside the
 //! directory, and never shows a half-written file. Without the user's [`Consent`], a result replaces only an unchanged
-//! earlier result, and has no hidden name such as `.git/config`.
+//! earlier result, and its name is sanitised. Whatever it replaces moves to `.replaced/`.
 //!
 //! The place of a file does not depend on the order in which the parts end. For the part `mon/a.txt`, `out/x` becomes:
 //!
@@ -13,12 +13,14 @@
 //! | the part failed | `.failed/mon/part-a.txt/x` |
 //! | the part was stopped | `.stopped/mon/part-a.txt/x` |
 
+mod links;
+mod project;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, Permissions};
-use std::io::{self, Write};
+use std::io::{self, BufReader, Seek as _, Write};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,12 +28,14 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
 use mesh30k_blobs::sync_group;
-use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules, is_hidden};
-use mesh30k_ledger::types::{TimeMs, is_unprintable};
+use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
+use mesh30k_ledger::types::{TimeMs, visible};
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
-use mesh30k_types::output::Exit;
+use mesh30k_types::output::{Exit, PathSample};
 
+pub(super) use self::links::resolve_link;
+use super::file_names::{UNTRUSTED, has_doctest, may_be_doctest, sanitise};
 use super::provenance::{ExistingFile, write_result};
 
 /// [`OutputDir::save`] checks hidden names. Syncing each file would be slow, so [`OutputDir::sync`] syncs batches.
@@ -40,34 +44,64 @@ const RULES: Rules = Rules { allows_hidden: true, is_durable: false };
 const FAILED_DIR: &str = ".failed";
 /// The same for the incomplete files of stopped parts.
 const STOPPED_DIR: &str = ".stopped";
+/// Holds the files that results have replaced, by the part that wrote them.
+const REPLACED_DIR: &str = ".replaced";
 
 /// What the user lets the hosts do in the output directory.
 #[derive(Args, Clone, Copy, Default)]
 pub(super) struct Consent {
-    /// Let output files replace files that you have created or edited.
+    /// Let output files replace your files, and enter a project without a question; old files move to DIR/.replaced/.
     #[arg(long)]
-    overwrite: bool,
-    /// Also save output files whose names start with a dot or contain control characters.
-    #[arg(long)]
-    save_hidden: bool,
+    pub(super) overwrite: bool,
+    /// Turns off the sanitising of names. The user can ask for this only after seeing them.
+    #[arg(skip)]
+    pub(super) keeps_names: bool,
 }
 
-/// Why an output file was not written.
+/// The task whose files are saved.
+#[derive(Clone)]
+pub(super) struct Producer {
+    /// Its short id.
+    pub(super) id: String,
+    /// On the system clock.
+    pub(super) created: TimeMs,
+}
+
+/// Something that the user must know about a path.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Skip {
+enum Notice {
+    /// The user's file stays, because it is newer than the task.
+    Edited,
+    /// The user's file stays, and is older than the task.
+    Occupied,
+    Replaced,
+    Renamed,
+    /// A link or an empty directory is missing.
+    NotCreated,
+}
+
+/// Whether a result may take a path.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Room {
+    Free,
     /// The user's file has the same content.
     Identical,
-    /// The user's file is newer than the task, so it is probably an edit of this very result.
-    Edited,
-    /// The user's file is older than the task.
-    Occupied,
-    Hidden,
+    Refused(Notice),
 }
 
-/// The files that were skipped for one reason.
-struct Skipped {
-    example: PathBuf,
-    files: usize,
+#[derive(PartialEq, Eq)]
+enum Saved {
+    File,
+    /// A link, with the path of its target in the output directory.
+    Link(String),
+    Directory,
+}
+
+/// The two paths that a part's file can get.
+struct Places {
+    shared: String,
+    own: String,
+    is_renamed: bool,
 }
 
 /// A directory that receives the output files of one task.
@@ -75,8 +109,12 @@ pub(super) struct OutputDir {
     path: PathBuf,
     root: ConfinedDir,
     consent: Consent,
+    task_id: String,
     task_created: SystemTime,
-    skipped: BTreeMap<Skip, Skipped>,
+    notices: BTreeMap<Notice, PathSample>,
+    /// What the directory holds of this task.
+    saved: BTreeMap<String, Saved>,
+    deferred: Vec<links::Deferred>,
     /// The parts with a file whose content is only on the node.
     unsaved_parts: BTreeSet<u32>,
     /// The paths that were saved or moved since the last sync.
@@ -87,7 +125,6 @@ pub(super) struct OutputDir {
     separated: BTreeSet<String>,
     /// Describes the first path that several parts wrote.
     collision: Option<String>,
-    has_failed_files: bool,
     /// True if the directory may hold files of this task that `claims` lacks, because their archives were evicted.
     has_unknown_files: bool,
     /// The existing own directories of those parts, by shared directory.
@@ -103,6 +140,7 @@ pub(super) enum Ending {
 }
 
 /// The part that wrote a file. Both directories are prefixes for a relative path.
+#[derive(Clone)]
 pub(super) struct Origin {
     part: u32,
     shared_dir: String,
@@ -115,9 +153,13 @@ pub(super) struct Origin {
     pub(super) is_repeated: bool,
 }
 
-impl Skipped {
-    fn shown(&self) -> String {
-        format!("{}{}", self.example.display(), if self.files > 1 { ", ..." } else { "" })
+impl Saved {
+    fn describe(&self, path: &str) -> String {
+        match self {
+            Self::File => path.to_owned(),
+            Self::Link(target) => format!("{path} -> {target}"),
+            Self::Directory => format!("{path}/"),
+        }
     }
 }
 
@@ -147,13 +189,6 @@ impl Origin {
         let dir = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
         Self { part, shared_dir: dir.clone(), own_dir: dir, ending, is_retried: false, is_repeated: false }
     }
-
-    /// Returns whether the file `out/PATH` would have a hidden or misleading name. An output is often named after its
-    /// input, so the characters of the part's name are allowed.
-    fn hides(&self, path: &str) -> bool {
-        let has_hidden_name = Path::new(&self.shared_dir).join(path).iter().any(is_hidden);
-        has_hidden_name || path.chars().any(|letter| is_unprintable(letter) && !self.own_dir.contains(letter))
-    }
 }
 
 impl OutputDir {
@@ -161,14 +196,6 @@ impl OutputDir {
     pub(super) fn prepare(path: &Path) -> Result<ConfinedDir> {
         if path.is_file() {
             bail!("{} is a file, but --out needs a directory", path.display());
-        }
-        if holds_startup_files(path) {
-            bail!(
-                "hosts choose the names of output files, so they could add files that your tools run to {}; use a \
-                 subdirectory, as in --out {}",
-                path.display(),
-                path.join("results").display()
-            );
         }
         let open = || -> Result<ConfinedDir> {
             fs::create_dir_all(path)?;
@@ -179,26 +206,28 @@ impl OutputDir {
         open().with_context(|| format!("cannot write to the output directory {}", path.display()))
     }
 
-    /// Prepares the directory for the files of one task. `task_created` is on the system clock.
-    pub(super) fn open(path: &Path, task_created: TimeMs, consent: Consent) -> Result<Self> {
+    /// Prepares the directory for the files of one task.
+    pub(super) fn open(path: &Path, task: Producer, consent: Consent) -> Result<Self> {
         Ok(Self {
             path: path.to_owned(),
             root: Self::prepare(path)?,
             consent,
-            task_created: UNIX_EPOCH + Duration::from_millis(task_created.0),
-            skipped: BTreeMap::new(),
+            task_created: UNIX_EPOCH + Duration::from_millis(task.created.0),
+            task_id: task.id,
+            notices: BTreeMap::new(),
+            saved: BTreeMap::new(),
+            deferred: Vec::new(),
             unsaved_parts: BTreeSet::new(),
             unsynced: BTreeSet::new(),
             claims: BTreeMap::new(),
             separated: BTreeSet::new(),
             collision: None,
-            has_failed_files: false,
             has_unknown_files: false,
             evicted_dirs: BTreeMap::new(),
         })
     }
 
-    /// Saves the file `out/PATH` of a part, whose content `fill` writes. A refused file does not stop the others;
+    /// Saves a file of a part, whose content `fill` writes. A refused file does not stop the others;
     /// [`Self::refusal`] reports it.
     pub(super) fn save(
         &mut self,
@@ -208,32 +237,69 @@ impl OutputDir {
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         check_path(path)?;
-        if origin.hides(path) && !self.consent.save_hidden {
-            self.record(origin, &format!("{}{path}", origin.shared_dir), Skip::Hidden);
-            return Ok(fill(&mut io::sink())?);
+        let mut places = self.places(origin, path);
+        if self.consent.keeps_names || !may_be_doctest(path) {
+            return self.save_at(origin, places, is_executable, fill);
         }
-        let target = self.place(origin, path)?;
-        if origin.is_repeated && !self.consent.overwrite && self.has_recent_content(&target).unwrap_or(false) {
+        // The content decides this file's name.
+        let mut text = tempfile::tempfile_in(&self.path)?;
+        fill(&mut text)?;
+        text.rewind()?;
+        if has_doctest(BufReader::new(&text))? {
+            places = Places { shared: places.shared + UNTRUSTED, own: places.own + UNTRUSTED, is_renamed: true };
+        }
+        text.rewind()?;
+        self.save_at(origin, places, is_executable, |file| io::copy(&mut text, file).map(drop))
+    }
+
+    fn save_at(
+        &mut self,
+        origin: &Origin,
+        places: Places,
+        is_executable: bool,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<()> {
+        let target = self.place(origin, places.shared, places.own)?;
+        if places.is_renamed {
+            self.note(Notice::Renamed, &target);
+        }
+        if origin.is_repeated && self.has_recent_content(&target).unwrap_or(false) {
             // The earlier delivery may have ended before its sync.
-            self.unsynced.insert(target);
+            self.unsynced.insert(target.clone());
+            self.saved.insert(target, Saved::File);
             return Ok(fill(&mut io::sink())?);
         }
-        let mut skip = None;
-        let written = self.root.replace_if(target.as_ref(), |file| {
-            let content = write_result(file, &target, fill)?;
+        self.write(origin.part, &target, is_executable, fill)
+    }
+
+    /// Writes a file at its final path, unless the user's file must stay there.
+    fn write(
+        &mut self,
+        part: u32,
+        target: &str,
+        is_executable: bool,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> Result<()> {
+        let writer = if part == 0 { self.task_id.clone() } else { format!("{}-{part}", self.task_id) };
+        let mut room = Room::Free;
+        let mut lock = None;
+        let root = self.root.directory(Path::new(""))?;
+        let written = root.replace_if(target.as_ref(), |file| {
+            let content = write_result(file, target, &writer, fill)?;
             if is_executable {
                 make_executable(file)?;
             }
             // This comes last, because the user may edit the old file during a long download.
-            skip = self.protected(&target)?.map(|existing| self.skip_for(&existing, content));
-            Ok(skip.is_none())
+            lock = self.lock();
+            room = self.make_room(target, content, Some(&writer))?;
+            Ok(room == Room::Free)
         });
-        written.with_context(|| format!("cannot write {}", self.path.join(&target).display()))?;
-        self.unsynced.insert(target.clone());
-        if let Some(skip) = skip {
-            self.record(origin, &target, skip);
+        drop(lock);
+        written.with_context(|| format!("cannot write {}", visible(&self.path.join(target).to_string_lossy())))?;
+        self.record(part, target, room);
+        if room != Room::Free {
             // A later collision must not move the user's file.
-            self.claims.entry(target).and_modify(|own| *own = None);
+            self.claims.entry(target.to_owned()).and_modify(|own| *own = None);
         }
         Ok(())
     }
@@ -251,28 +317,40 @@ impl OutputDir {
         self.unsaved_parts.contains(&part)
     }
 
-    /// Explains the refused files of the task with the short id `id`, if there are any.
-    pub(super) fn refusal(&self, id: &str) -> Option<String> {
-        let mut causes = Vec::new();
-        let mut options = String::new();
-        for (skip, option, is_given, cause) in [
-            (Skip::Occupied, " --overwrite", self.consent.overwrite, "that would replace your own"),
-            (Skip::Hidden, " --save-hidden", self.consent.save_hidden, "with a hidden name"),
-        ] {
-            let skipped = self.skipped.get(&skip);
-            causes.extend(skipped.map(|it| format!("{} {cause} ({})", count(it.files, "file"), it.shown())));
-            if is_given || skipped.is_some() {
-                options.push_str(option);
+    /// Explains the refused files, if there are any.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.explain(Notice::Occupied)
+    }
+
+    /// Says which files were replaced, if any.
+    pub(super) fn replacements(&self) -> Option<String> {
+        self.explain(Notice::Replaced)
+    }
+
+    fn explain(&self, notice: Notice) -> Option<String> {
+        let paths = self.notices.get(&notice)?;
+        let files = count(paths.count(), "file");
+        let dir = self.path.display();
+        let id = &self.task_id;
+        let fetch = format!("mesh30k task result {id} --out {dir}");
+        Some(match notice {
+            Notice::Occupied => format!(
+                "did not save {files} that would replace your own in {dir}: {paths}\nHosts choose these names. If you \
+                 expect them, run `{fetch} --overwrite`"
+            ),
+            Notice::Edited => format!(
+                "warning: kept {files} in {dir} that changed after the task began: {paths}\nTo get the task's version, \
+                 move yours away and run `{fetch}`"
+            ),
+            Notice::Replaced => {
+                format!("warning: task {id} replaced {files} in {dir}, and kept the old content in {paths}")
             }
-        }
-        if causes.is_empty() {
-            return None;
-        }
-        Some(format!(
-            "did not save {}\nHosts choose these names. If you expect them, run `mesh30k task result {id} --out DIR` \
-             with{options}",
-            causes.join(", and ")
-        ))
+            Notice::Renamed => format!(
+                "warning: renamed {files} in {dir} that your tools might run: {paths}\nIf you trust the hosts, \
+                 `mesh30k task result {id} --keep-names` saves the original names"
+            ),
+            Notice::NotCreated => format!("warning: did not create these links or empty directories in {dir}: {paths}"),
+        })
     }
 
     /// Records a part whose archive is gone. What an earlier delivery has saved of it is the only copy.
@@ -283,45 +361,62 @@ impl OutputDir {
         }
     }
 
-    /// Returns the directory with the incomplete files of stopped parts.
-    pub(super) fn stopped_dir(&self) -> PathBuf {
-        self.path.join(STOPPED_DIR)
+    /// Returns the directory with the incomplete files of stopped parts, if there are any.
+    pub(super) fn stopped_dir(&self) -> Option<PathBuf> {
+        self.saved.keys().any(|path| Path::new(path).starts_with(STOPPED_DIR)).then(|| self.path.join(STOPPED_DIR))
+    }
+
+    /// Returns whether the task has no file for this directory.
+    pub(super) fn is_unused(&self) -> bool {
+        self.claims.is_empty() && !self.has_unknown_files
+    }
+
+    /// Names the files of the successful parts.
+    pub(super) fn summary(&self) -> Option<String> {
+        let paths = sample(self.results().map(|(path, saved)| saved.describe(path)));
+        (paths.count() > 0)
+            .then(|| format!("saved {} in {}: {paths}", count(paths.count(), "file"), self.path.display()))
     }
 
     /// Says where files are, if they are not where the user expects them.
-    pub(super) fn messages(&self, has_succeeded: bool) -> Vec<String> {
+    pub(super) fn messages(&self) -> Vec<String> {
         let mut messages = Vec::from_iter(self.collision.clone());
-        if let Some(edited) = self.skipped.get(&Skip::Edited) {
-            messages.push(format!(
-                "warning: kept {} that changed after the task began ({}); add --overwrite to get the task's version",
-                count(edited.files, "file"),
-                edited.shown()
-            ));
-        }
-        if self.has_failed_files {
-            messages.push(format!("the files of failed parts are in {}", self.path.join(FAILED_DIR).display()));
-        }
-        if has_succeeded && self.claims.is_empty() && self.skipped.is_empty() && !self.has_unknown_files {
-            messages.push(format!(
-                "warning: no file was saved in {}; a program must write its files to out/, or to /out under WASI",
-                self.path.display()
-            ));
+        let warnings = self.notices.keys().filter(|notice| **notice != Notice::Occupied);
+        messages.extend(warnings.filter_map(|notice| self.explain(*notice)));
+        let failed = sample(self.saved.keys().filter_map(|path| path.strip_prefix(FAILED_DIR)?.strip_prefix('/')));
+        if failed.count() > 0 {
+            messages
+                .push(format!("the files of failed parts are in {}: {failed}", self.path.join(FAILED_DIR).display()));
         }
         messages
     }
 
+    /// Returns what was saved of the successful parts.
+    fn results(&self) -> impl Iterator<Item = (&String, &Saved)> {
+        self.saved
+            .iter()
+            .filter(|(path, _)| ![FAILED_DIR, STOPPED_DIR].iter().any(|dir| Path::new(path).starts_with(dir)))
+    }
+
+    fn places(&self, origin: &Origin, path: &str) -> Places {
+        let [shared, own] = [&origin.shared_dir, &origin.own_dir].map(|dir| {
+            let path = format!("{dir}{path}");
+            if self.consent.keeps_names { path } else { sanitise(&path, &origin.own_dir) }
+        });
+        let own = match origin.ending {
+            Ending::Succeeded => own,
+            Ending::Failed => format!("{FAILED_DIR}/{own}"),
+            Ending::Stopped => format!("{STOPPED_DIR}/{own}"),
+        };
+        Places { is_renamed: shared.strip_prefix(&origin.shared_dir) != Some(path), shared, own }
+    }
+
     /// Chooses the path of a file, and moves the files that collide with it.
-    fn place(&mut self, origin: &Origin, path: &str) -> Result<String> {
-        let shared = format!("{}{path}", origin.shared_dir);
-        let own = format!("{}{path}", origin.own_dir);
-        match origin.ending {
-            Ending::Succeeded => {}
-            Ending::Failed => {
-                self.has_failed_files = true;
-                return self.reserve(format!("{FAILED_DIR}/{own}"));
-            }
-            Ending::Stopped => return self.reserve(format!("{STOPPED_DIR}/{own}")),
+    fn place(&mut self, origin: &Origin, shared: String, own: String) -> Result<String> {
+        if origin.ending != Ending::Succeeded {
+            return self.reserve(own);
         }
+        let path = shared.strip_prefix(&origin.shared_dir).unwrap_or(&shared);
         let colliding = self.colliding(&shared);
         if colliding.is_empty() && !self.separated.contains(&shared) && !self.collides_with_evicted(origin, path) {
             self.claims.insert(shared.clone(), Some(own));
@@ -332,7 +427,6 @@ impl OutputDir {
             let to = self.reserve(to)?;
             let moved = self.relocate(origin, &from, &to);
             moved.with_context(|| format!("cannot move {from} to {to} in {}", self.path.display()))?;
-            self.unsynced.insert(to);
         }
         self.collision.get_or_insert_with(|| {
             let example = self.path.join(&own);
@@ -345,15 +439,20 @@ impl OutputDir {
     /// Moves a saved file that collides with one of `origin`. An earlier or concurrent delivery, such as that of
     /// `--detach`, may have done so already, and the user may have edited that copy.
     fn relocate(&mut self, origin: &Origin, from: &str, to: &str) -> Result<()> {
-        let moved = match self.protected(to)? {
-            None => self.root.rename(from.as_ref(), to.as_ref()),
-            Some(existing) => {
-                let Some(saved) = ExistingFile::read(&self.root, from)? else { return Ok(()) };
-                let skip = self.skip_for(&existing, saved.content);
-                self.record(origin, to, skip);
-                let is_redundant = skip == Skip::Identical || (skip == Skip::Edited && saved.is_unchanged_result);
-                if is_redundant { self.root.remove(from.as_ref()) } else { Ok(()) }
-            }
+        let _lock = self.lock();
+        self.saved.remove(from);
+        let Some(saved) = ExistingFile::read(&self.root, from)? else {
+            self.root.file(to.as_ref())?;
+            self.record(origin.part, to, Room::Identical);
+            return Ok(());
+        };
+        let room = self.make_room(to, saved.content, saved.writer.as_deref())?;
+        self.record(origin.part, to, room);
+        let moved = match room {
+            Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
+            Room::Identical => self.root.remove(from.as_ref()),
+            Room::Refused(Notice::Edited) if saved.writer.is_some() => self.root.remove(from.as_ref()),
+            Room::Refused(_) => Ok(()),
         };
         let is_moved = moved.as_ref().is_err_and(ConfinedError::is_not_found) && self.root.file(to.as_ref()).is_ok();
         if is_moved { Ok(()) } else { Ok(moved?) }
@@ -365,30 +464,52 @@ impl OutputDir {
         Ok(metadata.len() > 0 && metadata.modified()? >= self.task_created)
     }
 
-    /// Returns the file at `path`, if there is one that a result must not replace.
-    fn protected(&self, path: &str) -> io::Result<Option<ExistingFile>> {
-        if self.consent.overwrite {
-            return Ok(None);
-        }
-        Ok(ExistingFile::read(&self.root, path)?.filter(|existing| !existing.is_unchanged_result))
+    /// Excludes other deliveries to this directory until the result is dropped. Not every file system can do that.
+    fn lock(&self) -> Option<File> {
+        File::open(&self.path).ok().filter(|dir| dir.lock().is_ok())
     }
 
-    /// The clocks choose only between a warning and an error. The protected file stays in any case.
-    fn skip_for(&self, protected: &ExistingFile, result: blake3::Hash) -> Skip {
-        if protected.content == result {
-            Skip::Identical
-        } else if protected.modified >= self.task_created {
-            Skip::Edited
+    /// Decides whether the part `writer` may put `content` at `path`, and sets the file aside that this would destroy.
+    fn make_room(&mut self, path: &str, content: blake3::Hash, writer: Option<&str>) -> io::Result<Room> {
+        let Some(old) = ExistingFile::read(&self.root, path)? else { return Ok(Room::Free) };
+        Ok(match old.writer.as_deref() {
+            Some(earlier) if old.content == content || Some(earlier) == writer => Room::Free,
+            None if old.content == content => Room::Identical,
+            None if old.modified >= self.task_created => Room::Refused(Notice::Edited),
+            None if !self.consent.overwrite => Room::Refused(Notice::Occupied),
+            earlier => {
+                self.set_aside(path, earlier)?;
+                Room::Free
+            }
+        })
+    }
+
+    /// Moves a file or a link to [`REPLACED_DIR`]. `writer` is the part that wrote it, if that is known.
+    fn set_aside(&mut self, path: &str, writer: Option<&str>) -> io::Result<()> {
+        let backup = match writer {
+            Some(writer) => format!("{REPLACED_DIR}/{writer}/{path}"),
+            None => format!("{REPLACED_DIR}/before-{}/{path}", self.task_id),
+        };
+        match self.root.create(&Path::new(REPLACED_DIR).join(".gitignore"), b"*\n") {
+            Ok(()) | Err(ConfinedError::Exists(_)) => self.root.rename(path.as_ref(), backup.as_ref())?,
+            Err(error) => return Err(error.into()),
+        }
+        self.note(Notice::Replaced, &backup);
+        Ok(())
+    }
+
+    fn record(&mut self, part: u32, path: &str, room: Room) {
+        if let Room::Refused(notice) = room {
+            self.note(notice, path);
+            self.unsaved_parts.insert(part);
         } else {
-            Skip::Occupied
+            self.saved.insert(path.to_owned(), Saved::File);
+            self.unsynced.insert(path.to_owned());
         }
     }
 
-    fn record(&mut self, origin: &Origin, path: &str, skip: Skip) {
-        self.skipped.entry(skip).or_insert_with(|| Skipped { example: self.path.join(path), files: 0 }).files += 1;
-        if skip != Skip::Identical {
-            self.unsaved_parts.insert(origin.part);
-        }
+    fn note(&mut self, notice: Notice, path: &str) {
+        self.notices.entry(notice).or_default().add(path);
     }
 
     /// Returns whether the files on disk suggest that an evicted part wrote the same path.
@@ -417,9 +538,12 @@ impl OutputDir {
     }
 }
 
-/// Returns whether a directory is a Git repository or a home directory, where some files run without being asked for.
-fn holds_startup_files(dir: &Path) -> bool {
-    [".git", ".ssh", ".profile", ".bashrc", ".zshrc"].iter().any(|name| dir.join(name).exists())
+fn sample(paths: impl Iterator<Item: AsRef<str>>) -> PathSample {
+    let mut sample = PathSample::default();
+    for path in paths {
+        sample.add(path.as_ref());
+    }
+    sample
 }
 
 /// Lets everyone execute the file who may read it, which respects the umask.

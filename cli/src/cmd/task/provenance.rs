@@ -1,7 +1,9 @@
 //! Tells unchanged results from the user's own files.
 //!
 //! A saved file has an extended attribute with a hash of its name and content, so an edit or a new name makes it the
-//! user's. The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs neither a
+//! user's. The name of its task and part follows.
+//!
+//! The mark appears atomically with the file, and a host cannot set it. Unlike a manifest, it needs neither a
 //! lock between concurrent deliveries nor a clean-up. Without extended attributes, every file counts as the user's.
 
 use std::fs::File;
@@ -15,12 +17,14 @@ use rustix::fs::{XattrFlags, fgetxattr, fsetxattr};
 const ATTRIBUTE: &str = "user.mesh30k.result";
 /// A larger file is synced before it gets its name. A power loss could leave a part of it, which looks like an edit.
 const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+const MARK_BYTES_MAX: usize = 128;
 
 /// A file that is already in the output directory.
 pub(super) struct ExistingFile {
     pub(super) content: blake3::Hash,
     pub(super) modified: SystemTime,
-    pub(super) is_unchanged_result: bool,
+    /// The part that wrote it, if it is an unchanged result.
+    pub(super) writer: Option<String>,
 }
 
 struct HashingWriter<'a> {
@@ -36,12 +40,15 @@ impl ExistingFile {
             file => file?,
         };
         let content = blake3::Hasher::new().update_reader(&file)?.finalize();
-        let mut found = [0_u8; blake3::OUT_LEN];
-        let is_marked = fgetxattr(&file, ATTRIBUTE, &mut found).is_ok();
+        let mut found = [0_u8; MARK_BYTES_MAX];
+        let length = fgetxattr(&file, ATTRIBUTE, &mut found).unwrap_or(0);
         let metadata = file.metadata()?;
         // A power loss can leave the name and the mark without the content. An empty file holds no work of the user.
-        let is_unchanged_result = is_marked && (metadata.len() == 0 || mark(path, &content) == found);
-        Ok(Some(Self { content, modified: metadata.modified()?, is_unchanged_result }))
+        let writer = found[..length]
+            .split_at_checked(blake3::OUT_LEN)
+            .filter(|(hash, _)| metadata.len() == 0 || mark(path, &content) == **hash)
+            .map(|(_, writer)| String::from_utf8_lossy(writer).into_owned());
+        Ok(Some(Self { content, modified: metadata.modified()?, writer }))
     }
 }
 
@@ -49,13 +56,19 @@ impl ExistingFile {
 pub(super) fn write_result(
     file: &File,
     path: &str,
+    part: &str,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<blake3::Hash> {
     let mut writer = HashingWriter { file, hasher: blake3::Hasher::new() };
     fill(&mut writer)?;
     let content = writer.hasher.finalize();
     // Some file systems have no attributes. Without its mark, a file is only harder to replace.
-    let _ = fsetxattr(file, ATTRIBUTE, mark(path, &content).as_bytes(), XattrFlags::empty());
+    let _ = fsetxattr(
+        file,
+        ATTRIBUTE,
+        &[mark(path, &content).as_bytes().as_slice(), part.as_bytes()].concat(),
+        XattrFlags::empty(),
+    );
     if writer.hasher.count() > UNSYNCED_BYTES_MAX {
         file.sync_all()?;
     }

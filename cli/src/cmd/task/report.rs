@@ -15,6 +15,7 @@ use mesh30k_types::native::ResourceRequest;
 use serde_json::{Value, json};
 
 use super::archive::{Archive, is_gone};
+use super::destination::RESULTS_DIR;
 use super::ended_parts::EndedParts;
 use super::group;
 use super::limits::HigherLimits;
@@ -297,7 +298,11 @@ pub(super) fn detached(task: &TaskStatus, mut extra: Extra) -> Result<u8> {
     extra.insert("task".to_owned(), serde_json::to_value(task)?);
     let mut out = Output::new(&extra);
     out.line(task.id);
-    let files = task.output_dir.as_ref().map(|dir| format!(" Its files will appear in {dir}.")).unwrap_or_default();
+    let files = match (&task.output_dir, &task.work_dir) {
+        (Some(dir), _) => format!(" Its files will appear in {dir}."),
+        (None, Some(_)) => format!(" Any files will appear in {RESULTS_DIR}/{}.", task.id.short()),
+        (None, None) => String::new(),
+    };
     out.hint(format_args!(
         "The task runs in the background.{files} Wait for it and get its output with `mesh30k task wait {}`.",
         task.id.short()

@@ -35,13 +35,15 @@ pub(crate) struct Request {
     /// The native command with its arguments, or the arguments of PROGRAM.
     #[arg(last = true)]
     args: Vec<String>,
-    /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory.
+    /// Save the files that the program writes to out/ (WebAssembly: /out) in this directory, or with --project, all files.
+    ///
+    /// All other files that a native job creates or changes go to mesh30k-results/ID/.
     #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
     output: Option<PathBuf>,
     #[command(flatten)]
     consent: Consent,
     /// Print the task's id and return at once; continue with `task wait`.
-    #[arg(long, conflicts_with_all = ["overwrite", "save_hidden"])]
+    #[arg(long, conflicts_with = "overwrite")]
     detach: bool,
     /// Let this always-on member keep the task, so that it continues while your machine is off.
     ///
@@ -164,7 +166,9 @@ impl Request {
             bail!("with --remote, any stranger could read this task's secrets; name hosts with --host");
         }
         let wallet = self.payment.key.as_deref().map(|key| session.wallet(key)).transpose()?;
-        let options = TaskOptions { output_dir, secrets, ..self.options(session, &client)? };
+        let saves_files = kind == Kind::Native || output_dir.is_some();
+        let work_dir = if saves_files { std::env::current_dir()?.to_str().map(str::to_owned) } else { None };
+        let options = TaskOptions { output_dir, work_dir, secrets, ..self.options(session, &client)? };
         let mut spec = TaskSpec { options, ..source.store(&client)? };
         self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;

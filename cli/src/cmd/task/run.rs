@@ -1,5 +1,7 @@
 //! Submits a task and stays attached to it. Like a local process, the task ends on Ctrl-C or when stdout is closed.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 use std::{io, thread};
@@ -8,8 +10,9 @@ use anyhow::{Context as _, Result, anyhow};
 use mesh30k_api::tasks::{Program, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
+use mesh30k_platform::process::is_hangup_ignored;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::collector;
@@ -71,18 +74,29 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.
     let (sender, events) = sync_channel(2);
-    on_interrupt(sender.clone())?;
-    let mut delivery = Delivery::new(client.clone(), submit()?, None, consent, session)?;
+    let has_hung_up = on_interrupt(sender.clone())?;
+    let task = submit()?;
+    let mut delivery = Delivery::new(client.clone(), task.clone(), None, consent, session)?;
     let is_native = matches!(spec.program, Program::Native(_));
     if is_native {
         delivery.stream_live(spec.options.together);
     }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
     let id = spec.id.short();
-    match events.recv()? {
+    let event = events.recv()?;
+    // A closed terminal may also have broken the delivery, which must not cancel the task.
+    if has_hung_up.load(Ordering::SeqCst) {
+        save_in_background(&client, &task)?;
+        signal_hook::low_level::emulate_default_handler(SIGHUP)?;
+    }
+    match event {
         Event::Delivered(delivery) => match *delivery {
             Err(error) if error.is::<ClosedStdout>() => cancel(&client, &spec.id).and(Err(error)),
-            delivery => delivery?.finish(extra),
+            delivery => {
+                // From now on, the first Ctrl-C ends the command, which may be asking a question.
+                drop(events);
+                delivery?.finish(extra)
+            }
         },
         Event::Interrupted => {
             note(format_args!("cancelling task {id}; press Ctrl-C again to leave without waiting{refund}"));
@@ -123,12 +137,20 @@ fn is_stdout_full() -> bool {
 
 /// Leaves a task running in the background, and prints its id. Returns the exit code.
 pub(super) fn detach(client: &ApiClient, task: &TaskStatus, extra: Extra) -> Result<u8> {
-    if task.output_dir.is_some() {
-        let id = task.id.short();
-        let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {id}`");
-        collector::hand_over(client, task).with_context(advice)?;
+    match save_in_background(client, task) {
+        // Without `--out`, the task may well have no files.
+        Err(error) if task.output_dir.is_none() => note(format_args!("warning: {}", output::sentence(&error))),
+        handed_over => handed_over?,
     }
     report::detached(task, extra)
+}
+
+fn save_in_background(client: &ApiClient, task: &TaskStatus) -> Result<()> {
+    if !collector::records_directory(task) {
+        return Ok(());
+    }
+    let advice = || format!("the task runs, but its files are saved only by `mesh30k task wait {}`", task.id.short());
+    collector::hand_over(client, task).with_context(advice)
 }
 
 /// Cancels a task and waits for the refund.
@@ -137,15 +159,23 @@ pub(super) fn cancel(client: &ApiClient, id: &Hash) -> Result<TaskStatus> {
     client.cancel_task(id).with_context(advice)
 }
 
-/// Sends an event on the first SIGINT or SIGTERM, and exits on the second.
-fn on_interrupt(events: SyncSender<Event>) -> Result<()> {
+/// Sends an event on the first signal, and exits on the second. Returns whether the terminal has closed (SIGHUP).
+fn on_interrupt(events: SyncSender<Event>) -> Result<Arc<AtomicBool>> {
     let mut signals = Signals::new([SIGINT, SIGTERM]).context("cannot install the signal handler")?;
+    let has_hung_up = Arc::new(AtomicBool::new(false));
+    // A handler would override `nohup`.
+    if matches!(is_hangup_ignored(), Ok(false)) {
+        signal_hook::flag::register(SIGHUP, Arc::clone(&has_hung_up))?;
+        signals.add_signal(SIGHUP)?;
+    }
     thread::spawn(move || {
         let mut received = signals.forever();
         received.next();
-        drop(events.send(Event::Interrupted));
-        received.next();
+        if events.send(Event::Interrupted).is_ok() {
+            // Both the shell and the kernel send SIGHUP.
+            received.find(|signal| *signal != SIGHUP);
+        }
         std::process::exit(ExitCode::Interrupted as i32);
     });
-    Ok(())
+    Ok(has_hung_up)
 }

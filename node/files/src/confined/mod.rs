@@ -19,7 +19,7 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 use cap_fs_ext::{DirExt as _, FollowSymlinks, OpenOptionsFollowExt as _, OpenOptionsSyncExt as _};
 use cap_std::ambient_authority;
@@ -273,6 +273,25 @@ impl ConfinedDir {
     pub fn create_directory(&self, path: &Path) -> Result<()> {
         let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
         parent.ensure_subdirectory(name).map(drop)
+    }
+
+    /// Creates a symbolic link and its directories. The caller checks where `target` leads.
+    ///
+    /// # Errors
+    /// The path breaks a rule or exists, or the link cannot be created.
+    pub fn symlink(&self, path: &Path, target: &Path) -> Result<()> {
+        let (parent, name) = self.parent(path, Self::ensure_subdirectory)?;
+        rustix::fs::symlinkat(target, &parent.dir, name).map_err(io::Error::from)?;
+        parent.sync()
+    }
+
+    /// Returns the target of a symbolic link, which may lead anywhere.
+    ///
+    /// # Errors
+    /// The path breaks a rule, or is not a symbolic link.
+    pub fn read_link(&self, path: &Path) -> Result<PathBuf> {
+        let (parent, name) = self.parent(path, Self::subdirectory)?;
+        Ok(parent.dir.read_link_contents(name)?)
     }
 
     fn of_root(root: &Dir, rules: Rules) -> Result<Self> {

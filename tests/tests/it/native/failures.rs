@@ -116,7 +116,7 @@ fn retry_runs_only_the_failed_parts(lab: &Lab) {
         user,
         MESH_FAILED,
         &format!("mesh30k task retry --failed {id} --out solved"),
-        &["solved/2", "--overwrite"],
+        &["your own in solved: 2", "--overwrite"],
     );
     assert_eq!(unwrapped(&retried.stdout), "old new old");
     assert_eq!(read(user, "solved/2"), "earlier", "a host must not replace the user's file");

@@ -4,10 +4,12 @@ use std::os::unix::fs::symlink;
 
 use super::*;
 
-const TASK_CREATED: TimeMs = TimeMs(1_000_000);
+fn task(id: &str) -> Producer {
+    Producer { id: id.to_owned(), created: TimeMs(1_000_000) }
+}
 
 fn open(path: &Path) -> OutputDir {
-    OutputDir::open(path, TASK_CREATED, Consent::default()).unwrap()
+    OutputDir::open(path, task("5f"), Consent::default()).unwrap()
 }
 
 fn write_before_task(path: &Path, content: &str) {
@@ -20,11 +22,19 @@ fn save(dir: &mut OutputDir, part: u32, path: &str) -> Result<()> {
 }
 
 #[test]
-fn refuses_the_root_of_a_repository() {
-    let root = tempfile::tempdir().unwrap();
-    fs::create_dir(root.path().join(".git")).unwrap();
-    assert!(OutputDir::prepare(root.path()).is_err());
-    assert!(OutputDir::prepare(&root.path().join("results")).is_ok());
+fn concurrent_tasks_lose_no_result() {
+    let home = tempfile::tempdir().unwrap();
+    let deliver = |id: &str| {
+        let mut dir = OutputDir::open(home.path(), task(id), Consent::default()).unwrap();
+        dir.save(&Origin::new(0, "", Ending::Succeeded), "score", false, |file| write!(file, "{id}")).unwrap();
+        dir.replacements()
+    };
+    let ids = ["a", "b", "c", "d", "e", "f"];
+    let warnings =
+        std::thread::scope(|scope| ids.map(|id| scope.spawn(move || deliver(id))).map(|it| it.join().unwrap()));
+    assert_eq!(warnings.iter().flatten().count(), ids.len() - 1);
+    let read = |path: &str| fs::read_to_string(home.path().join(path));
+    assert_eq!(ids.map(|id| read(&format!(".replaced/{id}/score")).or_else(|_| read("score")).unwrap()), ids);
 }
 
 #[test]
@@ -54,7 +64,7 @@ fn colliding_files_are_all_kept_in_any_order() {
         let read = |path: &str| fs::read_to_string(home.path().join(path)).unwrap();
         assert_eq!(["part-0/a/b", "part-1/a/b", "part-2/a", "part-3/a/b/c", "d"].map(read).concat(), "01234");
         assert!(!home.path().join("a/b").is_file());
-        assert!(dir.messages(true).concat().contains("several parts wrote a"));
+        assert!(dir.messages().concat().contains("several parts wrote a"));
     }
 }
 
@@ -62,7 +72,7 @@ fn colliding_files_are_all_kept_in_any_order() {
 fn files_mirror_the_input_and_failures_stay_apart() {
     let home = tempfile::tempdir().unwrap();
     let mut dir = open(home.path());
-    assert!(dir.messages(true).concat().contains("no file was saved"));
+    assert!(dir.is_unused());
     dir.save(&Origin::new(0, "mon/a.c", Ending::Succeeded), "a", true, |file| write!(file, "good")).unwrap();
     dir.save(&Origin::new(1, "mon/b.c", Ending::Failed), "a", false, |file| write!(file, "bad")).unwrap();
     let paths = ["mon/a", ".failed/mon/part-b.c/a"].map(|path| home.path().join(path));
@@ -110,26 +120,27 @@ fn host_neither_replaces_nor_moves_the_users_files() {
     assert_eq!(["Makefile", "known", "new"].map(read), ["mine", "1", "0"]);
     assert_eq!(home.path().read_dir().unwrap().count(), 4, "these files and part-2");
     assert_eq!([0, 1].map(|part| dir.is_unsaved(part)), [true, false]);
-    assert!(dir.refusal("5f").unwrap().ends_with("with --overwrite"));
+    assert!(dir.refusal().unwrap().ends_with("--overwrite`"));
 
-    let mut dir = OutputDir::open(home.path(), TASK_CREATED, Consent { overwrite: true, save_hidden: false }).unwrap();
+    let mut dir = OutputDir::open(home.path(), task("5f"), Consent { overwrite: true, keeps_names: false }).unwrap();
     save(&mut dir, 0, "Makefile").unwrap();
     assert_eq!(read("Makefile"), "0");
 }
 
 #[test]
 fn hidden_names_need_their_own_consent() {
-    for save_hidden in [false, true] {
+    for keeps_names in [false, true] {
         let home = tempfile::tempdir().unwrap();
-        let mut dir = OutputDir::open(home.path(), TASK_CREATED, Consent { overwrite: true, save_hidden }).unwrap();
+        let mut dir = OutputDir::open(home.path(), task("5f"), Consent { overwrite: true, keeps_names }).unwrap();
         for path in [".profile", "repo/.git/hooks/pre-commit", "a\x1b[2J", "a\u{202e}"] {
             save(&mut dir, 0, path).unwrap();
         }
         for origin in [Origin::of_member(1, ".ssh", Ending::Succeeded), Origin::new(2, ".git/a", Ending::Succeeded)] {
             dir.save(&origin, "config", false, |_| Ok(())).unwrap();
         }
-        assert_eq!(home.path().read_dir().unwrap().count(), if save_hidden { 6 } else { 0 });
-        assert_eq!(dir.refusal("5f").is_none(), save_hidden);
+        let names = [".profile", "repo/.git", "a\x1b[2J", "a\u{202e}", ".ssh", ".git"];
+        assert_eq!(names.map(|name| home.path().join(name).exists()), [keeps_names; 6]);
+        assert_eq!(dir.messages().is_empty(), keeps_names);
     }
 }
 
@@ -167,7 +178,7 @@ fn restarted_delivery_keeps_edits() {
     let dir = deliver();
     assert_eq!(paths.map(|path| fs::read_to_string(path).unwrap()), ["edited"; 3]);
     assert!(!home.path().join("b").exists());
-    assert!(dir.refusal("5f").is_none() && dir.messages(true).concat().contains("kept 3 files"));
+    assert!(dir.refusal().is_none() && dir.messages().concat().contains("kept 3 files"));
 }
 
 #[test]

@@ -102,7 +102,7 @@ impl Search<'_> {
                 Ok(Entry::File(file)) if equals_input(&file, input.as_ref())? => {}
                 Ok(Entry::File(file)) => report(path, Change::File(file))?,
                 Err(ConfinedError::Symlink(_)) => {
-                    let target = fs::read_link(self.workspace.dir.work().join(path))?;
+                    let target = dir.read_link(name.as_ref())?;
                     if input != Some(Input::Symlink(target.clone())) {
                         report(path, Change::Link(target))?;
                     }

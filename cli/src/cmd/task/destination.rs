@@ -1,0 +1,258 @@
+//! Chooses the directory for each file of a task: that of `--out`, or the task's own, `mesh30k-results/ID`.
+//!
+//! | the job returns | `--out DIR` receives |
+//! |---|---|
+//! | [`Outputs::OutDir`] | everything |
+//! | [`Outputs::Changes`] | the contents of `out/` |
+//! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
+//!
+//! If `DIR` is a project, its files first go to the task's own directory. They move on once the user has agreed.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal as _, Read};
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use anyhow::{Context as _, Result, bail};
+use mesh30k_types::blob::check_path;
+use mesh30k_types::native::{OUT_DIR, Outputs};
+use mesh30k_types::output::{OutputIndex, PathSample};
+use rustix::fs::{Access, access};
+
+use super::archive::copy_exact;
+use super::output_dir::{Consent, Origin, OutputDir, Producer, resolve_link};
+use crate::confirm::is_confirmed;
+use crate::output::note;
+
+/// Holds the own directory of each task. Git ignores it.
+pub(super) const RESULTS_DIR: &str = "mesh30k-results";
+
+/// The directories that receive the files of one task.
+pub(super) struct Destination {
+    task: Producer,
+    consent: Consent,
+    outputs: Outputs,
+    results_dir: PathBuf,
+    out: Option<Out>,
+    /// The directories that exist so far.
+    dirs: BTreeMap<Place, OutputDir>,
+    /// The links and empty directories that have no place.
+    uncreated: PathSample,
+}
+
+/// The directory of `--out`.
+struct Out {
+    path: PathBuf,
+    /// What the job calls this directory, with a final slash. Empty if it has no name there.
+    prefix: String,
+    /// Where its files go first: [`Place::Staging`] for a project.
+    place: Place,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Place {
+    Out,
+    /// The part of the task's own directory in which files wait for consent.
+    Staging,
+    Own,
+}
+
+impl Destination {
+    /// Returns `None` if there is neither `out` nor a writable `work_dir`, in which the task was submitted.
+    pub(super) fn open(
+        task: Producer,
+        outputs: Outputs,
+        work_dir: Option<&Path>,
+        out: Option<&Path>,
+        consent: Consent,
+    ) -> Result<Option<Self>> {
+        let Some(base) = work_dir.filter(|dir| access(*dir, Access::WRITE_OK).is_ok()).or(out) else { return Ok(None) };
+        // Messages show this path, so it is relative if it can be.
+        let base = env::current_dir().ok().and_then(|current| base.strip_prefix(current).ok()).unwrap_or(base);
+        let mut destination = Self {
+            task,
+            consent,
+            outputs,
+            results_dir: base.join(RESULTS_DIR),
+            out: out.map(|path| Out::open(path, outputs, work_dir)).transpose()?,
+            dirs: BTreeMap::new(),
+            uncreated: PathSample::default(),
+        };
+        if destination.out.as_ref().is_some_and(|out| out.place == Place::Out) {
+            destination.dir(Place::Out)?;
+        }
+        Ok(Some(destination))
+    }
+
+    /// Saves everything that `index` lists. `contents` is at the first byte of its first file.
+    pub(super) fn save(&mut self, origin: &Origin, index: &OutputIndex, contents: &mut impl Read) -> Result<()> {
+        let prefix = self.out.as_ref().map_or_else(String::new, |out| out.prefix.clone());
+        let taken: BTreeSet<_> = index.paths().filter_map(|path| path.strip_prefix(&prefix)).map(first_name).collect();
+        for (path, bytes) in &index.files {
+            let (place, name) = self.route(path, &taken);
+            let is_executable = index.executables.contains(path);
+            self.dir(place)?.save(origin, name, is_executable, |mut file| copy_exact(contents, *bytes, &mut file))?;
+        }
+        for path in index.directories.iter().filter(|path| prefix.strip_suffix('/') != Some(path.as_str())) {
+            let (place, name) = self.route(path, &taken);
+            match self.dirs.get_mut(&place) {
+                Some(dir) => dir.defer(origin, name, None),
+                None => self.uncreated.add(&format!("{path}/")),
+            }
+        }
+        for (path, text) in &index.links {
+            let (place, name) = self.route(path, &taken);
+            let target = resolve_link(&index.links, path);
+            let target = target.as_deref().map(|target| self.route(target, &taken));
+            match (self.dirs.get_mut(&place), target) {
+                (Some(dir), Some((other, target))) if other == place => dir.defer(origin, name, Some(target)),
+                _ => self.uncreated.add(&format!("{path} -> {text}")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the directory for a path of the job, and its path there. `taken` has the names in the job's own `DIR`.
+    fn route<'a>(&self, path: &'a str, taken: &BTreeSet<&str>) -> (Place, &'a str) {
+        let Some(out) = &self.out else { return (Place::Own, path) };
+        match path.strip_prefix(&out.prefix) {
+            Some(name) => (out.place, name),
+            None if self.outputs == Outputs::Project && !taken.contains(first_name(path)) => (out.place, path),
+            None => (Place::Own, path),
+        }
+    }
+
+    fn path(&self, place: Place) -> PathBuf {
+        let own = self.results_dir.join(&self.task.id);
+        match (place, &self.out) {
+            (Place::Out, Some(out)) => out.path.clone(),
+            (Place::Staging, Some(out)) if !out.prefix.is_empty() => own.join(out.prefix.trim_end_matches('/')),
+            _ => own,
+        }
+    }
+
+    fn dir(&mut self, place: Place) -> Result<&mut OutputDir> {
+        let path = self.path(place);
+        Ok(match self.dirs.entry(place) {
+            Entry::Occupied(open) => open.into_mut(),
+            Entry::Vacant(missing) => {
+                let dir = OutputDir::open(&path, self.task.clone(), self.consent)?;
+                let ignore_file = self.results_dir.join(".gitignore");
+                if place != Place::Out && !ignore_file.exists() {
+                    fs::write(&ignore_file, "*\n")
+                        .with_context(|| format!("cannot write {}", ignore_file.display()))?;
+                }
+                missing.insert(dir)
+            }
+        })
+    }
+
+    /// Records a part whose archive is gone, in each directory that may hold its files.
+    pub(super) fn note_evicted(&mut self, origin: &Origin) -> Result<()> {
+        for place in self.out.as_ref().map(|out| out.place).into_iter().chain([Place::Own]) {
+            if self.path(place).is_dir() {
+                self.dir(place)?.note_evicted(origin.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the directories that exist so far.
+    pub(super) fn dirs(&self) -> impl Iterator<Item = &OutputDir> {
+        self.dirs.values()
+    }
+
+    /// Waits until the saved files are on disk.
+    pub(super) fn sync(&mut self) -> Result<()> {
+        self.dirs.values_mut().try_for_each(OutputDir::sync)
+    }
+
+    /// Creates the links and empty directories, after the last file.
+    pub(super) fn complete(&mut self) {
+        for dir in self.dirs.values_mut() {
+            dir.create_deferred();
+        }
+    }
+
+    /// Lists the files that wait for a project, and moves them there if the user agrees.
+    pub(super) fn update_project(&mut self) -> Result<()> {
+        let path = self.path(Place::Out);
+        let Some(staged) = self.dirs.get_mut(&Place::Staging) else { return Ok(()) };
+        let mut project = OutputDir::open(&path, self.task.clone(), Consent { overwrite: true, ..self.consent })?;
+        let changes = project.preview(staged)?;
+        if !changes.is_empty() {
+            let id = &self.task.id;
+            let shown = path.display();
+            note(format_args!("task {id} has these changes for {shown}:\n{}", changes.join("\n")));
+            let can_ask = io::stdin().is_terminal() && io::stderr().is_terminal();
+            let question = "Its hosts have chosen these names and contents. Apply them?";
+            if !(self.consent.overwrite || (can_ask && is_confirmed(question)?)) {
+                bail!(
+                    "did not write into the project {shown}, because hosts choose these names; to agree, run \
+                     `mesh30k task result {id} --out {shown} --overwrite`"
+                );
+            }
+        }
+        let taken = project.take_results(staged);
+        self.dirs.insert(Place::Out, project);
+        taken
+    }
+
+    /// Says where the files are, if they are not where the user expects them.
+    pub(super) fn messages(&self, has_succeeded: bool) -> Vec<String> {
+        let mut messages = Vec::new();
+        for (place, dir) in &self.dirs {
+            if *place != Place::Out || self.outputs == Outputs::Project {
+                messages.extend(dir.summary());
+            }
+            messages.extend(dir.messages());
+        }
+        if self.uncreated.count() > 0 {
+            messages.push(format!("warning: did not create these links or empty directories: {}", self.uncreated));
+        }
+        let is_out_unused = self.dirs.iter().all(|(place, dir)| *place == Place::Own || dir.is_unused());
+        if let Some(out) = self.out.as_ref().filter(|_| has_succeeded && is_out_unused) {
+            let cause = match self.outputs {
+                Outputs::Project => "the job has created or changed none",
+                Outputs::Changes => "without --project, it receives only the files in out/",
+                Outputs::OutDir => "a program must write its files to out/, or to /out under WASI",
+            };
+            messages.push(format!("warning: no file was saved in {}; {cause}", out.path.display()));
+        }
+        messages
+    }
+}
+
+impl Out {
+    fn open(path: &Path, outputs: Outputs, work_dir: Option<&Path>) -> Result<Self> {
+        OutputDir::prepare(path)?;
+        let canonical = fs::canonicalize(path)?;
+        // The job knows a link to another disk by the name of the link.
+        let names = [std::path::absolute(path)?.components().collect(), canonical.clone()];
+        let mut inner = names.iter().filter_map(|name| name.strip_prefix(work_dir?).ok()?.to_str());
+        let prefix = match outputs {
+            Outputs::OutDir => None,
+            Outputs::Changes => Some(OUT_DIR),
+            Outputs::Project => inner.find(|name| check_path(name).is_ok()),
+        };
+        let is_project = work_dir.is_some_and(|dir| dir.starts_with(&canonical)) || holds_startup_files(path);
+        Ok(Self {
+            path: path.to_owned(),
+            prefix: prefix.map_or_else(String::new, |name| format!("{name}/")),
+            place: if is_project { Place::Staging } else { Place::Out },
+        })
+    }
+}
+
+fn first_name(path: &str) -> &str {
+    path.split_once('/').map_or(path, |(first, _)| first)
+}
+
+/// Returns whether a directory is a Git repository or a home directory, where some files run without being asked for.
+fn holds_startup_files(dir: &Path) -> bool {
+    [".git", ".ssh", ".profile", ".bashrc", ".zshrc"].iter().any(|name| dir.join(name).exists())
+}
