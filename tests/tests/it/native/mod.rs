@@ -3,6 +3,7 @@
 mod failures;
 mod inputs;
 pub(crate) mod lan;
+mod outputs;
 mod placement;
 mod real_programs;
 mod soak;
