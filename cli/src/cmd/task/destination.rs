@@ -3,7 +3,7 @@
 //! | the job returns | `--out DIR` receives |
 //! |---|---|
 //! | [`Outputs::OutDir`] | everything |
-//! | [`Outputs::Changes`] | the contents of `out/` |
+//! | [`Outputs::Changes`] | the contents of `out/`, and of the job's own `DIR` |
 //! | [`Outputs::Project`] | everything, and the job's own `DIR/x` as `x` |
 //!
 //! If `DIR` is a project, its files first go to the task's own directory. They move on once the user has agreed.
@@ -47,8 +47,10 @@ pub(super) struct Destination {
 /// The directory of `--out`.
 struct Out {
     path: PathBuf,
-    /// What the job calls this directory, with a final slash. Empty if it has no name there.
+    /// The job's directory whose contents it receives, with a final slash. Empty for the top directory.
     prefix: String,
+    /// Another such directory. It contributes the names that the first one lacks.
+    second_prefix: Option<String>,
     /// Where its files go first: [`Place::Staging`] for a project.
     place: Place,
 }
@@ -116,12 +118,12 @@ impl Destination {
         Ok(())
     }
 
-    /// Returns the directory for a path of the job, and its path there. `taken` has the names in the job's own `DIR`.
+    /// Returns the directory for a path of the job, and its path there. `taken` has the names below the prefix.
     fn route<'a>(&self, path: &'a str, taken: &BTreeSet<&str>) -> (Place, &'a str) {
         let Some(out) = &self.out else { return (Place::Own, path) };
-        match path.strip_prefix(&out.prefix) {
+        let second = out.second_prefix.as_ref().and_then(|prefix| path.strip_prefix(prefix));
+        match path.strip_prefix(&out.prefix).or(second.filter(|name| !taken.contains(first_name(name)))) {
             Some(name) => (out.place, name),
-            None if self.outputs == Outputs::Project && !taken.contains(first_name(path)) => (out.place, path),
             None => (Place::Own, path),
         }
     }
@@ -234,15 +236,17 @@ impl Out {
         // The job knows a link to another disk by the name of the link.
         let names = [std::path::absolute(path)?.components().collect(), canonical.clone()];
         let mut inner = names.iter().filter_map(|name| name.strip_prefix(work_dir?).ok()?.to_str());
-        let prefix = match outputs {
-            Outputs::OutDir => None,
-            Outputs::Changes => Some(OUT_DIR),
-            Outputs::Project => inner.find(|name| check_path(name).is_ok()),
+        let in_job = inner.find(|name| check_path(name).is_ok()).map(|name| format!("{name}/"));
+        let (prefix, second_prefix) = match outputs {
+            Outputs::OutDir => (String::new(), None),
+            Outputs::Changes => (format!("{OUT_DIR}/"), in_job),
+            Outputs::Project => (in_job.unwrap_or_default(), Some(String::new())),
         };
         let is_project = work_dir.is_some_and(|dir| dir.starts_with(&canonical)) || holds_startup_files(path);
         Ok(Self {
             path: path.to_owned(),
-            prefix: prefix.map_or_else(String::new, |name| format!("{name}/")),
+            prefix,
+            second_prefix,
             place: if is_project { Place::Staging } else { Place::Out },
         })
     }

@@ -70,7 +70,7 @@ fn every_file_has_one_place() {
     let entries = "fit new/ out/a results/fit";
     for (outputs, out, in_out, in_own) in [
         (Outputs::Changes, None, "", entries),
-        (Outputs::Changes, Some("results"), "a", "fit new/ results/fit"),
+        (Outputs::Changes, Some("results"), "a fit", "fit new/"),
         (Outputs::Project, Some("./results/"), "fit new/ out/a", "fit"),
     ] {
         let project = Project::with(&[]);
