@@ -12,6 +12,7 @@
 //! No process of a job is alive while this module runs. It visits parents before their children, and removes whatever
 //! has replaced a directory, so it never follows a job's link.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -65,6 +66,8 @@ pub(super) struct Workspace {
     newest_ns: i128,
     /// Every change since the start of the last part has at least this time.
     sealed_ns: i128,
+    /// True if [`Self::touched_inputs`] has found none, which spares the next reset a second pass over them.
+    is_work_intact: Cell<bool>,
 }
 
 struct Entry {
@@ -141,6 +144,7 @@ impl Workspace {
             original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
+            is_work_intact: Cell::new(false),
         };
         for name in [WORK, TEMP, SHARED_MEMORY, STDIN] {
             let added = workspace.create_directory(name.as_ref()).and_then(|()| workspace.add_fixed(name.into()));
@@ -401,6 +405,7 @@ impl Workspace {
             };
             touched.insert(name, input);
         }
+        self.is_work_intact.set(touched.is_empty());
         touched
     }
 
@@ -409,7 +414,11 @@ impl Workspace {
         // We have added this before sealing, so with a coarse clock its directory may look unchanged.
         remove_tree(&self.dir.stdin())?;
         let mut changed_dirs = Vec::new();
+        let is_work_intact = self.is_work_intact.take();
         for (path, entry) in &mut self.entries {
+            if is_work_intact && path.as_bytes().starts_with(WORK.as_bytes()) {
+                continue;
+            }
             let Some(state) = &entry.state else { continue };
             let current = stat(&self.root, path)?;
             if current.is_some_and(|current| is_unchanged(&state.stat, &current, self.sealed_ns)) {
