@@ -142,7 +142,7 @@ starts_the_service() {
 
 runs_a_remote_job() { eventually says Linux job -- uname; }
 runs_a_paid_task() { eventually founder 1 run builtin:toolbox --remote --text hello --key operator -- cat; }
-runs_webassembly() { says HELLO job builtin:toolbox --text hello --no-cache -- upper; }
+runs_webassembly() { says HELLO job builtin:toolbox --text hello --rerun -- upper; }
 answers_an_event() { eventually says '"acted":[1-9]' founder 1 event ask state --json; }
 passes_doctor() { eventually as_owner 'mesh30k doctor'; }
 

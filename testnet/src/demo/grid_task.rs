@@ -58,7 +58,7 @@ pub fn save(dir: &Path, csv: &[u8]) -> Result<()> {
 #[must_use]
 pub fn map_arguments(nodes: u32) -> String {
     let hosts = if nodes > 1 { "--remote" } else { "--local" };
-    format!("--split csv --part-size 256KiB {hosts} --no-cache --key bob -- {}", COLUMNS.join(" "))
+    format!("--split csv --part-size 256KiB {hosts} --rerun --key bob -- {}", COLUMNS.join(" "))
 }
 
 /// Returns the lines of the shell command that runs the task on the files in `dir`. `program` starts the CLI.

@@ -87,8 +87,7 @@ fn choose<'a>(stage: &'a DemoContext<'_>, earlier: &[TaskStatus]) -> Result<Opti
 /// Submits a task to `host`, and waits until it has ended or the host has been caught.
 fn run_until_checked(stage: &DemoContext<'_>, requester: &Requester<'_>, host: NodeId) -> Result<TaskStatus> {
     let columns = COLUMNS.join(" ");
-    let mut status =
-        requester.submit(&format!("--input {INPUT_FILE} --host {host} --no-cache --key bob -- {columns}"))?;
+    let mut status = requester.submit(&format!("--input {INPUT_FILE} --host {host} --rerun --key bob -- {columns}"))?;
     while !status.state.has_ended() && status.liars.is_empty() {
         stage.stop.check()?;
         status = requester.client.poll_task(&status.id, status.version)?;

@@ -186,7 +186,7 @@ fn queries_and_delegation(setup: &Setup) {
     refused(&unknown, 4, &["no history of agent 999999"]);
 
     let run_on_best = |flags: &str| -> Value {
-        let command = format!("run toolbox.wasm --best --remote --no-cache --json {flags} -- true");
+        let command = format!("run toolbox.wasm --best --remote --rerun --json {flags} -- true");
         serde_json::from_str(&setup.shell.run_ok(&command)).unwrap()
     };
     let done = run_on_best("--key alice");

@@ -99,7 +99,7 @@ struct Placement {
     within: Option<Span>,
     /// Run every part, even if its result is cached.
     #[arg(long, help_heading = "Placement")]
-    no_cache: bool,
+    rerun: bool,
 }
 
 #[derive(Args)]
@@ -275,7 +275,7 @@ impl Request {
             prefer: self.placement.prefer,
             timeout_ms: self.placement.timeout.map(|span| span.ms),
             within_ms: self.placement.within.map(|span| span.ms),
-            no_cache: self.placement.no_cache,
+            no_cache: self.placement.rerun,
             verify: self.payment.verify,
             max_cost_uftns: self.payment.max_cost,
             purpose: self.payment.purpose,

@@ -269,7 +269,7 @@ impl Task {
         match status.state {
             _ if !status.is_settled => return conflict("the task is already being retried"),
             TaskState::Done if status.parts_failed == 0 => {
-                return conflict("every part has its result; to run the program again, use `mesh30k run --no-cache`");
+                return conflict("every part has its result; to run the program again, use `mesh30k run --rerun`");
             }
             TaskState::Done if !failed && status.parts_done == status.parts => {
                 return conflict(

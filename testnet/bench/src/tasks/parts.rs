@@ -34,7 +34,7 @@ pub(super) fn run(bed: &Testbed, parts: u32) -> Result<TaskReport> {
         );
         ensure!(bill.paid_parts == parts, "{} of {parts} parts were paid", bill.paid_parts);
         report.add("  parts verified", bill.verified_parts.into(), "");
-        let args = format!("run toolbox.wasm --remote --no-cache --verify {name} -- true");
+        let args = format!("run toolbox.wasm --remote --rerun --verify {name} -- true");
         let singles = (0..SINGLE_RUNS).map(|_| Ok(Timed::run(&mut bed.mesh30k(&args))?.seconds * 1e3));
         report.add(format!("one paid task run, --verify {name}"), median(singles.collect::<Result<_>>()?), "ms");
     }

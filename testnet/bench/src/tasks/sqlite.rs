@@ -48,7 +48,7 @@ pub(super) fn run(bed: &Testbed, builds: &Builds, rows: u64) -> Result<TaskRepor
     let native_s = native.as_ref().map(|(seconds, _)| *seconds);
     report.add_baseline("native SQLite", native_s, "Build the native SQLite with .tools/wasi-programs.sh.");
     for (_, verify) in VERIFY_MODES {
-        let args = format!("run sqlite.wasm --input query.sql --remote --no-cache --verify {verify}");
+        let args = format!("run sqlite.wasm --input query.sql --remote --rerun --verify {verify}");
         let (seconds, stdout) = repeat(|| Timed::run(&mut bed.mesh30k(&args)))?;
         ensure!(
             native.as_ref().is_none_or(|native| native.1 == stdout),

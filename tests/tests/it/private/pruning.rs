@@ -129,7 +129,7 @@ fn prune_a_common_block_after(members: &[&Member], after: Height) {
     let is_pruned = |at: u64| members.iter().all(|member| has_pruned(member, at));
     wait_until("a block is pruned", OUTCOME_TIMEOUT, || {
         // Free work makes blocks.
-        members[0].shell.run_ok("run toolbox.wasm --no-cache --text block -- cat");
+        members[0].shell.run_ok("run toolbox.wasm --rerun --text block -- cat");
         let tip = height(members[0]);
         if (after.next().0..tip.0).any(is_pruned) { Ok(()) } else { Err(format!("the last block is {tip}")) }
     });

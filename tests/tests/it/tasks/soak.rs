@@ -47,7 +47,7 @@ fn output_and_fuel_are_identical_across_hosts_and_file_systems() {
     for command in ["ls /m", "random", "clock", "spin 50"] {
         let run = |turn: u32| {
             let host = mesh.id(turn % 4 + 1);
-            let flags = format!("--host {host} --no-cache --verify never --mount files:/m");
+            let flags = format!("--host {host} --rerun --verify never --mount files:/m");
             let result = user.report(0, &format!("run toolbox.wasm {flags} -- {command}")).parts.remove(0).result;
             let (output, run) = result.and_then(|result| Some((result.output, result.run?))).unwrap();
             assert_eq!(run.host, host);

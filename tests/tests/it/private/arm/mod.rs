@@ -70,7 +70,7 @@ fn node_id(member: &Member) -> NodeId {
 
 /// Runs a job on `host`, and returns what must be the same on every host: the exit, the output and the fuel.
 fn run_on(requester: &Member, host: &Member, job: &str) -> (Exit, BlobRef, u64) {
-    let command = format!("exec mesh30k run --host {} --no-cache --text hello --json {job}", host.name);
+    let command = format!("exec mesh30k run --host {} --rerun --text hello --json {job}", host.name);
     let ended = requester.shell.paste("job", &command).ended_within(JOB_TIMEOUT);
     let answer: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap_or_else(|_| panic!("{job}: {ended:?}"));
     let part: PartRow = serde_json::from_value(answer["parts"][0].clone()).unwrap();
