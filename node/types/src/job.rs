@@ -91,6 +91,8 @@ pub enum JobError {
     NoCommand,
     #[error("--{0} is 0; give a larger value, or omit the option")]
     ZeroResource(&'static str),
+    #[error("--gpu-memory reserves a part of one GPU, but --gpus is {0}; remove --gpu-memory to get whole GPUs")]
+    SharedGpus(u32),
     #[error("the environment's lock file has {0} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages")]
     LockTooLarge(u64),
     #[error("the name of the environment's platform is too long; use a name such as linux-64")]

@@ -61,6 +61,8 @@ pub struct ResourceRequest {
     /// Memory of all the part's processes together, in bytes. The default is the host's memory per core, times `cpus`.
     pub memory_bytes: Option<u64>,
     pub gpus: u32,
+    /// Memory on one GPU, in bytes. With it, the part shares a card instead of taking a whole one. It is not enforced.
+    pub gpu_memory_bytes: Option<u64>,
     /// Limit on wall time, in milliseconds. Time spent queued or suspended does not count. The default is no limit.
     pub time_ms: Option<u64>,
     /// Limit on stdout, stderr and all files that the part writes, in bytes. The default is the host's limit.
@@ -180,10 +182,14 @@ impl Requirements {
         let amounts = [
             ("cpus", Some(u64::from(self.resources.cpus))),
             ("memory", self.resources.memory_bytes),
+            ("gpu-memory", self.resources.gpu_memory_bytes),
             ("time", self.resources.time_ms),
         ];
         if let Some((option, _)) = amounts.into_iter().find(|(_, amount)| *amount == Some(0)) {
             return Err(JobError::ZeroResource(option));
+        }
+        if self.resources.gpu_memory_bytes.is_some() && self.resources.gpus > 1 {
+            return Err(JobError::SharedGpus(self.resources.gpus));
         }
         match &self.environment {
             Some(Environment { lock, .. }) if lock.size > ENVIRONMENT_BYTES_MAX => {
@@ -197,17 +203,18 @@ impl Requirements {
 
 impl Default for ResourceRequest {
     fn default() -> Self {
-        Self { cpus: 1, memory_bytes: None, gpus: 0, time_ms: None, output_bytes: None }
+        Self { cpus: 1, memory_bytes: None, gpus: 0, gpu_memory_bytes: None, time_ms: None, output_bytes: None }
     }
 }
 
 impl ResourceRequest {
-    /// Returns what one part holds on a host that offers `host` in total.
+    /// Returns what one part holds on a host that offers `host` in total. A share of a GPU is not included.
     #[must_use]
     pub fn on(&self, host: Capacity) -> Capacity {
         let bytes_per_core = host.memory_bytes.checked_div(host.cpus.into()).unwrap_or(0);
         let memory_bytes = self.memory_bytes.unwrap_or_else(|| bytes_per_core.saturating_mul(self.cpus.into()));
-        Capacity { cpus: self.cpus, memory_bytes, gpus: self.gpus }
+        let gpus = if self.gpu_memory_bytes.is_some() { 0 } else { self.gpus };
+        Capacity { cpus: self.cpus, memory_bytes, gpus }
     }
 }
 

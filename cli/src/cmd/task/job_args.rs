@@ -57,7 +57,7 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 12] {
+    pub(super) fn restrictions(&self) -> [Restriction; 13] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
@@ -69,6 +69,7 @@ impl JobArgs {
             ("--allow-network", self.allow_network, &[Kind::Native]),
             ("--cpus", self.limits.cpus.is_some(), &[Kind::Native]),
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
+            ("--gpu-memory", self.limits.gpu_memory.is_some(), &[Kind::Native]),
             ("--time", self.limits.time.is_some(), &[Kind::Native]),
             ("--idempotent", self.idempotent, &[Kind::Native]),
         ]

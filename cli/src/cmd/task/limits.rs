@@ -21,6 +21,9 @@ pub(super) struct LimitArgs {
     /// WebAssembly]
     #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
     pub(super) memory: Option<u64>,
+    /// Reserve this much memory on one GPU, which other jobs may share, instead of a whole GPU.
+    #[arg(long, value_name = "SIZE", value_parser = quantity::parse_bytes, help_heading = "Resources")]
+    pub(super) gpu_memory: Option<u64>,
     /// Stop each part of a native job after it has run for this time, such as 90s or 2h.
     #[arg(long, value_name = "DURATION", help_heading = "Resources")]
     pub(super) time: Option<Span>,
@@ -36,12 +39,17 @@ pub(super) struct HigherLimits(NewLimits);
 
 impl LimitArgs {
     pub(super) fn native(&self) -> Result<NewLimits> {
-        if let Some(bytes) = self.memory.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
-            bail!("--memory is {bytes} bytes, but a native job needs at least 1MiB; add a unit, as in 512MiB or 8GiB");
+        for (option, bytes) in [("--memory", self.memory), ("--gpu-memory", self.gpu_memory)] {
+            if let Some(bytes) = bytes.filter(|bytes| *bytes < MEMORY_BYTES_MIN) {
+                bail!(
+                    "{option} is {bytes} bytes, but a native job needs at least 1MiB; add a unit, as in 512MiB or 8GiB"
+                );
+            }
         }
         Ok(NewLimits {
             cpus: self.cpus,
             memory_bytes: self.memory,
+            gpu_memory_bytes: self.gpu_memory,
             time_ms: self.time.map(|span| span.ms),
             output_bytes: self.max_output,
         })

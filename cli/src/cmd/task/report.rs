@@ -411,7 +411,9 @@ fn requested(request: ResourceRequest) -> String {
         None => "the host's default memory".to_owned(),
     };
     let mut items = vec![count(request.cpus as usize, "core"), memory];
-    if request.gpus > 0 {
+    if let Some(bytes) = request.gpu_memory_bytes {
+        items.push(format!("{} of a GPU", units::size(bytes)));
+    } else if request.gpus > 0 {
         items.push(count(request.gpus as usize, "GPU"));
     }
     items.extend(request.time_ms.map(|time_ms| format!("at most {}", SpanMs(time_ms))));

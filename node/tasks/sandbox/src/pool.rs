@@ -57,6 +57,12 @@ impl Pool {
         self.state().queue.capacity(is_foreign)
     }
 
+    /// See [`Queue::slots_and_load`].
+    #[must_use]
+    pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
+        self.state().queue.slots_and_load(needs, gpu_share_bytes, is_foreign)
+    }
+
     /// Returns what each person holds here.
     #[must_use]
     pub fn holdings(&self) -> Vec<Holding> {

@@ -10,7 +10,7 @@ use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::consent;
 use mesh30k_tasks_core::order::native_module;
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::queue::Claim;
+use mesh30k_tasks_core::queue::{Claim, GpuState};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
@@ -64,15 +64,15 @@ impl Executor {
             return Err(Failure::unavailable(disk_full));
         }
         let pool = services.sandbox.pool();
-        let offered = pool.capacity(is_foreign);
-        let slots = offered.slots_for(needs);
+        let (slots, queued) = pool.slots_and_load(needs, wanted.resources.gpu_memory_bytes, is_foreign);
         if slots == 0 {
+            let offered = pool.capacity(is_foreign);
             let reason = services.resources.latest().offer.reason;
             return Err(Failure::unavailable(format!(
                 "a part needs {needs}, but the host now offers {offered}: {reason}"
             )));
         }
-        Ok(NativeOffer { slots, queued: pool.demand().in_units_of(needs, offered), fingerprint })
+        Ok(NativeOffer { slots, queued, fingerprint })
     }
 
     /// Checks that this host runs a native job from another node now.
@@ -128,7 +128,7 @@ impl Executor {
         };
         let person = self.shareholder(inputs.requester, options.origin.token);
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
-        let claim = Claim { person, priority, needs, gpu_share_bytes: None, is_foreign };
+        let claim = Claim { person, priority, needs, gpu_share_bytes: job.resources.gpu_memory_bytes, is_foreign };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
         options.gate.thawed().await;
         options.gate.start()?;
@@ -159,7 +159,8 @@ impl Executor {
             never = control(&grant, &options.gate, &suspend, &stop) => match never {},
         };
         drop(grant);
-        let energy = self.energy.of_native(&execution, needs.gpus, machine);
+        let cards = if job.resources.gpu_memory_bytes.is_some() { 1 } else { needs.gpus };
+        let energy = self.energy.of_native(&execution, cards, machine);
         let output = match execution.archive {
             mesh30k_native::Archive::InMemory(bytes) => {
                 Archive::of_bytes(bytes, &services.blobs, services.me()).await?
@@ -195,6 +196,9 @@ impl Executor {
             )));
         }
         let pool = self.services.sandbox.pool();
+        if let Some(wanted_bytes) = request.gpu_memory_bytes {
+            check_gpu_memory(wanted_bytes, &pool.gpus())?;
+        }
         let machine = pool.capacity(false);
         let foreign_limit = Capacity { cpus: self.services.resources.limits().cores, ..pool.capacity(true) };
         let limit = if is_foreign { foreign_limit } else { machine };
@@ -216,6 +220,19 @@ impl Executor {
         let scratch_mib = self.services.native_settings.scratch_mib;
         (scratch_mib > 0).then(|| scratch_mib.saturating_mul(1 << 20))
     }
+}
+
+/// Fails unless one of the cards has room for a share while it is idle.
+fn check_gpu_memory(wanted_bytes: u64, cards: &[GpuState]) -> Result<(), Failure> {
+    let obstacle = match cards.iter().map(GpuState::share_bytes_max).max() {
+        Some(bytes) if bytes >= wanted_bytes => return Ok(()),
+        None => "the host has no GPU".to_owned(),
+        Some(0) => "the host cannot read the memory of its GPUs; use --gpus 1 instead".to_owned(),
+        Some(bytes) => {
+            format!("the host's largest GPU offers {} MiB; ask for less, or use --gpus 1 instead", bytes >> 20)
+        }
+    };
+    Err(Failure::declined(format!("a part needs --gpu-memory {}MiB, but {obstacle}", wanted_bytes.div_ceil(1 << 20))))
 }
 
 /// Describes a request as its user typed it, without the memory that a host adds by default.

@@ -103,7 +103,8 @@ impl Executor {
                 self.native_offer(requirements, Person { node: requester, token: wanted.token }).await?;
                 let needs = self.needs(&requirements.resources, is_foreign)?;
                 let priority = account_priority()?;
-                Ok((Arc::clone(services.sandbox.pool()), claim(priority, needs)))
+                let gpu_share_bytes = requirements.resources.gpu_memory_bytes;
+                Ok((Arc::clone(services.sandbox.pool()), Claim { gpu_share_bytes, ..claim(priority, needs) }))
             }
             OfferFor::Wasm(module) => {
                 self.kill_switch.check_module(module.hash)?;

@@ -35,6 +35,16 @@ while [ "$1" != --model ]; do shift; done
 [ "$(wc -c <"$2")" -gt 200000 ] && mib=20480 || mib=1024
 [ -z "${ROCR_VISIBLE_DEVICES-all}" ] && echo "Host $mib 0 0" || echo "ROCm0 $mib 0 0"
 """
+# Makes the node count at least four cores, so that only the cards limit its jobs.
+FOUR_CORES = """
+#include <sys/syscall.h>
+#include <unistd.h>
+int sched_getaffinity(int pid, size_t size, char *cores) {
+    syscall(SYS_sched_getaffinity, pid, size, cores);
+    cores[0] |= 15;
+    return 0;
+}
+"""
 # Keeps the devices of this machine, except its GPUs.
 MOUNTS = """
 mount -t tmpfs cards /sys/class
@@ -126,6 +136,32 @@ def job_waits_while_another_program_fills_a_card():
     finish(job)
 
 
+def start_sharing_job(size, *options, script="true"):
+    command = ["sh", "-c", f"{script}; printenv ROCR_VISIBLE_DEVICES"]
+    return host.run("run", "--detach", "--gpu-memory", size, *options, "--", *command).strip()
+
+
+def three_jobs_of_6_gib_share_the_large_card():
+    fill(small, 6)
+    # The parts meet in their cache, so none ends before three run. The fourth must wait for one of them.
+    script = "cd ~/.cache; touch {index}; until [ $(ls | wc -l) -ge 3 ]; do sleep 0.1; done; sleep 0.5; ls | wc -l"
+    task = start_sharing_job("6GiB", "--array", "1-4", "--cache", "barrier", script=script)
+    words = host.run("task", "wait", task).split()
+    same((min(words[::2]), words[1::2]), ("3", [large.name] * 4))
+    small.use(0)
+
+
+def job_of_20_gib_waits_for_the_large_card():
+    code, _, stderr = host.attempt("run", "--gpu-memory", "24GiB", "--", "true")
+    assert code == 125 and "23552 MiB" in " ".join(stderr.split()), stderr
+    fill(large, 10)
+    task = start_sharing_job("20GiB", "--gpus", 1)
+    time.sleep(1)
+    assert "GPU-" not in host.attempt("task", "result", task)[1]
+    large.use(0)
+    same(host.run("task", "wait", task).strip(), large.name)
+
+
 if "IN_NAMESPACE" not in os.environ:
     os.execvpe("unshare", ["unshare", "--mount", sys.executable, "-B", *sys.argv], os.environ | {"IN_NAMESPACE": "1"})
 with tempfile.TemporaryDirectory() as devices:
@@ -142,7 +178,9 @@ with Lab() as lab:
     for name, script in ("llama-server", LLAMA_SERVER), ("llama-fit-params", LLAMA_FIT_PARAMS):
         (programs / name).write_text(script)
         (programs / name).chmod(0o755)
-    host = lab.add("ana", "--native-jobs", "all", programs=programs, MESH30K_RESOURCES_MEMORY_MIB="8192")
+    cores = lab.folder / "cores.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-xc", "-o", cores, "-"], input=FOUR_CORES, text=True, check=True)
+    host = lab.add("ana", "--native-jobs", "all", programs=programs, MESH30K_RESOURCES_MEMORY_MIB="8192", LD_PRELOAD=str(cores))
     for model, letter in zip(SMALL_MODELS, "ABC"):
         host.run("model", "add", tiny_models.chat(lab.folder / f"{model}.gguf", letter))
     host.run("model", "add", tiny_models.chat(lab.folder / "large.gguf", "L", feed_forward=1_024))
@@ -154,4 +192,6 @@ with Lab() as lab:
         large_model_waits_until_the_large_card_is_free,
         models_give_way_to_a_job,
         job_waits_while_another_program_fills_a_card,
+        three_jobs_of_6_gib_share_the_large_card,
+        job_of_20_gib_waits_for_the_large_card,
     )

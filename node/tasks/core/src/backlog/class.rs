@@ -53,7 +53,8 @@ impl Class {
             }
             Program::Native(native) => {
                 let wanted = native.resources;
-                (encode(&("native", wanted.cpus, wanted.memory_bytes, wanted.gpus)), encode(&native.requirements()))
+                let needs = ("native", wanted.cpus, wanted.memory_bytes, wanted.gpus, wanted.gpu_memory_bytes);
+                (encode(&needs), encode(&native.requirements()))
             }
             Program::Agent(_) => {
                 let query = submission.agents.map(|agents| (agents.name, agents.owner));

@@ -84,6 +84,11 @@ impl GpuState {
         !self.is_held() && self.unreserved_use_bytes() <= self.tolerated_bytes()
     }
 
+    /// Returns the largest share that this card can grant now.
+    pub(super) fn spare_bytes(&self) -> u64 {
+        self.total_bytes.saturating_sub(self.bytes_with(GpuNeed::None, self.unreserved_use_bytes()))
+    }
+
     pub(super) fn fits(&self, need: GpuNeed) -> bool {
         match need {
             GpuNeed::None => true,

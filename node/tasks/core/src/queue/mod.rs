@@ -85,7 +85,7 @@ pub struct Demand {
     /// Number of jobs that wait to start or to resume.
     pub waiting: u32,
     /// What the running and the waiting jobs need together, with the reservations that were granted, and the GPUs that
-    /// other programs use.
+    /// jobs share or other programs use.
     pub needs: Capacity,
 }
 
@@ -286,10 +286,31 @@ impl Queue {
             }
             demand.needs = demand.needs.saturating_add(entry.claim.needs);
         }
-        for _ in self.cards.iter().filter(|card| card.state().is_used_by_others()) {
+        let has_share = |ticket: Ticket| {
+            self.entries.get(&ticket).is_some_and(|it| it.kind != Kind::Model && it.claim.gpu_share_bytes.is_some())
+        };
+        for _ in self.cards.iter().filter(|card| card.state().is_used_by_others() || card.beside(has_share).is_held()) {
             demand.needs.gpus = demand.needs.gpus.saturating_add(1);
         }
         demand
+    }
+
+    /// Returns how many such jobs the idle host runs at the same time, and the current load as a number of such jobs.
+    #[must_use]
+    pub fn slots_and_load(&self, needs: Capacity, gpu_share_bytes: Option<u64>, is_foreign: bool) -> (u32, u32) {
+        let host = self.capacity(is_foreign);
+        let demand = self.demand();
+        let slots = host.slots_for(needs);
+        let load = demand.in_units_of(needs, host);
+        let Some(share_bytes) = gpu_share_bytes else { return (slots, load) };
+        let shares_in = |room_bytes: fn(&GpuState) -> u64| {
+            let shares = self.cards.iter().filter_map(|card| room_bytes(&card.state()).checked_div(share_bytes));
+            u32::try_from(shares.fold(0, u64::saturating_add)).unwrap_or(u32::MAX)
+        };
+        let free_slots = slots.saturating_sub(load).min(shares_in(GpuState::spare_bytes));
+        let slots = slots.min(shares_in(GpuState::share_bytes_max));
+        let waiting = if free_slots == 0 { demand.waiting } else { 0 };
+        (slots, slots.saturating_sub(free_slots).saturating_add(waiting))
     }
 
     /// Adds a waiting job.

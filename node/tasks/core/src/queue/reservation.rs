@@ -59,6 +59,7 @@ impl Queue {
         };
         let precedence = match reservation.stage {
             _ if !reservation.claim.needs.contains(claim.needs) => Precedence::Ordinary,
+            _ if reservation.claim.gpu_share_bytes < claim.gpu_share_bytes => Precedence::Ordinary,
             Stage::Running => Precedence::Granted,
             Stage::Deferred => Precedence::Deferred,
             Stage::Waiting | Stage::Parked | Stage::Suspended => Precedence::Ordinary,

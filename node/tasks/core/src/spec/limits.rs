@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct NewLimits {
     pub cpus: Option<u32>,
     pub memory_bytes: Option<u64>,
+    pub gpu_memory_bytes: Option<u64>,
     pub time_ms: Option<u64>,
     pub output_bytes: Option<u64>,
 }
@@ -21,6 +22,7 @@ impl NewLimits {
         ResourceRequest {
             cpus: self.cpus.unwrap_or(old.cpus),
             memory_bytes: self.memory_bytes.or(old.memory_bytes),
+            gpu_memory_bytes: self.gpu_memory_bytes.or(old.gpu_memory_bytes),
             time_ms: self.time_ms.or(old.time_ms),
             output_bytes: self.output_bytes.or(old.output_bytes),
             ..old

@@ -63,6 +63,21 @@ fn waits(queue: &mut Queue, claim: Claim, now_ms: u64) -> Ticket {
 }
 
 #[test]
+fn offer_for_a_share_counts_the_memory_of_each_card() {
+    let mut queue = host([7, 0]);
+    let offer = |queue: &Queue, gib: u64| queue.slots_and_load(job(1, 1, 1, share(gib)).needs, Some(gib * GIB), true);
+    assert_eq!([1, 6, 20, 24].map(|gib| offer(&queue, gib)), [(4, 0), (4, 1), (1, 0), (0, 0)]);
+    for _ in 0..3 {
+        let ticket = starts(&mut queue, job(1, 1, 1, share(6)), 0);
+        assert_eq!(queue.gpus_of(ticket), [1]);
+    }
+    assert_eq!([6, 20].map(|gib| offer(&queue, gib)), [(4, 4), (1, 1)]);
+    assert_eq!(queue.demand().needs.gpus, 2, "no card can be taken whole");
+    waits(&mut queue, job(1, 1, 1, share(6)), 0);
+    assert_eq!(offer(&queue, 6), (4, 5));
+}
+
+#[test]
 fn small_models_share_a_card_and_a_large_one_waits_for_the_large_card() {
     let mut queue = host([0, 0]);
     let small = [1, 2, 3].map(|person| starts(&mut queue, model(person, 1, share(2)), 0));
