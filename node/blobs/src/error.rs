@@ -19,15 +19,24 @@ pub enum BlobError {
     NotFound(String),
     /// The quota, or the owner's share of it, is used up by blobs that cannot be evicted.
     #[error(
-        "no room for {} MiB: the limit is {} MiB, and the stored blobs are pinned or in use; remove some with \
-         `mesh30k node blob remove`, or raise blobs.quota_mib",
+        "no room for {} MiB: the limit is {} MiB, including the blobs that are pinned or in use; raise \
+         blobs.quota_mib{}",
         bytes.div_ceil(1 << 20),
-        limit_bytes >> 20
+        limit_bytes >> 20,
+        if bytes > limit_bytes { "" } else { ", or remove some with `mesh30k node blob remove`" }
     )]
     Full { bytes: u64, limit_bytes: u64 },
     /// Storing the blob would leave too little disk space for the ledger.
     #[error("the node's disk is too full to store the blob (see node.disk_resume_mib); free up disk space")]
     DiskFull,
+    /// The files of a directory cannot fit on the disk, so none was fetched.
+    #[error(
+        "the node's disk is too full: the files need {} MiB, but {} MiB are free beside node.disk_resume_mib; free up \
+         disk space there, or send fewer files",
+        bytes.div_ceil(1 << 20),
+        spare_bytes >> 20
+    )]
+    DiskTooSmall { bytes: u64, spare_bytes: u64 },
     /// Every holder was dropped. Verified ranges stay on disk, so another fetch resumes.
     #[error("cannot fetch blob {}: {reasons}", hash.short())]
     Unavailable { hash: Hash, reasons: String },

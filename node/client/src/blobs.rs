@@ -241,8 +241,14 @@ impl ApiClient {
             self.post_without_timeout::<_, BlobRefs>("/v1/blob-batches", &batch).map(drop)
         };
         let blobs: Vec<BlobRef> = sources.keys().copied().collect();
-        for batch in blobs.chunks(BATCH_MAX) {
-            let missing = self.missing_blobs(batch.to_vec())?;
+        let batches = blobs.chunks(BATCH_MAX).map(|batch| self.missing_blobs(batch.to_vec()));
+        let batches = batches.collect::<Result<Vec<_>, _>>()?;
+        if batches.len() > 1 {
+            // The node has seen each batch alone. Room for a blob of their total size proves that they fit together.
+            let size = batches.iter().flatten().map(|blob| blob.size).fold(0, u64::saturating_add);
+            self.missing_blobs(vec![BlobRef { hash: Hash::ZERO, size }])?;
+        }
+        for missing in batches {
             let requests = into_requests(missing.into_iter().filter_map(|blob| Some((blob, *sources.get(&blob)?))));
             let shares: Vec<_> = requests.chunks(requests.len().div_ceil(UPLOADS_MAX).max(1)).collect();
             let results = in_parallel(&shares, |share| -> Result<(), ClientError> {

@@ -1,4 +1,4 @@
-//! Routes to store, read, pin and remove blobs. Content is streamed and has no size limit other than the quota.
+//! Routes to store, read, pin and remove blobs. Content is streamed and is limited only by the store.
 //!
 //! A token with job rights may upload files and look up its own. All other routes are for the owner.
 
@@ -295,7 +295,9 @@ impl From<BlobError> for ApiError {
         match error {
             BlobError::Missing(_) | BlobError::NotFound(_) => Self::not_found(detail),
             BlobError::Invalid(_) | BlobError::Tree(_) => Self::bad_request(detail),
-            BlobError::Full { .. } | BlobError::DiskFull | BlobError::InUse(_) => Self::conflict(detail),
+            BlobError::Full { .. } | BlobError::DiskFull | BlobError::DiskTooSmall { .. } | BlobError::InUse(_) => {
+                Self::conflict(detail)
+            }
             BlobError::Unavailable { .. } | BlobError::BadTicket(_) => Self::unavailable(detail),
             BlobError::Io(_) => Self::internal(&error),
         }

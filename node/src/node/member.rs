@@ -287,6 +287,7 @@ fn start_blobs(
         must_refuse: Arc::new(move |node| members.must_refuse(node)),
         dir: data.blobs(),
         quota_bytes: config.blobs.quota_mib << 20,
+        is_quota_soft: ledger.reader().genesis().kind().is_membership_closed(),
         replica_bytes: config.blobs.replica_mib << 20,
         disk_reserve_bytes: ledger.disk().limits().resume_bytes,
         repair_interval: Duration::from_secs(config.blobs.repair_s),

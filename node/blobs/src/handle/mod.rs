@@ -46,6 +46,8 @@ pub struct BlobParts {
     pub dir: PathBuf,
     /// The limit for all stored blobs, including replicas.
     pub quota_bytes: u64,
+    /// Lets the blobs that are in use exceed the quota. Set it only if no stranger can send any.
+    pub is_quota_soft: bool,
     /// The limit for other nodes' replicas. With 0, this node stores none.
     pub replica_bytes: u64,
     /// The disk space that blobs must leave free.
@@ -78,7 +80,11 @@ impl Blobs {
     pub fn start(parts: BlobParts) -> Result<Self, BlobError> {
         let BlobParts { me, context, key, control, roster, dir, repair_interval: interval, metrics, stop, .. } = parts;
         let inbox = control.accept(lanes::BLOB).map_err(|error| BlobError::Io(error.to_string()))?;
-        let capacity = Capacity { quota_bytes: parts.quota_bytes, disk_reserve_bytes: parts.disk_reserve_bytes };
+        let capacity = Capacity {
+            quota_bytes: parts.quota_bytes,
+            is_quota_soft: parts.is_quota_soft,
+            disk_reserve_bytes: parts.disk_reserve_bytes,
+        };
         let store = in_place(|| Store::open(&dir, me, capacity, metrics));
         let store = Arc::new(store.map_err(|error| BlobError::Io(format!("{}: {error}", dir.display())))?);
         let tickets = Arc::new(Tickets::new(me, context, key, roster.clone()));

@@ -243,7 +243,7 @@ mod tests {
     fn blob_is_synced_again_only_after_a_change() {
         for count in [1, SEPARATE_SYNCS_MAX + 1] {
             let dir = tempfile::tempdir().unwrap();
-            let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+            let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
             let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
             let put = |number: usize| store.put(NodeId(1), &number.to_le_bytes()).unwrap();
             let leases: Vec<Lease> = (0..count).chain([0]).map(put).collect();

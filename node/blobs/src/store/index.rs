@@ -6,6 +6,9 @@
 //!
 //! A download counts only with what has arrived, so that naming a large blob evicts nothing. A result that
 //! waits for its requester counts towards no limit.
+//!
+//! A *soft* quota refuses nothing, so only the disk limits an input. It bounds the blobs that nothing needs, which
+//! [`Index::surplus`] selects at intervals.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -53,6 +56,8 @@ pub(super) struct Demand {
 /// All stored blobs, ordered by key and by last use.
 pub(super) struct Index<T> {
     pub(super) exempt: ExemptBytes,
+    /// The size of the quota if it is soft.
+    pub(super) soft_quota_bytes: Option<u64>,
     me: NodeId,
     entries: BTreeMap<Key, Entry<T>>,
     by_use: BTreeMap<u64, Key>,
@@ -67,6 +72,7 @@ impl<T> Index<T> {
     pub(super) fn new(me: NodeId) -> Self {
         Self {
             exempt: ExemptBytes::default(),
+            soft_quota_bytes: None,
             me,
             entries: BTreeMap::new(),
             by_use: BTreeMap::new(),
@@ -159,7 +165,7 @@ impl<T> Index<T> {
         }
     }
 
-    /// Until the given time, evicts an entry only as the last resort of a full quota, and never for a full disk.
+    /// Until the given time, evicts an entry only as the last resort of a full quota, never for a full disk alone.
     pub(super) fn keep(&mut self, key: &Key, until_ms: u64) {
         if let Some(entry) = self.entries.get_mut(key) {
             entry.kept_until_ms = until_ms;
@@ -200,6 +206,32 @@ impl<T> Index<T> {
         self.by_use.values().rev().filter_map(|key| Some(&*self.entries.get(key)?.value))
     }
 
+    /// Selects the unused entries that exceed a soft quota.
+    ///
+    /// They always get a quarter of it, and each stays if it fits beside the newer ones. So one large input does not
+    /// displace all others. Other owners get three quarters of that room.
+    pub(super) fn surplus(&self, now_ms: u64) -> BTreeSet<Key> {
+        let mut surplus = BTreeSet::new();
+        let Some(quota) = self.soft_quota_bytes.filter(|quota| self.bytes > *quota) else { return surplus };
+        let newest = self.by_use.values().rev().filter_map(|key| self.entries.get_key_value(key));
+        let unused: Vec<_> = newest
+            .filter(|(key, entry)| !self.is_leased(key) && entry.protected_until_ms.max(entry.kept_until_ms) <= now_ms)
+            .collect();
+        let needed_bytes = self.bytes - unused.iter().map(|(_, entry)| entry.bytes).sum::<u64>();
+        let mut room_bytes = quota.saturating_sub(needed_bytes).max(quota / 4);
+        let mut foreign_room_bytes = room_bytes / 4 * 3;
+        for (key, entry) in unused {
+            let foreign_bytes = if key.0 == self.me { 0 } else { entry.bytes };
+            if entry.bytes <= room_bytes && foreign_bytes <= foreign_room_bytes {
+                room_bytes -= entry.bytes;
+                foreign_room_bytes -= foreign_bytes;
+            } else {
+                surplus.insert(*key);
+            }
+        }
+        surplus
+    }
+
     /// Selects the entries to evict, and returns them with an error if evicting them is not enough.
     pub(super) fn victims(&mut self, now_ms: u64, demand: Demand) -> (BTreeSet<Key>, Result<(), BlobError>) {
         let Demand { owner, bytes, quota_bytes: quota, disk_deficit_bytes } = demand;
@@ -220,7 +252,13 @@ impl<T> Index<T> {
         let mut skipped = Vec::new();
         let mut freed = 0;
         let mut result = Ok(());
-        for ((excess, error), applies_to) in limits.into_iter().skip(if owner == me { 2 } else { 0 }) {
+        let first_limit = match self.soft_quota_bytes {
+            Some(_) => 3,
+            None if owner == me => 2,
+            None => 0,
+        };
+        let overdraft_bytes = self.soft_quota_bytes.map_or(0, |quota| used_bytes.saturating_sub(quota));
+        for ((excess, error), applies_to) in limits.into_iter().skip(first_limit) {
             let mut candidates = self.by_use.values().filter(|key| applies_to(key.0));
             let mut kept = Vec::new();
             while freed < excess
@@ -237,7 +275,8 @@ impl<T> Index<T> {
                 }
             }
             for key in kept {
-                if freed < excess && error != BlobError::DiskFull && victims.insert(key) {
+                let is_over_quota = error != BlobError::DiskFull || freed < overdraft_bytes;
+                if freed < excess && is_over_quota && victims.insert(key) {
                     freed += self.counted_bytes(&key);
                 } else {
                     skipped.push(key);
@@ -319,6 +358,22 @@ mod tests {
         assert_eq!(victims(9, QUOTA, 0), [kept, cached]);
         assert_eq!(victims(9, 0, u64::MAX), [cached]);
         assert_eq!(victims(10, 0, u64::MAX), [kept, cached]);
+    }
+
+    #[test]
+    fn soft_quota_takes_a_large_input_and_evicts_it_first() {
+        let mut index = Index::new(ME);
+        index.soft_quota_bytes = Some(QUOTA);
+        add(&mut index, 0, key(1, 0, 1)).unwrap();
+        let large = key(2, 1, 10 * QUOTA);
+        let lease = add(&mut index, 0, large).unwrap();
+        assert!(index.surplus(0).is_empty());
+        drop(lease);
+        index.keep(&large, 10);
+        assert!(index.surplus(9).is_empty());
+        let full_disk = Demand { owner: ME, bytes: 0, quota_bytes: QUOTA, disk_deficit_bytes: QUOTA };
+        assert!(index.victims(9, full_disk).0.contains(&large));
+        assert_eq!(Vec::from_iter(index.surplus(10)), [large]);
     }
 
     proptest! {

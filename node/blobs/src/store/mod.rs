@@ -64,6 +64,7 @@ const UPLOAD_GRACE_MS: u64 = 3_600_000;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Capacity {
     pub(crate) quota_bytes: u64,
+    pub(crate) is_quota_soft: bool,
     /// The disk space to leave free for the rest of the node.
     pub(crate) disk_reserve_bytes: u64,
 }
@@ -108,6 +109,7 @@ impl Store {
             shared_trees: Mutex::new(SharedTrees::new()),
         };
         let mut index = store.index.lock();
+        index.soft_quota_bytes = capacity.is_quota_soft.then_some(capacity.quota_bytes);
         for (key, written_bytes) in scan(dir)? {
             let path = store.path(&key);
             let is_complete = path.exists();
@@ -235,6 +237,18 @@ impl Store {
         Ok(Lease::new(stored))
     }
 
+    /// Fails if the disk cannot take what is missing of these blobs, even after an eviction. Evicts nothing.
+    pub(crate) fn check_disk_for(&self, owner: NodeId, blobs: &[BlobRef]) -> Result<(), BlobError> {
+        let spare_bytes = self.disk()?.free_bytes.saturating_sub(self.capacity.disk_reserve_bytes);
+        let mut index = self.index.lock();
+        let missing = blobs.iter().map(|blob| index.uncounted_bytes(&(owner, *blob)).min(blob.size));
+        let bytes = missing.fold(0, u64::saturating_add);
+        let disk_deficit_bytes = bytes.saturating_sub(spare_bytes);
+        let demand = Demand { owner: self.me, bytes: 0, quota_bytes: u64::MAX, disk_deficit_bytes };
+        let (_, result) = self.victims(&mut index, clock::monotonic().0, demand);
+        result.map_err(|_| BlobError::DiskTooSmall { bytes, spare_bytes })
+    }
+
     /// Makes room for `size` verified bytes of a download, before they are written.
     pub(crate) fn reserve_received(&self, lease: &Lease, size: u64, wanted_by: NodeId) -> Result<(), BlobError> {
         self.make_disk_room(size)?;
@@ -275,6 +289,10 @@ impl Store {
     /// Evicts as much as possible of what exceeds the quota or the disk.
     pub(crate) fn trim(&self) -> Result<(), BlobError> {
         self.shared_trees.lock().remove_expired(clock::monotonic().0);
+        let mut index = self.index.lock();
+        let surplus = index.surplus(clock::monotonic().0);
+        let trash = self.unlink_victims(&mut index, &surplus);
+        drop((index, trash));
         self.make_room(0, 0)
     }
 

@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn file_in_many_directories_is_leased_once() {
         let dir = tempfile::tempdir().unwrap();
-        let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+        let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
         let store = Store::open(dir.path(), NodeId(1), capacity, Metrics::new().unwrap().blobs).unwrap();
         let file = store.put(NodeId(1), b"shared").unwrap().blob();
         let roots = ["a", "b", "c"].map(|name| {

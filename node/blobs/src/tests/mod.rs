@@ -120,6 +120,7 @@ impl Mesh {
             must_refuse: Arc::new(|_| false),
             dir: dir.clone(),
             quota_bytes: 1 << 32,
+            is_quota_soft: false,
             replica_bytes: 0,
             disk_reserve_bytes: 0,
             repair_interval: Duration::from_millis(50),

@@ -101,7 +101,7 @@ async fn unreadable_directory_is_not_mistaken_for_a_plain_file() {
 #[test]
 fn protection_after_a_restart_keeps_files_without_hashing_them() {
     let dir = tempfile::tempdir().unwrap();
-    let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+    let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
     let open = || Store::open(dir.path(), id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
     let before = open();
     let output = before.put(id(1), b"output").unwrap();

@@ -8,7 +8,7 @@ use crate::transfer::DOWNLOADS_MAX;
 
 /// Returns a responder that serves `bytes` to any node, but denies ranges that end after `limit_bytes`.
 fn holder(mesh: &Mesh, bytes: &[u8], limit_bytes: u64) -> impl FnMut(Request) -> Option<Response> + use<> {
-    let capacity = Capacity { quota_bytes: 1 << 30, disk_reserve_bytes: 0 };
+    let capacity = Capacity { quota_bytes: 1 << 30, is_quota_soft: false, disk_reserve_bytes: 0 };
     let dir = mesh.dir.path().join(format!("fake-{}", mesh.running.len()));
     let store = Store::open(&dir, id(1), capacity, Metrics::new().unwrap().blobs).unwrap();
     let lease = store.put(id(1), bytes).unwrap();

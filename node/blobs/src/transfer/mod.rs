@@ -204,6 +204,7 @@ impl Transfer {
         } else {
             missing.extend(files);
         }
+        self.store.check_disk_for(owner, &missing)?;
         let fetches = stream::iter(missing).map(|blob| self.fetch(ticket, tree, blob, holders, wanted_by));
         leases.extend(fetches.buffer_unordered(window::REQUESTS_MAX).try_collect::<Vec<_>>().await?);
         Ok(leases)

@@ -230,7 +230,13 @@ pub(crate) const KEYS: &[Key] = &[
     ),
     key("native.environments_mib", Kind::Integer(1, 1 << 30), "20480", "MiB", "Disk space for cached environments."),
     key("native.paths", Kind::Paths, "[]", "", "Directories that jobs may read besides the system's."),
-    key("blobs.quota_mib", Kind::Integer(1, 1 << 30), "10240", "MiB", "Disk space for all blobs, including replicas."),
+    key(
+        "blobs.quota_mib",
+        Kind::Integer(1, 1 << 30),
+        "10240",
+        "MiB",
+        "Disk space for all blobs, including replicas. In a private mesh, those that are in use may exceed it.",
+    ),
     key(
         "blobs.replica_mib",
         Kind::Integer(0, 1 << 30),

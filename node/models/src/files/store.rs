@@ -38,7 +38,7 @@ pub(crate) async fn fetch(services: &Arc<Services>, model: &ModelListing, trust:
                 is_public = true;
                 Ok(info)
             }
-            Err(error @ (BlobError::Full { .. } | BlobError::DiskFull)) => Err(error),
+            Err(error @ (BlobError::Full { .. } | BlobError::DiskFull | BlobError::DiskTooSmall { .. })) => Err(error),
             Err(_) => fetch_from_any_node(services, model, trust).await,
         };
         let info = fetched.map_err(|error| {

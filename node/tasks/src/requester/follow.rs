@@ -239,7 +239,7 @@ impl Attempt {
         };
         let (is_plausible, size_max) = match &self.spec.work {
             Work::Job(job) => (fuel <= job.limits.fuel && delivery.usage.is_none(), archive_bytes_max(&job.limits)),
-            // The quota of the blob store bounds a native output.
+            // The blob store bounds a native output.
             Work::Native(_) => (fuel == 0 && delivery.usage.is_none(), u64::MAX),
             Work::Call(call) => {
                 let most = self.usage_max(size);
