@@ -3,6 +3,7 @@
 mod backup;
 pub(crate) mod blob;
 pub(crate) mod config;
+mod data;
 pub(crate) mod disk_space;
 mod export;
 mod jobs;
@@ -79,6 +80,9 @@ pub(crate) enum Node {
     Leave,
     /// Update this program to the latest signed release.
     Update(update::Update),
+    /// Offer directories of this machine to native jobs as data sets.
+    #[command(subcommand)]
+    Data(data::Data),
     /// Store, share and replicate files and directories.
     #[command(subcommand)]
     Blob(blob::Blob),
@@ -210,6 +214,7 @@ impl Node {
             Self::Resume => jobs::resume(session),
             Self::Leave => leave::leave(session),
             Self::Update(command) => command.run(),
+            Self::Data(command) => command.run(session),
             Self::Blob(command) => command.run(session),
             Self::Token(command) => command.run(session),
             Self::Mcp(command) => command.run(session),

@@ -21,6 +21,7 @@ pub mod carbon;
 pub mod conflicts;
 pub mod conversations;
 pub mod councils;
+pub mod data_sets;
 pub mod delegations;
 pub mod diagnosis;
 pub mod earnings;

@@ -213,6 +213,8 @@ pub struct NativeSettings {
     pub scratch_mib: u64,
     /// Disk space for all cached environments, in MiB.
     pub environments_mib: u64,
+    /// Disk space for the writable caches of all jobs, in MiB.
+    pub caches_mib: u64,
     /// Absolute paths of further directories that jobs may read.
     pub paths: Vec<String>,
 }

@@ -39,6 +39,7 @@ mod conversations;
 mod cors;
 mod councils;
 mod dashboard;
+mod data_sets;
 mod dry_run;
 mod earnings;
 mod environments;

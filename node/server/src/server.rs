@@ -72,6 +72,7 @@ pub(super) fn routes() -> Routes {
         .merge(ledger_routes())
         .merge(super::heal::routes())
         .merge(super::jobs::routes())
+        .merge(super::data_sets::routes())
         .merge(market_routes())
         .merge(super::plans::routes())
         .merge(super::runs::routes())

@@ -25,7 +25,7 @@ use mesh30k_models::Gateway;
 use mesh30k_models::conversation::ConversationStore;
 use mesh30k_models::scores::Scores;
 use mesh30k_models::serving::Serving;
-use mesh30k_native::{Environments, Runner, RunnerSettings};
+use mesh30k_native::{Caches, Environments, Runner, RunnerSettings};
 use mesh30k_p2p::AcceptError;
 use mesh30k_plans::Plans;
 use mesh30k_resources::Monitor;
@@ -50,6 +50,7 @@ use super::NodeError;
 const JOBS_DIR: &str = "jobs";
 /// The cached environments of native jobs, in the data directory.
 const ENVIRONMENTS_DIR: &str = "environments";
+const CACHES_DIR: &str = "caches";
 
 pub(super) struct MemberParts<'a> {
     pub(super) config: &'a Config,
@@ -93,7 +94,7 @@ pub(super) async fn start_member(
     let duties = start_duties(ledger, &mesh, &identity, reported_grid, &metrics, stop);
     let blobs = start_blobs(base, config, data, me, host_key.clone(), &metrics, stop)?;
     let resources = Monitor::new(config, monotonic());
-    let (native, environments) = open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
+    let (native, environments, caches) = open_native(config, data, api.address.port()).map_err(NodeError::Native)?;
     let sandbox = open_sandbox(config, data, &resources, &native).map_err(NodeError::Sandbox)?;
     // No job or model may start on a card that another program has filled.
     sandbox.pool().set_gpu_memory(&Box::pin(native.gpus().read_memory()).await);
@@ -107,6 +108,7 @@ pub(super) async fn start_member(
         sandbox,
         native,
         environments,
+        caches,
         native_settings: config.native.clone(),
         resources,
         attached: attached.clone(),
@@ -226,7 +228,7 @@ fn start_duties(
     })
 }
 
-fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Result<(Runner, Environments)> {
+fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Result<(Runner, Environments, Caches)> {
     // A job has another working directory than the node, so these paths must be absolute.
     let data_dir = data.path().canonicalize()?;
     let runner = Runner::new(RunnerSettings {
@@ -240,7 +242,8 @@ fn open_native(config: &Config, data: &DataDir, api_port: u16) -> std::io::Resul
     runner.block_port(api_port);
     let quota_bytes = config.native.environments_mib << 20;
     let environments = Environments::new(runner.clone(), data_dir.join(ENVIRONMENTS_DIR), quota_bytes)?;
-    Ok((runner, environments))
+    let caches = Caches::open(&data_dir.join(CACHES_DIR), config.native.caches_mib << 20)?;
+    Ok((runner, environments, caches))
 }
 
 fn open_sandbox(config: &Config, data: &DataDir, resources: &Monitor, native: &Runner) -> std::io::Result<Sandbox> {

@@ -43,6 +43,7 @@ use self::listings::{ListingBudget, Listings, check_listings};
 use self::live_logs::LiveLogs;
 pub use self::model_reservation::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub(crate) use self::native::NativeOffer;
+use crate::data_sets::DataSets;
 use crate::kill_switch::KillSwitch;
 use crate::meter::{EnergyMeter, with_machine_usage};
 use crate::services::{Services, blocking};
@@ -132,9 +133,10 @@ pub(crate) struct Finished<Output = Archive> {
 
 /// Runs WASI jobs and native jobs, and calls attached agents.
 pub struct Executor {
-    services: Arc<Services>,
+    pub(crate) services: Arc<Services>,
     pub kill_switch: Arc<KillSwitch>,
     pub job_table: Arc<JobTable>,
+    pub(crate) data_sets: DataSets,
     energy: EnergyMeter,
     live: LiveLogs,
     calls: WaitingCalls,
@@ -193,12 +195,13 @@ fn paths_of<'a>(leases: impl Iterator<Item = &'a Lease>) -> BTreeMap<Hash, PathB
 }
 
 impl Executor {
-    pub(crate) fn new(services: Arc<Services>, job_table: Arc<JobTable>) -> Self {
+    pub(crate) fn new(services: Arc<Services>, job_table: Arc<JobTable>, data_sets: DataSets) -> Self {
         let kill_switch = Arc::new(KillSwitch::new(services.mesh.clone()));
         Self {
             services,
             kill_switch,
             job_table,
+            data_sets,
             energy: EnergyMeter::new(),
             live: LiveLogs::default(),
             calls: WaitingCalls::default(),

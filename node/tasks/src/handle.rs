@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh30k_api::agents::ContextRow;
+use mesh30k_api::data_sets::MemberData;
 use mesh30k_api::diagnosis::Finding;
 use mesh30k_api::pool::PoolUsage;
 use mesh30k_api::resources::Resources;
@@ -29,6 +30,7 @@ use tokio::sync::Semaphore;
 
 use crate::attached::{ContextService, Peers};
 use crate::back_off;
+use crate::data_sets::DataSets;
 use crate::diagnosis::native_findings;
 use crate::executor::{Executor, JobTable};
 use crate::gpu_readings;
@@ -40,8 +42,8 @@ use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tas
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
 use crate::wire::{
-    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, KeyRequest, LogRequest,
-    LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall,
+    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest, HoldingsRequest, KeyRequest,
+    LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall,
     UnreserveRequest, UsageRequest,
 };
 
@@ -86,7 +88,8 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
     if !services.native.gpus().cards().is_empty() {
         spawn_restarted("gpu-readings", Arc::clone(&services), |services| Box::pin(gpu_readings::run(services)));
     }
-    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?));
+    spawn_restarted("job-caches", Arc::clone(&services), |services| Box::pin(services.trim_caches()));
+    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?, DataSets::open(dir)?));
     services.attached.set_kill_switch(&executor.kill_switch);
     let host = Host::open(Arc::clone(&services), Arc::clone(&executor));
     spawn_restarted("host-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
@@ -233,6 +236,14 @@ impl TaskHandle {
         self.pool.usage().await
     }
 
+    /// Asks the members for their data sets, and which of `paths` their jobs find. It takes up to 2 s.
+    ///
+    /// # Errors
+    /// Fails if the ledger's state cannot be read.
+    pub async fn search_data(&self, paths: &[String]) -> Result<Vec<MemberData>, StateError> {
+        self.pool.search_data(paths).await
+    }
+
     /// Returns the shared contexts of the agents on `host`, or on this node. It takes up to 2 s.
     ///
     /// # Errors
@@ -372,6 +383,10 @@ impl TaskHandle {
             TaskCall::Holdings(_) => {
                 self.pool.check_member(from.id)?;
                 accept::<HoldingsRequest>(self.services.sandbox.pool().holdings())
+            }
+            TaskCall::Data(request) => {
+                self.executor.check_consent(from.id)?;
+                accept::<DataRequest>(Box::pin(self.pool.own_data(request.paths)).await?)
             }
             TaskCall::Usage(_) => accept::<UsageRequest>(self.pool.answer(from.id).await?),
             TaskCall::Contexts(request) => {

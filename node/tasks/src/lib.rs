@@ -43,6 +43,7 @@ pub mod attached;
 mod back_off;
 pub mod checkpoints;
 mod councils;
+mod data_sets;
 mod diagnosis;
 mod executor;
 pub mod gate;

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh30k_api::data_sets::DataSet;
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
 use mesh30k_api::jobs::{JobList, StoppedJobs, UncollectedResults};
 use mesh30k_api::resources::{OfferState, ResourceOffer};
 use mesh30k_runtime::private_file::FileError;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::DirName;
 
 use crate::executor::{Executor, ModelLimits, ModelNeeds, ModelReservation};
 use crate::host::Host;
@@ -64,6 +66,28 @@ impl Machine {
         blocking(move || table.set_draining(is_draining)).await?;
         tracing::info!(is_draining, "the owner changed whether the node takes jobs");
         Ok(())
+    }
+
+    /// Returns the data sets that the owner has added, including those whose directory is gone.
+    #[must_use]
+    pub fn data_sets(&self) -> Vec<DataSet> {
+        self.executor.data_sets.list()
+    }
+
+    /// Offers a directory to native jobs, and returns it with its canonical path. The offer survives a restart.
+    ///
+    /// # Errors
+    /// Fails if the name is taken, or if jobs must not or cannot read the directory.
+    pub async fn add_data_set(&self, data_set: DataSet) -> Result<DataSet, Failure> {
+        Box::pin(self.executor.data_sets.add(&self.executor.services.native, data_set)).await
+    }
+
+    /// Stops offering a data set. Running parts keep it.
+    ///
+    /// # Errors
+    /// Fails if there is no such data set, or the change cannot be stored.
+    pub async fn remove_data_set(&self, name: DirName) -> Result<DataSet, Failure> {
+        self.executor.data_sets.remove(name).await
     }
 
     /// Returns the most that a model can ever get here.

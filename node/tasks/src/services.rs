@@ -1,6 +1,7 @@
 //! The parts of the node that both sides of a task use.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_arrival::ArrivalHandle;
 use mesh30k_blobs::Blobs;
@@ -18,11 +19,11 @@ use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AccountId, NetworkKind, NodeId, TimeMs, Uftns};
 use mesh30k_membership::mesh::MeshHandle;
 use mesh30k_membership::tunnel::Tunnels;
-use mesh30k_native::{Environments, Runner};
+use mesh30k_native::{Caches, Environments, Runner};
 use mesh30k_p2p::Control;
 use mesh30k_resources::Monitor;
-use mesh30k_runtime::clock;
 use mesh30k_runtime::telemetry::Metrics;
+use mesh30k_runtime::{clock, shared_tick};
 use mesh30k_sandbox::Sandbox;
 use mesh30k_store::Store;
 use mesh30k_tasks_core::order::reference_rate;
@@ -36,6 +37,7 @@ use crate::running::RunningParts;
 
 /// A spending token is charged this much in advance for transaction fees.
 const FEE_RESERVE: Uftns = Uftns(10_000);
+const TRIM_CACHES_EVERY: Duration = Duration::from_secs(30);
 
 /// The dependencies of the task service.
 pub struct Services {
@@ -54,6 +56,8 @@ pub struct Services {
     pub native: Runner,
     /// Builds and caches the environments of native jobs.
     pub environments: Environments,
+    /// The writable caches of native jobs.
+    pub caches: Caches,
     /// Whose native jobs the owner allows, and what they may do.
     pub native_settings: NativeSettings,
     /// Decides how much of this machine other nodes' jobs may use.
@@ -103,6 +107,14 @@ impl Services {
     /// Returns what a spending token is charged in advance for a task that may cost `max_cost`.
     pub(crate) fn token_charge(&self, max_cost: Uftns) -> Uftns {
         if self.kind().is_work_paid() { Uftns(max_cost.0.saturating_add(FEE_RESERVE.0)) } else { max_cost }
+    }
+
+    /// Keeps the jobs' caches within their quota and the disk, until the node stops.
+    pub(crate) async fn trim_caches(&self) {
+        while self.shutdown.run_until_cancelled(shared_tick::sleep(TRIM_CACHES_EVERY)).await.is_some() {
+            let caches = self.caches.clone();
+            blocking(move || caches.trim()).await;
+        }
     }
 
     /// Looks up a node in the roster.

@@ -20,6 +20,7 @@ use mesh30k_tasks_core::run::{Applied, Changes, Commands, StartTimes, Superseded
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::DirName;
 use mesh30k_types::job::Job;
 use mesh30k_types::native::Requirements;
 use mesh30k_types::output::LogStream;
@@ -101,6 +102,8 @@ requests! {
     ContextTicket(ContextTicketRequest) -> Option<Ticket>;
     /// Asks for the context of each agent that the caller may use.
     ContextList(ContextListRequest) -> Vec<(AgentId, AgentName, Option<Hash>)>;
+    /// Asks for a host's data sets, and for each path whether its jobs find it.
+    Data(DataRequest) -> (Vec<DirName>, Vec<bool>);
 }
 
 /// The program and the shared mounts of the parts that an offer is for.
@@ -145,6 +148,12 @@ pub struct UnreserveRequest(pub ReservationId);
 /// See [`TaskCall::Holdings`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct HoldingsRequest;
+
+/// See [`TaskCall::Data`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct DataRequest {
+    pub paths: Vec<String>,
+}
 
 /// See [`TaskCall::Usage`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::{BlobRef, check_path};
+use crate::host_dir::HostDirError;
 use crate::native::ENVIRONMENT_BYTES_MAX;
 
 /// Version of the sandbox's behaviour. Increase it with any change that can alter a job's output or fuel, such as a new
@@ -93,6 +94,8 @@ pub enum JobError {
     ZeroResource(&'static str),
     #[error("--gpu-memory reserves a part of one GPU, but --gpus is {0}; remove --gpu-memory to get whole GPUs")]
     SharedGpus(u32),
+    #[error(transparent)]
+    HostDir(#[from] HostDirError),
     #[error("the environment's lock file has {0} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages")]
     LockTooLarge(u64),
     #[error("the name of the environment's platform is too long; use a name such as linux-64")]

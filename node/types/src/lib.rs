@@ -9,6 +9,7 @@
 //! - [`agent_name`]: how an attached agent is addressed.
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
 //! - [`native`]: a run of an ordinary program, with its resources and its environment.
+//! - [`host_dir`]: the data sets and caches that such a run finds on its host.
 //!
 //! A type belongs here only if two of those crates need it and neither owns it.
 #![cfg_attr(
@@ -27,6 +28,7 @@ pub mod agent_name;
 pub mod blob;
 pub mod command;
 pub mod failure;
+pub mod host_dir;
 pub mod job;
 pub mod native;
 pub mod output;

@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::BlobRef;
+use crate::host_dir::HostDir;
 use crate::job::{JobError, Mount, check_invocation};
 
 /// Maximum size of an environment file, and of the lock file that it resolves to, in bytes.
@@ -30,6 +31,10 @@ pub struct NativeJob {
     pub stdin: BlobRef,
     /// The input files. The path `/` is the working directory, so the program finds the mount `/data` at `data`.
     pub mounts: Vec<Mount>,
+    /// The host's data sets that the program may read.
+    pub data: Vec<HostDir>,
+    /// The person's caches on the host that the program may change.
+    pub caches: Vec<HostDir>,
     pub outputs: Outputs,
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
@@ -113,6 +118,7 @@ pub enum EnvironmentKind {
 pub struct Requirements {
     /// The first word of the command line.
     pub command: String,
+    pub data: Vec<HostDir>,
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     pub needs_network: bool,
@@ -128,6 +134,8 @@ impl fmt::Debug for NativeJob {
             .field("stdin", &self.stdin)
             .field("mounts", &self.mounts)
             .field("outputs", &self.outputs)
+            .field("data", &self.data)
+            .field("caches", &self.caches)
             .field("environment", &self.environment)
             .field("resources", &self.resources)
             .field("needs_network", &self.needs_network)
@@ -154,6 +162,7 @@ impl NativeJob {
     pub fn requirements(&self) -> Requirements {
         Requirements {
             command: self.args.first().cloned().unwrap_or_default(),
+            data: self.data.clone(),
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
@@ -166,6 +175,7 @@ impl NativeJob {
     /// Returns the first [`JobError`] found.
     pub fn check(&self) -> Result<(), JobError> {
         self.requirements().check()?;
+        HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
         check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
     }
 }
@@ -179,6 +189,7 @@ impl Requirements {
         if self.command.is_empty() {
             return Err(JobError::NoCommand);
         }
+        HostDir::check_all(&Vec::from_iter(&self.data))?;
         let amounts = [
             ("cpus", Some(u64::from(self.resources.cpus))),
             ("memory", self.resources.memory_bytes),

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
+use mesh30k_types::host_dir::{CACHE_HOME, HostDir};
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{Outputs, ResourceRequest};
 
@@ -29,6 +30,16 @@ pub(super) struct JobArgs {
     /// below the current directory stays the same, and any other path keeps its last name.
     #[arg(long, value_name = "PATH[:DEST]", help_heading = "Input")]
     pub(super) mount: Vec<MountArg>,
+    /// Run only on hosts that offer this data set, and link it read-only at DEST, by default NAME; can be repeated.
+    ///
+    /// `mesh30k node data list` shows the data sets. DEST is relative to the working directory, or starts with ~/.
+    #[arg(long, value_name = "NAME[:DEST]", help_heading = "Input")]
+    #[arg(value_parser = |text: &str| HostDir::parse(text, None))]
+    data: Vec<HostDir>,
+    /// Keep the directory DEST, by default ~/.cache, on each host for your later jobs; can be repeated.
+    #[arg(long, value_name = "NAME[:DEST]", help_heading = "Environment")]
+    #[arg(value_parser = |text: &str| HostDir::parse(text, Some(CACHE_HOME)))]
+    cache: Vec<HostDir>,
     /// Set an environment variable, or pass on its value from this shell as a secret; can be repeated.
     ///
     /// A secret is never shown or logged, and the node deletes it when the task ends. The task's hosts can read it.
@@ -57,7 +68,7 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 13] {
+    pub(super) fn restrictions(&self) -> [Restriction; 15] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
@@ -66,6 +77,8 @@ impl JobArgs {
             ("--max-output", self.limits.max_output.is_some(), Kind::JOBS),
             ("--fuel", self.fuel.is_some(), &[Kind::Wasm]),
             ("--environment", self.environment.is_some(), &[Kind::Native]),
+            ("--data", !self.data.is_empty(), &[Kind::Native]),
+            ("--cache", !self.cache.is_empty(), &[Kind::Native]),
             ("--allow-network", self.allow_network, &[Kind::Native]),
             ("--cpus", self.limits.cpus.is_some(), &[Kind::Native]),
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
@@ -98,6 +111,8 @@ impl JobArgs {
                 program.env = env;
                 program.resources = self.resources()?;
                 program.outputs = if self.project { Outputs::Project } else { Outputs::Changes };
+                program.data.clone_from(&self.data);
+                program.caches.clone_from(&self.cache);
                 program.needs_network = self.allow_network;
                 program.is_idempotent = self.idempotent;
                 program.mounts = mounts.store(client, Kind::Native)?;

@@ -171,6 +171,8 @@ fn native_task(command: &str) -> TaskSpec {
         env: BTreeMap::new(),
         mounts: Vec::new(),
         outputs: Outputs::OutDir,
+        data: Vec::new(),
+        caches: Vec::new(),
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,

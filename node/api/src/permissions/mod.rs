@@ -20,7 +20,7 @@ const ALL_SEGMENTS: &str = "/all";
 /// Returns whether `/v1/via/{member}` carries requests for `path` to another member. There, they have [`Scope::Jobs`].
 #[must_use]
 pub fn is_carried_via(path: &str) -> bool {
-    ["/v1/tasks", "/v1/blob", "/v1/environments"].iter().any(|prefix| path.starts_with(prefix))
+    ["/v1/tasks", "/v1/blob", "/v1/environments", "/v1/data-sets/search"].iter().any(|prefix| path.starts_with(prefix))
 }
 
 /// The kind of a token, which decides its permissions.

@@ -229,6 +229,7 @@ pub(crate) const KEYS: &[Key] = &[
         "Disk space for the working directory of one part; 0 for what the disk allows.",
     ),
     key("native.environments_mib", Kind::Integer(1, 1 << 30), "20480", "MiB", "Disk space for cached environments."),
+    key("native.caches_mib", Kind::Integer(1, 1 << 30), "102400", "MiB", "Disk space for the caches of all jobs."),
     key("native.paths", Kind::Paths, "[]", "", "Directories that jobs may read besides the system's."),
     key(
         "blobs.quota_mib",

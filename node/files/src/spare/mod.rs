@@ -38,7 +38,7 @@ enum Kind {
 }
 
 /// The protected files. `*` matches any part of a file name.
-const PROTECTED: [(&str, Kind); 20] = [
+const PROTECTED: [(&str, Kind); 21] = [
     ("store_id", Kind::Key),
     ("keys/*.key", Kind::Key),
     ("checkpoints/own/*", Kind::Exact),
@@ -54,6 +54,7 @@ const PROTECTED: [(&str, Kind); 20] = [
     ("blobs/replicas.json", Kind::Json),
     ("plans/stored/*.plan", Kind::Json),
     ("plans/stored/*.simulation", Kind::Json),
+    ("tasks/data_sets.json", Kind::Json),
     ("tasks/draining.json", Kind::Json),
     ("tasks/trust.json", Kind::Json),
     ("node.toml", Kind::Edited { may_be_deleted: false }),

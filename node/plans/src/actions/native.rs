@@ -26,6 +26,8 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         env,
         mounts: Vec::new(),
         outputs: Outputs::OutDir,
+        data: Vec::new(),
+        caches: Vec::new(),
         environment: None,
         resources,
         // A run repeats an interrupted call without asking, which is safe only without the network.

@@ -180,6 +180,7 @@ fn login_and_relay_cannot_reach_files_or_change_the_node() {
         "POST /v1/agents/{name}/trial",
         "POST /v1/agents/{name}/forget",
         "POST /v1/environments",
+        "POST /v1/data-sets",
         "POST /v1/jobs/drain",
         "POST /mcp",
     ];

@@ -11,6 +11,7 @@ use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, SpanMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
 use mesh30k_types::native::{Environment, NativeJob, Outputs, Requirements, ResourceRequest};
 use schemars::JsonSchema;
@@ -87,6 +88,12 @@ pub struct NativeProgram {
     pub mounts: Vec<Mount>,
     #[serde(default)]
     pub outputs: Outputs,
+    /// Read-only data sets. Parts go only to hosts that offer all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data: Vec<HostDir>,
+    /// Writable directories that each host keeps for the person's later tasks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub caches: Vec<HostDir>,
     /// The packages that the command needs. Without it, the command is one of the host's programs.
     #[serde(default)]
     pub environment: Option<Environment>,
@@ -457,6 +464,8 @@ impl NativeProgram {
             stdin: part.stdin,
             mounts: [self.mounts.as_slice(), &part.mounts].concat(),
             outputs: self.outputs,
+            data: self.data.clone(),
+            caches: self.caches.clone(),
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,

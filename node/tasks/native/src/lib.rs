@@ -20,10 +20,12 @@
 //!   [`Failure`](mesh30k_types::failure::Failure), and the part can run elsewhere.
 //!
 //! [`Environments`] builds conda and Python environments, with package managers that run in the same confinement.
+//! [`Caches`] keeps writable directories between tasks. A job reaches those, and data sets, through a [`HostLink`].
 //! [`confine_server`] applies Landlock and seccomp to a program that the caller starts and supervises itself.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has a helper"))]
 
+mod data_set;
 mod enforcement;
 pub mod environment;
 mod gpu;
@@ -39,13 +41,16 @@ mod protocol;
 mod runner;
 mod view;
 
+pub use data_set::{DataDirError, JobView};
 pub use enforcement::{Confinement, Enforcement};
-pub use environment::{Environments, Prefix, Resolved};
+pub use environment::{CacheLease, Caches, Environments, Prefix, Resolved};
 pub use gpu::{Gpu, GpuSet, GpuVendor};
 pub use grants::{Grants, SocketCall, SocketSource};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
-pub use protocol::{ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, InputTree, NativeExecution, STOP_GRACE, TreeSource};
+pub use protocol::{
+    ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, STOP_GRACE, TreeSource,
+};
 pub use runner::{NativeRun, Runner, RunnerSettings};
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].

@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::ops::Deref;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +14,7 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::Outputs;
 use mesh30k_types::output::Exit;
@@ -30,6 +32,34 @@ pub struct InputTree {
     pub listing: Tree,
     /// Where the content of each file is stored. These files must exist until the run ends.
     pub files: BTreeMap<Hash, PathBuf>,
+}
+
+/// A data set or a cache: a directory of the host, and the place of the job's symbolic link to it.
+#[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct HostLink {
+    pub(crate) wanted: HostDir,
+    pub(crate) target: HostPath,
+    /// Tells the directory from one that has replaced it.
+    pub(crate) inode: u64,
+    /// Set if the directory is a cache, and therefore writable.
+    pub(crate) quota: Option<CacheQuota>,
+}
+
+#[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(crate) struct CacheQuota {
+    pub(crate) bytes: u64,
+    /// The file in which helpers record the cache's size, as 8 little-endian bytes.
+    pub(crate) marker: HostPath,
+}
+
+impl HostLink {
+    /// Returns a link to a data set. Blocks.
+    ///
+    /// # Errors
+    /// Fails if `target` does not exist.
+    pub fn read_only(wanted: HostDir, target: &Path) -> io::Result<Self> {
+        Ok(Self { wanted, inode: target.metadata()?.ino(), target: HostPath(target.to_owned()), quota: None })
+    }
 }
 
 /// Returns the directory whose listing has the given hash. It may block.
@@ -125,6 +155,8 @@ pub(crate) struct Launch {
     pub(crate) logs: HostPath,
     /// Tells an environment from one that was deleted and built again at the same path.
     pub(crate) environment_inode: Option<u64>,
+    /// Their targets are also in `access`.
+    pub(crate) links: Vec<HostLink>,
     /// The working directory, if it is not the one in `dir`.
     pub(crate) work_dir: Option<HostPath>,
     pub(crate) args: Vec<String>,
@@ -142,6 +174,11 @@ pub(crate) struct Launch {
 }
 
 impl Launch {
+    /// Returns whether `dir` is a data set or a cache, which other running jobs may use too.
+    pub(crate) fn is_linked(&self, dir: &Path) -> bool {
+        self.links.iter().any(|link| *link.target == *dir)
+    }
+
     /// Returns whether this program may run in the sandbox that was built for `first`.
     pub(crate) fn can_follow(&self, first: &Self) -> bool {
         self.task.is_some()
@@ -149,6 +186,7 @@ impl Launch {
             && self.confinement == first.confinement
             && self.outputs == first.outputs
             && self.access == first.access
+            && self.links == first.links
             && self.environment_inode == first.environment_inode
             && self.limits.cpus == first.limits.cpus
             && self.limits.memory_bytes == first.limits.memory_bytes

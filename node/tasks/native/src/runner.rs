@@ -15,6 +15,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
 use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::host_dir::CACHE_HOME;
 use mesh30k_types::native::{Capacity, NativeJob, Outputs};
 use mesh30k_types::output::{Exit, OutputIndex};
 use parking_lot::Mutex;
@@ -22,12 +23,15 @@ use tokio::net::TcpSocket;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::Instant;
 
+use crate::data_set::JobView;
 use crate::enforcement::{Confinement, Enforcement};
 use crate::gpu::GpuSet;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
 use crate::pool::{Controls, HelperPool};
-use crate::protocol::{self, Access, Archive, Features, HostPath, Launch, Limits, NativeExecution, Server, TreeSource};
+use crate::protocol::{
+    self, Access, Archive, Features, HostLink, HostPath, Launch, Limits, NativeExecution, Server, TreeSource,
+};
 use crate::view;
 
 /// The variables from which numerical libraries take their number of threads.
@@ -82,6 +86,8 @@ pub struct NativeRun {
     pub trees: TreeSource,
     /// The prefix of the job's environment.
     pub environment: Option<PathBuf>,
+    /// The job's data sets and caches.
+    pub links: Vec<HostLink>,
     pub grant: Capacity,
     /// The indices of its cards among [`Runner::gpus`].
     pub gpus: Vec<usize>,
@@ -273,6 +279,30 @@ impl Runner {
         Ok(Some(fingerprint))
     }
 
+    /// Returns what every job sees of this machine's files.
+    ///
+    /// # Errors
+    /// Fails if the machine cannot run native jobs.
+    pub async fn view(&self) -> Result<JobView, Failure> {
+        let confinement = self.machine().await?.confinement;
+        Ok(JobView { confinement, access: self.0.access.borrow().clone() })
+    }
+
+    /// Checks with a trial job that a sandbox can expose `dir`.
+    ///
+    /// # Errors
+    /// Fails if the sandbox cannot be built, or the job cannot enter the directory.
+    pub async fn try_directory(&self, dir: &Path) -> Result<(), Failure> {
+        let mut trial = self.launch(self.machine().await?, false)?;
+        trial.args = ["sh", "-c", r#"cd "$0""#, &*dir.to_string_lossy()].map(str::to_owned).into();
+        trial.access.readable.push(HostPath(dir.to_owned()));
+        trial.limits.time_ms = Some(TRIAL_TIMEOUT_MS);
+        match Box::pin(self.capture(trial)).await?.exit {
+            Exit::Code(0) => Ok(()),
+            _ => Err(Failure::declined("a trial job cannot enter it; check the permissions of its parents")),
+        }
+    }
+
     /// Runs one part and returns its output archive. Dropping the future kills all of the part's processes.
     ///
     /// # Errors
@@ -297,6 +327,7 @@ impl Runner {
         launch.env.extend(THREAD_VARIABLES.map(|name| (name.to_owned(), run.grant.cpus.to_string())));
         // Python buffers a pipe, which would delay live logs and lose them at a limit.
         launch.env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
+        add_links(run.links, &mut launch);
         launch.env.extend(run.job.env);
         launch.env.extend(gpus.variables());
         if let Some(prefix) = run.environment {
@@ -355,6 +386,7 @@ impl Runner {
             task: None,
             has_broker: machine.features.can_broker_connections,
             environment_inode: None,
+            links: Vec::new(),
             logs: HostPath(dir.clone()),
             confinement: machine.confinement,
             cgroup: machine.features.cgroup.clone(),
@@ -491,6 +523,18 @@ fn remove_stale_parts(dir: &Path) -> io::Result<u64> {
 
 fn host_paths(paths: impl IntoIterator<Item = PathBuf>) -> io::Result<Vec<HostPath>> {
     paths.into_iter().map(|path| path::absolute(path).map(HostPath)).collect()
+}
+
+fn add_links(links: Vec<HostLink>, launch: &mut Launch) {
+    for link in &links {
+        let granted = if link.quota.is_some() { &mut launch.access.writable } else { &mut launch.access.readable };
+        granted.push(link.target.clone());
+        // Unlike the job's home, this path is the same for every part, so programs may store it in the cache.
+        if link.wanted.destination == CACHE_HOME {
+            launch.env.insert("XDG_CACHE_HOME".to_owned(), link.target.display().to_string());
+        }
+    }
+    launch.links = links;
 }
 
 /// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the confined job.

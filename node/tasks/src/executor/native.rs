@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
-use mesh30k_native::{Logs, NativeRun};
+use mesh30k_native::{CacheLease, Logs, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::consent;
 use mesh30k_tasks_core::order::native_module;
@@ -13,6 +13,7 @@ use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::{Claim, GpuState};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
 use tokio::sync::watch;
 
@@ -54,6 +55,7 @@ impl Executor {
             self.check_token_job(wanted.needs_network).await?;
         }
         self.kill_switch.check_module(native_module())?;
+        self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = services.native.check(&wanted.command, wanted.environment.is_some()).await?;
         if let Some(environment) = &wanted.environment {
@@ -130,6 +132,10 @@ impl Executor {
         let reserved = self.reserved_ticket(inputs.requester, options.origin.reservation);
         let claim = Claim { person, priority, needs, gpu_share_bytes: job.resources.gpu_memory_bytes, is_foreign };
         let grant = services.sandbox.pool().acquire(claim, reserved).await?;
+        let mut links = self.data_sets.links(&job.data).await?;
+        let caches =
+            self.lease_caches(Person { node: inputs.requester, token: options.origin.token }, &job.caches).await?;
+        links.extend(caches.iter().map(|cache| cache.link.clone()));
         options.gate.thawed().await;
         options.gate.start()?;
         // The part may need less. If not, its helper reports the full disk.
@@ -144,6 +150,7 @@ impl Executor {
             stdin: inputs.path(&job.stdin.hash)?,
             trees: self.tree_source(inputs),
             environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
+            links,
             grant: needs,
             gpus: grant.gpus(),
             scratch_bytes: self.scratch_bytes(),
@@ -182,6 +189,18 @@ impl Executor {
             peak_memory_bytes: execution.peak_memory_bytes,
             energy,
         })
+    }
+
+    async fn lease_caches(&self, person: Person, wanted: &[HostDir]) -> Result<Vec<CacheLease>, Failure> {
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        // Root's jobs have another user in each confinement, and could not change each other's files.
+        let confinement = Box::pin(self.services.native.enforcement()).await.confinement;
+        let owner = Hash::derive("mesh30k cache owner v1", &[&encode(&(person, confinement))]);
+        let caches = self.services.caches.clone();
+        let wanted = wanted.to_vec();
+        blocking(move || wanted.into_iter().map(|dir| caches.lease(owner, dir)).collect()).await
     }
 
     /// Returns what one part holds on this host. Fails if the idle host would have no room for it.

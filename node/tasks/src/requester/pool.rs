@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mesh30k_api::data_sets::{DATA_SETS_MAX, MemberData, check_search};
 use mesh30k_api::jobs::{JobRow, JobState};
 use mesh30k_api::pool::{MachineRow, PersonRow, PoolUsage};
 use mesh30k_api::resources::OfferState;
@@ -15,15 +16,17 @@ use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::pool::{HostCondition, JobLoad, MachineUsage, UsageReport, by_person};
 use mesh30k_tasks_core::queue::GpuState;
 use mesh30k_tasks_core::run::CallError;
-use mesh30k_types::failure::Failure;
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::host_dir::DirName;
 use mesh30k_types::native::Capacity;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::hosts::OFFER_TIMEOUT;
 use super::tasks::Tasks;
 use crate::gate;
 use crate::services::blocking;
-use crate::wire::UsageRequest;
+use crate::wire::{DataRequest, UsageRequest};
 
 /// How long a member has to answer. All members are asked at once.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -81,13 +84,59 @@ impl PoolView {
 
     /// Returns the usage of all members, or only of this node on a public network.
     pub(crate) async fn usage(&self) -> Result<PoolUsage, StateError> {
+        let names = self.names()?;
+        Ok(self.pool.get(self.collect(names)).await)
+    }
+
+    /// Asks the same nodes for their data. Leaves out those that never run this node's native jobs.
+    pub(crate) async fn search_data(&self, paths: &[String]) -> Result<Vec<MemberData>, StateError> {
+        let context = self.tasks.context();
+        let ask = |(node, name): (NodeId, String)| async move {
+            let answer = if node == context.services.me() {
+                self.own_data(paths.to_vec()).await.map_err(CallError::Refused)
+            } else if self.is_connected(node) {
+                context.call(node, DataRequest { paths: paths.to_vec() }, OFFER_TIMEOUT).await
+            } else {
+                Err(CallError::Unreachable(NoUsage::Offline.to_string()))
+            };
+            let has_answered = answer.is_ok();
+            let (mut data_sets, found) = match answer {
+                Ok(answer) => answer,
+                Err(CallError::Refused(Failure { code: FailureCode::Declined, .. })) => return None,
+                Err(_) => (Vec::new(), Vec::new()),
+            };
+            data_sets.truncate(DATA_SETS_MAX);
+            let paths = paths.iter().zip(found).filter(|(_, is_found)| *is_found).map(|(path, _)| path.clone());
+            Some(MemberData { node, name, has_answered, data_sets, paths: paths.collect() })
+        };
+        let names = self.names()?;
+        Ok(join_all(names.into_iter().map(ask)).await.into_iter().flatten().collect())
+    }
+
+    /// Answers a [`DataRequest`].
+    pub(crate) async fn own_data(&self, paths: Vec<String>) -> Result<(Vec<DirName>, Vec<bool>), Failure> {
+        check_search(&paths)?;
+        let context = self.tasks.context();
+        let view = context.services.native.view().await?;
+        let data_sets = &context.executor.data_sets;
+        let found = data_sets.find(view, paths).await?;
+        Ok((data_sets.present().await, found))
+    }
+
+    /// Members stay connected to each other, so dialling one that sleeps would only delay the answer.
+    fn is_connected(&self, node: NodeId) -> bool {
+        let services = &self.tasks.context().services;
+        services.ledger.reader().roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer))
+    }
+
+    fn names(&self) -> Result<BTreeMap<NodeId, String>, StateError> {
         let services = &self.tasks.context().services;
         let mut names = BTreeMap::from([(services.me(), format!("node {}", services.me()))]);
         if services.kind().is_membership_closed() {
             let members = services.ledger.reader().read(query::members)?;
             names.extend(members.iter().map(|member| (member.node, member.name.to_string())));
         }
-        Ok(self.pool.get(self.collect(names)).await)
+        Ok(names)
     }
 
     /// Answers another node's request.
@@ -149,8 +198,7 @@ impl PoolView {
         if node == services.me() {
             return Ok(self.report(node).await);
         }
-        // Members stay connected to each other, so dialling one that sleeps would only delay the answer.
-        if !services.ledger.reader().roster().peer_of(node).is_some_and(|peer| services.control.is_connected(&peer)) {
+        if !self.is_connected(node) {
             return Err(NoUsage::Offline);
         }
         match context.call(node, UsageRequest, USAGE_TIMEOUT).await {

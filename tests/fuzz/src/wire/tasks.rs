@@ -14,12 +14,13 @@ use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
 use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{
-    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, HoldingsRequest, LogRequest,
+    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest, HoldingsRequest, LogRequest,
     LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, OrderPayment, Request, Reservation, ReservationId,
     RunOrder, TaskCall, UsageRequest,
 };
@@ -88,6 +89,8 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         stdin: blob,
         mounts: job.mounts.clone(),
         outputs: Outputs::OutDir,
+        data: HostDir::parse("images", None).into_iter().collect(),
+        caches: HostDir::parse("hf:~/.cache", None).into_iter().collect(),
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,
@@ -128,6 +131,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
     vec![
         ("native", command(Command::Order(native_request))),
         ("reserve", call(reservation.into())),
+        ("data", call(DataRequest { paths: vec!["/data".to_owned()] }.into())),
         ("withdraw", command(Command::Withdraw)),
         ("log", call(LogRequest { run, stream: LogStream::Stderr, offset: 1 }.into())),
         ("offer", call(OfferRequest { program: OfferFor::Wasm(blob), mounts: vec![blob], token: None }.into())),
@@ -147,6 +151,7 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::borsh::<Answer<Reservation>>("task-reservation"),
         Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),
         Message::borsh::<Answer<UsageRequest>>("task-usage"),
+        Message::borsh::<Answer<DataRequest>>("task-data"),
         Message::borsh::<Answer<ContextsRequest>>("task-contexts"),
         Message::borsh::<Answer<ContextTicketRequest>>("task-context-ticket"),
         Message::borsh::<Answer<ContextListRequest>>("task-context-list"),

@@ -35,6 +35,7 @@ const LEFT_OUT: &[&str] = &[
     mesh30k_models::calls::tunnel::SOCKETS_DIR,
     // Caches, and the data of other nodes.
     "blobs/replicas.json",
+    "caches",
     "compiled",
     "environments",
     "jobs",

@@ -2,7 +2,9 @@
 //!
 //! An environment contains its own absolute path, so it cannot be built elsewhere and renamed. It is built in
 //! `HASH/prefix`, and counts only once the marker `HASH.ready` exists. The marker holds the size in bytes, and its
-//! modification time is that of the last use.
+//! modification time is that of the last use. [`Caches`] keeps the writable caches of jobs in the same way.
+
+mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -20,6 +22,7 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_NOW, utimensat};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::spawn_blocking;
 
+pub use self::writable::{CacheLease, Caches};
 use crate::part_dir::remove_tree;
 
 /// The subdirectory of a build that is kept.
@@ -217,12 +220,7 @@ impl Cache {
         let victims = victims.ok_or_else(|| Failure::busy(format!("{sizes}, but other environments are in use")))?;
         let mut evicted = Vec::new();
         for victim in victims {
-            fs::remove_file(marker_path(&self.dir, victim))?;
-            state.ready.retain(|entry| entry.key != victim);
-            // The rename frees the path for a new build, so the slow deletion needs no lock.
-            let path = self.temporary_path();
-            fs::rename(self.entry_dir(victim), &path)?;
-            evicted.push(path);
+            evicted.push(self.evict(&mut state, victim)?);
         }
         fs::write(marker_path(&self.dir, key), bytes.to_le_bytes())?;
         let prefix = Prefix(Arc::new(self.entry_dir(key).join(PREFIX)));
@@ -232,6 +230,15 @@ impl Cache {
             discard(path);
         }
         Ok(prefix)
+    }
+
+    /// Removes an entry, and returns the directory to discard. The slow deletion then needs no lock.
+    fn evict(&self, state: &mut State, key: Hash) -> io::Result<PathBuf> {
+        state.ready.retain(|entry| entry.key != key);
+        fs::remove_file(marker_path(&self.dir, key))?;
+        let path = self.temporary_path();
+        fs::rename(self.entry_dir(key), &path)?;
+        Ok(path)
     }
 
     fn entry_dir(&self, key: Hash) -> PathBuf {
@@ -283,6 +290,6 @@ pub(super) async fn remove(path: PathBuf) -> io::Result<()> {
 /// Deletes what nothing depends on. After an error, the next start tries again.
 fn discard(path: &Path) {
     if let Err(error) = remove_tree(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot delete an unused environment");
+        tracing::warn!(path = %path.display(), %error, "cannot delete an unused environment or cache");
     }
 }

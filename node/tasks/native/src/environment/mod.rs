@@ -34,7 +34,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::Semaphore;
 
 use self::cache::Cache;
-pub use self::cache::Prefix;
+pub use self::cache::{CacheLease, Caches, Prefix};
 use self::lock::Lock;
 use self::manifest::Manifest;
 use self::owner::{Manager, Owner};

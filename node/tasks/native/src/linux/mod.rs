@@ -8,6 +8,7 @@
 mod archive;
 mod broker;
 mod bubblewrap;
+mod caches;
 mod caller;
 mod cgroup;
 mod changes;

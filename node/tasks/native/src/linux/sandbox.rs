@@ -11,6 +11,7 @@
 //! | System V IPC, message queues, keys and file flags | The seccomp filter does not let a job create them. |
 
 use std::io;
+use std::os::unix::fs::lchown;
 
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::{Exit, LogStream};
@@ -24,7 +25,7 @@ use super::log::Log;
 use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending};
 use super::workspace::Workspace;
-use super::{archive, cpu, hold, processes, user};
+use super::{archive, caches, cpu, hold, processes, user};
 use crate::protocol::{self, Launch, NativeExecution};
 
 /// A shell exits with this code if it cannot find a command.
@@ -93,6 +94,8 @@ impl Sandbox {
                 let program = init.spawn(launch, &workspace.dir, &path, &logs)?;
                 let ending = supervisor::supervise(launch, channel, init, program, &mut logs, &meter, &self.ranking);
                 init.free_memfds();
+                let [_, stderr] = &mut logs;
+                caches::settle(launch, stderr)?;
                 check_disk(launch, ending.as_ref().is_ok_and(|ending| ending.exit == Exit::Code(0)))?;
                 ending?
             }
@@ -138,7 +141,10 @@ fn start_init(launch: &Launch, workspace: &mut Workspace, host: &mut Host) -> Re
     }
     let exposure = Exposure::of(&launch.access, launch.confinement, workspace.owner, &mut host.secrets)?;
     if let Some(id) = workspace.owner {
-        exposure.paths(Rule::Write).try_for_each(|path| user::hand_over(path, id))?;
+        for path in exposure.paths(Rule::Write) {
+            // Another job may be running in a cache, so root must not walk it. Only jobs have written there.
+            if launch.is_linked(path) { lchown(path, Some(id), Some(id)) } else { user::hand_over(path, id) }?;
+        }
     }
     workspace.remove_mount_points()?;
     let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors)?;

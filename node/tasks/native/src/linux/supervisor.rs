@@ -12,6 +12,7 @@ use rustix::io::retry_on_intr;
 use rustix::process::{Pid, Signal, getpid};
 use rustix::time::ClockId;
 
+use super::caches::CacheUsage;
 use super::channel::Channel;
 use super::disk::{self, Level, Ranking, Usage, Walk};
 use super::hold::{self, Hold, Step};
@@ -422,8 +423,11 @@ impl Supervisor<'_> {
             let shared = Walk::of(std::slice::from_ref(&self.disk.shared_memory));
             let elsewhere = Usage { bytes: unnamed.disk_bytes, entries: unnamed.disk_files + shared.usage.entries };
             let growth = disk.usage.plus(elsewhere).minus(self.disk.initial);
-            state.files = growth;
-            state.incomplete_walks = if disk.has_gaps || shared.has_gaps { state.incomplete_walks + 1 } else { 0 };
+            let caches = CacheUsage::measure(self.launch);
+            state.files = growth.plus(caches.excess);
+            let growth = growth.plus(caches.total.minus(self.disk.initial_caches));
+            state.incomplete_walks =
+                if disk.has_gaps || shared.has_gaps || caches.has_gaps { state.incomplete_walks + 1 } else { 0 };
             state.memory_file_bytes = shared.usage.bytes + unnamed.memory_bytes;
             if self.disk.is_in_memory {
                 state.memory_file_bytes += state.files.bytes + state.log_bytes;

@@ -25,6 +25,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::Outputs;
 use rustix::fs::{AtFlags, FileType, Stat, Timespec, Timestamps, UTIME_NOW};
@@ -34,9 +35,9 @@ use rustix::time::ClockId;
 use super::channel::Channel;
 use super::disk::{self, Usage, Walk};
 use super::inputs::{self, Claim, STEP_BYTES, Sources};
-use super::{sys, user};
+use super::{caches, sys, user};
 use crate::part_dir::{OUT, PartDir, SHARED_MEMORY, STDIN, TEMP, WORK, remove_tree};
-use crate::protocol::Launch;
+use crate::protocol::{HostLink, Launch};
 
 /// The magic numbers of ext4, XFS, Btrfs and F2FS.
 const RELIABLE_TYPES: [u32; 4] = [0xef53, 0x5846_5342, 0x9123_683e, 0xf2f5_2010];
@@ -60,6 +61,7 @@ pub(super) struct Workspace {
     listings: BTreeMap<Hash, Tree>,
     /// `None` while the inputs are small.
     claim: Option<Claim>,
+    links: Vec<HostLink>,
     /// The modification times of the entries that the last reset has removed.
     original_times: BTreeMap<OsString, Timespec>,
     /// The latest change time in `entries`.
@@ -117,6 +119,7 @@ pub(super) struct DiskMeter {
     pub(super) dirs: Vec<PathBuf>,
     pub(super) shared_memory: PathBuf,
     pub(super) initial: Usage,
+    pub(super) initial_caches: Usage,
     /// Whether the directories are on a tmpfs, so that their files use memory.
     pub(super) is_in_memory: bool,
 }
@@ -141,6 +144,7 @@ impl Workspace {
             mounts: Vec::new(),
             listings: BTreeMap::new(),
             claim: None,
+            links: Vec::new(),
             original_times: BTreeMap::new(),
             newest_ns: i128::MIN,
             sealed_ns: i128::MIN,
@@ -167,6 +171,9 @@ impl Workspace {
             for child in fs::read_dir(self.dir.0.join(&parent))? {
                 let child = child?;
                 let path = parent.join(child.file_name());
+                if self.entries.contains_key(path.as_os_str()) {
+                    continue;
+                }
                 self.add_fixed(path.clone().into())?;
                 pending.extend(child.file_type()?.is_dir().then_some(path));
             }
@@ -187,7 +194,8 @@ impl Workspace {
     pub(super) fn fill(&mut self, launch: &Launch, channel: &mut Channel) -> Result<(), Failure> {
         let started = sys::time(ClockId::Monotonic);
         let mut sources = Sources::new(channel);
-        if launch.mounts != self.mounts {
+        if launch.mounts != self.mounts || launch.links != self.links {
+            self.links.clone_from(&launch.links);
             self.plan(&launch.mounts, &mut sources)?;
         }
         self.create_missing(launch, &mut sources).map_err(|failure| {
@@ -228,6 +236,9 @@ impl Workspace {
             };
             add(path, Entry { kind, tree: Some(*tree), modified: modified_ns.map(timespec), state: None });
         }
+        for link in &self.links {
+            self.plan_link(link, &mut planned)?;
+        }
 
         for (path, old) in std::mem::take(&mut self.entries) {
             match planned.get_mut(&path) {
@@ -241,6 +252,28 @@ impl Workspace {
         self.entries = planned;
         self.mounts = mounts.to_vec();
         self.listings = listings;
+        Ok(())
+    }
+
+    /// Adds the link to a data set or a cache. Like a mount, it hides the inputs at its place.
+    fn plan_link(&self, link: &HostLink, planned: &mut BTreeMap<OsString, Entry>) -> Result<(), Failure> {
+        let HostDir { name, destination } = &link.wanted;
+        let path = match destination.strip_prefix("~/") {
+            Some(in_home) => format!("{TEMP}/{in_home}"),
+            None => format!("{WORK}/{destination}"),
+        };
+        planned.retain(|input, _| !Path::new(input).starts_with(&path));
+        for step in new_parents("", &path).skip(1).chain([path.as_str()]) {
+            let is_mount_point = self.entries.get(OsStr::new(step)).is_some_and(|entry| entry.kind == Kind::Fixed);
+            let entry = planned.entry(step.into()).or_insert_with(|| Entry::missing(Kind::Directory));
+            if is_mount_point || entry.kind != Kind::Directory {
+                return Err(Failure::invalid(format!(
+                    "cannot put {name} at {destination:?}, because a file or a link is in the way; use {name}:DEST"
+                )));
+            }
+        }
+        let target = link.target.to_str().ok_or_else(|| Failure::declined("the host's directory is not UTF-8"))?;
+        planned.insert(path.into(), Entry::missing(Kind::Symlink(target.to_owned())));
         Ok(())
     }
 
@@ -353,7 +386,8 @@ impl Workspace {
     }
 
     pub(super) fn meter(&self, launch: &Launch) -> io::Result<DiskMeter> {
-        let mut dirs = launch.access.writable.iter().map(|dir| dir.canonicalize()).collect::<io::Result<Vec<_>>>()?;
+        let own = launch.access.writable.iter().filter(|dir| !launch.is_linked(dir));
+        let mut dirs = own.map(|dir| dir.canonicalize()).collect::<io::Result<Vec<_>>>()?;
         let mut initial = Walk::of(&dirs).usage;
         dirs.extend([WORK, TEMP, STDIN].map(|name| self.dir.0.join(name)));
         if launch.stdin.is_some() {
@@ -368,7 +402,8 @@ impl Workspace {
             initial = initial.plus(Usage { bytes, entries: 1 });
         }
         let is_in_memory = self.file_system == libc::TMPFS_MAGIC as u32;
-        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, is_in_memory })
+        let initial_caches = caches::recorded(launch);
+        Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, initial_caches, is_in_memory })
     }
 
     /// Returns `false` if the part has certainly not touched this entry of the sandbox's directory.

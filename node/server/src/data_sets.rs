@@ -1,0 +1,51 @@
+//! Routes to manage this machine's data sets, and to find those of all members.
+
+use axum::Json;
+use axum::extract::State;
+use mesh30k_api::data_sets::{DataSearch, DataSet, MemberData, check_search};
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::host_dir::DirName;
+
+use super::extract::{Body, Segment};
+use super::problem::ApiError;
+use super::routes::Routes;
+use super::state::ApiState;
+
+type Answer<T> = Result<Json<T>, ApiError>;
+
+pub(super) fn routes() -> Routes {
+    Routes::new()
+        .get("/v1/data-sets", list, "List this machine's data sets")
+        .post("/v1/data-sets", add, "Offer a directory of this machine to native jobs")
+        .post("/v1/data-sets/search", search, "Ask the members for their data sets, and which paths their jobs find")
+        .post("/v1/data-sets/{name}/remove", remove, "Stop offering a data set")
+}
+
+async fn list(State(state): State<ApiState>) -> Answer<Vec<DataSet>> {
+    Ok(Json(state.member()?.tasks.machine().data_sets()))
+}
+
+async fn add(State(state): State<ApiState>, Body(data_set): Body<DataSet>) -> Answer<DataSet> {
+    if data_set.dir.is_relative() {
+        return Err(ApiError::bad_request("the directory of a data set needs an absolute path"));
+    }
+    state.member()?.tasks.machine().add_data_set(data_set).await.map(Json).map_err(refusal)
+}
+
+async fn remove(State(state): State<ApiState>, Segment(name): Segment<DirName>) -> Answer<DataSet> {
+    state.member()?.tasks.machine().remove_data_set(name).await.map(Json).map_err(refusal)
+}
+
+async fn search(State(state): State<ApiState>, Body(search): Body<DataSearch>) -> Answer<Vec<MemberData>> {
+    check_search(&search.paths).map_err(refusal)?;
+    state.member()?.tasks.search_data(&search.paths).await.map(Json).map_err(|error| ApiError::internal(&error))
+}
+
+fn refusal(failure: Failure) -> ApiError {
+    match failure.code {
+        FailureCode::Invalid => ApiError::bad_request(failure.detail),
+        FailureCode::NotFound => ApiError::not_found(failure.detail),
+        FailureCode::Internal => ApiError::internal(&failure),
+        _ => ApiError::conflict(failure.detail),
+    }
+}

@@ -1,0 +1,166 @@
+//! The data sets that this machine's owner offers to native jobs.
+
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use futures::future::join_all;
+use mesh30k_api::data_sets::{DATA_SETS_MAX, DataSet};
+use mesh30k_config::running::data_home;
+use mesh30k_native::{HostLink, JobView, Runner};
+use mesh30k_runtime::budget::KeyedBudget;
+use mesh30k_runtime::private_file::{self, FileError};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::host_dir::{DirName, HostDir};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use crate::services::blocking;
+
+const FILE: &str = "data_sets.json";
+/// How long a file system may take to answer. It is shorter than a requester waits for an offer.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+pub(crate) struct DataSets {
+    places: Mutex<BTreeMap<DirName, Place>>,
+    /// The lock orders the changes.
+    file: tokio::sync::Mutex<PathBuf>,
+    /// A network file system can hang, so each data set gets one thread. All other paths share the key `None`.
+    probes: KeyedBudget<Option<DirName>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct Place {
+    /// The canonical path.
+    dir: PathBuf,
+    /// It changes if the file system is unmounted.
+    mount_point: PathBuf,
+}
+
+impl Place {
+    /// Fails unless `dir` is a directory with content. Blocks.
+    fn of(dir: &Path) -> io::Result<Self> {
+        let dir = dir.canonicalize()?;
+        fs::read_dir(&dir)?
+            .next()
+            .ok_or_else(|| io::Error::other("the directory is empty; mount or fill it first"))??;
+        let device = dir.metadata()?.dev();
+        let on_device = dir.ancestors().take_while(|parent| parent.metadata().is_ok_and(|it| it.dev() == device));
+        let mount_point = on_device.last().unwrap_or(&dir).to_owned();
+        Ok(Self { dir, mount_point })
+    }
+}
+
+impl DataSets {
+    pub(crate) fn open(dir: &Path) -> Result<Self, FileError> {
+        let file = dir.join(FILE);
+        let places = Mutex::new(private_file::load(&file)?);
+        Ok(Self { places, file: file.into(), probes: KeyedBudget::without_total(1) })
+    }
+
+    pub(crate) fn list(&self) -> Vec<DataSet> {
+        self.places.lock().iter().map(|(name, place)| DataSet { name: name.clone(), dir: place.dir.clone() }).collect()
+    }
+
+    /// Offers a directory, if jobs may and can read it.
+    pub(crate) async fn add(&self, runner: &Runner, DataSet { name, dir }: DataSet) -> Result<DataSet, Failure> {
+        let view = runner.view().await?;
+        let check = move || {
+            let place = Place::of(&dir)?;
+            let wallets = data_home().ok().map(|home| home.canonicalize().unwrap_or(home));
+            view.check_data_set(&place.dir, wallets.as_slice()).map(|()| place)
+        };
+        let place = blocking(check).await.map_err(|error| Failure::invalid(error.to_string()))?;
+        runner.try_directory(&place.dir).await?;
+        self.change(|places| match places.insert(name.clone(), place.clone()) {
+            Some(old) if old.dir != place.dir => Err(Failure::invalid(format!(
+                "{name} already names {}; run `mesh30k node data remove {name}` first",
+                old.dir.display()
+            ))),
+            _ if places.len() > DATA_SETS_MAX => {
+                Err(Failure::invalid(format!("the node has {DATA_SETS_MAX} data sets, which is the limit; remove one")))
+            }
+            _ => Ok(DataSet { name, dir: place.dir }),
+        })
+        .await
+    }
+
+    pub(crate) async fn remove(&self, name: DirName) -> Result<DataSet, Failure> {
+        self.change(|places| match places.remove(&name) {
+            Some(place) => Ok(DataSet { name, dir: place.dir }),
+            None => Err(Failure::not_found(format!("this node has no data set {name}; see `mesh30k node data list`"))),
+        })
+        .await
+    }
+
+    async fn change(
+        &self,
+        edit: impl FnOnce(&mut BTreeMap<DirName, Place>) -> Result<DataSet, Failure>,
+    ) -> Result<DataSet, Failure> {
+        let file = self.file.lock().await;
+        let mut places = self.places.lock().clone();
+        let changed = edit(&mut places)?;
+        let path = file.clone();
+        let saved = blocking(move || private_file::save(&path, &places).map(|()| places)).await;
+        *self.places.lock() = saved.map_err(|error| Failure::internal(error.to_string()))?;
+        Ok(changed)
+    }
+
+    /// Returns a link to each data set. The refusal is `Declined` if one is not here.
+    pub(crate) async fn links(&self, wanted: &[HostDir]) -> Result<Vec<HostLink>, Failure> {
+        let mut links = Vec::new();
+        for dir in wanted {
+            links.push(Box::pin(self.link(dir.clone())).await?);
+        }
+        Ok(links)
+    }
+
+    /// Returns the data sets that jobs can use now.
+    pub(crate) async fn present(&self) -> Vec<DirName> {
+        let probes = self.list().into_iter().map(|DataSet { name, .. }| async move {
+            let link = self.link(HostDir { name: name.clone(), destination: String::new() }).await;
+            link.is_ok().then_some(name)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
+    /// Returns for each path whether every job finds it.
+    pub(crate) async fn find(&self, view: JobView, paths: Vec<String>) -> Result<Vec<bool>, Failure> {
+        self.probe(None, move || paths.iter().map(|path| view.finds(Path::new(path))).collect()).await
+    }
+
+    async fn link(&self, wanted: HostDir) -> Result<HostLink, Failure> {
+        let name = wanted.name.clone();
+        let Some(place) = self.places.lock().get(&name).cloned() else {
+            return Err(Failure::declined(format!(
+                "the host has no data set {name}; see `mesh30k node data list`, or offer it on a host with \
+                 `mesh30k node data add {name} DIR`"
+            )));
+        };
+        // The comparison also notices a link that someone has put in place of the directory.
+        let link =
+            move || HostLink::read_only(wanted, &Place::of(&place.dir).ok().filter(|now| *now == place)?.dir).ok();
+        self.probe(Some(name.clone()), link).await?.ok_or_else(|| {
+            Failure::declined(format!(
+                "the directory of the data set {name} is missing, empty or unmounted; the host's owner can restore it, \
+                 or add it again"
+            ))
+        })
+    }
+
+    async fn probe<T: Send + 'static>(
+        &self,
+        key: Option<DirName>,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let in_turn = async {
+            let turn = self.probes.of(key).acquire(1).await;
+            blocking(move || (read(), turn)).await.0
+        };
+        let answer = timeout(PROBE_TIMEOUT, in_turn).await;
+        answer.map_err(|_| Failure::unavailable("the file system with the host's data does not answer"))
+    }
+}
