@@ -22,6 +22,7 @@ mod failures;
 mod file_names;
 mod group;
 mod hazards;
+mod host_paths;
 mod input;
 mod job_args;
 mod labels;

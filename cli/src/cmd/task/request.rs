@@ -17,7 +17,7 @@ use super::output_dir::{Consent, OutputDir};
 use super::source::{Kind, Restriction, Source, native_hint};
 use super::template::{CommandLine, Placeholder};
 use super::tree::Mounts;
-use super::{hazards, payer, via};
+use super::{hazards, host_paths, payer, via};
 use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;
@@ -173,6 +173,7 @@ impl Request {
         self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;
         spec.check()?;
+        host_paths::check(&client, &mut spec)?;
         if let Some(purpose) = self.payment.purpose {
             payer::note_unattested(&client, wallet.as_ref(), purpose)?;
         }
