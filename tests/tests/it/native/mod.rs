@@ -1,6 +1,7 @@
 //! Native jobs on a private mesh, with the commands that a user types.
 
 mod failures;
+mod host_data;
 mod inputs;
 pub(crate) mod lan;
 mod outputs;

@@ -7,6 +7,7 @@ mod escapes;
 mod files;
 mod holds;
 mod host;
+mod host_dirs;
 mod lifecycle;
 mod limits;
 mod programs;
