@@ -43,6 +43,7 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 pub(crate) mod source;
+mod stdin;
 mod streams;
 mod template;
 mod tree;

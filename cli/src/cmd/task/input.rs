@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, BufRead, BufReader, IsTerminal as _, Read, Write as _};
 use std::num::NonZeroUsize;
 use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,7 @@ use super::array::Array;
 use super::hazards::Draft;
 use super::source::{Kind, Restriction};
 use super::template::{CommandLine, Placeholder, Values};
-use super::{each, quantity};
+use super::{each, quantity, stdin};
 use crate::output::note;
 
 const PART_BYTES_DEFAULT: u64 = 8 << 20;
@@ -166,10 +166,10 @@ impl Input {
     ) -> Result<Vec<PartSpec>> {
         let part = |name, stdin, values| PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() };
         match division {
-            Division::Whole => Ok(vec![part(String::new(), self.store_whole(client)?, Values::default())]),
+            Division::Whole => Ok(vec![part(String::new(), self.store_whole(client, kind)?, Values::default())]),
             Division::Each(files) => each::store(client, files, kind, line),
             Division::Array(Array(indices)) => {
-                let stdin = self.store_whole(client)?;
+                let stdin = self.store_whole(client, kind)?;
                 Ok(indices.iter().map(|index| part(index.clone(), stdin, indexed(index))).collect())
             }
             Division::Split(format) => {
@@ -192,9 +192,21 @@ impl Input {
         }
     }
 
-    fn store_whole(&self, client: &ApiClient) -> Result<BlobRef> {
+    fn store_whole(&self, client: &ApiClient, kind: Kind) -> Result<BlobRef> {
         match self.file() {
             Some(file) if file.is_file() => Ok(client.put_blob_file(file)?),
+            None if self.input.is_none() && self.text.is_none() && !io::stdin().is_terminal() => {
+                let option = match (&self.array, &self.each) {
+                    (None, None) => return stdin::lend(kind, |reader| store_stream(client, reader)),
+                    (Some(_), _) => "--array",
+                    (None, Some(_)) => "--each",
+                };
+                // An inherited stdin, as under ssh or a CI runner, may never end.
+                if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|waiting_bytes| waiting_bytes > 0) {
+                    note(format_args!("hint: {option} does not read stdin; add `--input -` to give it to every part"));
+                }
+                store_stream(client, io::empty())
+            }
             _ => store_stream(client, self.open()?),
         }
     }
@@ -215,20 +227,13 @@ impl Input {
                 Ok(Box::new(BufReader::new(file)))
             }
             None if self.input.is_none() && io::stdin().is_terminal() => Ok(Box::new(io::empty())),
-            // An inherited stdin, as under ssh or a CI runner, may never end.
-            None if self.input.is_none() && self.array.is_some() => {
-                if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|waiting_bytes| waiting_bytes > 0) {
-                    note("hint: --array does not read stdin; add `--input -` to give it to every part");
-                }
-                Ok(Box::new(io::empty()))
-            }
             None => Ok(Box::new(io::stdin().lock())),
         }
     }
 }
 
 /// Stores a stream of unknown length as one blob, in constant memory.
-fn store_stream(client: &ApiClient, mut reader: impl BufRead) -> Result<BlobRef> {
+fn store_stream(client: &ApiClient, mut reader: impl Read) -> Result<BlobRef> {
     let mut head = Vec::new();
     reader.by_ref().take(BUFFERED_BYTES_MAX).read_to_end(&mut head).context("cannot read the input")?;
     if (head.len() as u64) < BUFFERED_BYTES_MAX {

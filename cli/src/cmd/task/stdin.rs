@@ -1,0 +1,81 @@
+//! Reads the command's stdin, and leaves it for the shell loop that shares it.
+//!
+//! In `while read s; do mesh30k run ...; done < list`, the command inherits the rest of the list. It cannot know whether
+//! the program reads stdin, so the job gets that rest, as a local program would. The command then puts it back.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::parent_id;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+
+use super::source::Kind;
+use crate::output::note;
+
+/// Linux's default limit on the capacity of a pipe.
+const PIPE_BYTES_MAX: u64 = 1 << 20;
+/// The command says that it waits for a shared stdin after this time.
+const QUIET: Duration = Duration::from_secs(5);
+const ADVICE: &str = "if the program needs no input, as in a `while read` loop, add `</dev/null`";
+
+/// Lets `consume` read stdin to its end.
+pub(super) fn lend<T>(kind: Kind, consume: impl FnOnce(&mut dyn io::Read) -> Result<T>) -> Result<T> {
+    let mut stdin = File::from(io::stdin().as_fd().try_clone_to_owned().context("cannot read stdin")?);
+    let own = stdin.metadata()?;
+    if own.is_file() {
+        let start = stdin.stream_position()?;
+        let consumed = consume(&mut stdin);
+        if start > 0 {
+            stdin.seek(SeekFrom::Start(start))?;
+        }
+        return consumed;
+    }
+    // In `producer | mesh30k run`, the shell has another stdin. Without /proc, only native jobs are worth a false hint.
+    let is_shared = match fs::metadata(format!("/proc/{}/fd/0", parent_id())) {
+        Ok(parents) => (parents.dev(), parents.ino()) == (own.dev(), own.ino()),
+        Err(_) => kind == Kind::Native,
+    };
+    if !is_shared {
+        return consume(&mut stdin);
+    }
+    let head = read_head(&stdin).context("cannot read stdin")?;
+    let consumed = consume(&mut head.as_slice().chain(&stdin));
+    if !head.is_empty() && (head.len() as u64 > PIPE_BYTES_MAX || refill(&head).is_err()) {
+        note(format_args!("hint: this task took all of stdin, so later commands get none; {ADVICE}"));
+    }
+    consumed
+}
+
+/// Reads one byte more than a pipe can hold, or until the end.
+fn read_head(stdin: &File) -> io::Result<Vec<u8>> {
+    let (_reading, finished) = sync_channel::<()>(0);
+    thread::spawn(move || {
+        if finished.recv_timeout(QUIET) == Err(RecvTimeoutError::Timeout) {
+            note(format_args!("waiting for the end of stdin; {ADVICE}"));
+        }
+    });
+    let mut head = Vec::new();
+    stdin.take(PIPE_BYTES_MAX + 1).read_to_end(&mut head)?;
+    Ok(head)
+}
+
+/// Writes `bytes` back into the pipe on stdin, which is empty and has no writer.
+#[cfg(target_os = "linux")]
+fn refill(bytes: &[u8]) -> io::Result<()> {
+    use rustix::fs::{Mode, OFlags, open};
+
+    // This fails for anything but a pipe.
+    rustix::pipe::fcntl_setpipe_size(io::stdin(), bytes.len())?;
+    let pipe = open("/proc/self/fd/0", OFlags::WRONLY | OFlags::NONBLOCK | OFlags::CLOEXEC, Mode::empty())?;
+    io::Write::write_all(&mut File::from(pipe), bytes)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn refill(_bytes: &[u8]) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
