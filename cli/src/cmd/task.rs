@@ -8,6 +8,7 @@
 //!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
 //!    The `collector` saves the files of detached tasks.
 
+mod after;
 mod archive;
 mod array;
 mod cancel;

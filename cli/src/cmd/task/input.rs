@@ -211,6 +211,11 @@ impl Input {
         }
     }
 
+    /// Returns the values of `--each` and `--input`.
+    pub(super) fn paths(&self) -> impl Iterator<Item = &Path> {
+        self.each.as_deref().into_iter().chain(self.file())
+    }
+
     /// Returns the input file. `-` means stdin.
     fn file(&self) -> Option<&Path> {
         self.input.as_deref().filter(|path| *path != Path::new("-"))

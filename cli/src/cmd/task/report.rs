@@ -242,6 +242,7 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
     let cause = match (task.state, &task.reason) {
         (TaskState::Failed | TaskState::Damaged, Some(reason)) => format!("task {id} failed: {reason}"),
         (TaskState::Failed | TaskState::Damaged, None) => format!("task {id} failed"),
+        (TaskState::Cancelled, Some(reason)) if task.failure.is_some() => format!("task {id} was cancelled: {reason}"),
         (TaskState::Cancelled, _) => format!("task {id} was cancelled"),
         (TaskState::Queued | TaskState::Running | TaskState::Done, _) => {
             return format!("part {part} of task {id} has no result yet; wait for it with `mesh30k task wait {id}`");
@@ -360,12 +361,14 @@ fn show_task(out: &mut Output, session: &Session, client: &ApiClient, task: &Tas
     let exit = task.exit_code.map(|code| format!(", exit code {code}")).unwrap_or_default();
     let locked = task.bill.locked_uftns;
     let overview = if task.parts > 0 { client.parts_overview(&task.id)? } else { PartsOverview::default() };
+    let after: Vec<_> = task.after.iter().map(|id| id.short()).collect();
     let fields = [
         ("task", Some(task.id.to_string())),
         ("name", task.name.clone()),
         ("user", task.token.map(|token| session.token_label(token))),
         ("via", super::via::name(session, client)),
         ("program", Some(program(task))),
+        ("after", (!after.is_empty()).then(|| after.join(", "))),
         ("state", Some(format!("{}{exit}", state(task)))),
         ("reason", task.reason.clone()),
         ("created", Some(format!("{} ({})", units::utc(task.created), from_now(TimeMs(wall_ms()), task.created)))),

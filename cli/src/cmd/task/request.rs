@@ -1,7 +1,7 @@
 //! The arguments of `mesh30k run`, and their translation into a task.
 
 use std::fs;
-use std::path::{self, PathBuf};
+use std::path::{self, Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail};
 use clap::Args;
@@ -16,8 +16,8 @@ use super::job_args::JobArgs;
 use super::output_dir::{Consent, OutputDir};
 use super::source::{Kind, Restriction, Source, native_hint};
 use super::template::{CommandLine, Placeholder};
-use super::tree::Mounts;
-use super::{hazards, host_paths, payer, via};
+use super::tree::{MountArg, Mounts};
+use super::{after, hazards, host_paths, payer, via};
 use crate::output::note;
 use crate::session::Session;
 use crate::when::Span;
@@ -53,6 +53,11 @@ pub(crate) struct Request {
     /// Name the task, for `task list --name` and `task cancel --name`; several tasks may share a name.
     #[arg(long, value_parser = |name: &str| check_name(name).map(|()| name.to_owned()))]
     name: Option<String>,
+    /// Start when this task has succeeded, with the files that it has written; can be repeated.
+    ///
+    /// Its out/ appears under the name of its --out, or else as in/. If it does not succeed, this task is cancelled.
+    #[arg(long, value_name = "ID", value_parser = super::id_prefix)]
+    after: Vec<String>,
     #[command(flatten)]
     input: Input,
     #[command(flatten)]
@@ -264,9 +269,15 @@ impl Request {
         Ok(Some(absolute.to_str().context("the path of --out is not valid UTF-8")?.to_owned()))
     }
 
+    /// Returns the local paths that the job does not see under the same name.
+    fn read_now(&self) -> Vec<&Path> {
+        self.input.paths().chain(self.job.mount.iter().filter_map(MountArg::renamed)).collect()
+    }
+
     fn options(&self, session: &Session, client: &ApiClient) -> Result<TaskOptions> {
         Ok(TaskOptions {
             name: self.name.clone(),
+            after: after::find(client, &self.after, &self.read_now())?,
             at_most_once: false,
             all: self.placement.all,
             together: self.placement.together,

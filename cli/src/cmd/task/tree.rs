@@ -40,6 +40,13 @@ pub(super) struct MountArg {
     destination: String,
 }
 
+impl MountArg {
+    /// Returns the local path, if the job sees it under another one.
+    pub(super) fn renamed(&self) -> Option<&Path> {
+        (self.local.to_str().and_then(relative).as_ref() != Some(&self.destination)).then_some(self.local.as_path())
+    }
+}
+
 impl FromStr for MountArg {
     type Err = &'static str;
 

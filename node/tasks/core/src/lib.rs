@@ -49,6 +49,7 @@ pub mod filter;
 pub mod free_work;
 pub mod funds;
 pub mod group;
+pub mod inheritance;
 pub mod json;
 pub mod keywords;
 pub mod minimum;

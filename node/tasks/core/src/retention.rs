@@ -116,7 +116,7 @@ pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
 /// Returns whether a task has failed so recently that its user may retry it. `now` is the wall-clock time.
 #[must_use]
 pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
-    let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0;
+    let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
     has_failed && is_recent(record, now)
 }
 

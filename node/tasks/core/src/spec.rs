@@ -158,6 +158,10 @@ pub struct TaskOptions {
     /// Lets the task wait for cleaner power, as long as it can finish within this many milliseconds. It
     /// implies `prefer: green`, and the timeout then counts from the end of the wait.
     pub within_ms: Option<u64>,
+    /// Earlier tasks of the same submitter. The task starts when all have succeeded, and is cancelled if one does not.
+    /// Its parts get the files that they have written, and its timeout counts from the end of the wait.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<Hash>,
     /// Runs every part, even if its result is cached.
     pub no_cache: bool,
     /// Never sends a part again if an agent may have started it. The task fails instead, and a restart of the node
@@ -305,6 +309,18 @@ impl TaskSpec {
         may_wait && matches!(self.program, Program::Agent(_))
     }
 
+    /// Gives every part the files of `tree`, which replace all others with the same paths.
+    pub(crate) fn mount_last(&mut self, tree: BlobRef) {
+        let mount = Mount { path: "/".to_owned(), tree };
+        let Some(shared) = self.program.mounts_mut() else { return };
+        if self.parts.iter().all(|part| part.mounts.is_empty()) {
+            return shared.push(mount);
+        }
+        for part in &mut self.parts {
+            part.mounts.push(mount.clone());
+        }
+    }
+
     /// Returns how many parts must succeed.
     #[must_use]
     pub fn minimum(&self) -> u32 {
@@ -384,6 +400,10 @@ impl TaskSpec {
             Program::Agent(_) if secrets.is_empty() => {}
             Program::Agent(_) => return Err(SpecError::AgentArguments),
         }
+        if let Some(mounts) = program.mounts_mut().filter(|_| !self.options.after.is_empty()) {
+            // The inherited files need a mount too.
+            mounts.push(Mount { path: "/".to_owned(), tree: BlobRef::of(b"") });
+        }
         // A job copies all shared settings, so build it only for the parts that come closest to its limits.
         let largest = self.parts.iter().max_by_key(|part| encode(&(&part.args, &part.mounts)).len());
         let most_mounts = self.parts.iter().max_by_key(|part| part.mounts.len());
@@ -433,6 +453,14 @@ impl Program {
             Self::Wasm(program) => &program.mounts,
             Self::Native(program) => &program.mounts,
             Self::Agent(_) => &[],
+        }
+    }
+
+    pub(crate) const fn mounts_mut(&mut self) -> Option<&mut Vec<Mount>> {
+        match self {
+            Self::Wasm(program) => Some(&mut program.mounts),
+            Self::Native(program) => Some(&mut program.mounts),
+            Self::Agent(_) => None,
         }
     }
 

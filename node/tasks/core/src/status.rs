@@ -24,6 +24,9 @@ pub struct TaskStatus {
     pub label: String,
     /// The name that the user gave the task. Several tasks may have the same name.
     pub name: Option<String>,
+    /// The tasks that must succeed before this one starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub after: Vec<Hash>,
     /// The name of the token that submitted the task, or `None` for the node's owner.
     pub token: Option<AgentName>,
     /// What each part of a native task asks for.
@@ -45,7 +48,7 @@ pub struct TaskStatus {
     pub exit_code: Option<u8>,
     /// Why the task failed and what to do, or why the task or its refund is waiting, as text for people.
     pub reason: Option<String>,
-    /// Why the task failed. Set only if the state is `failed` or `damaged`.
+    /// Why the task failed. Set only if the state is `failed` or `damaged`, or if a dependency has cancelled the task.
     pub failure: Option<Failure>,
     /// What the user should know about the results, as text for people.
     pub warnings: Vec<String>,
@@ -252,6 +255,7 @@ impl TaskStatus {
             id,
             label: String::new(),
             name: None,
+            after: Vec::new(),
             token: None,
             resources: None,
             model_call: None,

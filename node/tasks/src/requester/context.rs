@@ -45,6 +45,8 @@ pub struct Context {
     pub(super) links: Links,
     /// Held while this node proves a wrong output.
     pub(super) proof_turn: tokio::sync::Mutex<()>,
+    /// Limits the tasks that unpack the files of their dependencies at the same time.
+    pub(super) unpacking: Arc<tokio::sync::Semaphore>,
     pub free_work: Arc<FreeWork>,
     pub(crate) uploads: Uploads,
 }

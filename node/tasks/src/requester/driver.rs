@@ -64,6 +64,9 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         let submission = &funding.task.submission();
         read_listings(&funding.context, &submission.spec, submission.token.is_some(), keep).await;
     }
+    if let Some((dependency, tree)) = funding.task.as_dependency().zip(funding.task.inherited_tree()) {
+        blocking(move || dependency.protect(&[], &[tree])).await;
+    }
     admission.inputs.clear();
     funding.settle().await;
     drop(turn);

@@ -14,6 +14,7 @@ mod cancellation;
 mod context;
 mod damaged_task;
 mod deferral;
+mod dependencies;
 mod driver;
 mod error;
 mod expansion;

@@ -60,7 +60,7 @@ impl RetainedTasks {
             let Some(task) = self.lock().get(&id).cloned() else { continue };
             // A client may have retried the task since the sweep.
             let is_retried = is_needed(&task.0.task.record(), expiry_time());
-            if is_retried || self.lock().remove(&id).is_none() {
+            if is_retried || task.0.task.as_dependency().is_some() || self.lock().remove(&id).is_none() {
                 continue;
             }
             if let Err(error) = blocking(move || task.0.task.journal.remove()).await {
@@ -110,7 +110,8 @@ fn expiry_time() -> TimeMs {
 
 /// Lets the blob store evict the outputs of a task that is no longer needed, and describes the task for a sweep.
 fn expire(task: &StoredTask, at: TimeMs) -> Retained {
-    let retained = Retained::of(&task.submission(), task.size, &task.record(), at);
+    let mut retained = Retained::of(&task.submission(), task.size, &task.record(), at);
+    retained.is_needed |= task.as_dependency().is_some();
     if !retained.is_needed {
         task.outputs().clear();
     }

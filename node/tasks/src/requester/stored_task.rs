@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use mesh30k_blobs::Lease;
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
@@ -15,10 +15,12 @@ use mesh30k_tasks_core::retention::Size;
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::status::{Stage, TaskState, TaskStatus};
 use mesh30k_tokens::{TokenError, Tokens};
+use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::dependencies::Dependency;
 use super::error::TaskError;
 use super::journal::TaskJournal;
 use super::queue_state::QueueState;
@@ -37,6 +39,10 @@ pub(super) struct StoredTask {
     pub(super) secret_file: SecretFile,
     /// Serialises opening and closing escrows.
     pub(super) funding: tokio::sync::Mutex<()>,
+    /// What a blocked task will wait for. The wait takes them.
+    pub(super) dependencies: Mutex<Vec<Arc<Dependency>>>,
+    /// Alive while other tasks wait for this one.
+    pub(super) awaited: Mutex<Weak<Dependency>>,
     record: Mutex<TaskRecord>,
     /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart takes all for told, so
     /// that none counts twice.
@@ -100,6 +106,8 @@ impl StoredTask {
             submission: Mutex::new(submission),
             journal,
             funding: tokio::sync::Mutex::default(),
+            dependencies: Mutex::default(),
+            awaited: Mutex::default(),
             stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
             record: Mutex::new(record),
             queue_state: Mutex::default(),
@@ -152,6 +160,15 @@ impl StoredTask {
 
     pub(super) fn outputs(&self) -> MutexGuard<'_, BTreeMap<u32, Lease>> {
         self.outputs.lock()
+    }
+
+    /// Returns this task as a dependency, if others wait for it.
+    pub(super) fn as_dependency(&self) -> Option<Arc<Dependency>> {
+        self.awaited.lock().upgrade()
+    }
+
+    pub(super) fn inherited_tree(&self) -> Option<BlobRef> {
+        self.record().inherited()?.tree
     }
 
     pub(super) fn sent(&self) -> MutexGuard<'_, BTreeSet<u32>> {

@@ -21,6 +21,7 @@ use tracing::Instrument as _;
 
 use super::backlog::{Admission, HeldTurn};
 use super::context::Context;
+use super::dependencies::{self, Dependency};
 use super::driver::drive;
 use super::error::TaskError;
 use super::funding::Funding;
@@ -28,7 +29,7 @@ use super::proof::Proof;
 use super::queue_state::QueueState;
 use super::resume::is_cached;
 use super::stored_task::{QUIET_MS, StoredTask};
-use super::submission::sync_inputs;
+use super::submission::{read_listings, sync_inputs};
 use super::token_rights::{check_retry, lease_own_inputs};
 use crate::services::blocking;
 
@@ -175,9 +176,11 @@ impl Task {
     /// Lets the blob store evict a part's output, because a client has stored it.
     pub fn acknowledge(&self, part: u32) {
         let task = &self.0.task;
-        if task.outputs().remove(&part).is_none() {
-            return;
+        let Some(output) = task.outputs().remove(&part) else { return };
+        if let Some(dependency) = task.as_dependency() {
+            dependency.protect(&[output.blob()], &[]);
         }
+        drop(output);
         let is_complete = task.record().parts_left() == 0;
         let was_last = is_complete && task.outputs().is_empty();
         task.log(if was_last { Event::Read } else { Event::OutputRead { part } });
@@ -230,6 +233,7 @@ impl Task {
     pub(super) async fn retry(
         &self,
         RetryRequest { max_cost_uftns, mandate, failed, limits, secrets }: RetryRequest,
+        dependencies: Vec<Arc<Dependency>>,
     ) -> Result<TaskStatus, TaskError> {
         let task = &self.0.task;
         let conflict = |reason: &str| Err(TaskError::Conflict(reason.to_owned()));
@@ -259,7 +263,8 @@ impl Task {
                 "the task's refund is still waiting for the ledger; try again later".to_owned(),
             ));
         }
-        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission().spec, &[]).await?;
+        let inherited = self.lease_inherited().await?;
+        let inputs = lease_own_inputs(&self.0.context, self.token(), &task.submission().spec, &inherited).await?;
         let inputs = sync_inputs(&self.0.context, inputs).await?;
         let admission = self.0.context.backlog.admit(&task.submission(), inputs)?;
         let _turn = task.funding.lock().await;
@@ -283,6 +288,7 @@ impl Task {
         }
         task.log(Event::Retried { max_cost: max_cost_uftns, mandate, failed });
         task.set_queue_state(QueueState::Starting);
+        *task.dependencies.lock() = dependencies;
         self.enqueue(admission).await;
         let status = self.status();
         task.sync().await.map(|()| status).map_err(|error| {
@@ -290,6 +296,15 @@ impl Task {
                 "the retry has started, but a restart may undo it: {error}; check the node's disk with `mesh30k doctor`"
             ))
         })
+    }
+
+    /// Leases the inherited files. They are the submitter's own, although it has not uploaded them.
+    async fn lease_inherited(&self) -> Result<Vec<Lease>, TaskError> {
+        let Some(tree) = self.0.task.inherited_tree() else { return Ok(Vec::new()) };
+        let services = Arc::clone(&self.0.context.services);
+        let lease = move || services.blobs.tree(services.me(), &tree).map(|(_, leases)| leases);
+        let leased = read_listings(&self.0.context, &self.submission().spec, self.token().is_some(), lease).await;
+        leased.map_err(|error| TaskError::NotFound(format!("a file of --after is no longer on this node: {error}")))
     }
 
     /// Stores the secrets of a retry.
@@ -323,8 +338,24 @@ impl Task {
         rows
     }
 
-    /// Puts the task into the backlog, unless it must not wait or needs no host. It is cancel-safe.
-    pub(super) async fn enqueue(&self, admission: Admission) {
+    /// Queues the task now, or when its dependencies have succeeded. It is cancel-safe.
+    pub(super) async fn enqueue(&self, mut admission: Admission) {
+        if !self.0.task.record().is_blocked() {
+            return self.enqueue_now(admission).await;
+        }
+        let task = self.clone();
+        let wait = async move {
+            dependencies::wait(&task.0, &mut admission).await;
+            if task.0.task.record().ended().is_some() {
+                return task.start(admission, None);
+            }
+            task.enqueue_now(admission).await;
+        };
+        spawn("task-dependencies", self.0.context.services.shutdown.clone().run_until_cancelled_owned(wait));
+    }
+
+    /// Puts the task into the backlog, unless it must not wait or needs no host.
+    async fn enqueue_now(&self, admission: Admission) {
         let task = self.clone();
         let enqueued = blocking(move || {
             if TaskKind::of(&task.0.task.submission().spec.options) == TaskKind::Queued && !is_cached(&task.0) {

@@ -25,6 +25,7 @@ use parking_lot::{Mutex, MutexGuard};
 use super::backlog::BacklogHandle;
 use super::context::Context;
 use super::damaged_task::DamagedTask;
+use super::dependencies::{self, Dependency};
 use super::error::TaskError;
 use super::free_work::FreeWork;
 use super::journal::TaskJournal;
@@ -49,6 +50,8 @@ use crate::wire::HostOffer;
 
 /// Maximum number of unfinished programs of a token without job rights.
 const PROGRAMS_MAX: usize = 32;
+/// Maximum number of tasks that unpack inherited files at the same time. Each holds a few listings in memory.
+const UNPACKING_MAX: usize = 2;
 
 /// Why the stored tasks cannot be loaded.
 #[derive(Debug, thiserror::Error)]
@@ -94,6 +97,7 @@ impl Tasks {
             recent_failures: Mutex::default(),
             links: Links::default(),
             proof_turn: tokio::sync::Mutex::default(),
+            unpacking: Arc::new(tokio::sync::Semaphore::new(UNPACKING_MAX)),
             free_work,
             uploads,
         });
@@ -118,6 +122,15 @@ impl Tasks {
         keep_inputs_for_retry(&context.services.blobs, tasks.values().map(|task| &*task.0.task));
         let protection = protect_blobs(&context, tasks.values());
         for task in tasks.values() {
+            let stored = &task.0.task;
+            let is_blocked = stored.record().is_blocked();
+            // If a dependency is missing, the wait cancels the task.
+            if is_blocked
+                && stored.record().ended().is_none()
+                && let Ok(found) = dependencies::find(&stored.submission(), &tasks)
+            {
+                *stored.dependencies.lock() = found.iter().map(Dependency::on).collect();
+            }
             resume(task, &mut idle, protection.clone());
         }
         let open = tasks.iter().filter(|(_, task)| task.0.task.record().ended().is_none());
@@ -158,7 +171,22 @@ impl Tasks {
     }
 
     pub(crate) async fn retry(&self, task: &Task, request: RetryRequest) -> Result<TaskStatus, TaskError> {
-        task.retry(request).await
+        if !task.0.task.record().is_blocked() {
+            return task.retry(request, Vec::new()).await;
+        }
+        let dependencies = self.dependencies_of(&task.submission()).await?;
+        for dependency in &dependencies {
+            dependency.check().map_err(|failure| TaskError::Conflict(format!("the task cannot run: {failure}")))?;
+        }
+        task.retry(request, dependencies).await
+    }
+
+    async fn dependencies_of(&self, submission: &Submission) -> Result<Vec<Arc<Dependency>>, TaskError> {
+        if submission.spec.options.after.is_empty() {
+            return Ok(Vec::new());
+        }
+        let found = dependencies::find(submission, &self.lock())?;
+        Ok(blocking(move || found.iter().map(Dependency::on).collect()).await)
     }
 
     /// Stores a task with an unused id, charges its token, and starts it.
@@ -183,6 +211,7 @@ impl Tasks {
             submission.token = Some((token, advance(&self.context.services, &submission.spec)));
             submission.token_name = token_name;
         }
+        let dependencies = self.dependencies_of(&submission).await?;
         // A task with `all` has its final size only now.
         self.tasks.make_room(token, is_owner, Size::of(&submission.spec)).await?;
         let inputs = sync_inputs(&self.context, inputs).await?;
@@ -202,6 +231,7 @@ impl Tasks {
         let stored = blocking(move || StoredTask::create(&services.store, &services.tokens, &dir, submission));
         let task = Task::new(&self.context, stored.await?);
         self.lock().insert(task.0.task.id(), task.clone());
+        *task.0.task.dependencies.lock() = dependencies;
         task.enqueue(admission).await;
         Ok(task)
     }

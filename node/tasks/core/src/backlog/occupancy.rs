@@ -19,6 +19,8 @@ const MIB_MAX: u64 = 1_024;
 const TASK_BYTES: usize = 4_096;
 const PART_BYTES: usize = 256;
 const STRING_BYTES: usize = 40;
+/// The estimated memory of a wait for another task.
+const DEPENDENCY_BYTES: usize = 512;
 /// One token may use a quarter of each limit.
 const TOKEN_QUARTERS: u64 = 1;
 /// All tokens together leave a quarter to the owner.
@@ -169,7 +171,8 @@ impl Weight {
         let string_bytes = strings.map(|string| string.len().saturating_add(STRING_BYTES));
         let part_bytes = spec.parts.iter().map(Self::part_bytes);
         let list_bytes = encode(&(spec.program.mounts(), &options.hosts, &options.callers, &options.mandate)).len();
-        let sizes = string_bytes.chain(part_bytes).chain([list_bytes]);
+        let sizes =
+            string_bytes.chain(part_bytes).chain([list_bytes, options.after.len().saturating_mul(DEPENDENCY_BYTES)]);
         sizes.fold(TASK_BYTES, usize::saturating_add) as u64
     }
 

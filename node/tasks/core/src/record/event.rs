@@ -53,10 +53,14 @@ pub struct Submission {
 impl Submission {
     /// Applies an event that changes what the task's parts run with, and ignores all others.
     pub fn amend(self: &mut Arc<Self>, event: &Event) {
-        if let Event::LimitsChanged(resources) = event
-            && let Program::Native(program) = &mut Arc::make_mut(self).spec.program
-        {
-            program.resources = *resources;
+        match event {
+            Event::LimitsChanged(resources) => {
+                if let Program::Native(program) = &mut Arc::make_mut(self).spec.program {
+                    program.resources = *resources;
+                }
+            }
+            Event::Unblocked(Inherited { tree: Some(tree), .. }) => Arc::make_mut(self).spec.mount_last(*tree),
+            _ => {}
         }
     }
 
@@ -169,6 +173,15 @@ pub struct Settlement {
     pub waived_premium: Uftns,
 }
 
+/// What a task has [inherited](crate::inheritance) from its dependencies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inherited {
+    /// `None` if there are no files.
+    pub tree: Option<BlobRef>,
+    /// How the files differ from those that the same commands would have left on one machine.
+    pub warnings: Vec<String>,
+}
+
 /// A change to a task. An event about a transaction is written before the transaction is submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -183,6 +196,8 @@ pub enum Event {
     Started {
         detail: String,
     },
+    /// The task's dependencies have succeeded.
+    Unblocked(Inherited),
     /// A freeze holds up all of the task's work. Its timeout stops running.
     Frozen {
         detail: String,

@@ -28,7 +28,7 @@ use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::disputes::Dispute;
-pub use self::event::{Accepted, Event, Settlement, Submission};
+pub use self::event::{Accepted, Event, Inherited, Settlement, Submission};
 use self::group::Group;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
@@ -74,6 +74,8 @@ pub struct TaskRecord {
     started: TimeMs,
     frozen_since: Option<TimeMs>,
     ended: Option<TimeMs>,
+    /// `None` until the task's dependencies have succeeded.
+    inherited: Option<Inherited>,
     is_deferred: bool,
     is_cancelling: bool,
     is_settled: bool,
@@ -114,6 +116,7 @@ impl TaskRecord {
             started: at,
             frozen_since: None,
             ended: None,
+            inherited: spec.options.after.is_empty().then(Inherited::default),
             is_deferred: spec.options.within_ms.is_some(),
             is_cancelling: false,
             is_settled: false,
@@ -134,6 +137,7 @@ impl TaskRecord {
         match event {
             Event::Note { part, stage, detail } => self.note(at, part, stage, detail),
             Event::Started { detail } => self.on_started(at, detail),
+            Event::Unblocked(inherited) => self.on_unblocked(at, inherited),
             Event::Frozen { detail } => self.on_frozen(at, detail),
             Event::Thawed => self.on_thawed(at),
             Event::Scheduled { start_at } => self.on_scheduled(at, start_at),
@@ -206,6 +210,7 @@ impl TaskRecord {
             id: self.id,
             label: submission.spec.label.clone(),
             name: submission.spec.options.name.clone(),
+            after: submission.spec.options.after.clone(),
             token: submission.token_name,
             resources: submission.spec.program.resources(),
             model_call: None,
@@ -216,7 +221,7 @@ impl TaskRecord {
             parts_done: self.parts_done,
             parts_failed: self.parts_failed(),
             group: self.group_status(),
-            warnings: self.version_warning().into_iter().collect(),
+            warnings: self.inherited.iter().flat_map(|it| it.warnings.clone()).chain(self.version_warning()).collect(),
             exit_code: (self.state == TaskState::Done)
                 .then(|| first_failure().filter(|_| !self.has_met_minimum()).unwrap_or(0)),
             reason: self
@@ -263,7 +268,7 @@ impl TaskRecord {
         self.state
     }
 
-    /// Returns when the task was submitted, stopped waiting for cleaner power, or was last retried, plus frozen time.
+    /// Returns when the task was submitted, stopped waiting for power or tasks, or was last retried, plus frozen time.
     #[must_use]
     pub const fn started(&self) -> TimeMs {
         self.started
@@ -278,6 +283,18 @@ impl TaskRecord {
     #[must_use]
     pub fn is_deferred(&self) -> bool {
         self.is_deferred && !self.waiting.is_empty()
+    }
+
+    /// Returns whether the task has dependencies that it has not yet seen succeed.
+    #[must_use]
+    pub const fn is_blocked(&self) -> bool {
+        self.inherited.is_none()
+    }
+
+    /// Returns what the task has inherited, unless it is blocked.
+    #[must_use]
+    pub const fn inherited(&self) -> Option<&Inherited> {
+        self.inherited.as_ref()
     }
 
     /// Returns whether a client has asked to cancel the task.
@@ -327,6 +344,13 @@ impl TaskRecord {
         self.is_deferred = false;
         self.reason = None;
         self.note(at, None, Stage::Started, detail);
+    }
+
+    fn on_unblocked(&mut self, at: TimeMs, inherited: Inherited) {
+        self.started = at;
+        self.inherited = Some(inherited);
+        self.reason = None;
+        self.note(at, None, Stage::Queued, "its dependencies have succeeded".to_owned());
     }
 
     fn on_fingerprint(&mut self, member: String, fingerprint: Hash) {

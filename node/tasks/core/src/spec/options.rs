@@ -8,12 +8,15 @@ use crate::group::GROUP_PARTS_MAX;
 
 /// Maximum number of hosts that a task names. It is enough for the largest group.
 const HOSTS_MAX: usize = GROUP_PARTS_MAX;
+/// Maximum number of tasks that a task waits for.
+const AFTER_MAX: usize = 1_000;
 
 impl TaskOptions {
     /// Checks the lengths of the name and of the lists that any client can set.
     pub(super) fn check_lengths(&self) -> Result<(), SpecError> {
         self.name.as_deref().map_or(Ok(()), check_name)?;
         check_count("hosts", self.hosts.len(), HOSTS_MAX)?;
+        check_count("dependencies", self.after.len(), AFTER_MAX)?;
         self.mandate.as_ref().map_or(Ok(()), check_mandate)
     }
 }

@@ -138,6 +138,22 @@ impl BacklogHandle {
     }
 }
 
+impl Admission {
+    /// Keeps more inputs, unless their leases exceed the memory of the queue.
+    pub(super) fn add_inputs(&mut self, inputs: Vec<Lease>) -> Result<(), QueueFull> {
+        let bytes = self.weight.bytes.saturating_add(size_of_val(inputs.as_slice()) as u64);
+        let mut occupancy = self.backlog.occupancy();
+        occupancy.remove(self.weight);
+        let fits = occupancy.check(Weight { bytes, ..self.weight });
+        if fits.is_ok() {
+            self.weight.bytes = bytes;
+            self.inputs.extend(inputs);
+        }
+        occupancy.add(self.weight);
+        fits
+    }
+}
+
 impl Drop for Admission {
     fn drop(&mut self) {
         self.backlog.occupancy().remove(self.weight);
