@@ -46,6 +46,7 @@ pub(crate) mod run;
 pub(crate) mod source;
 mod stdin;
 mod streams;
+mod table;
 mod template;
 mod tree;
 mod via;

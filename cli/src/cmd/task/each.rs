@@ -29,9 +29,6 @@ const GIT_MARKERS: [&str; 4] = [".gitattributes", ".gitignore", ".gitkeep", ".ke
 pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<LocalTree> {
     let shown = dir.display();
     let canonical = fs::canonicalize(dir).with_context(|| format!("cannot list {shown}"))?;
-    if !canonical.is_dir() {
-        bail!("{shown} is not a directory; for one file, use --input or --mount");
-    }
     if selection.excluded.contains(&canonical) {
         bail!("--each and --out are both {shown}, so results could replace their inputs; choose another --out");
     }
@@ -70,7 +67,8 @@ pub(super) fn drafts(files: &LocalTree, kind: Kind) -> Vec<Draft> {
     let root = if kind == Kind::Native { "" } else { "/" };
     let draft = |(index, file): (usize, &String)| {
         let name = Path::new(file).file_stem().unwrap_or_default().to_string_lossy().into_owned();
-        let values = Values { path: format!("{root}{INPUT_DIR}/{file}"), name, index: index.to_string() };
+        let values =
+            Values { path: format!("{root}{INPUT_DIR}/{file}"), name, index: index.to_string(), cells: Vec::new() };
         Draft { name: file.clone(), values }
     };
     files.keys().enumerate().map(draft).collect()
@@ -111,7 +109,7 @@ mod tests {
         let files = || list(dir.path(), Kind::Native, &Selection::default());
         let native = drafts(&files().unwrap(), Kind::Native);
         assert_eq!(native.iter().map(|part| &part.values.path).collect::<Vec<_>>(), ["in/-a", "in/b/x.y.jpg", "in/c"]);
-        let Values { path, name, index } = &drafts(&files().unwrap(), Kind::Wasm)[1].values;
+        let Values { path, name, index, .. } = &drafts(&files().unwrap(), Kind::Wasm)[1].values;
         assert_eq!([path, name, index], ["/in/b/x.y.jpg", "x.y", "1"]);
         std::os::unix::fs::symlink("/etc/passwd", dir.path().join("b/link")).unwrap();
         assert!(files().unwrap_err().to_string().contains("--follow-links"));

@@ -1,4 +1,4 @@
-//! Checks, before a task starts, for file names that would act as code or options, and for outputs that would collide.
+//! Checks, before a task starts, for file names and values that would act as code or options, and for outputs that would collide.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,20 +16,30 @@ const FILTERS: [&str; 4] = ["awk", "gawk", "mawk", "sed"];
 /// A part before its input is stored.
 #[derive(Debug)]
 pub(super) struct Draft {
-    /// The path below the directory of `--each`, or the index of `--array`.
+    /// The path below the directory of `--each`, the label of a row, or the index of `--array`.
     pub(super) name: String,
     pub(super) values: Values,
 }
 
 /// Fails if the program would interpret a file's name. Quoting is not attempted, because it depends on the language and
 /// on the position in the code.
-pub(super) fn check_injection(args: &[String], parts: &[Draft]) -> Result<()> {
+pub(super) fn check_injection(args: &[String], columns: &[String], parts: &[Draft]) -> Result<()> {
     let mut takes_options = true;
     for (position, arg) in args.iter().enumerate() {
         if is_code(arg, &args[..position]) {
-            let template = Template::parse(arg);
-            let is_unsafe = |part: &&Draft| template.placeholders().any(|used| !is_plain(part.values.get(used)));
-            if let Some(Draft { name, .. }) = parts.iter().find(is_unsafe) {
+            let template = Template::with_columns(arg, columns);
+            for used in template.placeholders() {
+                let Some(Draft { name, values }) = parts.iter().find(|part| !is_plain(&part.values, used)) else {
+                    continue;
+                };
+                if let Placeholder::Column(column) = used {
+                    bail!(
+                        "the value {:?} of {name:?} would become part of the code {arg:?}; pass it as an argument \
+                         instead, as in: sh -c 'echo \"$1\"' sh {{{}}}",
+                        values.get(used),
+                        columns[column]
+                    );
+                }
                 bail!(
                     "the file name {name:?} would become part of the code {arg:?}; pass it as an argument instead, \
                      as in: sh -c 'convert \"$1\" \"out/$2.png\"' sh {{}} {{name}}"
@@ -67,14 +77,17 @@ pub(super) fn is_code(arg: &str, before: &[String]) -> bool {
     })
 }
 
-/// Returns whether `value` is one ordinary word in a shell, and inside any kind of quotes.
-fn is_plain(value: &str) -> bool {
-    !value.starts_with('-') && value.chars().all(|c| c.is_alphanumeric() || "._-+/".contains(c))
+/// Returns whether a value is one ordinary word in a shell, and inside any kind of quotes.
+fn is_plain(values: &Values, used: Placeholder) -> bool {
+    let value = values.get(used);
+    let is_number = matches!(used, Placeholder::Column(_)) && value.parse::<f64>().is_ok_and(f64::is_finite);
+    let is_operand = is_number || !value.is_empty() && !value.starts_with('-');
+    is_operand && value.chars().all(|c| c.is_alphanumeric() || "._-+/".contains(c))
 }
 
 /// Fails if the arguments name the same output file for two parts.
-pub(super) fn check_collisions(args: &[String], parts: &[Draft]) -> Result<()> {
-    for output in args.iter().flat_map(|arg| outputs(arg)) {
+pub(super) fn check_collisions(args: &[String], columns: &[String], parts: &[Draft]) -> Result<()> {
+    for output in args.iter().flat_map(|arg| outputs(arg, columns)) {
         let mut writers = BTreeMap::new();
         for Draft { name, values } in parts {
             // The output directory mirrors the subdirectories of the input.
@@ -89,11 +102,11 @@ pub(super) fn check_collisions(args: &[String], parts: &[Draft]) -> Result<()> {
 
 /// Returns the files below `out/` that an argument names after its part. A constant name is not a mistake, because each
 /// part then gets a directory of its own.
-fn outputs(arg: &str) -> Vec<Template> {
+fn outputs(arg: &str, columns: &[String]) -> Vec<Template> {
     let below_out = |word: &str| {
         let path = ["out/", "./out/", "/out/"].into_iter().find_map(|prefix| word.strip_prefix(prefix))?;
         let is_one_file = Path::new(path).extension().is_some() && !path.contains(['$', '`', '*', '%']);
-        Some(Template::parse(path)).filter(|output| is_one_file && !output.is_constant())
+        Some(Template::with_columns(path, columns)).filter(|output| is_one_file && !output.is_constant())
     };
     if let Some(output) = below_out(option_value(arg)) {
         return vec![output];
@@ -117,14 +130,14 @@ mod tests {
     use super::*;
 
     /// Runs a check on arguments that are separated by `|`.
-    fn passes(check: fn(&[String], &[Draft]) -> Result<()>, args: &str, files: &[&str]) -> bool {
+    fn passes(check: impl Fn(&[String], &[String], &[Draft]) -> Result<()>, args: &str, files: &[&str]) -> bool {
         let draft = |(index, file): (usize, &&str)| {
             let name = Path::new(file).file_stem().unwrap().to_string_lossy().into_owned();
-            let values = Values { path: format!("in/{file}"), name, index: index.to_string() };
+            let values = Values { path: format!("in/{file}"), name, index: index.to_string(), cells: Vec::new() };
             Draft { name: (*file).to_owned(), values }
         };
         let args: Vec<_> = args.split('|').map(String::from).collect();
-        check(&args, &files.iter().enumerate().map(draft).collect::<Vec<_>>()).is_ok()
+        check(&args, &[], &files.iter().enumerate().map(draft).collect::<Vec<_>>()).is_ok()
     }
 
     #[test]
@@ -146,6 +159,17 @@ mod tests {
         for args in ["rm|{}", "rm|./{name}", "rm|--|{name}", "sh|-c|echo \"$1\"|sh|{name}"] {
             assert!(passes(check_injection, args, &["-rf.txt"]), "{args}");
         }
+    }
+
+    #[test]
+    fn value_of_a_table_never_becomes_code() {
+        let passes = |value: &str| {
+            let part =
+                Draft { name: String::new(), values: Values { cells: vec![value.to_owned()], ..Values::default() } };
+            check_injection(&["sh", "-c", "fit {x}"].map(String::from), &["x".to_owned()], &[part]).is_ok()
+        };
+        assert_eq!(["a;b", "$(id)", "a b", "", "-rf"].map(passes), [false; 5]);
+        assert_eq!(["-1e-3", "a/b.fq"].map(passes), [true; 2]);
     }
 
     #[test]

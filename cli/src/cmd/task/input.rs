@@ -20,6 +20,7 @@ use mesh30k_types::blob::BlobRef;
 use super::array::Array;
 use super::hazards::Draft;
 use super::source::{Kind, Restriction};
+use super::table::Table;
 use super::template::{CommandLine, Placeholder, Values};
 use super::{each, quantity, stdin};
 use crate::output::note;
@@ -46,7 +47,7 @@ enum Split {
 /// The input arguments of `mesh30k run`.
 #[derive(Args)]
 pub(super) struct Input {
-    /// Read the program's stdin from this file [default: stdin, unless it is a terminal or --array is given]
+    /// Read the program's stdin from this file [default: stdin, unless it is a terminal or --array or --each is given]
     #[arg(long, value_name = "FILE", help_heading = "Input")]
     input: Option<PathBuf>,
     /// Use this text as the program's stdin.
@@ -61,11 +62,14 @@ pub(super) struct Input {
     /// With `--split lines`, keep each group of this many lines in one part.
     #[arg(long, value_name = "N", requires = "split", help_heading = "Input")]
     record_lines: Option<NonZeroUsize>,
-    /// Run one part for each file in this directory and its subdirectories.
+    /// Run one part for each file in this directory and its subdirectories, or for each line of this file.
     ///
     /// In the program's arguments, {} is the file's path, {name} is its name without the extension, and {index} is its
     /// number, from 0. If no argument contains {}, the file is the program's stdin. --out gets the same subdirectories.
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["input", "text", "split"], help_heading = "Input")]
+    ///
+    /// For a list, {} is the line. For a CSV or TSV table with a header, {COLUMN} is the value in that column.
+    /// Each part of a native job gets the files that its own arguments name, such as reads/{sample}.fq.
+    #[arg(long, value_name = "DIR|FILE", conflicts_with = "split", help_heading = "Input")]
     each: Option<PathBuf>,
     /// Run one part for each index, such as 1-500, 1,5,9 or 0-100:10; {index} in an argument is the index.
     #[arg(long, value_name = "INDICES", conflicts_with_all = ["each", "split"], help_heading = "Input")]
@@ -80,6 +84,7 @@ pub(super) enum Division<'a> {
     Whole,
     Split(Format),
     Each(LocalTree),
+    Table(Table),
     Array(&'a Array),
 }
 
@@ -89,15 +94,20 @@ impl Division<'_> {
         match self {
             Self::Whole | Self::Split(_) => Vec::new(),
             Self::Each(files) => each::drafts(files, kind),
+            Self::Table(table) => table.drafts(),
             Self::Array(Array(indices)) => {
                 indices.iter().map(|index| Draft { name: index.clone(), values: indexed(index) }).collect()
             }
         }
     }
 
+    pub(super) fn columns(&self) -> &[String] {
+        if let Self::Table(table) = self { &table.columns } else { &[] }
+    }
+
     /// Finds the placeholders in `args`, and fails for one that has no value.
     pub(super) fn command_line(&self, args: &[String]) -> Result<CommandLine> {
-        let line = CommandLine::parse(args);
+        let line = CommandLine::parse(args, self.columns());
         let first_used = |among: [Placeholder; 2]| among.into_iter().find(|placeholder| line.uses(*placeholder));
         match self {
             Self::Whole => {
@@ -106,7 +116,7 @@ impl Division<'_> {
                 }
                 Ok(CommandLine::literal(args))
             }
-            Self::Each(_) => Ok(line),
+            Self::Each(_) | Self::Table(_) => Ok(line),
             Self::Split(_) | Self::Array(_) => match first_used([Placeholder::Path, Placeholder::Name]) {
                 Some(used) => bail!(
                     "{used} has a value only with --each; write {{index}} for the part's number, or {{{used}}} for the \
@@ -129,7 +139,7 @@ impl Input {
 
     /// Returns the rules for reading directories. `output_dir` is the canonical path of `--out`.
     pub(super) fn selection(&self, has_mounts: bool, output_dir: Option<PathBuf>) -> Result<Selection> {
-        if self.follow_links && self.each.is_none() && !has_mounts {
+        if self.follow_links && self.each.is_none() && self.array.is_none() && !has_mounts {
             bail!("--follow-links applies only to --project, --each and --mount; to send a file, name it with --mount");
         }
         let excluded = output_dir.into_iter().collect();
@@ -137,8 +147,17 @@ impl Input {
     }
 
     /// Decides how the input divides, without contacting the node.
-    pub(super) fn division(&self, kind: Kind, selection: &Selection) -> Result<Division<'_>> {
+    pub(super) fn division(&self, kind: Kind, selection: &Selection, args: &[String]) -> Result<Division<'_>> {
+        if let Some(file) = self.each.as_ref().filter(|path| path.exists() && !path.is_dir()) {
+            if kind == Kind::Agent {
+                bail!("{kind} takes no arguments; for one call per line, use --input FILE --split lines --part-size 1");
+            }
+            return Table::read(file, args).map(Division::Table);
+        }
         if let Some(dir) = &self.each {
+            if self.input.is_some() || self.text.is_some() {
+                bail!("with --each DIR, each part's input is its file; remove --input and --text");
+            }
             return each::list(dir, kind, selection).map(Division::Each);
         }
         let Some(split) = self.split else {
@@ -168,9 +187,9 @@ impl Input {
         match division {
             Division::Whole => Ok(vec![part(String::new(), self.store_whole(client, kind)?, Values::default())]),
             Division::Each(files) => each::store(client, files, kind, line),
-            Division::Array(Array(indices)) => {
+            Division::Array(_) | Division::Table(_) => {
                 let stdin = self.store_whole(client, kind)?;
-                Ok(indices.iter().map(|index| part(index.clone(), stdin, indexed(index))).collect())
+                Ok(division.drafts(kind).into_iter().map(|Draft { name, values }| part(name, stdin, values)).collect())
             }
             Division::Split(format) => {
                 let default = if kind == Kind::Agent { AGENT_PART_BYTES_DEFAULT } else { PART_BYTES_DEFAULT };

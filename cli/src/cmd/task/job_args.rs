@@ -127,6 +127,17 @@ impl JobArgs {
         read_secrets(self.variables().into_iter().filter_map(|(name, value)| value.is_none().then_some(name)))
     }
 
+    /// Fails if a variable names a column of a table.
+    pub(super) fn check_variables(&self, columns: &[String]) -> Result<()> {
+        for (name, value) in &self.env {
+            let Some(value) = value else { continue };
+            if Template::with_columns(value, columns).placeholders().any(|used| used != Placeholder::Path) {
+                bail!("all parts get the same --env; for a value per part, use `-- env {name}={value} COMMAND`");
+            }
+        }
+        Ok(())
+    }
+
     /// The last `--env` for a name wins.
     fn variables(&self) -> BTreeMap<String, Option<String>> {
         self.env.iter().cloned().collect()

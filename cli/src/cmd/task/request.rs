@@ -16,7 +16,7 @@ use super::job_args::JobArgs;
 use super::output_dir::{Consent, OutputDir};
 use super::source::{Kind, Restriction, Source, native_hint};
 use super::template::{CommandLine, Placeholder};
-use super::tree::{MountArg, Mounts};
+use super::tree::{MountArg, Mounts, PartFiles, Search};
 use super::{after, hazards, host_paths, payer, via};
 use crate::output::note;
 use crate::session::Session;
@@ -144,14 +144,20 @@ impl Request {
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
         let selection = self.input.selection(self.job.project || !self.job.mount.is_empty(), canonical_output)?;
-        let division = self.input.division(kind, &selection)?;
+        let division = self.input.division(kind, &selection, &self.args)?;
         let line = self.command_line(kind, &division)?;
         let current = || fs::canonicalize(".").context("cannot find the current directory");
         let project = self.job.project.then(current).transpose()?;
         let mut mounts = Mounts::read(project.as_deref(), &self.job.mount, kind, &selection)?;
+        let mut part_files = PartFiles::default();
         if kind == Kind::Native {
             let current = current()?;
             for message in mounts.add_named(&self.args, &current) {
+                note(message);
+            }
+            let search = Search { current: &current, selection: &selection, has_dependencies: !self.after.is_empty() };
+            part_files = search.find(&mut mounts, &self.args, division.columns(), &division.drafts(kind))?;
+            for message in &part_files.notices {
                 note(message);
             }
             if let Some(dir) = selection.excluded.first() {
@@ -177,6 +183,7 @@ impl Request {
         let mut spec = TaskSpec { options, ..source.store(&client)? };
         self.job.apply(&client, &mut spec.program, &line.shared, &mounts)?;
         spec.parts = self.input.store(&client, &division, kind, &line)?;
+        part_files.store(&client, &mut spec.parts)?;
         spec.check()?;
         host_paths::check(&client, &mut spec)?;
         if let Some(purpose) = self.payment.purpose {
@@ -247,6 +254,7 @@ impl Request {
         if kind == Kind::Native && line.shared.is_empty() {
             bail!("all parts must start the same command; to run each file, use `-- sh {{}}` or `-- env {{}}`");
         }
+        self.job.check_variables(division.columns())?;
         let drafts = division.drafts(kind);
         let is_repeated = matches!(division, Division::Array(_)) && drafts.len() > 1 && !line.uses(Placeholder::Index);
         if is_repeated && !self.placement.together && (kind == Kind::Wasm || self.job.idempotent) {
@@ -254,9 +262,9 @@ impl Request {
         }
         let module = self.program.iter().map(|program| program.trim_end_matches(".wasm").to_owned());
         let words: Vec<String> = module.chain(self.args.iter().cloned()).collect();
-        hazards::check_injection(&words, &drafts)?;
+        hazards::check_injection(&words, division.columns(), &drafts)?;
         if self.output.is_some() {
-            hazards::check_collisions(&self.args, &drafts)?;
+            hazards::check_collisions(&self.args, division.columns(), &drafts)?;
         }
         Ok(line)
     }
@@ -333,7 +341,7 @@ mod tests {
     fn check(kind: Kind, line: &str) -> Result<CommandLine> {
         let request = parse(line)?;
         request.check_options(kind)?;
-        request.command_line(kind, &request.input.division(kind, &Selection::default())?)
+        request.command_line(kind, &request.input.division(kind, &Selection::default(), &request.args)?)
     }
 
     #[test]

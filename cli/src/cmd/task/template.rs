@@ -1,11 +1,15 @@
-//! The placeholders `{}`, `{name}` and `{index}` in a program's arguments.
+//! The placeholders `{}`, `{name}`, `{index}` and `{COLUMN}` in a program's arguments.
 //!
 //! No shell is involved: a value becomes part of exactly one argument. All other braces are ordinary text, and so are
 //! `${name}` and an empty object inside JSON. A second pair of braces, as in `{{name}}`, escapes a placeholder.
+//! With a table, any other `{word}` is taken for a misspelt column, and is escaped in the same way.
 
 use std::fmt;
 
 use serde::de::IgnoredAny;
+
+/// Statements of awk that look like a column.
+const AWK_STATEMENTS: [&str; 7] = ["break", "continue", "exit", "getline", "next", "nextfile", "print"];
 
 /// A value that differs between parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,6 +17,8 @@ pub(super) enum Placeholder {
     Path,
     Name,
     Index,
+    /// A column of a table, by position. It hides another placeholder with the same name.
+    Column(usize),
 }
 
 /// What the placeholders stand for in one part.
@@ -21,13 +27,16 @@ pub(super) struct Values {
     pub(super) path: String,
     pub(super) name: String,
     pub(super) index: String,
+    pub(super) cells: Vec<String>,
 }
 
 /// One argument: each placeholder with the text before it, and the text at the end.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Template {
     pieces: Vec<(String, Placeholder)>,
     tail: String,
+    /// The first `{word}` that the table does not have.
+    pub(super) unknown: Option<String>,
 }
 
 /// A program's arguments, divided at the first one that differs between parts.
@@ -38,25 +47,25 @@ pub(super) struct CommandLine {
 }
 
 impl Placeholder {
-    const ALL: [Self; 3] = [Self::Path, Self::Name, Self::Index];
-
-    const fn text(self) -> &'static str {
-        match self {
-            Self::Path => "{}",
-            Self::Name => "{name}",
-            Self::Index => "{index}",
+    fn named(word: &str, columns: &[String]) -> Option<Self> {
+        match (columns.iter().position(|column| column == word), word) {
+            (Some(position), _) => Some(Self::Column(position)),
+            (None, "") => Some(Self::Path),
+            (None, "name") => Some(Self::Name),
+            (None, "index") => Some(Self::Index),
+            (None, _) => None,
         }
-    }
-
-    /// Returns the placeholder with which `text` starts, and the text after it.
-    fn strip(text: &str) -> Option<(Self, &str)> {
-        Self::ALL.into_iter().find_map(|placeholder| Some((placeholder, text.strip_prefix(placeholder.text())?)))
     }
 }
 
 impl fmt::Display for Placeholder {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.text())
+        formatter.write_str(match self {
+            Self::Path => "{}",
+            Self::Name => "{name}",
+            Self::Index => "{index}",
+            Self::Column(_) => "{COLUMN}",
+        })
     }
 }
 
@@ -66,29 +75,44 @@ impl Values {
             Placeholder::Path => &self.path,
             Placeholder::Name => &self.name,
             Placeholder::Index => &self.index,
+            Placeholder::Column(position) => self.cells.get(position).map_or("", String::as_str),
         }
     }
 }
 
 impl Template {
     pub(super) fn parse(arg: &str) -> Self {
-        let is_json = arg != Placeholder::Path.text() && serde_json::from_str::<IgnoredAny>(arg).is_ok();
+        Self::with_columns(arg, &[])
+    }
+
+    pub(super) fn with_columns(arg: &str, columns: &[String]) -> Self {
+        let is_json = arg != "{}" && serde_json::from_str::<IgnoredAny>(arg).is_ok();
+        let may_be_column = |word: &str| !columns.is_empty() && looks_like_column(word);
         let mut template = Self::default();
         let mut rest = arg;
         while let Some(next) = rest.chars().next() {
             let before = &arg[..arg.len() - rest.len()];
-            if let Some((placeholder, after)) = rest.strip_prefix('{').and_then(Placeholder::strip)
+            if let Some((word, after)) = rest.strip_prefix('{').and_then(braced)
+                && (Placeholder::named(word, columns).is_some() || may_be_column(word))
                 && let Some(after) = after.strip_prefix('}')
             {
-                template.tail.push_str(placeholder.text());
+                template.tail.extend(["{", word, "}"]);
                 rest = after;
-            } else if let Some((placeholder, after)) = Placeholder::strip(rest)
+            } else if let Some((word, after)) = braced(rest)
+                && let Some(placeholder) = Placeholder::named(word, columns)
                 && !before.ends_with('$')
-                && !(placeholder == Placeholder::Path && expects_json_value(before, is_json))
+                && !(word.is_empty() && expects_json_value(before, is_json))
             {
                 template.pieces.push((std::mem::take(&mut template.tail), placeholder));
                 rest = after;
             } else {
+                // Shells, curl and git have variables with these prefixes.
+                if let Some((word, _)) = braced(rest)
+                    && may_be_column(word)
+                    && !before.ends_with(['$', '%', '@', '^'])
+                {
+                    template.unknown.get_or_insert_with(|| word.to_owned());
+                }
                 template.tail.push(next);
                 rest = &rest[next.len_utf8()..];
             }
@@ -109,11 +133,49 @@ impl Template {
         self.pieces.first().map_or(&self.tail, |(text, _)| text)
     }
 
+    /// Cuts the constant text at `is_separator`. Returns each word that has a placeholder, and whether it follows a `>`.
+    pub(super) fn words(&self, is_separator: impl Fn(char) -> bool) -> Vec<(Self, bool)> {
+        let mut words = Vec::new();
+        let mut word = Self::default();
+        let mut is_redirected = false;
+        let pieces = self.pieces.iter().map(|(text, placeholder)| (text, Some(*placeholder)));
+        for (text, placeholder) in pieces.chain([(&self.tail, None)]) {
+            for letter in text.chars() {
+                if !is_separator(letter) {
+                    word.tail.push(letter);
+                    continue;
+                }
+                if !word.is_constant() || !word.tail.is_empty() {
+                    words.push((std::mem::take(&mut word), std::mem::take(&mut is_redirected)));
+                }
+                is_redirected |= letter == '>';
+            }
+            word.pieces.extend(placeholder.map(|placeholder| (std::mem::take(&mut word.tail), placeholder)));
+        }
+        words.push((word, is_redirected));
+        words.retain(|(word, _)| !word.is_constant());
+        words
+    }
+
     /// Replaces the placeholders. Braces in the values stay as they are.
     pub(super) fn expand(&self, values: &Values) -> String {
         let pieces = self.pieces.iter().flat_map(|(text, placeholder)| [text.as_str(), values.get(*placeholder)]);
         pieces.chain([self.tail.as_str()]).collect()
     }
+}
+
+/// Returns the text between the braces with which `text` starts, and the text after them.
+fn braced(text: &str) -> Option<(&str, &str)> {
+    let inside = text.strip_prefix('{')?;
+    let (word, rest) = inside.split_at(inside.find(['{', '}'])?);
+    Some((word, rest.strip_prefix('}')?))
+}
+
+/// Returns whether `{word}` is more likely a column than code.
+pub(super) fn looks_like_column(word: &str) -> bool {
+    let is_name =
+        word.starts_with(char::is_alphabetic) && word.chars().all(|c| c.is_alphanumeric() || "_-.".contains(c));
+    is_name && !word.contains("..") && !word.ends_with('-') && !AWK_STATEMENTS.contains(&word)
 }
 
 /// Returns whether a JSON value follows `before`. `is_json` says that the whole argument is valid JSON.
@@ -127,8 +189,8 @@ fn expects_json_value(before: &str, is_json: bool) -> bool {
 }
 
 impl CommandLine {
-    pub(super) fn parse(args: &[String]) -> Self {
-        let mut shared: Vec<_> = args.iter().map(|arg| Template::parse(arg)).collect();
+    pub(super) fn parse(args: &[String], columns: &[String]) -> Self {
+        let mut shared: Vec<_> = args.iter().map(|arg| Template::with_columns(arg, columns)).collect();
         let shared_count = shared.iter().take_while(|template| template.is_constant()).count();
         let templates = shared.split_off(shared_count);
         Self { shared: shared.into_iter().map(|template| template.tail).collect(), templates }
@@ -156,7 +218,12 @@ mod tests {
     use super::*;
 
     fn expand(arg: &str) -> String {
-        Template::parse(arg).expand(&Values { path: "in/a.b".into(), name: "a".into(), index: "7".into() })
+        Template::parse(arg).expand(&Values {
+            path: "in/a.b".into(),
+            name: "a".into(),
+            index: "7".into(),
+            cells: Vec::new(),
+        })
     }
 
     #[test]
@@ -173,13 +240,24 @@ mod tests {
         assert_eq!(expand("{{}} {{name}} {{index}} {name}"), "{} {name} {index} a");
     }
 
+    #[test]
+    fn columns_leave_the_braces_of_other_languages_alone() {
+        let parse = |arg: &str| Template::with_columns(arg, &["name", "read 1"].map(String::from));
+        let values = Values { cells: vec!["{read 1}".into(), "b".into()], ..Values::default() };
+        assert_eq!(parse("{name}/{read 1} {{name}} {{other}}").expand(&values), "{read 1}/b {name} {other}");
+        for arg in ["${name} ${x}", "NR>1{print} {print $1}", "a{3} {a,b}", "%{http_code}", "@{u}", r#"{"a":{}}"#] {
+            assert_eq!((parse(arg).expand(&values).as_str(), parse(arg).unknown), (arg, None));
+        }
+        assert_eq!(parse("reads/{nmae}.fq").unknown.unwrap(), "nmae");
+    }
+
     proptest! {
         #[test]
         fn values_are_replaced_once_and_stay_in_their_argument(name in r"(\{\}|\{name\}|[-a \n'$\u{e9}]){0,6}") {
-            let line = CommandLine::parse(&["cp", "{}", "-v", "{}:out/{name}.png"].map(String::from));
+            let line = CommandLine::parse(&["cp", "{}", "-v", "{}:out/{name}.png"].map(String::from), &[]);
             let path = format!("in/{name}");
             let expected = [path.clone(), "-v".to_owned(), format!("{path}:out/{name}.png")];
-            prop_assert_eq!(line.expand(&Values { path, name, index: String::new() }), expected);
+            prop_assert_eq!(line.expand(&Values { path, name, ..Values::default() }), expected);
             prop_assert_eq!(line.shared, ["cp"]);
         }
 

@@ -2,6 +2,7 @@
 
 mod git;
 mod omissions;
+mod part_files;
 mod project;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use mesh30k_types::blob::{TimedEntry, Tree, check_path};
 use mesh30k_types::job::{MOUNTS_MAX, Mount};
 
 use self::omissions::{Omissions, Reason};
+pub(super) use self::part_files::{PartFiles, Search};
 use super::hazards::{is_code, option_value};
 use super::source::Kind;
 use super::template::Template;
@@ -29,8 +31,8 @@ const TMP: &str = "tmp";
 const SYSTEM_DIRS: [&str; 11] = ["bin", "dev", "etc", "lib", "lib64", "nix", "opt", "proc", "sbin", "sys", "usr"];
 /// Maximum number of paths in a notice.
 const SHOWN_MAX: usize = 3;
-/// A job also has mounts for its part's files, for its own Python packages and for its checkpoint.
-const LAYERS_MAX: usize = MOUNTS_MAX - 3;
+/// A job also has mounts for `--each`, its part's files, its own Python packages, `--after` and its checkpoint.
+const LAYERS_MAX: usize = MOUNTS_MAX - 5;
 
 /// One `--mount` argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,7 +161,7 @@ impl Mounts {
             }
             // A word inside code may only look like a path, so it gets no more than a hint.
             if is_code(arg, &args[..position]) {
-                let words = arg.split(|c: char| c.is_whitespace() || "\"'=;&|<>(),".contains(c));
+                let words = arg.split(ends_word);
                 let paths = words.filter(|word| word.contains(['.', '/'])).filter_map(constant_path);
                 unsent.extend(paths.filter(|path| reference(path, current, &mounted, self.is_project).is_some()));
             }
@@ -209,11 +211,15 @@ impl Mounts {
     }
 }
 
-/// Returns `word` if it has no placeholder, and otherwise the directory before the first one.
+/// Returns `word` if it has no placeholder.
 fn constant_path(word: &str) -> Option<String> {
     let template = Template::parse(word);
-    let path = if template.is_constant() { template.prefix() } else { template.prefix().rsplit_once('/')?.0 };
-    Some(path.to_owned())
+    template.is_constant().then(|| template.prefix().to_owned())
+}
+
+/// Returns whether a character cannot belong to a path inside code.
+fn ends_word(letter: char) -> bool {
+    letter.is_whitespace() || "\"'=;&|<>(),".contains(letter)
 }
 
 /// Returns `None` if `path` does not exist on this machine, or if the job has it anyway.
@@ -344,7 +350,7 @@ mod tests {
         assert_eq!(sent(&["cat", "out/old.txt", "/dev/null", "missing", ""]), (Vec::new(), String::new()));
         assert_eq!(sent(&["awk", "-f", "run.sh"]).0, ["run.sh"]);
         let absolute = current.join("run.sh");
-        for path in [".env", "alias", "outer", "../secret", "data", "data/{index}.csv", absolute.to_str().unwrap()] {
+        for path in [".env", "alias", "outer", "../secret", "data", absolute.to_str().unwrap()] {
             let (files, notices) = sent(&["cat", path]);
             assert!(files.is_empty() && notices.contains("--mount"), "{path}: {notices}");
         }
