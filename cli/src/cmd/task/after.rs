@@ -19,10 +19,12 @@ pub(super) fn find(client: &ApiClient, prefixes: &[String], read_now: &[&Path]) 
     for prefix in prefixes {
         let task = client.find_task(prefix)?;
         let id = task.id.short();
+        let output_dir = task.output_dir.as_deref().map(Path::new);
+        let output_dir = output_dir.filter(|dir| Some(*dir) != task.work_dir.as_deref().map(Path::new));
         for path in read_now {
             let shown = path.display();
             let absolute = path::absolute(path)?;
-            if !task.state.has_ended() && task.output_dir.as_ref().is_some_and(|dir| absolute.starts_with(dir)) {
+            if !task.state.has_ended() && output_dir.is_some_and(|dir| absolute.starts_with(dir)) {
                 bail!(
                     "{shown} would be read now, before task {id} has written it; let the command open it, or first run \
                      `mesh30k task wait {id}`"
@@ -40,7 +42,9 @@ pub(super) fn find(client: &ApiClient, prefixes: &[String], read_now: &[&Path]) 
         }
         if task.outputs != Outputs::Project {
             let dir = inherited_out_dir(task.output_dir.as_deref(), task.work_dir.as_deref());
-            notices.insert(format!("a job finds the out/ of task {id} in {dir}/"));
+            notices.insert(format!("a job finds the out/ of task {id} in ./{dir}"));
+        } else if output_dir.is_some() {
+            notices.insert(format!("a job finds the files of task {id} where that wrote them, whatever its --out is"));
         }
         if !ids.contains(&task.id) {
             ids.push(task.id);

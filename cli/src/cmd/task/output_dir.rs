@@ -30,6 +30,7 @@ use clap::Args;
 use mesh30k_blobs::sync_group;
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Rules};
 use mesh30k_ledger::types::{TimeMs, visible};
+use mesh30k_tasks_core::inheritance::PartDirs;
 use mesh30k_terminal::count;
 use mesh30k_types::blob::check_path;
 use mesh30k_types::output::{Exit, PathSample};
@@ -174,20 +175,17 @@ impl Ending {
 }
 
 impl Origin {
-    /// A part whose name is not a relative path is identified by its index.
     pub(super) fn new(part: u32, name: &str, ending: Ending) -> Self {
-        let name = if check_path(name).is_ok() { name } else { "" };
-        let (parent, file) = name.split_at(name.rfind('/').map_or(0, |slash| slash + 1));
-        // With its prefix, the label must fit the 255 bytes of a file name.
-        let label = if (1..=250).contains(&file.len()) { file.to_owned() } else { part.to_string() };
-        let own_dir = format!("{parent}part-{label}/");
-        Self { part, shared_dir: parent.to_owned(), own_dir, ending, is_retried: false, is_repeated: false }
+        Self::with_dirs(part, PartDirs::new(part, name), ending)
     }
 
-    /// A part of a task with `--all` always has its own directory, which is named after its member.
+    /// Returns the origin of a part of a task with `--all`.
     pub(super) fn of_member(part: u32, name: &str, ending: Ending) -> Self {
-        let dir = if check_path(name).is_ok() { format!("{name}/") } else { format!("part-{part}/") };
-        Self { part, shared_dir: dir.clone(), own_dir: dir, ending, is_retried: false, is_repeated: false }
+        Self::with_dirs(part, PartDirs::of_member(part, name), ending)
+    }
+
+    fn with_dirs(part: u32, PartDirs { shared, own }: PartDirs, ending: Ending) -> Self {
+        Self { part, shared_dir: shared, own_dir: own, ending, is_retried: false, is_repeated: false }
     }
 }
 

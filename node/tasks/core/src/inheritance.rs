@@ -15,7 +15,7 @@ use mesh30k_types::output::PathSample;
 use crate::spec::TaskSpec;
 
 /// Where a dependency's `out/` appears if it has no output directory.
-const DEFAULT_DIR: &str = "in";
+const DEFAULT_DIR: &str = "in/";
 
 /// Why files cannot be inherited.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -72,14 +72,17 @@ impl PartDirs {
 }
 
 /// Returns where later tasks find the `out/` of a task with these directories. As with `--mount`, a directory below the
-/// working directory keeps its path, and any other its last name.
+/// working directory keeps its path, and any other its last name. The result is a prefix for a relative path.
 #[must_use]
 pub fn inherited_out_dir(output_dir: Option<&str>, work_dir: Option<&str>) -> String {
     let output_dir = Path::new(output_dir.unwrap_or_default());
     let below = work_dir.and_then(|work_dir| output_dir.strip_prefix(work_dir).ok());
+    if below == Some(Path::new("")) {
+        return String::new();
+    }
     let mut paths = below.into_iter().chain(output_dir.file_name().map(Path::new)).filter_map(Path::to_str);
     let is_usable = |path: &&str| check_path(path).is_ok() && !Path::new(path).starts_with(OUT_DIR);
-    paths.find(is_usable).unwrap_or(DEFAULT_DIR).to_owned()
+    paths.find(is_usable).map_or_else(|| DEFAULT_DIR.to_owned(), |path| format!("{path}/"))
 }
 
 impl<'a> WrittenFiles<'a> {
@@ -87,7 +90,7 @@ impl<'a> WrittenFiles<'a> {
     #[must_use]
     pub fn new(spec: &'a TaskSpec) -> Self {
         let out_dir = inherited_out_dir(spec.options.output_dir.as_deref(), spec.options.work_dir.as_deref());
-        Self { spec, out_dir: format!("{out_dir}/"), versions: BTreeMap::new(), bytes: 0 }
+        Self { spec, out_dir, versions: BTreeMap::new(), bytes: 0 }
     }
 
     /// Adds an entry of a part's archive.
@@ -102,9 +105,12 @@ impl<'a> WrittenFiles<'a> {
             Outputs::Changes => path.strip_prefix(OUT_DIR).and_then(|rest| rest.strip_prefix('/')),
             Outputs::Project => None,
         };
-        let (shared, own) = match below_out {
-            Some(path) => ([&self.out_dir, &dirs.shared, path].concat(), [&self.out_dir, &dirs.own, path].concat()),
-            None => (path.to_owned(), [&dirs.own, path].concat()),
+        let (shared, own) = match (below_out, path.strip_prefix(&self.out_dir)) {
+            (Some(path), _) => {
+                ([&self.out_dir, &dirs.shared, path].concat(), [&self.out_dir, &dirs.own, path].concat())
+            }
+            (None, Some(inner)) => (path.to_owned(), [&self.out_dir, &dirs.own, inner].concat()),
+            (None, None) => (path.to_owned(), [&dirs.own, path].concat()),
         };
         count(&mut self.bytes, &own, &entry)?;
         self.versions.entry(shared).or_default().push((own, entry));
@@ -199,8 +205,8 @@ mod tests {
 
     #[test]
     fn out_appears_where_the_user_has_saved_it() {
-        let dirs = [Some("/w/a/b/"), Some("/x/y"), Some("/w/../z"), Some("/w/out"), None];
-        assert_eq!(dirs.map(|dir| inherited_out_dir(dir, Some("/w"))), ["a/b", "y", "z", "in", "in"]);
+        let dirs = [Some("/w/a/b/"), Some("/x/y"), Some("/w/../z"), Some("/w/out"), None, Some("/w")];
+        assert_eq!(dirs.map(|dir| inherited_out_dir(dir, Some("/w"))), ["a/b/", "y/", "z/", "in/", "in/", ""]);
     }
 
     #[test]
