@@ -72,6 +72,19 @@ fn scan_returns_one_prefix_of_one_table_across_pages() {
 }
 
 #[test]
+fn loss_of_an_unsynced_write_is_no_damage() {
+    let dir = scratch();
+    let store = filled(dir.path());
+    let synced_bytes = write_ahead_log(dir.path()).metadata().unwrap().len();
+    put(&store, Table::Tasks, &[30], b"not synced").unwrap();
+    let crashed = copy_of(dir.path());
+    File::options().write(true).open(write_ahead_log(crashed.path())).unwrap().set_len(synced_bytes).unwrap();
+    let reopened = Store::open(crashed.path()).unwrap();
+    assert_eq!((reopened.epoch(), keys(&reopened, Table::Tasks, &[]).len()), (store.epoch(), 30));
+    assert_eq!(losses::warning(crashed.path()), None);
+}
+
+#[test]
 fn crash_with_a_torn_write_loses_nothing() {
     let dir = scratch();
     let store = filled(dir.path());

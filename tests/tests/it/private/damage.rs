@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_api::members::MemberList;
+use mesh30k_ledger::types::Hash;
 use mesh30k_store::{Log, Table};
 use mesh30k_tests::cli::{Shell, unwrapped};
 use mesh30k_tests::store::snapshot;
@@ -13,6 +14,7 @@ use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_since, wait_until};
 
 use super::recovery::{assert_revoked, intruder_with};
 use super::{Member, three_members};
+use crate::native::{exits, ok, started, write};
 
 const TALLY: &str = r#"printf I >> "$MESH30K_WORK_STATE"; cat "$MESH30K_WORK_STATE""#;
 const PLAN: &str = "plan(inputs=[\"in.txt\"]);\nfile.write(from=file(\"in.txt\"), path=\"copy.txt\");";
@@ -340,6 +342,25 @@ fn only_member_rebuilds_its_database_and_states_the_loss() {
         if said.contains("run the task again") { Ok(said) } else { Err(said) }
     });
     assert!(!said.contains("keeps the task"), "{said}");
+}
+
+#[test]
+fn failed_run_from_a_restored_store_is_paused_before_it_repeats_a_step() {
+    let mut ana = started("ana", "init", "lab");
+    write(&ana, "failing.plan", "plan();\nnative.run(command=\"false\");");
+    ok(&ana, "! mesh30k plan run failing.plan --yes");
+    ana.node = None;
+    let backup = tempfile::tempdir_in(ana.shell.home()).unwrap();
+    let store = snapshot(&ana.dir());
+    let id = Hash(Log::ids(&store, Table::Runs).unwrap().remove(0).try_into().unwrap());
+    store.back_up_to(backup.path()).unwrap();
+    fs::remove_dir_all(ana.dir().join(mesh30k_store::DIR)).unwrap();
+    for name in [mesh30k_store::DIR, mesh30k_store::MARK_FILE] {
+        fs::rename(backup.path().join(name), ana.dir().join(name)).unwrap();
+    }
+    ana.resume();
+    ana.wait_ready();
+    exits(&ana, 0, &format!("! mesh30k plan resume {id}"), &["now paused", "may already have run"]);
 }
 
 #[test]

@@ -172,6 +172,48 @@ fn held_run_gets_one_start_time_and_reports_its_start_with_its_result() {
 }
 
 #[test]
+fn held_run_that_has_failed_is_not_ready_and_takes_no_start_time() {
+    let mut table = Table::with_runs(0);
+    let mut link = Link::new(table.session, table.now);
+    link.order(id(0), PLAN, table.now);
+    table.serve(&mut link);
+    let frozen = RunEvent::Failed(mesh30k_types::failure::Failure::frozen(""));
+    let run = table.runs.find(NODE, id(0)).unwrap();
+    for event in [RunEvent::Running, RunEvent::Ready, frozen, RunEvent::Ready] {
+        table.runs.on_event(run, event, table.now);
+    }
+    link.start_at(id(0), MeshTimeUs(500));
+    table.serve(&mut link);
+    assert!(matches!(link.view(id(0)).unwrap().outcome, Some(Outcome::Failed(_))));
+    assert!(!table.actions().contains(&HostAction::Schedule(MeshTimeUs(500))));
+}
+
+#[test]
+fn release_that_overtakes_its_order_stops_only_that_attempt() {
+    let mut table = Table::with_runs(0);
+    table.send(0, Command::Release);
+    let commands = vec![(RunId { attempt: 1, ..id(0) }, Command::Order(FREE))];
+    table.apply(Commands { session: table.session, sequence: 2, commands }).unwrap();
+    table.sequence = 2;
+    table.send(0, Command::Release);
+    assert_eq!(table.actions(), [HostAction::Execute(())]);
+}
+
+#[test]
+fn kept_run_does_not_hold_its_order() {
+    let order = std::rc::Rc::new(());
+    let mut runs = HostRuns::new(0);
+    for sequence in 1..=2 {
+        let commands = vec![(id(0), Command::Order(Ok(Admitted { order: order.clone(), terms: FREE })))];
+        runs.on_commands(NODE, Commands { session: Session(1), sequence, commands }, LIMITS, TimeMs(0)).unwrap();
+    }
+    runs.on_event(runs.find(NODE, id(0)).unwrap(), RunEvent::Finished { output_bytes: 1 }, TimeMs(0));
+    while runs.next_action().is_some() {}
+    assert!(runs.find(NODE, id(0)).is_some());
+    assert_eq!(std::rc::Rc::strong_count(&order), 1, "an order has arguments and secrets");
+}
+
+#[test]
 fn held_run_without_a_start_time_does_not_outlast_its_requester() {
     let mut table = Table::with_runs(1);
     table.order(1, Terms { is_held: true, ..FREE });
