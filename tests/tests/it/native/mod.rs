@@ -1,5 +1,6 @@
 //! Native jobs on a private mesh, with the commands that a user types.
 
+mod batch;
 mod failures;
 mod host_data;
 mod inputs;

@@ -183,11 +183,18 @@ fn tasks_are_private(ana: &Member, bob: &User) {
     bob.exits(3, &format!("mesh30k task retry --failed {id}"), "");
     assert_eq!(ana.api().find_task(&id).unwrap().output_dir, None);
     let eve = User::new(61_002);
-    eve.log_in(ana, "eve --jobs");
+    let eves = eve.log_in(ana, "eve --jobs");
     for verb in ["show", "logs", "result", "retry", "cancel"] {
         eve.is_refused(&format!("mesh30k task {verb} {id}"), "has no task");
     }
     assert_eq!(eve.ok(LIST_WITH_SDK), "0");
+    let part = json!({ "stdin": eves.put_blob_bytes(b"").unwrap() });
+    let spy = json!({
+        "id": BlobRef::of(b"spy").hash, "label": "", "program": { "native": { "args": ["ls"] } }, "parts": [part],
+        "options": { "after": [id] },
+    });
+    let refusal = eves.post::<_, Value>("/v1/tasks", &spy).unwrap_err();
+    assert!(refusal.to_string().contains("not one of your tasks"), "{refusal}");
     let cached = "mesh30k run --idempotent -- date +%N";
     assert_eq!(bob.ok(cached), bob.ok(cached));
     assert_ne!(eve.ok(cached), bob.ok(cached));
