@@ -25,6 +25,8 @@ const STRING_OVERHEAD_BYTES: usize = 56;
 const ORDER_OVERHEAD_BYTES: usize = 768;
 /// Inputs and outputs of up to this many bytes travel inside a message, which saves a blob transfer.
 pub const INLINE_BYTES_MAX: u64 = 64 << 10;
+/// How long a result waits to be collected, and how long a run continues for a silent requester: 7 days.
+pub const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 /// Maximum number of one person's free runs in progress on a host.
 pub const IN_PROGRESS_MAX: usize = 224;
 

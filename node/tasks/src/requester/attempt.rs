@@ -178,8 +178,12 @@ impl Attempt {
             let is_patient =
                 self.spec.is_free && self.funding.task.submission().is_patient(self.funding.context.services.kind());
             self.state.set_obstacle(obstacle.clone());
-            if !is_patient || self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+            if !is_patient {
                 return Err(obstacle.into());
+            }
+            if self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+                // A retry follows only the runs on other nodes.
+                return Err(if self.spec.target.candidate.is_local { obstacle.into() } else { ordered.run.detach() });
             }
             retries = retries.saturating_add(1);
             *delivery = self.follow_again(ordered).await?;

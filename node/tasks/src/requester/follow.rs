@@ -91,6 +91,7 @@ impl Attempt {
                     continue;
                 }
                 Some(Outcome::Withdrawn) => return Err(AttemptError::Withdrawn),
+                Some(Outcome::Failed(CallError::Unreachable(_))) if is_stopping => return Err(ordered.run.detach()),
                 Some(Outcome::Failed(error)) => return Err(self.believe(error).into()),
                 None => {}
             }

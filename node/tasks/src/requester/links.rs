@@ -9,6 +9,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use mesh30k_ledger::types::{NodeId, TimeMs};
 use mesh30k_runtime::clock::monotonic;
 use mesh30k_runtime::supervise::spawn;
+use mesh30k_tasks_core::driver::AttemptError;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::run::{
     Applied, CallError, Changes, Commands, Link, Phase, Plan, Request, Session, StartTimes, Superseded, Surroundings,
@@ -70,7 +71,15 @@ pub(super) struct RunHandle {
     host: NodeId,
     id: RunId,
     view: watch::Receiver<RunView>,
-    is_kept: bool,
+    on_drop: OnDrop,
+}
+
+/// What becomes of a run when its handle is dropped. Each variant is the [`Link`]'s method of that name.
+#[derive(Clone, Copy)]
+enum OnDrop {
+    Release,
+    Forget,
+    Detach,
 }
 
 impl Context {
@@ -90,7 +99,7 @@ impl Context {
                 None => entry.link.order(id, plan, monotonic()),
             }
         });
-        RunHandle { context: Arc::clone(self), host, id, view, is_kept: false }
+        RunHandle { context: Arc::clone(self), host, id, view, on_drop: OnDrop::Release }
     }
 
     /// Removes a run from its host in the background, with its result.
@@ -251,7 +260,13 @@ impl RunHandle {
 
     /// Leaves the run on its host, because it is about to be paid or its result is not on disk.
     pub(super) fn keep(mut self) {
-        self.is_kept = true;
+        self.on_drop = OnDrop::Forget;
+    }
+
+    /// Ends the attempt of a task that is ending, but leaves the result on the host.
+    pub(super) const fn detach(&mut self) -> AttemptError {
+        self.on_drop = OnDrop::Detach;
+        AttemptError::Detached
     }
 }
 
@@ -261,12 +276,13 @@ impl Drop for RunHandle {
         if self.context.services.shutdown.is_cancelled() {
             return;
         }
-        if !self.is_kept {
-            return self.context.release(self.host, self.id);
-        }
         self.context.with_link(self.host, |entry| {
             entry.followers.remove(&self.id);
-            entry.link.forget(self.id);
+            match self.on_drop {
+                OnDrop::Release => entry.link.release(self.id, monotonic()),
+                OnDrop::Forget => entry.link.forget(self.id),
+                OnDrop::Detach => entry.link.detach(self.id, monotonic()),
+            }
         });
     }
 }

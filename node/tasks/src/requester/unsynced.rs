@@ -44,7 +44,9 @@ impl UnsyncedResults {
             Ok(()) => drop(self.runs),
             Err(error) => {
                 tracing::warn!(%error, "cannot sync results to disk; their hosts keep them");
-                self.runs.into_iter().for_each(RunHandle::keep);
+                for run in self.runs {
+                    run.keep();
+                }
             }
         }
     }

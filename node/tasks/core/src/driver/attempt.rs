@@ -84,6 +84,8 @@ pub enum AttemptError {
     Withdrawn,
     /// The driver no longer wanted the run.
     Aborted,
+    /// The task is ending, and the result cannot be collected now. It stays on the host, for a retry of the task.
+    Detached,
     /// The task cannot continue on any host.
     Fatal(Failure),
 }

@@ -43,7 +43,7 @@ impl<E: Effects> Driver<'_, E> {
     /// Ends a part whose attempt has no result, unless it has certainly not started and its host may yet take it.
     pub(super) fn on_group_failure(&mut self, (part, on): AttemptId, error: AttemptError, has_run: bool) {
         let failure = match error {
-            AttemptError::Withdrawn | AttemptError::Aborted => return,
+            AttemptError::Withdrawn | AttemptError::Aborted | AttemptError::Detached => return,
             AttemptError::Lie => Failure::failed("the host signed a false receipt"),
             AttemptError::Fatal(failure) | AttemptError::Funding(failure) => failure,
             AttemptError::Call(error @ CallError::Unreachable(_)) if !self.is_gathering() => {

@@ -27,6 +27,10 @@ impl<E: Effects> Driver<'_, E> {
         if !self.is_working() {
             return match outcome {
                 Ok(Obtained::Free(result, run)) => self.finish(part, *result, run),
+                Err(AttemptError::Detached) if !self.is_group() => {
+                    self.effects.count_lost(id);
+                    self.effects.log(Event::Detached { part, on });
+                }
                 Ok(Obtained::Payable(..)) | Err(_) => self.effects.count_lost(id),
             };
         }
@@ -122,7 +126,7 @@ impl<E: Effects> Driver<'_, E> {
         let has_not_started = error.has_not_started();
         let is_own = on.host == self.submission.requester;
         let (penalty, failure) = match error {
-            AttemptError::Withdrawn | AttemptError::Aborted => return Ok(()),
+            AttemptError::Withdrawn | AttemptError::Aborted | AttemptError::Detached => return Ok(()),
             AttemptError::Fatal(failure) => return Err(failure),
             AttemptError::Funding(failure) => (Penalty::of_funding(failure.code), failure),
             AttemptError::Lie => {

@@ -232,6 +232,11 @@ pub enum Event {
         part: u32,
         on: CandidateId,
     },
+    /// The task ends before a run's host has delivered. The host keeps the result, and a retry follows the run again.
+    Detached {
+        part: u32,
+        on: CandidateId,
+    },
     /// A part has ended without a result. The other parts go on.
     PartFailed {
         part: u32,

@@ -33,7 +33,8 @@ use self::group::Group;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
 use crate::funds::Funds;
-use crate::order::RunId;
+use crate::order::{KEEP_MS, RunId};
+use crate::schedule::CandidateId;
 use crate::status::{Bill, PartResult, Stage, TaskState, TaskStatus, TimelineEntry};
 
 /// Maximum number of timeline entries, except for refutations and the end of the task. Failed attempts may add as many
@@ -65,6 +66,8 @@ pub struct TaskRecord {
     histories: Vec<PartHistory>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
+    /// The runs whose hosts had not delivered when the task ended.
+    detached: BTreeSet<(u32, CandidateId)>,
     /// The parts with a non-zero exit code or a failure.
     failed: BTreeSet<u32>,
     end_order: Vec<u32>,
@@ -109,6 +112,7 @@ impl TaskRecord {
             parts_done: 0,
             histories: vec![PartHistory::default(); spec.parts.len()],
             given_up: VecDeque::new(),
+            detached: BTreeSet::new(),
             failed: BTreeSet::new(),
             end_order: Vec::new(),
             versions: BTreeMap::new(),
@@ -146,6 +150,7 @@ impl TaskRecord {
                 self.on_placed(PlacedRun { on, id: RunId { task: self.id, part, work, attempt }, at, free }, detail);
             }
             Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
+            Event::Detached { part, on } => _ = self.detached.insert((part, on)),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
             Event::OutputLost { part } => self.on_output_lost(at, part),
@@ -221,7 +226,7 @@ impl TaskRecord {
             parts_done: self.parts_done,
             parts_failed: self.parts_failed(),
             group: self.group_status(),
-            warnings: self.inherited.iter().flat_map(|it| it.warnings.clone()).chain(self.version_warning()).collect(),
+            warnings: self.warnings(),
             exit_code: (self.state == TaskState::Done)
                 .then(|| first_failure().filter(|_| !self.has_met_minimum()).unwrap_or(0)),
             reason: self
@@ -357,6 +362,22 @@ impl TaskRecord {
         self.versions.entry(fingerprint).or_default().insert(member);
     }
 
+    fn warnings(&self) -> Vec<String> {
+        let inherited = self.inherited.iter().flat_map(|it| &it.warnings);
+        inherited.cloned().chain(self.version_warning()).chain(self.detached_warning()).collect()
+    }
+
+    fn detached_warning(&self) -> Option<String> {
+        let (_, on) = self.detached.iter().find(|(part, _)| self.waiting.contains(part))?;
+        Some(format!(
+            "node {} had not delivered when the task ended, and keeps its results for {} days; `mesh30k task retry {}` \
+             collects them, and runs the unfinished parts again",
+            on.host,
+            KEEP_MS / 86_400_000,
+            self.id.short()
+        ))
+    }
+
     fn version_warning(&self) -> Option<String> {
         let describe = |(fingerprint, members): (&Hash, &BTreeSet<String>)| {
             let members: Vec<_> = members.iter().map(String::as_str).collect();
@@ -456,7 +477,7 @@ impl TaskRecord {
     }
 
     fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>, failed: bool) {
-        self.reopen_parts(failed);
+        self.reopen_parts(at, failed);
         if let Some(group) = &mut self.group {
             group.delivered.retain(|part| !self.waiting.contains(part));
         }

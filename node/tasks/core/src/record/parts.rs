@@ -326,10 +326,15 @@ impl TaskRecord {
     }
 
     /// Prepares the parts for a retry of the task.
-    pub(super) fn reopen_parts(&mut self, includes_exits: bool) {
+    pub(super) fn reopen_parts(&mut self, at: TimeMs, includes_exits: bool) {
+        let detached = std::mem::take(&mut self.detached);
         for part in (0..).take(self.parts.len()) {
             match self.parts.get(part as usize) {
-                Some(PartState::Waiting { .. } | PartState::Failed(_)) => self.run_again(part),
+                Some(PartState::Waiting { .. }) => {
+                    self.give_up_runs(part, |run| !detached.contains(&(part, run.on)));
+                    self.reset_ages(at, part);
+                }
+                Some(PartState::Failed(_)) => self.run_again(part),
                 Some(state) if state.is_stopped() => self.run_again(part),
                 _ if includes_exits && self.failed.contains(&part) => self.run_again(part),
                 // The store may have evicted an earlier output since. That is no reason to run its part again.
@@ -342,6 +347,14 @@ impl TaskRecord {
             history.placements = 0;
         }
         self.end_order.retain(|part| self.parts.get(*part as usize).is_some_and(PartState::has_ended));
+    }
+
+    /// Patience with a silent host grows with the age of its run. A user who retries must not wait that long again.
+    fn reset_ages(&mut self, at: TimeMs, part: u32) {
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        for run in runs {
+            run.at = at;
+        }
     }
 
     pub(super) fn set(&mut self, part: u32, state: PartState) {

@@ -32,12 +32,13 @@ mod host;
 mod link;
 mod protocol;
 
-pub use self::host::{Admitted, Billing, HostAction, HostRuns, KEEP_MS, Limits, RunAtRisk, RunEvent, RunRef, Terms};
+pub use self::host::{Admitted, Billing, HostAction, HostRuns, Limits, RunAtRisk, RunEvent, RunRef, Terms};
 pub use self::link::{CallError, Link, OnSilence, Outcome, Pace, Patience, Phase, Plan, Request, Surroundings, View};
 pub use self::protocol::{
     Applied, COMMANDS_MAX, Changes, Command, Commands, Cursor, Epoch, Funds, Report, Session, StartTimes, Started,
     Status, Superseded, Watch,
 };
+pub use crate::order::KEEP_MS;
 
 #[cfg(test)]
 mod tests;

@@ -90,6 +90,8 @@ enum Fault {
     Freeze,
     /// The user cancels the task.
     Cancellation,
+    /// The user retries the task, if it has ended.
+    Retry,
     /// The task takes no work on this node. It is no fault, but lets a scenario choose the first host.
     Drain(NodeId),
 }

@@ -37,6 +37,8 @@ pub(super) struct Oracle {
     /// The runs that the requester has good reason to give up.
     dispensable: BTreeSet<(NodeId, RunId)>,
     /// The slots that the ledger has released, by part.
+    /// The runs that the requester has left on their hosts on purpose.
+    detached: BTreeSet<RunId>,
     payments: BTreeMap<u32, BTreeSet<Slot>>,
     gang_start: Option<MeshTimeUs>,
     has_requester_crashed: bool,
@@ -65,6 +67,7 @@ impl Oracle {
             results: BTreeMap::new(),
             durable: BTreeSet::new(),
             dispensable: BTreeSet::new(),
+            detached: BTreeSet::new(),
             payments: BTreeMap::new(),
             gang_start: None,
             has_requester_crashed: false,
@@ -117,6 +120,10 @@ impl Oracle {
         self.dispensable.insert((host, id));
     }
 
+    pub(super) fn on_detached(&mut self, id: RunId) {
+        self.detached.insert(id);
+    }
+
     /// The requester stops one run of a part in favour of the `others`.
     pub(super) fn on_stopped_for(&mut self, stopped: (NodeId, RunId), others: &[(NodeId, RunId)]) {
         let ran_ms = |run: (NodeId, RunId)| {
@@ -163,7 +170,11 @@ impl Oracle {
         }
         // A crash may lose releases, and the request for a key may not arrive. Such runs expire.
         if !self.has_requester_crashed && self.kind != Kind::PaidWasi {
-            assert_eq!(kept.next(), None, "a host keeps a run of a task that has ended");
+            assert_eq!(
+                kept.find(|id| !self.detached.contains(id)),
+                None,
+                "a host keeps a run of a task that has ended"
+            );
         }
     }
 }

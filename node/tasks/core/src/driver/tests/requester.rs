@@ -92,6 +92,9 @@ impl<'a> Requester<'a> {
         machine.freeze = weather.has(Fault::Freeze).then(|| Failure::frozen("drill"));
         self.tick_links(weather);
         let is_synced = self.sync(weather, oracle).is_ok();
+        if weather.has(Fault::Retry) && self.record().ended().is_some() {
+            self.retry();
+        }
         if self.record().ended().is_some() {
             return;
         }
@@ -186,6 +189,13 @@ impl<'a> Requester<'a> {
         *self = Self::on(machine, self.setup, self.submission);
     }
 
+    /// Gives the task a new driver. The links stay.
+    fn retry(&mut self) {
+        let mut machine = std::mem::replace(&mut self.driver.effects, Machine::boot(self.submission, Vec::new(), 0));
+        machine.log(Event::Retried { max_cost: None, mandate: None, failed: false });
+        self.driver = Self::on(machine, self.setup, self.submission).driver;
+    }
+
     fn wake(&mut self) {
         self.power = Power::On;
         let now = self.machine().now();
@@ -235,8 +245,14 @@ impl<'a> Requester<'a> {
         for id in ids {
             let Some(outcome) = self.advance_attempt(id, weather, oracle) else { continue };
             let Attempt { spec, plan, .. } = self.attempt(id);
-            if let Some(run) = plan.and(Some(spec.id)).filter(|_| outcome.is_err()) {
-                self.machine().release(id.1.host, run);
+            match (plan.and(Some(spec.id)), &outcome) {
+                (Some(run), Err(AttemptError::Detached)) => {
+                    let now = self.machine().now();
+                    self.machine().link(id.1.host).detach(run, now);
+                    oracle.on_detached(run);
+                }
+                (Some(run), Err(_)) => self.machine().release(id.1.host, run),
+                (None, _) | (_, Ok(_)) => {}
             }
             self.driver.on_attempt_ended(id, outcome);
             self.machine().attempts.remove(&id);
@@ -289,13 +305,8 @@ impl<'a> Requester<'a> {
             }
             Outcome::Finished(delivery) => self.collect(id, delivery, oracle),
             Outcome::Withdrawn => Err(AttemptError::Withdrawn),
-            Outcome::Failed(error) => {
-                // A task that is ending does not wait for a silent host.
-                if !self.driver.is_working() {
-                    oracle.on_dispensable(host, run);
-                }
-                Err(error.into())
-            }
+            Outcome::Failed(CallError::Unreachable(_)) if !self.driver.is_working() => Err(AttemptError::Detached),
+            Outcome::Failed(error) => Err(error.into()),
         })
     }
 

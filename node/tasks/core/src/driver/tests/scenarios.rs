@@ -154,6 +154,19 @@ fn cancellation_does_not_wait_for_a_silent_host_but_reaches_it_later() {
 }
 
 #[test]
+fn retry_collects_the_result_that_a_silent_host_had_at_the_cancellation() {
+    for retry_ms in [150_000, 400_000] {
+        let faults = [
+            (Fault::Partition(A), 10_000, 200_000),
+            (Fault::Cancellation, 100_000, 101_000),
+            (Fault::Retry, retry_ms, retry_ms + 1_000),
+        ];
+        let ending = one_part(Kind::Native, MINUTE_MS, &[0, 1], &faults);
+        assert_eq!((starts(&ending).len(), result(&ending)), (1, (A, Exit::Code(0))));
+    }
+}
+
+#[test]
 fn timeout_that_passes_while_the_requester_is_away_discards_no_work() {
     let away = [Fault::Crash(ME), Fault::Suspension(ME)];
     let cases = [(MINUTE_MS, TaskState::Done, Exit::Code(0)), (60 * MINUTE_MS, TaskState::Failed, Exit::Stopped)];

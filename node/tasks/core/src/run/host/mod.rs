@@ -18,10 +18,8 @@ pub use self::run::{Billing, RunEvent, Terms};
 use super::protocol::{
     Applied, Changes, Command, Commands, Cursor, Epoch, Report, Session, StartTimes, Superseded, Watch,
 };
-use crate::order::{INLINE_BYTES_MAX, RunId, Slot};
+use crate::order::{INLINE_BYTES_MAX, KEEP_MS, RunId, Slot};
 
-/// How long a result waits to be collected, and how long a run continues for a silent requester: 7 days.
-pub const KEEP_MS: u64 = 7 * 24 * 3_600_000;
 /// A run is an orphan after a requester that is online has ignored it for this long.
 pub(super) const ORPHAN_MS: u64 = 600_000;
 /// A drain does not wait for a result that a requester that is online has ignored for this long.

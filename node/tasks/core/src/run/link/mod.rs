@@ -103,7 +103,7 @@ pub struct Link<D> {
     epoch: Option<Epoch>,
     cursor: Option<Cursor>,
     runs: BTreeMap<RunId, Run<D>>,
-    /// The command that each run needs next. A run that was released is only here.
+    /// The command that each run needs next. A run that was released or detached is only here.
     outbox: BTreeMap<RunId, Command<()>>,
     start_times: BTreeMap<RunId, MeshTimeUs>,
     commands: Channel<Vec<(RunId, Command<()>)>>,
@@ -209,6 +209,14 @@ impl<D: Clone> Link<D> {
     pub fn release(&mut self, id: RunId, now: TimeMs) {
         self.forget(id);
         self.outbox.insert(id, Command::Release);
+        self.used = now;
+    }
+
+    /// Stops following a run whose host has not confirmed its stop. The stop is still repeated, like a release, but the
+    /// host keeps the result.
+    pub fn detach(&mut self, id: RunId, now: TimeMs) {
+        self.forget(id);
+        self.outbox.insert(id, Command::Stop);
         self.used = now;
     }
 
@@ -438,7 +446,7 @@ impl<D: Clone> Link<D> {
     /// Repeats a command of a batch that the host may not have applied, or ends its run.
     fn on_unapplied(&mut self, id: RunId, command: Command<()>, error: Option<&CallError>) {
         let repeated = match (self.runs.get_mut(&id), command) {
-            (None, Command::Release) => Command::Release,
+            (None, last @ (Command::Release | Command::Stop)) => last,
             (None, _) | (Some(_), Command::Release) => return,
             (Some(run), _) if run.is_over() => return,
             (Some(run), Command::Order(())) if run.is_ordering() => match error {

@@ -209,9 +209,9 @@ impl<D> Run<D> {
         match (self.wish, error) {
             // A client waits for the stop, so it has no patience, unless this machine is still reconnecting.
             (Wish::Stop { .. }, Some(_)) if now < self.excused_until => {}
-            (Wish::Stop { .. }, Some(error)) => self.fail(error.clone()),
+            (Wish::Stop { .. }, Some(error)) => self.fail(CallError::Unreachable(error.to_string())),
             (Wish::Stop { since }, None) if now.since_ms(since) > STOP_MS => {
-                self.fail(Failure::unavailable("the host has not stopped the run").into());
+                self.fail(CallError::Unreachable("the host has not stopped the run".to_owned()));
             }
             (_, Some(error)) => self.on_unanswered(heard, error, around.is_isolated, now),
             (_, None) => self.check_pace(now),
