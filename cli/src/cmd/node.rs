@@ -415,9 +415,16 @@ pub(crate) fn run(config: &Config, progress: Progress) -> Result<()> {
             removed = node.removed() => Err(anyhow::Error::from(removed)),
             error = timekeeping::keep(&config.node.data_dir) => Err(error),
         };
-        jobs::warn_of_interruption(&node.machine().jobs());
+        let shutdown = async {
+            if ended.is_ok() && node.machine().has_jobs_with_checkpoints() {
+                crate::output::note("Waiting for jobs to save their checkpoints. Press Ctrl-C to stop at once.");
+                node.machine().save_checkpoints().await;
+            }
+            jobs::warn_of_interruption(&node.machine().jobs());
+            node.shutdown().await;
+        };
         tokio::select! {
-            () = node.shutdown() => {}
+            () = shutdown => {}
             () = shutdown_signal(&mut interrupt, &mut terminate) => {}
         }
         ended

@@ -42,6 +42,7 @@ pub use mesh30k_tasks_core::status::{
     Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
 };
 use mesh30k_types::failure::Failure;
+use mesh30k_types::live_files::FileList;
 use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -175,6 +176,35 @@ pub struct LogChunk {
     pub has_ended: bool,
     /// Up to 64 KiB from the requested offset. Empty if there is nothing new.
     pub data: Content,
+}
+
+/// Where the files of a part without a result come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum FileSource {
+    /// The working directory of the running program.
+    Host,
+    /// The latest checkpoint that this node has.
+    Checkpoint,
+}
+
+/// Response to `GET /v1/tasks/{id}/parts/{part}/files`: the files that a native job has created or changed so far.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PartFiles {
+    pub source: FileSource,
+    #[serde(flatten)]
+    pub list: FileList,
+}
+
+/// Response to `GET /v1/tasks/{id}/parts/{part}/file`: a piece of one such file.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct PartFileChunk {
+    /// Up to 512 KiB from the requested offset.
+    pub data: Content,
+    /// The size of the whole file.
+    pub file_bytes: u64,
+    /// Differs from that of an earlier piece if the file has changed since.
+    pub version: String,
 }
 
 /// Response to `GET /v1/tasks/{id}/stopped-logs`: what the attempts without a result wrote last.

@@ -2,9 +2,10 @@
 
 mod archive;
 mod calls;
+mod checkpoint;
 mod jobs;
 mod listings;
-mod live_logs;
+mod live_runs;
 mod model_reservation;
 mod native;
 mod reservations;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use mesh30k_blobs::{BlobError, Blobs, Lease, LeasedTree, Ticket};
+use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose};
@@ -30,17 +32,20 @@ use mesh30k_tasks_core::order::{ReservationId, RunId, Work};
 use mesh30k_tasks_core::reservations::Reservations;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::{BlobRef, Tree};
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub(crate) use self::archive::Archive;
 use self::calls::WaitingCalls;
+pub(crate) use self::checkpoint::{HeldCheckpoint, RunCheckpoints};
 pub use self::jobs::{JobTable, ListedJob, NewJob};
 pub(crate) use self::listings::check_task_listings;
 use self::listings::{ListingBudget, Listings, check_listings};
-use self::live_logs::LiveLogs;
+use self::live_runs::LiveRuns;
 pub use self::model_reservation::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub(crate) use self::native::NativeOffer;
 use crate::data_sets::DataSets;
@@ -100,6 +105,9 @@ pub(crate) struct RunOptions {
     pub(crate) gate: StartGate,
     /// True if the requester can move the run elsewhere while it is queued.
     pub(crate) is_withdrawable: bool,
+    /// The checkpoint from which a native job continues, and the place for its new ones.
+    pub(crate) resume: Option<Checkpoint>,
+    pub(crate) checkpoints: watch::Sender<RunCheckpoints>,
 }
 
 /// The files of a piece of work. They stay in the blob store while this value exists.
@@ -138,10 +146,27 @@ pub struct Executor {
     pub job_table: Arc<JobTable>,
     pub(crate) data_sets: DataSets,
     energy: EnergyMeter,
-    live: LiveLogs,
+    live: LiveRuns,
     calls: WaitingCalls,
     listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
+}
+
+impl Finished {
+    /// Returns a stopped run of which nothing else is known.
+    pub(crate) fn stopped() -> Self {
+        Self {
+            output: Archive::Small(mesh30k_types::output::archive(Exit::Stopped, b"", b"")),
+            exit: Exit::Stopped,
+            fuel: 0,
+            usage: None,
+            wall_us: 0,
+            cpu_us: 0,
+            compile_us: 0,
+            peak_memory_bytes: 0,
+            energy: Energy { energy_mj: 0, method: EnergyMethod::ClassDefault },
+        }
+    }
 }
 
 impl Finished<Lease> {
@@ -203,7 +228,7 @@ impl Executor {
             job_table,
             data_sets,
             energy: EnergyMeter::new(),
-            live: LiveLogs::default(),
+            live: LiveRuns::default(),
             calls: WaitingCalls::default(),
             listings: Listings::default(),
             reservations: Mutex::default(),
@@ -300,8 +325,8 @@ impl Executor {
         if !options.chain.at_most_once {
             self.check_disk()?;
         }
-        let registration = self.live.register((inputs.requester, id));
-        let logs = Logs::clone(&registration.logs);
+        let (registration, file_queries) = self.live.register((inputs.requester, id), &options.gate);
+        let logs = Logs::clone(&registration.run.logs);
         let gate = options.gate.clone();
         let mut run = Box::pin(async {
             match work {
@@ -319,7 +344,7 @@ impl Executor {
                         .with_archive()
                         .await
                 }
-                Work::Native(job) => self.run_native(id.task, job, inputs, &options, logs).await,
+                Work::Native(job) => self.run_native(id.task, job, inputs, &options, logs, file_queries).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });
@@ -332,7 +357,11 @@ impl Executor {
             // A native program gets its grace period, although its part runs again elsewhere.
             if matches!(work, Work::Native(_)) && gate.has_started() {
                 gate.stop();
-                drop((&mut run).await);
+                let finished = (&mut run).await;
+                // The result keeps the last checkpoint here until the requester has it.
+                if work.checkpoint_policy().is_some() {
+                    return finished;
+                }
             }
             Err(reason)
         };
@@ -356,8 +385,8 @@ impl Executor {
 
     /// Reads the live log of a native run. Before the run starts and after it ends, there is nothing new to read.
     pub(crate) async fn log(&self, key: RunKey, stream: LogStream, offset: u64) -> Result<Vec<u8>, Failure> {
-        let Some(logs) = self.live.get(&key) else { return Ok(Vec::new()) };
-        Ok(blocking(move || logs.read(stream, offset, LOG_BYTES_MAX)).await?)
+        let Some(run) = self.live.get(&key) else { return Ok(Vec::new()) };
+        Ok(blocking(move || run.logs.read(stream, offset, LOG_BYTES_MAX)).await?)
     }
 
     /// Returns the priority that an account's jobs and model calls have on this host.

@@ -42,9 +42,9 @@ use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tas
 use crate::services::{Services, now};
 use crate::verifier::Verifier;
 use crate::wire::{
-    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest, HoldingsRequest, KeyRequest,
-    LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, Request, Reservation, RunOrder, TaskCall,
-    UnreserveRequest, UsageRequest,
+    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
+    FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
+    Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
@@ -374,6 +374,12 @@ impl TaskHandle {
             }
             TaskCall::LogTails(request) => {
                 accept::<LogTailsRequest>(self.executor.log_tails((from.id, request.0)).await?)
+            }
+            TaskCall::Checkpoint(request) => {
+                accept::<CheckpointRequest>(self.host.offer_checkpoint(from.id, request.0)?)
+            }
+            TaskCall::Files(request) => {
+                accept::<FilesRequest>(self.executor.query_files((from.id, request.run), request.query).await?)
             }
             TaskCall::Reserve(reservation) => accept::<Reservation>(self.host.reserve(&from, &reservation).await?),
             TaskCall::Unreserve(request) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_api::data_sets::DataSet;
 use mesh30k_api::diagnosis::{Finding, FindingKind, Severity};
@@ -11,10 +12,16 @@ use mesh30k_runtime::private_file::FileError;
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::DirName;
+use tokio::time::{sleep, timeout};
 
 use crate::executor::{Executor, ModelLimits, ModelNeeds, ModelReservation};
 use crate::host::Host;
 use crate::services::blocking;
+
+/// How long a node that is stopping waits for its jobs' checkpoints, and then for their requesters to copy them.
+const SAVE_WAIT: Duration = Duration::from_secs(240);
+const COPY_WAIT: Duration = Duration::from_secs(20);
+const POLL_EVERY: Duration = Duration::from_millis(100);
 
 /// A handle to the jobs on this machine.
 #[derive(Clone)]
@@ -39,6 +46,20 @@ impl Machine {
         let uncollected = counts.into_iter().map(|(requester, count)| UncollectedResults { requester, count });
         let is_drained = is_draining && is_idle && self.host.unpublished_keys().is_ok_and(|keys| keys.is_empty());
         JobList { is_draining, is_drained, jobs, uncollected: uncollected.collect() }
+    }
+
+    /// Returns whether [`Self::save_checkpoints`] has anything to do.
+    #[must_use]
+    pub fn has_jobs_with_checkpoints(&self) -> bool {
+        self.executor.job_table.has_jobs_with_checkpoints()
+    }
+
+    /// Stops the jobs that have checkpoints, before the node stops. A checkpoint that its requester does not copy in
+    /// time is delivered after the restart.
+    pub async fn save_checkpoints(&self) {
+        self.executor.job_table.drain_until_restart();
+        wait_while(SAVE_WAIT, || self.has_jobs_with_checkpoints()).await;
+        wait_while(COPY_WAIT, || self.host.has_checkpoints()).await;
     }
 
     /// Publishes the keys of the last paid outputs, once the task service has stopped. It takes up to 5 s.
@@ -121,4 +142,13 @@ impl Machine {
         let reason = "it takes no new jobs until `mesh30k node resume`".to_owned();
         ResourceOffer { state: OfferState::Draining, slots: 0, memory_mib: 0, reason }
     }
+}
+
+async fn wait_while(limit: Duration, condition: impl Fn() -> bool + Sync) {
+    let waiting = async {
+        while condition() {
+            sleep(POLL_EVERY).await;
+        }
+    };
+    drop(timeout(limit, waiting).await);
 }

@@ -19,9 +19,11 @@ use mesh30k_tasks_core::queue::Holding;
 use mesh30k_tasks_core::run::{Applied, Changes, Commands, StartTimes, Superseded, Watch};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::DirName;
 use mesh30k_types::job::Job;
+use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::native::Requirements;
 use mesh30k_types::output::LogStream;
 
@@ -104,6 +106,10 @@ requests! {
     ContextList(ContextListRequest) -> Vec<(AgentId, AgentName, Option<Hash>)>;
     /// Asks for a host's data sets, and for each path whether its jobs find it.
     Data(DataRequest) -> (Vec<DirName>, Vec<bool>);
+    /// Asks for the latest checkpoint of a native run.
+    Checkpoint(CheckpointRequest) -> CheckpointOffer;
+    /// Lists or reads the files of a native run. The answer is `None` unless its program is running.
+    Files(FilesRequest) -> Option<FileAnswer>;
 }
 
 /// The program and the shared mounts of the parts that an offer is for.
@@ -140,6 +146,28 @@ pub struct LogRequest {
 /// See [`TaskCall::LogTails`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LogTailsRequest(pub RunId);
+
+/// See [`TaskCall::Checkpoint`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct CheckpointRequest(pub RunId);
+
+/// The answer to [`TaskCall::Checkpoint`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct CheckpointOffer {
+    /// The host keeps this checkpoint until the next request, even if the run takes further ones.
+    pub latest: Option<(Checkpoint, Ticket)>,
+    /// What the job's user must know about its checkpoints.
+    pub warning: Option<String>,
+    /// True if the run was stopped before its program had finished.
+    pub is_stopped: bool,
+}
+
+/// See [`TaskCall::Files`].
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct FilesRequest {
+    pub run: RunId,
+    pub query: FileQuery,
+}
 
 /// See [`TaskCall::Unreserve`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -215,6 +243,8 @@ pub enum ReservationState {
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct RunOrder {
     pub work: Work,
+    /// The checkpoint from which a native job continues. It is not part of the work's hash.
+    pub resume: Option<Checkpoint>,
     /// The agent under which the work runs, and which signs the receipt. Only a node's own job may have none.
     pub agent: Option<AgentId>,
     /// `None` for a free run, which needs no transaction.

@@ -84,6 +84,10 @@ pub enum JobError {
     TooLarge(usize),
     #[error("an argument or environment variable contains a NUL byte, or a variable's name is empty or contains `=`")]
     Text,
+    #[error("the checkpoint path {0:?} is not below the working directory; use a relative path such as ckpt")]
+    CheckpointPath(String),
+    #[error("the checkpoint interval is {0} ms, but must be at least 1 s")]
+    CheckpointInterval(u64),
     #[error("the job has {0} mounts, but the limit is {MOUNTS_MAX}; mount a common parent directory")]
     Mounts(usize),
     #[error("cannot mount at {0:?}: use an absolute path without `.` or `..`, outside {OUTPUT_DIR} and {TEMP_DIR}")]

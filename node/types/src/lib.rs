@@ -26,10 +26,12 @@
 
 pub mod agent_name;
 pub mod blob;
+pub mod checkpoint;
 pub mod command;
 pub mod failure;
 pub mod host_dir;
 pub mod job;
+pub mod live_files;
 pub mod native;
 pub mod output;
 #[doc(hidden)]

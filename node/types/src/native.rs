@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::blob::BlobRef;
+use crate::checkpoint::CheckpointPolicy;
 use crate::host_dir::HostDir;
 use crate::job::{JobError, Mount, check_invocation};
 
@@ -36,6 +37,7 @@ pub struct NativeJob {
     /// The person's caches on the host that the program may change.
     pub caches: Vec<HostDir>,
     pub outputs: Outputs,
+    pub checkpoint: Option<CheckpointPolicy>,
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     /// Whether the program may use the network. The host's owner must allow it too.
@@ -133,6 +135,7 @@ impl fmt::Debug for NativeJob {
             .field("env", &self.env.keys())
             .field("stdin", &self.stdin)
             .field("mounts", &self.mounts)
+            .field("checkpoint", &self.checkpoint)
             .field("outputs", &self.outputs)
             .field("data", &self.data)
             .field("caches", &self.caches)
@@ -176,6 +179,7 @@ impl NativeJob {
     pub fn check(&self) -> Result<(), JobError> {
         self.requirements().check()?;
         HostDir::check_all(&self.data.iter().chain(&self.caches).collect::<Vec<_>>())?;
+        self.checkpoint.as_ref().map_or(Ok(()), CheckpointPolicy::check)?;
         check_invocation(encode(self).len(), &self.args, &self.env, &self.mounts)
     }
 }

@@ -21,7 +21,8 @@ const HEADINGS: [&str; 10] = ["id", "person", "state", "age", "cpus", "memory", 
 
 const DRAIN_HELP: &str = "Example: mesh30k node drain --wait
 
-Jobs that have not started go back to their requesters. Your own tasks run on other machines.
+Jobs that have not started go back to their requesters, and jobs with --checkpoint save and move.
+Your own tasks run on other machines.
 The node keeps draining after a restart, until `node resume`.";
 
 /// Arguments of `mesh30k node jobs`.
@@ -34,7 +35,7 @@ pub(crate) struct Jobs {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Stop jobs; they start again from the beginning on another machine.
+    /// Stop jobs; they start again on another machine, from their checkpoints if they have any.
     #[command(after_help = "Example: mesh30k node jobs stop 17 18")]
     Stop {
         /// The ids that `node jobs` shows.
@@ -97,7 +98,7 @@ pub(super) fn warn_of_interruption(list: &JobList) {
         losses.push(format!("interrupts {}", count(running, "running job")));
     }
     if results > 0 {
-        losses.push(format!("discards {}", count(results, "uncollected result")));
+        losses.push(format!("holds back {} until it starts again", count(results, "uncollected result")));
     }
     if !losses.is_empty() {
         let losses = losses.join(" and ");

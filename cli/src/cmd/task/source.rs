@@ -176,6 +176,7 @@ fn native_task(command: &str) -> TaskSpec {
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,
+        checkpoint: None,
         is_idempotent: false,
     };
     task(file_name(command), Program::Native(program), &[])

@@ -101,6 +101,8 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "GET /v1/tasks/{id}/parts/{part}/output",
             "GET /v1/tasks/{id}/results",
             "GET /v1/tasks/{id}/running",
+            "GET /v1/tasks/{id}/parts/{part}/files",
+            "GET /v1/tasks/{id}/parts/{part}/file",
             "GET /v1/tasks/{id}/stopped-logs",
             "GET /v1/tasks/{id}/timeline",
         ],

@@ -199,6 +199,17 @@ impl Blobs {
         self.store.temp_file()
     }
 
+    /// Returns a temporary file with the content of `source`, which must not change afterwards. Blocks.
+    ///
+    /// # Errors
+    /// Fails if the file can be neither linked nor copied.
+    pub fn temp_link(&self, source: &Path) -> Result<TempFile, BlobError> {
+        let file = self.temp_file();
+        // Not every file system has hard links.
+        std::fs::hard_link(source, file.path()).or_else(|_| std::fs::copy(source, file.path()).map(drop))?;
+        Ok(file)
+    }
+
     /// Makes room on the disk for `bytes` that the caller is about to write. An eviction blocks the caller, but no
     /// other async task.
     ///

@@ -159,6 +159,14 @@ impl ConfinedDir {
         self.split(path)?.into_iter().try_fold(self.try_clone()?, |parent, name| parent.subdirectory(name))
     }
 
+    /// Returns the metadata of this directory.
+    ///
+    /// # Errors
+    /// The file system fails.
+    pub fn metadata(&self) -> Result<std::fs::Metadata> {
+        Ok(self.dir.try_clone()?.into_std_file().metadata()?)
+    }
+
     /// Iterates over the names in this directory, in no particular order.
     ///
     /// # Errors

@@ -4,10 +4,13 @@ use aide::UseApi;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
+use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, LogChunk, PARTS_PAGE_MAX, PartRow, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
+    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow, PartsOverview,
+    RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
-use mesh30k_tasks::{Task, gate};
+use mesh30k_tasks::{Task, TaskError, gate};
+use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::output::LogStream;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -37,6 +40,30 @@ pub(super) struct PartsParams {
     from: u32,
     /// Maximum number of parts. The default and the cap are 10,000.
     limit: Option<usize>,
+}
+
+/// Query parameters of [`files`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FilesParams {
+    /// A file or directory in the job's working directory. The default is all of it.
+    #[serde(default)]
+    path: String,
+    /// The default is the host while the part runs there, and else the checkpoint.
+    source: Option<FileSource>,
+}
+
+/// Query parameters of [`file()`].
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct FileParams {
+    /// The file's path in the job's working directory.
+    path: String,
+    /// The default is the host while the part runs there, and else the checkpoint.
+    source: Option<FileSource>,
+    /// Number of bytes to skip.
+    #[serde(default)]
+    offset: u64,
 }
 
 /// Query parameters of [`stopped_logs`].
@@ -158,6 +185,34 @@ pub(super) async fn log(
     Params(LogParams { stream, offset }): Params<LogParams>,
 ) -> Answer<LogChunk> {
     Ok(Json(find(&state, caller, &id)?.log(part, stream, offset).await?))
+}
+
+pub(super) async fn files(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(FilesParams { path, source }): Params<FilesParams>,
+) -> Answer<PartFiles> {
+    match find(&state, caller, &id)?.query_files(part, source, FileQuery::List { below: path }).await? {
+        (source, FileAnswer::List(list)) => Ok(Json(PartFiles { source, list })),
+        (_, FileAnswer::Read(_)) => Err(wrong_answer()),
+    }
+}
+
+pub(super) async fn file(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+    Params(FileParams { path, source, offset }): Params<FileParams>,
+) -> Answer<PartFileChunk> {
+    let (_, answer) = find(&state, caller, &id)?.query_files(part, source, FileQuery::Read { path, offset }).await?;
+    let FileAnswer::Read(chunk) = answer else { return Err(wrong_answer()) };
+    let version = chunk.version.to_string();
+    Ok(Json(PartFileChunk { data: Content::new(chunk.bytes), file_bytes: chunk.file_bytes, version }))
+}
+
+fn wrong_answer() -> ApiError {
+    TaskError::Unavailable("the host has answered another query".to_owned()).into()
 }
 
 pub(super) async fn stopped_logs(

@@ -1,5 +1,7 @@
 //! Quotes, orders and prices: what a host and a requester agree on before a part runs.
 
+use std::borrow::Cow;
+
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::keys::{PublicKey, SecretKey, Signature, verify};
@@ -8,6 +10,7 @@ use mesh30k_ledger::types::Skill;
 use mesh30k_ledger::types::{AgentId, Capabilities, EscrowId, Hash, TimeMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::checkpoint::{Checkpoint, CheckpointPolicy};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::native::NativeJob;
 use serde::{Deserialize, Serialize};
@@ -212,6 +215,21 @@ impl Work {
             Self::Native(job) => &job.mounts,
             Self::Call(_) => &[],
         }
+    }
+
+    /// Returns how a native job saves its state, if it does.
+    #[must_use]
+    pub const fn checkpoint_policy(&self) -> Option<&CheckpointPolicy> {
+        if let Self::Native(job) = self { job.checkpoint.as_ref() } else { None }
+    }
+
+    /// Returns work whose inputs include the checkpoint `resume`. It is only for transferring them.
+    #[must_use]
+    pub fn with_checkpoint_as_input(&self, resume: Option<Checkpoint>) -> Cow<'_, Self> {
+        let (Self::Native(job), Some(resume)) = (self, resume) else { return Cow::Borrowed(self) };
+        let mut job = job.clone();
+        job.mounts.push(Mount { path: "/".to_owned(), tree: resume.tree });
+        Cow::Owned(Self::Native(job))
     }
 
     /// Returns the price of a run that used `fuel`, or `usage` if the agent is a language model.

@@ -110,14 +110,15 @@ impl ExpiryClock {
 /// Returns whether a task must be kept. `now` is the wall-clock time.
 #[must_use]
 pub fn is_needed(record: &TaskRecord, now: TimeMs) -> bool {
-    !record.is_settled() || is_recent(record, now) && record.has_unread_outputs()
+    let has_files = || record.has_unread_outputs() || record.checkpoints().next().is_some();
+    !record.is_settled() || is_recent(record, now) && has_files()
 }
 
 /// Returns whether a task has failed so recently that its user may retry it. `now` is the wall-clock time.
 #[must_use]
 pub fn is_recent_failure(record: &TaskRecord, now: TimeMs) -> bool {
     let has_failed = record.state() == TaskState::Failed || record.parts_failed() > 0 || record.is_blocked();
-    has_failed && is_recent(record, now)
+    (has_failed || record.checkpoints().next().is_some()) && is_recent(record, now)
 }
 
 fn is_recent(record: &TaskRecord, now: TimeMs) -> bool {

@@ -11,6 +11,7 @@ use mesh30k_ledger::features::escrow::Mandate;
 use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, SpanMs, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::checkpoint::CheckpointPolicy;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
 use mesh30k_types::native::{Environment, NativeJob, Outputs, Requirements, ResourceRequest};
@@ -101,6 +102,9 @@ pub struct NativeProgram {
     pub resources: ResourceRequest,
     #[serde(default)]
     pub needs_network: bool,
+    /// Lets a part that was interrupted continue from the files that it has saved.
+    #[serde(default)]
+    pub checkpoint: Option<CheckpointPolicy>,
     /// Allows a slow part to run on two hosts at once, and a successful result to be cached.
     #[serde(default)]
     pub is_idempotent: bool,
@@ -348,6 +352,9 @@ impl TaskSpec {
         if options.verify.is_some_and(|verify| verify != Verify::Never) {
             return Err(SpecError::GroupOption("--verify"));
         }
+        if matches!(&self.program, Program::Native(program) if program.checkpoint.is_some()) {
+            return Err(SpecError::GroupOption("--checkpoint"));
+        }
         if options.at_most_once {
             return Err(SpecError::GroupOption("`at_most_once`"));
         }
@@ -497,6 +504,7 @@ impl NativeProgram {
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
+            checkpoint: self.checkpoint.clone(),
         }
     }
 }

@@ -34,11 +34,13 @@ mod gpu_power;
 mod grants;
 #[cfg(target_os = "linux")]
 mod linux;
+mod live_files;
 mod logs;
 mod part_dir;
 mod pool;
 mod protocol;
 mod runner;
+mod snapshot;
 mod view;
 
 pub use data_set::{DataDirError, JobView};
@@ -46,12 +48,14 @@ pub use enforcement::{Confinement, Enforcement};
 pub use environment::{CacheLease, Caches, Environments, Prefix, Resolved};
 pub use gpu::{Gpu, GpuSet, GpuVendor};
 pub use grants::{Grants, SocketCall, SocketSource};
+pub use live_files::{FileQueries, LiveFiles};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
 pub use protocol::{
     ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, STOP_GRACE, TreeSource,
 };
 pub use runner::{NativeRun, Runner, RunnerSettings};
+pub use snapshot::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};
 
 /// The hidden first argument with which the `mesh30k` binary calls [`helper_main`].
 pub const HELPER_ARGUMENT: &str = "native-helper";

@@ -23,8 +23,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::DELEGATED_VARIABLE;
+use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
 use crate::protocol::{Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame};
+use crate::snapshot::SnapshotNews;
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,6 +47,8 @@ pub(crate) struct Controls {
     /// Without a hold, the progress never changes.
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) trees: TreeSource,
+    pub(crate) snapshots: watch::Sender<SnapshotNews>,
+    pub(crate) file_queries: FileQueries,
 }
 
 impl Default for Controls {
@@ -53,6 +57,8 @@ impl Default for Controls {
             suspended: watch::channel(false).1,
             stop: watch::channel(false).1,
             progress: watch::Sender::default(),
+            snapshots: watch::Sender::default(),
+            file_queries: FileQueries::default(),
             trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
         }
     }
@@ -64,6 +70,8 @@ struct Forwarded {
     is_suspended: bool,
     is_stopped: bool,
     is_scheduled: bool,
+    /// Set while a query about files has no answer.
+    responder: Option<Responder>,
 }
 
 /// Dropping a helper closes its stdin. It then kills its part, cleans up and exits.
@@ -192,6 +200,16 @@ impl Helper {
                         controls.progress.send_modify(|progress| progress.started = Some(BootTimeUs(boot_us)));
                         continue;
                     }
+                    Reply::Snapshots(news) => {
+                        controls.snapshots.send_replace(news);
+                        continue;
+                    }
+                    Reply::Files(answer) => {
+                        if let Some(responder) = forwarded.responder.take() {
+                            drop(responder.send(answer));
+                        }
+                        continue;
+                    }
                     Reply::NeedsTree(hash) => Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await),
                     // On another thread, this could create the file after a cancelled caller has removed it.
                     Reply::NeedsOutput => {
@@ -227,6 +245,10 @@ impl Controls {
             Some(at) = scheduled, if !forwarded.is_scheduled => {
                 forwarded.is_scheduled = true;
                 Request::StartAt { boot_us: at.0 }
+            }
+            Some((query, responder)) = self.file_queries.0.recv(), if forwarded.responder.is_none() => {
+                forwarded.responder = Some(responder);
+                Request::Files(query)
             }
             else => std::future::pending().await,
         }

@@ -13,16 +13,21 @@ use std::time::Duration;
 use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
+use mesh30k_types::checkpoint::CheckpointPolicy;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::Mount;
+use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::native::Outputs;
 use mesh30k_types::output::Exit;
 
 use crate::enforcement::Confinement;
+use crate::snapshot::SnapshotNews;
 
 /// The time between SIGTERM and SIGKILL, for a part that is stopped or has reached its time limit.
 pub const STOP_GRACE: Duration = Duration::from_secs(10);
+/// The same for a job with checkpoints, which may have a large state to save.
+pub(crate) const CHECKPOINT_GRACE: Duration = Duration::from_secs(60);
 /// Maximum size of an output archive that is returned in memory, in bytes.
 pub const ARCHIVE_IN_MEMORY_BYTES_MAX: u64 = 64 << 10;
 
@@ -104,6 +109,8 @@ pub(crate) enum Request {
     Stop {
         is_suspended: bool,
     },
+    /// Asks for [`Reply::Files`]. There is no answer if the part ends first.
+    Files(FileQuery),
     /// Answers [`Reply::NeedsTree`].
     Tree(Result<SentTree, Failure>),
     /// Answers [`Reply::NeedsOutput`].
@@ -129,6 +136,8 @@ pub(crate) enum Reply {
     NeedsTree(Hash),
     /// The archive is too large for a reply.
     NeedsOutput,
+    Snapshots(SnapshotNews),
+    Files(Result<FileAnswer, Failure>),
     Ended(Result<NativeExecution, Failure>),
 }
 
@@ -166,11 +175,20 @@ pub(crate) struct Launch {
     pub(crate) outputs: Outputs,
     /// The file for a large archive. The helper never creates it, so a cancelled part cannot leave it behind.
     pub(crate) output: HostPath,
+    pub(crate) checkpoint: Option<CheckpointPlan>,
     pub(crate) access: Access,
     pub(crate) limits: Limits,
     pub(crate) is_foreign: bool,
     /// True if `args` contains the launcher's prefix, so that the program waits for [`Request::StartAt`].
     pub(crate) is_held: bool,
+}
+
+/// The helper's share of a [`Checkpointing`](crate::Checkpointing).
+#[derive(Clone, BorshSerialize, BorshDeserialize)]
+pub(crate) struct CheckpointPlan {
+    pub(crate) policy: CheckpointPolicy,
+    pub(crate) resume: Option<Hash>,
+    pub(crate) staging: HostPath,
 }
 
 impl Launch {

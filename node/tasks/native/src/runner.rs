@@ -26,12 +26,15 @@ use tokio::time::Instant;
 use crate::data_set::JobView;
 use crate::enforcement::{Confinement, Enforcement};
 use crate::gpu::GpuSet;
+use crate::live_files::FileQueries;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
 use crate::pool::{Controls, HelperPool};
 use crate::protocol::{
-    self, Access, Archive, Features, HostLink, HostPath, Launch, Limits, NativeExecution, Server, TreeSource,
+    self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits, NativeExecution, Server,
+    TreeSource,
 };
+use crate::snapshot::{Checkpointing, Staging};
 use crate::view;
 
 /// The variables from which numerical libraries take their number of threads.
@@ -96,6 +99,9 @@ pub struct NativeRun {
     /// The file that is created for the output archive, unless that is small enough to stay in memory.
     pub output: PathBuf,
     pub logs: Logs,
+    pub file_queries: FileQueries,
+    /// Required if the job has a checkpoint policy.
+    pub checkpointing: Option<Checkpointing>,
     /// Whether the job is another node's, and therefore gets the lowest priority.
     pub is_foreign: bool,
     /// The part's processes are stopped while this is `true`.
@@ -348,7 +354,14 @@ impl Runner {
             scratch_bytes: run.scratch_bytes,
             ..launch.limits
         };
+        if let Some((policy, Checkpointing { resume, staging, .. })) =
+            run.job.checkpoint.zip(run.checkpointing.as_ref())
+        {
+            launch.checkpoint = Some(CheckpointPlan { policy, resume: *resume, staging: HostPath(staging.clone()) });
+        }
         let controls = Controls {
+            snapshots: run.checkpointing.map(|checkpointing| checkpointing.news).unwrap_or_default(),
+            file_queries: run.file_queries,
             suspended: run.suspended,
             stop: run.stop,
             progress: run.hold.unwrap_or_default(),
@@ -357,6 +370,18 @@ impl Runner {
         let followed = Box::pin(run.logs.follow(launch.logs.to_path_buf(), self.0.helpers.run(launch, controls)));
         let (execution, gpu_energy_mj) = gpus.measure(followed).await;
         Ok(NativeExecution { gpu_energy_mj, ..execution? })
+    }
+
+    /// Creates the directory for the snapshots of one run.
+    ///
+    /// # Errors
+    /// Fails if the disk does.
+    pub fn create_staging(&self) -> io::Result<Staging> {
+        Staging::create(self.unused_path())
+    }
+
+    fn unused_path(&self) -> PathBuf {
+        self.0.parts_dir.join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string())
     }
 
     pub(crate) async fn run_tool(&self, tool: Tool) -> Result<ToolOutput, Failure> {
@@ -380,7 +405,7 @@ impl Runner {
                  the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE",
             ));
         }
-        let dir = self.0.parts_dir.join(self.0.next_part.fetch_add(1, Ordering::Relaxed).to_string());
+        let dir = self.unused_path();
         let env = [("PATH", &*machine.search_path), ("LANG", "C.UTF-8"), ("USER", "mesh30k"), ("LOGNAME", "mesh30k")];
         Ok(Launch {
             task: None,
@@ -396,6 +421,7 @@ impl Runner {
             args: Vec::new(),
             env: env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
             stdin: None,
+            checkpoint: None,
             mounts: Vec::new(),
             outputs: Outputs::OutDir,
             access: Access { has_network, ..self.0.access.borrow().clone() },

@@ -38,6 +38,8 @@ pub struct NewJob {
     pub gate: StartGate,
     /// True if an agent's job may be waiting for this one.
     pub may_be_nested: bool,
+    /// True if the job can continue elsewhere, so that a drain stops it instead of waiting for it.
+    pub has_checkpoints: bool,
 }
 
 /// The jobs that run or wait on this machine, own and foreign.
@@ -123,7 +125,7 @@ impl JobTable {
         answer
     }
 
-    /// Starts a drain and hands back the jobs that have not started, or ends the drain and all bans. Blocks.
+    /// Starts a drain and hands back the jobs that lose no work by that, or ends the drain and all bans. Blocks.
     pub(crate) fn set_draining(&self, is_draining: bool) -> Result<(), FileError> {
         let file = self.file.lock();
         private_file::save(&file, &is_draining)?;
@@ -135,6 +137,17 @@ impl JobTable {
             state.bans = Bans::default();
         }
         Ok(())
+    }
+
+    /// Starts a drain that a restart ends.
+    pub(crate) fn drain_until_restart(&self) {
+        let mut state = self.state();
+        state.is_draining = true;
+        state.hand_back();
+    }
+
+    pub(crate) fn has_jobs_with_checkpoints(&self) -> bool {
+        self.state().entries.values().any(|entry| entry.job.has_checkpoints)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -163,7 +176,7 @@ impl State {
         let admits_nested = self.admits_nested();
         for entry in self.entries.values_mut() {
             let is_needed = admits_nested && entry.job.may_be_nested;
-            if !is_needed && entry.job.gate.withdraw() {
+            if !is_needed && (entry.job.gate.withdraw() || entry.job.has_checkpoints) {
                 entry.interrupt(draining());
             }
         }
@@ -269,6 +282,7 @@ impl Executor {
             needs,
             gate: options.gate.clone(),
             may_be_nested: options.chain.is_nested(),
+            has_checkpoints: work.checkpoint_policy().is_some(),
         })
     }
 }
@@ -300,6 +314,7 @@ mod tests {
             needs: Capacity::default(),
             gate: gate.clone(),
             may_be_nested,
+            has_checkpoints: false,
         }
     }
 

@@ -115,6 +115,7 @@ impl Executor {
         let person = Person { node: services.me(), token: Some(name) };
         let gate = StartGate::default();
         let mut listed = self.job_table.enter(NewJob {
+            has_checkpoints: false,
             person,
             kind: JobKind::Model,
             program: name.to_string(),

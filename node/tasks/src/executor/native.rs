@@ -1,11 +1,13 @@
 //! Admits native jobs, and runs them with resources from the host's pool.
 
 use std::convert::Infallible;
+use std::time::Duration;
 
+use futures::future::OptionFuture;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
-use mesh30k_native::{CacheLease, Logs, NativeRun};
+use mesh30k_native::{CacheLease, FileQueries, Logs, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::consent;
 use mesh30k_tasks_core::order::native_module;
@@ -15,14 +17,18 @@ use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
+use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
+use super::checkpoint::Importer;
 use super::{Archive, Executor, Finished, Inputs, RunOptions, check_listings};
 use crate::meter::with_machine_usage;
 use crate::services::blocking;
 
 /// The disk space that cached blobs give up before a part starts. The helper that runs it cannot evict them.
 const DISK_HEADROOM_BYTES: u64 = 1 << 30;
+/// A job with checkpoints leaves after the owner has had its cores for this long. With a GPU, it leaves at once.
+const PARKED_MAX: Duration = Duration::from_secs(300);
 
 /// This host's room for the parts of a native task.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +114,7 @@ impl Executor {
         inputs: &Inputs,
         options: &RunOptions,
         logs: Logs,
+        file_queries: FileQueries,
     ) -> Result<Finished, Failure> {
         let services = &self.services;
         let is_foreign = options.origin.is_foreign();
@@ -143,6 +150,8 @@ impl Executor {
         let output = services.blobs.temp_file();
         let (suspend, suspended) = watch::channel(false);
         let (stop, stopped) = watch::channel(false);
+        let (importer, checkpointing) =
+            job.checkpoint.as_ref().map(|_| Importer::new(services, options)).transpose()?.unzip();
         let run = NativeRun {
             // A requester chooses its tasks' ids, so the id alone must not open another person's sandbox.
             task: Hash::derive("mesh30k sandbox owner v1", &[&encode(&(inputs.requester, options.origin.token, task))]),
@@ -156,15 +165,26 @@ impl Executor {
             scratch_bytes: self.scratch_bytes(),
             output: output.path().to_owned(),
             logs,
+            file_queries,
+            checkpointing,
             is_foreign,
             suspended,
             stop: stopped,
             hold: options.gate.progress().cloned(),
         };
-        let (execution, machine) = tokio::select! {
-            (execution, machine) = with_machine_usage(Box::pin(services.native.run(run))) => (execution?, machine),
-            never = control(&grant, &options.gate, &suspend, &stop) => match never {},
+        let parked_max =
+            job.checkpoint.as_ref().map(|_| if job.resources.gpus > 0 { Duration::ZERO } else { PARKED_MAX });
+        let running = async {
+            tokio::select! {
+                measured = with_machine_usage(Box::pin(services.native.run(run))) => measured,
+                never = control(&grant, &options.gate, parked_max, &suspend, &stop) => match never {},
+            }
         };
+        let ((execution, machine), _) = tokio::join!(running, OptionFuture::from(importer.map(Importer::run)));
+        let execution = execution?;
+        if execution.exit == Exit::Stopped {
+            options.checkpoints.send_modify(|checkpoints| checkpoints.is_stopped = true);
+        }
         drop(grant);
         let cards = if job.resources.gpu_memory_bytes.is_some() { 1 } else { needs.gpus };
         let energy = self.energy.of_native(&execution, cards, machine);
@@ -265,13 +285,14 @@ fn as_options(request: &ResourceRequest) -> String {
 async fn control(
     grant: &Grant,
     gate: &StartGate,
+    parked_max: Option<Duration>,
     suspend: &watch::Sender<bool>,
     stop: &watch::Sender<bool>,
 ) -> Infallible {
     tokio::select! {
         biased;
         () = gate.stopped() => {}
-        never = suspend_when_needed(grant, gate, suspend) => match never {},
+        () = suspend_when_needed(grant, gate, parked_max, suspend) => {}
     }
     // A job that has given up its cores may use its grace period. A frozen one is killed.
     suspend.send_replace(gate.is_frozen());
@@ -281,16 +302,23 @@ async fn control(
     std::future::pending().await
 }
 
-/// Suspends a job while it is frozen, and while the owner has taken its cores back.
-async fn suspend_when_needed(grant: &Grant, gate: &StartGate, suspend: &watch::Sender<bool>) -> Infallible {
+/// Suspends a job while it is frozen, and while the owner has taken its cores back. Returns if the owner has had
+/// them for `parked_max`, so that the job continues elsewhere.
+async fn suspend_when_needed(
+    grant: &Grant,
+    gate: &StartGate,
+    parked_max: Option<Duration>,
+    suspend: &watch::Sender<bool>,
+) {
     loop {
         let is_preempted = tokio::select! {
             () = grant.preempted() => true,
             () = gate.frozen() => false,
         };
         suspend.send_replace(true);
-        if is_preempted {
-            gate.parked_until(grant.resume()).await;
+        let parked = gate.parked_until(grant.resume());
+        if is_preempted && tokio::time::timeout(parked_max.unwrap_or(Duration::MAX), parked).await.is_err() {
+            return;
         }
         gate.thawed().await;
         suspend.send_replace(false);

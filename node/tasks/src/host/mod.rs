@@ -5,11 +5,12 @@
 //!
 //! - [`admission`] checks an order, before the table sees it.
 //! - [`run`] executes one order, with the optional steps [`hold`] and [`payment`].
-//! - [`results`] stores a result, and [`delivery`] signs and encrypts it.
+//! - [`results`] stores a result, and [`delivery`] signs and encrypts it. [`checkpoint`] keeps a job's progress.
 
 mod admission;
 mod agent_keys;
 mod backing;
+mod checkpoint;
 mod delivery;
 mod hold;
 mod offer;

@@ -15,13 +15,14 @@ use mesh30k_tasks_core::attached::Usage;
 use mesh30k_tasks_core::order::RunId;
 use mesh30k_tasks_core::run::{Billing, RunRef, Terms};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use tokio::time::sleep;
 
 use super::Host;
 use super::payment::{Payment, PaymentTerms};
 use super::run::Run;
-use crate::executor::Archive;
+use crate::executor::{Archive, HeldCheckpoint, RunCheckpoints};
 use crate::services::{Services, blocking, now};
 
 /// Delay before a result that the disk did not take is written again. Meanwhile it is delivered from memory.
@@ -50,6 +51,8 @@ struct StoredResult {
     stored_at: TimeMs,
     payment: Option<PaymentTerms>,
     result: RunResult<StoredOutput>,
+    checkpoint: Option<Checkpoint>,
+    is_stopped: bool,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -75,13 +78,13 @@ impl Host {
                 biased;
                 () = run.forgotten.cancelled() => return,
                 // The runtime is about to stop, so there is no time for the blocking pool.
-                () = services.shutdown.cancelled() => return drop(write(&services, &run)),
+                () = services.shutdown.cancelled() => return drop(write(&services, &run, None)),
                 () = sleep(delay) => {}
             }
             for retries in 0.. {
                 let writer = Arc::clone(&services);
                 let written = Arc::clone(&run);
-                let Err(error) = blocking(move || write(&writer, &written)).await else { break };
+                let Err(error) = blocking(move || write(&writer, &written, None)).await else { break };
                 tracing::warn!(rate_limited = true, %error, "cannot store a result, so a restart would lose it");
                 if run.forgotten.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
                     break;
@@ -117,6 +120,12 @@ impl Host {
         };
         let key = RunRef { requester: stored.requester, id: stored.id, serial: stored.serial };
         let run = Arc::new(Run::new(key, stored.payment, false));
+        let reopened = stored.checkpoint.map(|it| HeldCheckpoint::reopen(&self.services.blobs, self.me(), it));
+        let (latest, warning) = match reopened.transpose() {
+            Ok(latest) => (latest, None),
+            Err(error) => (None, Some(format!("a host has lost a checkpoint in a restart: {error}"))),
+        };
+        run.checkpoints.send_replace(RunCheckpoints { latest, warning, is_stopped: stored.is_stopped });
         let output_bytes = run.result.get_or_init(|| stored.result.with_output(output)).output.size();
         if let Some(payment) = &run.payment {
             payment.on_ended(None);
@@ -137,9 +146,18 @@ impl Host {
     }
 }
 
-/// Makes a run's result durable. This function blocks.
-fn write(services: &Services, run: &Run) -> Result<(), Failure> {
-    let Some(result) = run.result.get() else { return Ok(()) };
+/// Makes a run's result and checkpoint durable. While it has no result, `stopped` stands in. This function blocks.
+pub(super) fn write(services: &Services, run: &Run, stopped: Option<&RunResult>) -> Result<(), Failure> {
+    let _storing = run.storing.lock();
+    let (result, is_stopped) = match (run.result.get(), stopped) {
+        (Some(result), _) => (result, run.checkpoints.borrow().is_stopped),
+        (None, Some(stopped)) => (stopped, true),
+        (None, None) => return Ok(()),
+    };
+    let latest = run.checkpoints.borrow().latest.clone();
+    if let Some(held) = &latest {
+        services.blobs.sync_all(&held.leases)?;
+    }
     let output = match &result.output {
         Archive::Small(bytes) => StoredOutput::Inline(bytes.clone()),
         Archive::Large(lease) => {
@@ -149,14 +167,23 @@ fn write(services: &Services, run: &Run) -> Result<(), Failure> {
     };
     let RunRef { requester, id, serial } = run.key;
     let payment = run.payment.as_ref().map(Payment::terms);
-    let stored = StoredResult { requester, id, serial, stored_at: now(), payment, result: result.with_output(output) };
+    let stored = StoredResult {
+        requester,
+        id,
+        serial,
+        stored_at: now(),
+        payment,
+        result: result.with_output(output),
+        checkpoint: latest.map(|held| held.checkpoint),
+        is_stopped,
+    };
     let mut batch = Batch::default();
     batch.put(Table::Results, &serial.to_be_bytes(), &encode(&stored));
     let written = services.store.write(batch).and_then(|()| services.store.sync());
     written.map_err(|error| Failure::internal(error.to_string()))
 }
 
-async fn delete_when_forgotten(services: &Services, run: &Run) {
+pub(super) async fn delete_when_forgotten(services: &Services, run: &Run) {
     if services.shutdown.run_until_cancelled(run.forgotten.cancelled()).await.is_some() {
         delete(services, &run.key.serial.to_be_bytes());
     }

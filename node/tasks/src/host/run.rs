@@ -15,6 +15,8 @@ use mesh30k_tasks_core::run::{RunEvent, RunRef};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::output::Exit;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +25,7 @@ use super::hold::Hold;
 use super::payment::{Payment, PaymentTerms};
 use super::results::RunResult;
 use super::{Host, HostedPart};
-use crate::executor::{Finished, Inputs, Origin, RunOptions};
+use crate::executor::{Finished, HeldCheckpoint, Inputs, Origin, RunCheckpoints, RunOptions};
 use crate::services::blocking;
 use crate::wire::RunOrder;
 
@@ -51,6 +53,11 @@ pub(super) struct Run {
     /// Set if the run is paid.
     pub(super) payment: Option<Payment>,
     pub(super) result: OnceLock<RunResult>,
+    pub(super) checkpoints: watch::Sender<RunCheckpoints>,
+    /// The checkpoint that the requester is fetching.
+    pub(super) offered: Mutex<Option<HeldCheckpoint>>,
+    /// Held while the run's row is written, so that a checkpoint never replaces the result.
+    pub(super) storing: Mutex<()>,
     /// Cancelled when the table no longer has the run.
     pub(super) forgotten: CancellationToken,
 }
@@ -65,6 +72,9 @@ impl Run {
             gate,
             payment: payment.map(Payment::new),
             result: OnceLock::new(),
+            checkpoints: watch::Sender::default(),
+            offered: Mutex::default(),
+            storing: Mutex::default(),
             forgotten: CancellationToken::new(),
         }
     }
@@ -81,6 +91,9 @@ impl Run {
 impl Host {
     pub(super) fn spawn_run(self: &Arc<Self>, key: RunRef, accepted: AcceptedOrder) -> Arc<Run> {
         let run = Arc::new(Run::new(key, accepted.admission.payment, accepted.order.is_held));
+        if accepted.order.work.checkpoint_policy().is_some() {
+            self.spawn_checkpoint_keeper(&run, &accepted.order);
+        }
         let host = Arc::clone(self);
         let supervised = Arc::clone(&run);
         let supervise = Box::pin(async move {
@@ -154,13 +167,16 @@ impl Host {
             chain: order.chain.clone(),
             gate: run.gate.clone(),
             is_withdrawable: run.payment.is_none(),
+            resume: order.resume,
+            checkpoints: run.checkpoints.clone(),
         };
         let mut listed = self.executor.list_run((requester, id), work, &options)?;
         let started_us = monotonic_us();
         let _inline = self.store_inputs(run, inline).await?;
+        let needed = work.with_checkpoint_as_input(order.resume);
         let inputs = match &order.ticket {
-            Some(ticket) => listed.unless_interrupted(Box::pin(self.fetch(run, work, ticket, origin))).await?,
-            None => self.executor.stored(work, requester).await?,
+            Some(ticket) => listed.unless_interrupted(Box::pin(self.fetch(run, &needed, ticket, origin))).await?,
+            None => self.executor.stored(&needed, requester).await?,
         };
         let fetch_us = monotonic_us().saturating_sub(started_us);
 

@@ -1,6 +1,6 @@
 //! One attempt to get a part's output from one candidate, including its verification.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek as _, SeekFrom};
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ use crate::verifier::FUEL_MARGIN;
 use crate::wire::{DeliveredOutput, Delivery};
 
 /// Delay before an output that could not be stored is fetched again.
-const STORE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
+pub(super) const STORE_RETRY: Backoff = Backoff::from_millis(500, 30_000);
 /// How much of the end of stderr the timeline shows for a failed run.
 const STDERR_TAIL_BYTES: u64 = 300;
 
@@ -92,8 +92,12 @@ impl Attempt {
     }
 
     async fn obtain(&self, inputs: &Inputs) -> Result<Obtained, AttemptError> {
+        let _resumed = self.lease_resumed().await?;
         let mut ordered = Box::pin(self.order(inputs)).await?;
-        let mut delivery = Box::pin(self.follow(&mut ordered)).await?;
+        let mut delivery = match self.spec.work.checkpoint_policy() {
+            Some(policy) => Box::pin(self.follow_with_checkpoints(&mut ordered, policy)).await?,
+            None => Box::pin(self.follow(&mut ordered)).await?,
+        };
         // The ledger bounds the figures of a paid run.
         let bounded = |delivery: &Delivery| {
             if self.spec.is_free { self.funding.bounded(&delivery.report) } else { delivery.report }
@@ -175,19 +179,29 @@ impl Attempt {
                 Ok(output) => return Ok(output),
                 Err(obstacle) => obstacle,
             };
-            let is_patient =
-                self.spec.is_free && self.funding.task.submission().is_patient(self.funding.context.services.kind());
-            self.state.set_obstacle(obstacle.clone());
-            if !is_patient {
-                return Err(obstacle.into());
-            }
-            if self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
-                // A retry follows only the runs on other nodes.
-                return Err(if self.spec.target.candidate.is_local { obstacle.into() } else { ordered.run.detach() });
-            }
+            *delivery = self.ask_again(ordered, obstacle, retries).await?;
             retries = retries.saturating_add(1);
-            *delivery = self.follow_again(ordered).await?;
         }
+    }
+
+    /// Waits after a failed download from a run that has ended, and asks for its delivery again.
+    pub(super) async fn ask_again(
+        &self,
+        ordered: &mut Ordered,
+        obstacle: Failure,
+        retries: u32,
+    ) -> Result<Arc<Delivery>, AttemptError> {
+        let is_patient =
+            self.spec.is_free && self.funding.task.submission().is_patient(self.funding.context.services.kind());
+        self.state.set_obstacle(obstacle.clone());
+        if !is_patient {
+            return Err(obstacle.into());
+        }
+        if self.state.stop.run_until_cancelled(sleep(STORE_RETRY.delay(retries))).await.is_none() {
+            // A retry follows only the runs on other nodes.
+            return Err(if self.spec.target.candidate.is_local { obstacle.into() } else { ordered.run.detach() });
+        }
+        self.follow_again(ordered).await
     }
 
     /// Draws whether to verify a receipt. The draw comes after the receipt, so the host cannot predict it.
@@ -330,7 +344,9 @@ impl Attempt {
     pub(super) fn note_start(&self) {
         if self.state.mark_started() && self.spec.is_repeating {
             let host = self.host();
-            self.funding.task.note(self.spec.id.part, Stage::Placed, format!("on node {host} again"));
+            let from = self.spec.resume.map(|it| format!("from its checkpoint after {}, ", SpanMs(it.progress_ms)));
+            let detail = format!("{}on node {host} again", from.unwrap_or_default());
+            self.funding.task.note(self.spec.id.part, Stage::Placed, detail);
         }
     }
 
@@ -360,9 +376,7 @@ fn free_result(output: Lease, exit: Exit, measured: PartRun, run: Option<RunHand
 
 /// Makes a blob that was fetched from a host this node's own.
 pub(super) fn adopt(blobs: &Blobs, me: NodeId, fetched: &Lease) -> Result<Lease, BlobError> {
-    let file = blobs.temp_file();
-    // Not every file system has hard links.
-    fs::hard_link(fetched.path(), file.path()).or_else(|_| fs::copy(fetched.path(), file.path()).map(drop))?;
+    let file = blobs.temp_link(fetched.path())?;
     blobs.import(me, file.path())
 }
 

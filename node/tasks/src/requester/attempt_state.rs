@@ -7,7 +7,7 @@ use mesh30k_tasks_core::run::Phase;
 use mesh30k_tasks_core::run_energy::RunEnergy;
 use mesh30k_types::failure::Failure;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 /// Carries an attempt's phase to the driver, and the driver's requests back.
@@ -17,6 +17,8 @@ pub(super) struct AttemptState {
     pub(super) withdrawal: Notify,
     /// Asks to stop a native run, and to collect its files.
     pub(super) stop: CancellationToken,
+    /// As the host has last reported it.
+    pub(super) checkpoint_version: watch::Sender<u32>,
     observed: Mutex<Observed>,
 }
 

@@ -55,11 +55,13 @@ impl Attempt {
         let slot = paid.as_ref().map(|(slot, _)| slot);
         let mut plan = self.plan(slot);
         plan.order_bytes += inline.iter().map(Vec::len).sum::<usize>();
+        let needed = self.spec.work.with_checkpoint_as_input(self.spec.resume);
         let order = RunOrder {
+            resume: self.spec.resume,
             work: self.spec.work.clone(),
             agent: self.spec.target.agent,
             payment: slot.map(|slot| self.promise(slot)),
-            ticket: (!is_local).then(|| context.ticket(self.host(), &self.spec.work, TICKET_VALID)),
+            ticket: (!is_local).then(|| context.ticket(self.host(), &needed, TICKET_VALID)),
             inputs: inline,
             chain: task.chain(),
             purpose: options.purpose.unwrap_or_default(),
@@ -202,6 +204,7 @@ impl Attempt {
         let task = &self.funding.task;
         self.state.set_phase(view.phase);
         self.state.set_running_ms(view.running_ms);
+        self.state.checkpoint_version.send_replace(view.checkpoint_version);
         if view.phase.has_started() {
             self.note_start();
         }

@@ -91,7 +91,13 @@ impl Context {
         plan: Plan,
         age_ms: Option<u64>,
     ) -> RunHandle {
-        let (sender, view) = watch::channel(View { phase: Phase::Sent, running_ms: 0, start: None, outcome: None });
+        let (sender, view) = watch::channel(View {
+            phase: Phase::Sent,
+            running_ms: 0,
+            start: None,
+            checkpoint_version: 0,
+            outcome: None,
+        });
         self.with_link(host, |entry| {
             entry.followers.insert(id, Follower { order, origin, view: sender });
             match age_ms {

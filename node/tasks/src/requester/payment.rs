@@ -279,6 +279,9 @@ impl Funding {
     pub(super) fn finish(&self, part: u32, result: PartResult, output: Lease) {
         self.remember(part, &result);
         self.keep_output(part, output);
+        if result.exit.code() == 0 {
+            self.task.checkpoints().remove(&part);
+        }
         let free_run = result.run.filter(|run| run.payment.is_none());
         self.task.log(Event::Finished { part, result });
         // Where work is paid, free runs stay off the ledger, and the next payment states the extra runs.

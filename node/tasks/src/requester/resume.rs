@@ -27,6 +27,9 @@ pub(super) fn protect_blobs<'a>(context: &Context, tasks: impl Iterator<Item = &
     let mut directories = Vec::new();
     for Task(Funding { task, .. }) in tasks {
         let record = task.record();
+        for (part, checkpoint) in record.checkpoints() {
+            task.checkpoints().insert(part, context.services.blobs.protect(&[], &[checkpoint.tree]));
+        }
         let unread = record.results().filter(|(part, _)| !record.is_output_read(*part));
         files.extend(unread.map(|(_, result)| result.output));
         if !record.is_settled() {

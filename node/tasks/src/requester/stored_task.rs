@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use mesh30k_blobs::Lease;
+use mesh30k_blobs::{Lease, Protection};
 use mesh30k_ledger::types::{Hash, NodeId, Uftns};
 use mesh30k_store::{Batch, Store, StoreError};
 use mesh30k_tasks_core::attached::CallChain;
@@ -53,6 +53,8 @@ pub(super) struct StoredTask {
     synced: tokio::sync::Mutex<u64>,
     /// The outputs that no client has read yet, by part. The leases protect them from eviction.
     outputs: Mutex<BTreeMap<u32, Lease>>,
+    /// Protects the checkpoint of each part from eviction.
+    checkpoints: Mutex<BTreeMap<u32, Protection>>,
     /// For an at-most-once task, the parts that were sent and not refused. The timeline may be too short to tell.
     sent: Mutex<BTreeSet<u32>>,
 }
@@ -115,6 +117,7 @@ impl StoredTask {
             version: watch::Sender::new(now().0.saturating_mul(1_000)),
             synced: tokio::sync::Mutex::default(),
             outputs: Mutex::default(),
+            checkpoints: Mutex::default(),
             sent: Mutex::new(sent),
         }
     }
@@ -169,6 +172,10 @@ impl StoredTask {
 
     pub(super) fn inherited_tree(&self) -> Option<BlobRef> {
         self.record().inherited()?.tree
+    }
+
+    pub(super) fn checkpoints(&self) -> MutexGuard<'_, BTreeMap<u32, Protection>> {
+        self.checkpoints.lock()
     }
 
     pub(super) fn sent(&self) -> MutexGuard<'_, BTreeSet<u32>> {

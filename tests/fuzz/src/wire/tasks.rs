@@ -20,9 +20,9 @@ use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
 use mesh30k_types::output::LogStream;
 pub use sandbox_error::SandboxError;
 use wire::{
-    AttestRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest, HoldingsRequest, LogRequest,
-    LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest, OrderPayment, Request, Reservation, ReservationId,
-    RunOrder, TaskCall, UsageRequest,
+    AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
+    FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
+    OrderPayment, Request, Reservation, ReservationId, RunOrder, TaskCall, UsageRequest,
 };
 
 use super::blobs::Ticket;
@@ -94,6 +94,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         environment: None,
         resources: ResourceRequest::default(),
         needs_network: false,
+        checkpoint: None,
     };
     let signature = Signature([0; 64]);
     let request = RunOrder {
@@ -106,6 +107,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         ticket: Some(Ticket { owner: NodeId(1), grantee: NodeId(2), blobs: vec![blob.hash], expires, signature }),
         inputs: vec![b"a".to_vec()],
         is_held: false,
+        resume: None,
         chain: mesh30k_tasks_core::attached::CallChain {
             remaining_ms: Some(1_000),
             callers: vec![AgentId(4)],
@@ -148,6 +150,8 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::borsh::<Answer<Watch>>("task-changes"),
         Message::borsh::<Answer<AttestRequest>>("task-attestation"),
         Message::borsh::<Answer<LogTailsRequest>>("task-log-tails"),
+        Message::borsh::<Answer<CheckpointRequest>>("task-checkpoint"),
+        Message::borsh::<Answer<FilesRequest>>("task-files"),
         Message::borsh::<Answer<Reservation>>("task-reservation"),
         Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),
         Message::borsh::<Answer<UsageRequest>>("task-usage"),

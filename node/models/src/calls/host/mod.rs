@@ -200,6 +200,7 @@ impl ModelHost {
         }
         let gate = StartGate::default();
         let listed = self.executor.job_table.enter(NewJob {
+            has_checkpoints: false,
             person: from.id.into(),
             kind: JobKind::Model,
             program: open.name.to_string(),

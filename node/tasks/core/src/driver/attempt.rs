@@ -2,6 +2,7 @@
 
 use mesh30k_ledger::types::{AgentId, Hash, TimeMs};
 use mesh30k_types::agent_name::AgentName;
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 
@@ -33,6 +34,8 @@ pub struct Target {
 pub struct AttemptSpec {
     pub id: RunId,
     pub work: Work,
+    /// The checkpoint from which a new run continues.
+    pub resume: Option<Checkpoint>,
     pub target: Target,
     /// The most fuel that a part of this task has used so far.
     pub fuel_seen: u64,

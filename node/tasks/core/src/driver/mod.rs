@@ -17,7 +17,7 @@ mod outcomes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, NodeId};
+use mesh30k_ledger::types::{AgentId, Hash, NetworkKind, NodeId, SpanMs};
 use mesh30k_types::failure::Failure;
 
 pub use self::attempt::{AttemptError, AttemptId, AttemptSpec, Interruption, Observation, Obtained, Target};
@@ -131,7 +131,9 @@ impl<'a, E: Effects> Driver<'a, E> {
             self.dispatcher.on_freeze(part, on, freeze.as_ref(), now);
             let Observation { phase, running_ms, .. } = self.effects.observe((part, on));
             self.dispatcher.on_phase(part, on, phase, now);
-            self.dispatcher.on_running_time(part, on, running_ms);
+            // A run that continues from a checkpoint is as valuable as one that has done that work itself.
+            let resumed_ms = self.effects.record().run_on(part, on).map_or(0, |run| run.resumed_ms);
+            self.dispatcher.on_running_time(part, on, resumed_ms.saturating_add(running_ms));
             if let Some(placed) = attempt.unlogged.take_if(|_| phase.has_started()) {
                 self.effects.log(placed);
             }
@@ -238,7 +240,12 @@ impl<'a, E: Effects> Driver<'a, E> {
         let is_resumed = ordered_at.is_some();
 
         let is_shown = !is_repeating && !self.effects.record().is_timeline_full();
-        let detail = if is_shown { detail } else { String::new() };
+        let resume = self.effects.record().checkpoint(part).filter(|_| !is_resumed);
+        let detail = match resume {
+            _ if !is_shown => String::new(),
+            Some(checkpoint) => format!("from its checkpoint after {}, {detail}", SpanMs(checkpoint.progress_ms)),
+            None => detail,
+        };
         let free = is_free.then_some(FreeOrder { agent, name, fingerprint });
         let placed = Event::Placed { part, on, work: id.work, attempt: id.attempt, free, detail };
         let mut attempt = Attempt { agent, fingerprint, is_free, is_resumed, is_aborted: false, unlogged: None };
@@ -252,6 +259,7 @@ impl<'a, E: Effects> Driver<'a, E> {
         self.effects.start(AttemptSpec {
             id,
             work,
+            resume,
             target: *target,
             fuel_seen: self.fuel_seen,
             is_last_host: self.dispatcher.is_last_host(part, on),

@@ -8,6 +8,7 @@ use mesh30k_ledger::features::pricing::Price;
 use mesh30k_ledger::types::{AccountId, Capabilities, EscrowId, Hash, NetworkKind, NodeId, TimeMs, TxId, Uftns};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Job;
 use mesh30k_types::native::ResourceRequest;
@@ -236,6 +237,19 @@ pub enum Event {
     Detached {
         part: u32,
         on: CandidateId,
+    },
+    /// This node has all files of a checkpoint on its disk.
+    Checkpointed {
+        part: u32,
+        checkpoint: Checkpoint,
+    },
+    /// A file of the part's checkpoint is missing or damaged.
+    CheckpointLost {
+        part: u32,
+    },
+    /// Something has happened that the task's user must know, although the task goes on.
+    Warned {
+        warning: String,
     },
     /// A part has ended without a result. The other parts go on.
     PartFailed {

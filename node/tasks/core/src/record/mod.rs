@@ -15,6 +15,7 @@
 //! A part has at most one accepted execution at a time, and each accepted execution has its own escrow slot. The ledger
 //! releases a slot only once, so no execution is paid twice, however often the node repeats the payment.
 
+mod checkpoints;
 mod disputes;
 mod event;
 mod freeze;
@@ -25,6 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use mesh30k_ledger::features::escrow::{Mandate, TaskReceipt};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs, TxId, Uftns};
+use mesh30k_types::checkpoint::Checkpoint;
 use mesh30k_types::failure::{Failure, FailureCode};
 
 pub use self::disputes::Dispute;
@@ -66,6 +68,8 @@ pub struct TaskRecord {
     histories: Vec<PartHistory>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
+    checkpoints: BTreeMap<u32, Checkpoint>,
+    warnings: Vec<String>,
     /// The runs whose hosts had not delivered when the task ended.
     detached: BTreeSet<(u32, CandidateId)>,
     /// The parts with a non-zero exit code or a failure.
@@ -112,6 +116,8 @@ impl TaskRecord {
             parts_done: 0,
             histories: vec![PartHistory::default(); spec.parts.len()],
             given_up: VecDeque::new(),
+            checkpoints: BTreeMap::new(),
+            warnings: Vec::new(),
             detached: BTreeSet::new(),
             failed: BTreeSet::new(),
             end_order: Vec::new(),
@@ -147,9 +153,14 @@ impl TaskRecord {
             Event::Scheduled { start_at } => self.on_scheduled(at, start_at),
             Event::PartStarted { part, start } => self.on_part_started(part, start),
             Event::Placed { part, on, work, attempt, free, detail } => {
-                self.on_placed(PlacedRun { on, id: RunId { task: self.id, part, work, attempt }, at, free }, detail);
+                let id = RunId { task: self.id, part, work, attempt };
+                let resumed_ms = self.checkpoint(part).map_or(0, |checkpoint| checkpoint.progress_ms);
+                self.on_placed(PlacedRun { on, id, at, free, resumed_ms }, detail);
             }
             Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
+            Event::Checkpointed { part, checkpoint } => self.on_checkpointed(part, checkpoint),
+            Event::CheckpointLost { part } => self.on_checkpoint_lost(at, part),
+            Event::Warned { warning } => self.on_warned(warning),
             Event::Detached { part, on } => _ = self.detached.insert((part, on)),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
@@ -364,7 +375,7 @@ impl TaskRecord {
 
     fn warnings(&self) -> Vec<String> {
         let inherited = self.inherited.iter().flat_map(|it| &it.warnings);
-        inherited.cloned().chain(self.version_warning()).chain(self.detached_warning()).collect()
+        inherited.chain(&self.warnings).cloned().chain(self.version_warning()).chain(self.detached_warning()).collect()
     }
 
     fn detached_warning(&self) -> Option<String> {
@@ -451,6 +462,9 @@ impl TaskRecord {
         }
         if let Some(run) = result.run {
             self.keep_winner(part, run.host, run.agent);
+        }
+        if result.exit.code() == 0 {
+            self.checkpoints.remove(&part);
         }
         self.set(part, PartState::Done(Box::new(result)));
         self.discard_if_doubtful(at, part);

@@ -60,6 +60,8 @@ pub struct PlacedRun {
     pub at: TimeMs,
     /// `None` for a paid run.
     pub free: Option<FreeOrder>,
+    /// The progress of the checkpoint from which it continues, or 0.
+    pub resumed_ms: u64,
 }
 
 /// What a part keeps across its states.

@@ -97,6 +97,8 @@ pub struct Report<D> {
     pub funds: Option<Funds>,
     /// Set once a held run has started.
     pub start: Option<Started>,
+    /// Changes whenever the host has news about the run's checkpoints. It is 0 before the first.
+    pub checkpoint_version: u32,
     pub status: Status<D>,
 }
 
@@ -192,6 +194,12 @@ impl<D> Report<D> {
             Status::Failed(failure) => Status::Failed(failure),
             Status::Withdrawn => Status::Withdrawn,
         };
-        Report { run: self.run, funds: self.funds, start: self.start, status }
+        Report {
+            run: self.run,
+            funds: self.funds,
+            start: self.start,
+            checkpoint_version: self.checkpoint_version,
+            status,
+        }
     }
 }

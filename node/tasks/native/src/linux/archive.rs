@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read as _, Write};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use mesh30k_files::confined::{ConfinedDir, Rules};
+use mesh30k_files::confined::ConfinedDir;
 use mesh30k_types::blob::{PATH_BYTES_MAX, new_parents};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{OUT_DIR, Outputs};
@@ -49,16 +49,15 @@ pub(super) fn write(
     for path in changes::temporary_files(workspace) {
         selection.omit(&path, Omission::Temporary);
     }
-    let touched = workspace.touched_inputs(None);
+    let touched = workspace.touched_inputs();
     let work = if touched.is_empty() {
         None
     } else {
         if workspace.dir.work().metadata()?.mode() & libc::S_IRWXU != libc::S_IRWXU {
             grant_access(&workspace.dir.work())?;
         }
-        let rules = Rules { allows_hidden: true, is_durable: false };
-        let work = ConfinedDir::open(&workspace.dir.work(), rules).map_err(io::Error::from)?;
-        let search = Search { workspace, outputs: launch.outputs, touched };
+        let work = workspace.open()?;
+        let search = Search { workspace, outputs: launch.outputs, touched, is_running: false };
         search.run(&work, &mut |path, change| selection.add(path, change))?;
         let is_below_out = launch.outputs == Outputs::OutDir && !selection.index.files.is_empty();
         Some(if is_below_out { work.directory(OUT_DIR.as_ref()).map_err(io::Error::from)? } else { work })

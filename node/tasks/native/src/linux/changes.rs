@@ -1,4 +1,4 @@
-//! Finds what a part has created, changed or deleted. All its processes have died, so its files no longer change.
+//! Finds what a part has created, changed or deleted.
 //!
 //! The [`Workspace`] knows from change times which inputs the part may have touched. Only their directories are listed,
 //! and only their contents are compared.
@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use mesh30k_files::confined::{ConfinedDir, ConfinedError, Entry};
 use mesh30k_types::blob::{BlobRef, check_path};
+use mesh30k_types::failure::Failure;
+use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::Omission;
 
@@ -43,9 +45,15 @@ pub(super) struct Search<'a> {
     pub(super) outputs: Outputs,
     /// The result of [`Workspace::touched_inputs`]. The walk removes those that it finds.
     pub(super) touched: BTreeMap<&'a str, Input>,
+    /// True if a process of the job may be alive. Files can then vanish, and it is not safe to change their permissions.
+    pub(super) is_running: bool,
 }
 
-impl Search<'_> {
+impl<'a> Search<'a> {
+    pub(super) fn of_running(workspace: &'a Workspace, outputs: Outputs) -> Self {
+        Self { workspace, outputs, touched: workspace.touched_inputs(), is_running: true }
+    }
+
     /// Reports each change with its path. Those below `out/` come first, so that they get the room in the archive.
     pub(super) fn run(mut self, work: &ConfinedDir, report: &mut Report<'_>) -> io::Result<()> {
         self.touched.remove("");
@@ -74,7 +82,10 @@ impl Search<'_> {
         pending: &mut Vec<String>,
         report: &mut Report<'_>,
     ) -> io::Result<()> {
-        let dir = work.directory(parent.as_ref())?;
+        let dir = match work.directory(parent.as_ref()) {
+            Err(error) if error.is_not_found() => return Ok(()),
+            dir => dir?,
+        };
         let mut names = dir.names()?.collect::<Result<Vec<_>, _>>()?;
         if names.is_empty() && !self.workspace.has_input(parent) {
             report(parent, Change::EmptyDirectory)?;
@@ -96,7 +107,8 @@ impl Search<'_> {
             if is_skipped {
                 continue;
             }
-            match dir.force_entry(name.as_ref()) {
+            let entry = if self.is_running { dir.entry(name.as_ref()) } else { dir.force_entry(name.as_ref()) };
+            match entry {
                 Ok(Entry::Directory(_)) if path == OUT_DIR => self.walk(work, path, report)?,
                 Ok(Entry::Directory(_)) => pending.push(path.to_owned()),
                 Ok(Entry::File(file)) if equals_input(&file, input.as_ref())? => {}
@@ -108,6 +120,7 @@ impl Search<'_> {
                     }
                 }
                 Err(ConfinedError::Special(_)) => report(path, Change::Omitted(Omission::Special))?,
+                Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -118,6 +131,30 @@ impl Search<'_> {
         let prefix = format!("{dir}/");
         let touched: &BTreeMap<&str, Input> = &self.touched;
         touched.range(prefix.as_str()..).next().is_some_and(|(path, _)| path.starts_with(&prefix))
+    }
+}
+
+/// Answers a query about the files of a running part.
+pub(super) fn answer(workspace: &Workspace, outputs: Outputs, query: &FileQuery) -> Result<FileAnswer, Failure> {
+    let work = workspace.open()?;
+    match query {
+        FileQuery::List { below } => {
+            let mut list = FileListBuilder::default();
+            Search::of_running(workspace, outputs).run(&work, &mut |path, change| {
+                if let Change::File(file) = change
+                    && Path::new(path).starts_with(below)
+                {
+                    list.add(path, file.metadata()?.len());
+                }
+                Ok(())
+            })?;
+            Ok(FileAnswer::List(list.build()))
+        }
+        FileQuery::Read { path, offset } => {
+            let file = work.file(path.as_ref());
+            let file = file.map_err(|error| Failure::declined(format!("cannot read {path:.200}: {error}")))?;
+            Ok(FileAnswer::Read(FileChunk::read(&file, *offset)?))
+        }
     }
 }
 

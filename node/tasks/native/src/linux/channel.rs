@@ -9,6 +9,7 @@ use borsh::BorshDeserialize;
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::BootTimeUs;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::live_files::FileQuery;
 
 use super::sys;
 use crate::protocol::{Reply, Request, SentTree, frame};
@@ -17,6 +18,8 @@ pub(super) struct Channel {
     pub(super) requests: File,
     replies: File,
     pub(super) wanted: Wanted,
+    /// The query that waits for its answer.
+    pub(super) file_query: Option<FileQuery>,
 }
 
 /// What the node has requested for the current part.
@@ -31,7 +34,7 @@ impl Channel {
     pub(super) fn open() -> io::Result<Self> {
         let requests = io::stdin().as_fd().try_clone_to_owned()?.into();
         let replies = io::stdout().as_fd().try_clone_to_owned()?.into();
-        Ok(Self { requests, replies, wanted: Wanted::default() })
+        Ok(Self { requests, replies, wanted: Wanted::default(), file_query: None })
     }
 
     /// Waits for a request. Returns `None` once the node has closed the pipe.
@@ -41,6 +44,7 @@ impl Channel {
 
     pub(super) fn start_part(&mut self) {
         self.wanted = Wanted::default();
+        self.file_query = None;
     }
 
     /// Records the requests that are waiting. Fails if the node has cancelled the part.
@@ -57,6 +61,7 @@ impl Channel {
             Request::Suspend(is_suspended) => self.wanted.is_suspended = is_suspended,
             Request::StartAt { boot_us } => self.wanted.start_at = Some(BootTimeUs(boot_us)),
             Request::Stop { is_suspended } => self.wanted = Wanted { is_suspended, is_stopped: true, ..self.wanted },
+            Request::Files(query) => self.file_query = Some(query),
             answer => return Ok(Some(answer)),
         }
         Ok(None)

@@ -148,7 +148,9 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     (0..=2).try_for_each(|number| sys::install_descriptor(&null, number))?;
     drop(null);
     // Process 1 receives a job's signal only if it has a handler, and Rust has installed these.
-    [libc::SIGSEGV, libc::SIGBUS, libc::SIGPIPE].into_iter().for_each(sys::restore_default_action);
+    for signal in [libc::SIGSEGV, libc::SIGBUS, libc::SIGPIPE] {
+        sys::restore_default_action(signal);
+    }
     rustix::thread::set_name(c"native-init")?;
     setup.entrance.iter().try_for_each(|file| fs::write(file, "0"))?;
 

@@ -13,6 +13,7 @@ mod caller;
 mod cgroup;
 mod changes;
 mod channel;
+mod checkpoint;
 pub(crate) mod command_line;
 mod cpu;
 mod disk;

@@ -18,12 +18,13 @@ use mesh30k_types::output::{Exit, LogStream};
 use rustix::process::{Rlimit, getpid};
 
 use super::channel::Channel;
+use super::checkpoint::{self, Checkpointer};
 use super::disk::{self, Level, Ranking};
 use super::exposure::{Exposure, Rule, Secrets};
 use super::init::Totals;
 use super::log::Log;
 use super::spawn::{Init, NotFound};
-use super::supervisor::{self, Ending};
+use super::supervisor::{self, Ending, Files};
 use super::workspace::Workspace;
 use super::{archive, caches, cpu, hold, processes, user};
 use crate::protocol::{self, Launch, NativeExecution};
@@ -87,12 +88,17 @@ impl Sandbox {
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
+        if let Some(tree) = launch.checkpoint.as_ref().and_then(|plan| plan.resume) {
+            checkpoint::restore(launch, tree, workspace, channel, &mut logs)?;
+        }
+        let checkpointer = launch.checkpoint.as_ref().map(|plan| Checkpointer::new(launch, plan, workspace));
+        let files = Files { workspace, meter: &meter, ranking: &self.ranking, checkpointer: checkpointer.transpose()? };
         wait_until_wanted(launch, channel)?;
 
         let ending = match init.commands.find(launch, &workspace.dir) {
             Ok(path) => {
                 let program = init.spawn(launch, &workspace.dir, &path, &logs)?;
-                let ending = supervisor::supervise(launch, channel, init, program, &mut logs, &meter, &self.ranking);
+                let ending = supervisor::supervise(launch, channel, init, program, &mut logs, files);
                 init.free_memfds();
                 let [_, stderr] = &mut logs;
                 caches::settle(launch, stderr)?;

@@ -14,6 +14,7 @@ use rustix::time::ClockId;
 
 use super::caches::CacheUsage;
 use super::channel::Channel;
+use super::checkpoint::{Checkpointer, RunTime, SAVE_WAIT};
 use super::disk::{self, Level, Ranking, Usage, Walk};
 use super::hold::{self, Hold, Step};
 use super::init::{Report, Totals};
@@ -21,13 +22,15 @@ use super::log::Log;
 use super::memory::{Mapped, Unnamed};
 use super::processes::{self, Process};
 use super::spawn::{self, Init, Program};
-use super::workspace::DiskMeter;
-use super::{cpu, sys};
-use crate::protocol::{self, Launch, STOP_GRACE};
+use super::workspace::{DiskMeter, Workspace};
+use super::{changes, cpu, sys};
+use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
 /// A measurement pauses for this many times the CPU time that it took, so that it uses at most 1% of a core.
 const PAUSE_FACTOR: u32 = 100;
+/// The same for the checkpoint path, in which even short pauses of the program must be seen.
+const CHECKPOINT_PAUSE_FACTOR: u32 = 20;
 /// The longest pauses between two measurements of the processes, and of their pages and files.
 const PROCESS_PAUSE_MAX: Duration = Duration::from_millis(250);
 const SLOW_PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -48,6 +51,14 @@ pub(super) struct Ending {
     pub(super) totals: Totals,
 }
 
+/// What watches the files of a running part.
+pub(super) struct Files<'a> {
+    pub(super) workspace: &'a Workspace,
+    pub(super) meter: &'a DiskMeter,
+    pub(super) ranking: &'a Ranking,
+    pub(super) checkpointer: Option<Checkpointer<'a>>,
+}
+
 /// Runs until the program has ended and none of its processes is left. Ends `init` too, unless it can be used again.
 pub(super) fn supervise(
     launch: &Launch,
@@ -55,11 +66,12 @@ pub(super) fn supervise(
     init: &mut Init,
     mut program: Program,
     logs: &mut [Log; 2],
-    disk: &DiskMeter,
-    ranking: &Ranking,
+    Files { workspace, meter: disk, ranking, checkpointer }: Files<'_>,
 ) -> Result<Ending, Failure> {
     let hold = program.launcher.take().map(Hold::new);
-    let mut supervisor = Supervisor { launch, channel, init, disk, ranking, logs, hold, state: State::default() };
+    let state = State { log_bytes: logs.iter().map(|log| log.bytes).sum(), ..State::default() };
+    let mut supervisor =
+        Supervisor { launch, channel, init, workspace, disk, ranking, checkpointer, logs, hold, state };
     let watched = supervisor.watch();
     if !matches!(supervisor.state.phase, Phase::Ended { is_clean: true }) {
         supervisor.measure_cpu(&Sample::of(supervisor.init.pid));
@@ -76,6 +88,9 @@ pub(super) fn supervise(
 
     let exit =
         if supervisor.exceeds_output(Usage::default()) && exit != Exit::Stopped { Exit::OutputLimit } else { exit };
+    if exit != Exit::Code(0) {
+        supervisor.take_last_checkpoint()?;
+    }
     let state = supervisor.state;
     Ok(Ending {
         exit,
@@ -91,6 +106,8 @@ struct Supervisor<'a> {
     launch: &'a Launch,
     channel: &'a mut Channel,
     init: &'a mut Init,
+    workspace: &'a Workspace,
+    checkpointer: Option<Checkpointer<'a>>,
     disk: &'a DiskMeter,
     ranking: &'a Ranking,
     logs: &'a mut [Log; 2],
@@ -103,6 +120,8 @@ struct Supervisor<'a> {
 enum Phase {
     #[default]
     Running,
+    /// The part must end, but its program may be saving a checkpoint, which SIGTERM would tear.
+    AwaitingSave(Grace),
     /// The part must end, but no process has got SIGTERM yet. The program is just starting, or has just ended.
     Warning(Grace),
     /// Its processes have got SIGTERM. All of them may use the grace, even after the first one has ended.
@@ -123,9 +142,10 @@ impl Phase {
     /// Returns the exit of a part that is already ending. A limit that it reaches afterwards does not change that.
     fn cause(&self) -> Option<Exit> {
         match self {
-            Self::Warning(Grace { exit, .. }) | Self::Warned(Grace { exit, .. }) | Self::Clearing { exit, .. } => {
-                Some(exit.clone())
-            }
+            Self::AwaitingSave(Grace { exit, .. })
+            | Self::Warning(Grace { exit, .. })
+            | Self::Warned(Grace { exit, .. })
+            | Self::Clearing { exit, .. } => Some(exit.clone()),
             Self::Running | Self::Ended { .. } => None,
         }
     }
@@ -159,6 +179,9 @@ struct State {
     incomplete_walks: u32,
     /// For how many ticks this has been the largest part. `None` while the disk has room.
     shortage_ticks: Option<u32>,
+    /// Whether the program got SIGTERM between two saves of its checkpoint, and has not crashed since.
+    is_stopping_cleanly: bool,
+    checkpoint_pace: Pace,
     process_pace: Pace,
     page_pace: Pace,
     file_pace: Pace,
@@ -168,12 +191,6 @@ impl State {
     fn count(&mut self, totals: Totals) {
         self.reaped_cpu_us = totals.cpu_us;
         self.peak_memory_bytes = self.peak_memory_bytes.max(totals.peak_memory_bytes);
-    }
-
-    fn start_grace(&mut self, exit: Exit) {
-        if matches!(self.phase, Phase::Running) {
-            self.phase = Phase::Warning(Grace { exit, ends_at: self.active + STOP_GRACE });
-        }
     }
 }
 
@@ -200,11 +217,21 @@ struct Pace {
 
 impl Pace {
     fn run_if_due<T>(&mut self, now: Duration, pause_max: Duration, measure: impl FnOnce() -> T) -> Option<T> {
+        self.run_with_factor(now, PAUSE_FACTOR, pause_max, measure)
+    }
+
+    fn run_with_factor<T>(
+        &mut self,
+        now: Duration,
+        factor: u32,
+        pause_max: Duration,
+        measure: impl FnOnce() -> T,
+    ) -> Option<T> {
         (now >= self.due_at).then(|| {
             let before = sys::time(ClockId::ThreadCPUTime);
             let result = measure();
             let cost = sys::time(ClockId::ThreadCPUTime).saturating_sub(before);
-            self.due_at = now + pause_max.min(cost * PAUSE_FACTOR);
+            self.due_at = now + pause_max.min(cost * factor);
             result
         })
     }
@@ -229,6 +256,9 @@ impl Supervisor<'_> {
             if let Some(exit) = self.obey_node()? {
                 return Ok(exit);
             }
+            if let Some(query) = self.channel.file_query.take() {
+                self.channel.send(&Reply::Files(changes::answer(self.workspace, self.launch.outputs, &query)))?;
+            }
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
             }
@@ -237,6 +267,9 @@ impl Supervisor<'_> {
             if limit.is_none() && now >= next_tick {
                 next_tick = now + if self.state.is_suspended { PROCESS_PAUSE_MAX } else { TICK };
                 limit = self.tick()?;
+                if limit.is_none() && self.advance_checkpoint()? {
+                    previous = sys::time(ClockId::Monotonic);
+                }
             }
             if let Some(exit) = limit {
                 return Ok(self.state.phase.cause().unwrap_or(exit));
@@ -255,6 +288,7 @@ impl Supervisor<'_> {
             report => return Err(Failure::failed(format!("cannot start the program: {}", report.into_error()))),
         };
         self.state.count(totals);
+        self.state.is_stopping_cleanly &= matches!(exit, Exit::Code(_)) || exit == Exit::Signal(libc::SIGTERM as u8);
         let is_warned = matches!(self.state.phase, Phase::Warned(_));
         let exit = self.state.phase.cause().filter(|_| is_warned).unwrap_or(exit);
         if let Some(is_clean) = is_clean {
@@ -270,6 +304,65 @@ impl Supervisor<'_> {
         Ok(None)
     }
 
+    fn start_grace(&mut self, exit: Exit) {
+        let now = self.state.active;
+        self.state.phase = match (&self.state.phase, &self.checkpointer) {
+            (Phase::Running, Some(_)) => Phase::AwaitingSave(Grace { exit, ends_at: now + SAVE_WAIT }),
+            (Phase::Running, None) => Phase::Warning(Grace { exit, ends_at: now + STOP_GRACE }),
+            _ => return,
+        };
+    }
+
+    /// Takes a checkpoint that is due, or lets a stop proceed between two saves. Returns whether the job was paused.
+    fn advance_checkpoint(&mut self) -> io::Result<bool> {
+        let time = self.run_time();
+        let init = self.init.pid;
+        let state = &mut self.state;
+        let is_working = !state.is_suspended && matches!(state.phase, Phase::Running | Phase::AwaitingSave(_));
+        let Some(checkpointer) = self.checkpointer.as_mut().filter(|_| is_working) else { return Ok(false) };
+        let observe = || checkpointer.observe(init, time);
+        let is_quiescent =
+            state.checkpoint_pace.run_with_factor(time.active, CHECKPOINT_PAUSE_FACTOR, SLOW_PAUSE_MAX, observe)
+                == Some(true);
+
+        let is_wanted = matches!(state.phase, Phase::AwaitingSave(_)) || checkpointer.is_due(time);
+        let is_paused = is_quiescent && is_wanted && checkpointer.pause(init, time);
+        match &state.phase {
+            // The processes continue when they get SIGTERM.
+            Phase::AwaitingSave(Grace { exit, ends_at }) if is_paused || time.active >= *ends_at => {
+                state.is_stopping_cleanly = is_paused;
+                state.phase = Phase::Warning(Grace { exit: exit.clone(), ends_at: time.active + CHECKPOINT_GRACE });
+            }
+            Phase::Running if is_paused => {
+                self.store_logs()?;
+                if let Some(checkpointer) = &mut self.checkpointer {
+                    checkpointer.take(init, self.logs, time);
+                }
+            }
+            _ => {}
+        }
+        self.send_snapshot_news()?;
+        Ok(is_paused)
+    }
+
+    fn take_last_checkpoint(&mut self) -> io::Result<()> {
+        let time = self.run_time();
+        let has_obeyed = self.state.is_stopping_cleanly && matches!(self.state.phase, Phase::Ended { .. });
+        if let Some(checkpointer) = &mut self.checkpointer {
+            checkpointer.finish(has_obeyed, self.logs, time);
+        }
+        self.send_snapshot_news()
+    }
+
+    fn send_snapshot_news(&mut self) -> io::Result<()> {
+        let news = self.checkpointer.as_mut().and_then(Checkpointer::take_news);
+        news.map_or(Ok(()), |news| self.channel.send(&Reply::Snapshots(news)))
+    }
+
+    fn run_time(&self) -> RunTime {
+        RunTime { active: self.state.active, starved: self.starved() }
+    }
+
     /// Sends SIGTERM if that is due. Returns the part's exit if its time to end has run out.
     fn advance_ending(&mut self) -> Option<Exit> {
         if let Phase::Warning(grace) = &self.state.phase
@@ -282,7 +375,7 @@ impl Supervisor<'_> {
             Phase::Warning(Grace { exit, ends_at })
             | Phase::Warned(Grace { exit, ends_at })
             | Phase::Clearing { exit, ends_at } => (self.state.active >= *ends_at).then(|| exit.clone()),
-            Phase::Running | Phase::Ended { .. } => None,
+            Phase::Running | Phase::AwaitingSave(_) | Phase::Ended { .. } => None,
         }
     }
 
@@ -327,7 +420,7 @@ impl Supervisor<'_> {
             return Ok(None);
         }
         if wanted.is_stopped {
-            self.state.start_grace(Exit::Stopped);
+            self.start_grace(Exit::Stopped);
             // A frozen job must not run again, not even to save its state.
             if wanted.is_suspended {
                 return Ok(self.state.phase.cause());
@@ -376,7 +469,7 @@ impl Supervisor<'_> {
         let processes = sample.processes;
         let counted = now.saturating_sub(self.state.held + self.starved());
         if self.launch.limits.time_ms.is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms)) {
-            self.state.start_grace(Exit::TimeLimit);
+            self.start_grace(Exit::TimeLimit);
         }
         let limit = spawn::tasks_max(self.launch);
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {

@@ -22,6 +22,7 @@ use std::os::unix::fs::{lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mesh30k_files::confined::{ConfinedDir, Rules};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry, new_parents};
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -105,13 +106,8 @@ struct State {
 #[derive(PartialEq, Eq)]
 pub(super) enum Input {
     Directory,
-    File {
-        content: BlobRef,
-        is_executable: bool,
-    },
+    File { content: BlobRef, is_executable: bool },
     Symlink(PathBuf),
-    /// A file that an earlier attempt has written, so that it is an output even if it is unchanged.
-    Restored,
 }
 
 /// The directories to which a part can write, and what they held when it started.
@@ -341,7 +337,7 @@ impl Workspace {
         Ok(())
     }
 
-    fn set_modified(&self, path: &OsStr, time: Timespec) -> io::Result<()> {
+    pub(super) fn set_modified(&self, path: &OsStr, time: Timespec) -> io::Result<()> {
         let times = Timestamps { last_access: time, last_modification: time };
         Ok(rustix::fs::utimensat(&self.root, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
     }
@@ -406,6 +402,11 @@ impl Workspace {
         Ok(DiskMeter { dirs, shared_memory: self.dir.shared_memory(), initial, initial_caches, is_in_memory })
     }
 
+    /// Opens the working directory, so that no link of the job leads out of it.
+    pub(super) fn open(&self) -> io::Result<ConfinedDir> {
+        Ok(ConfinedDir::open(&self.dir.work(), Rules { allows_hidden: true, is_durable: false })?)
+    }
+
     /// Returns `false` if the part has certainly not touched this entry of the sandbox's directory.
     pub(super) fn is_touched(&self, path: &OsStr) -> bool {
         self.entries.get(path).is_none_or(|entry| self.may_differ(path, entry))
@@ -422,19 +423,17 @@ impl Workspace {
     }
 
     /// Returns the inputs that the part may have changed or removed, by their paths in the working directory. That
-    /// directory has the empty path. The entries below `restored_dir` are always among them.
-    pub(super) fn touched_inputs(&self, restored_dir: Option<&str>) -> BTreeMap<&str, Input> {
+    /// directory has the empty path.
+    pub(super) fn touched_inputs(&self) -> BTreeMap<&str, Input> {
         let mut touched = BTreeMap::new();
         for (path, entry) in &self.entries {
             let Some(text) = path.to_str() else { continue };
             let (top, name) = text.split_once('/').unwrap_or((text, ""));
-            let is_restored = restored_dir.is_some_and(|dir| Path::new(name).starts_with(dir));
-            if top != WORK || !(is_restored || self.may_differ(path, entry)) {
+            if top != WORK || !self.may_differ(path, entry) {
                 continue;
             }
             let input = match &entry.kind {
                 Kind::Fixed | Kind::Directory => Input::Directory,
-                _ if is_restored => Input::Restored,
                 &Kind::Copy { content, is_executable } => Input::File { content, is_executable },
                 Kind::Symlink(target) => Input::Symlink(target.into()),
             };
@@ -503,7 +502,7 @@ fn stat(root: &File, path: &OsStr) -> io::Result<Option<Stat>> {
     }
 }
 
-fn timespec(ns: i64) -> Timespec {
+pub(super) fn timespec(ns: i64) -> Timespec {
     Timespec { tv_sec: ns.div_euclid(1_000_000_000), tv_nsec: ns.rem_euclid(1_000_000_000) }
 }
 

@@ -153,6 +153,7 @@ impl Host {
             environment: None,
             resources: ResourceRequest { time_ms: Some(120_000), ..ResourceRequest::default() },
             needs_network: false,
+            checkpoint: None,
         };
         let number = self.runs.fetch_add(1, Ordering::Relaxed);
         NativeRun {
@@ -171,6 +172,8 @@ impl Host {
             suspended: watch::channel(false).1,
             stop: watch::channel(false).1,
             hold: None,
+            checkpointing: None,
+            file_queries: mesh30k_native::FileQueries::default(),
         }
     }
 

@@ -109,6 +109,7 @@ impl<O> HostRuns<O> {
             terms,
             state: State::Finished { ran_ms: 0, output_bytes, delivery },
             hold: Hold::None,
+            checkpoint_version: 0,
             expires: Some(now.plus_ms(KEEP_MS.saturating_sub(age_ms))),
             attention: Attention::Ignored { since: now },
         };
@@ -184,6 +185,7 @@ impl<O> HostRuns<O> {
                 run: id,
                 funds: run.terms.billing.funds(),
                 start: if let Hold::Started(start) = run.hold { Some(start) } else { None },
+                checkpoint_version: run.checkpoint_version,
                 status: run.status(RunRef { requester: from, id, serial: run.serial }, now),
             });
             cursor.version = version;
@@ -373,7 +375,7 @@ impl<O> HostRuns<O> {
         let serial = self.next_number();
         let hold = if terms.is_held { Hold::AwaitsTime } else { Hold::None };
         let attention = Attention::Ignored { since: now };
-        let run = Run { serial, terms, state: State::Queued, hold, expires: None, attention };
+        let run = Run { serial, terms, state: State::Queued, hold, checkpoint_version: 0, expires: None, attention };
         self.requester(from, now).runs.insert(id, run);
         self.actions.push_back((RunRef { requester: from, id, serial }, HostAction::Execute(order)));
         Ok(())

@@ -40,6 +40,8 @@ pub enum RunEvent {
     Progress {
         fuel: u64,
     },
+    /// The job has a new checkpoint, or a warning about one.
+    Checkpointed,
     /// The held run needs only its start time.
     Ready,
     /// The held run has started.
@@ -103,6 +105,7 @@ pub(super) struct Run {
     pub(super) terms: Terms,
     pub(super) state: State,
     pub(super) hold: Hold,
+    pub(super) checkpoint_version: u32,
     /// When a run that has ended is removed.
     pub(super) expires: Option<TimeMs>,
     pub(super) attention: Attention,
@@ -140,6 +143,9 @@ impl Run {
             (State::Queued, RunEvent::Withdrawn) => self.state = State::Withdrawn,
 
             (State::Running { fuel, .. }, RunEvent::Progress { fuel: used }) => *fuel = used,
+            (State::Running { .. }, RunEvent::Checkpointed) => {
+                self.checkpoint_version = self.checkpoint_version.wrapping_add(1);
+            }
             (State::Running { step, .. }, RunEvent::Ready) => *step = Step::Ready,
             (State::Running { step, .. }, RunEvent::Started(start)) => {
                 if *step == Step::Ready {

@@ -50,6 +50,8 @@ pub struct View<D> {
     pub running_ms: u64,
     /// Set once a held run has started.
     pub start: Option<Started>,
+    /// Changes whenever the host has news about the run's checkpoints. It is 0 before the first.
+    pub checkpoint_version: u32,
     pub outcome: Option<Outcome<D>>,
 }
 
@@ -93,6 +95,7 @@ pub(super) struct Run<D> {
     /// The run time of the last report that had one, and when that came.
     pub(super) ran: Option<(u64, TimeMs)>,
     fuel: u64,
+    checkpoint_version: u32,
     pub(super) ordered: TimeMs,
     /// Neither silence nor slowness counts before this time.
     excused_until: TimeMs,
@@ -123,6 +126,7 @@ impl<D> Run<D> {
             start: None,
             ran: None,
             fuel: 0,
+            checkpoint_version: 0,
             ordered: now,
             excused_until: now,
             paced_since: now,
@@ -149,6 +153,7 @@ impl<D> Run<D> {
         }
         self.contact = Contact::Heard;
         self.start = self.start.or(report.start);
+        self.checkpoint_version = report.checkpoint_version;
         self.state = match report.status {
             // The host has not seen the latest funds yet.
             Status::NeedsFunds(_) | Status::Finished(_) if report.funds != self.plan.funds => State::Accepted,
@@ -239,7 +244,13 @@ impl<D> Run<D> {
             (State::Ready, Contact::Heard) => Phase::Ready,
         };
         let outcome = if let State::Concluded(outcome) = &self.state { Some(outcome.clone()) } else { None };
-        View { phase, running_ms: self.running_ms(heard), start: self.start, outcome }
+        View {
+            phase,
+            running_ms: self.running_ms(heard),
+            start: self.start,
+            checkpoint_version: self.checkpoint_version,
+            outcome,
+        }
     }
 
     fn on_unanswered(&mut self, heard: TimeMs, error: &CallError, is_isolated: bool, now: TimeMs) {

@@ -1,11 +1,14 @@
-//! Finds the logs of a run while it is in progress, and keeps their tails in memory if it is stopped.
+//! Finds the logs and the files of a run while it is in progress, and keeps the tails of its logs if it is stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_native::{Logs, Tail, Tails};
+use mesh30k_native::{FileQueries, LiveFiles, Logs, Tail, Tails};
+use mesh30k_sandbox::StartGate;
 use mesh30k_types::failure::Failure;
+use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Executor;
@@ -14,31 +17,46 @@ use crate::wire::{LogTail, LogTails, RunKey};
 
 /// Maximum number of stopped runs whose tails are kept. They take at most 16 MiB.
 const STOPPED_MAX: usize = 512;
+/// A helper answers no query while it copies inputs or a checkpoint.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The logs of the running and the recently stopped parts, own and foreign.
+/// The running and the recently stopped parts, own and foreign.
 #[derive(Default)]
-pub(super) struct LiveLogs(Mutex<Runs>);
+pub(super) struct LiveRuns(Mutex<Runs>);
 
 #[derive(Default)]
 struct Runs {
-    live: BTreeMap<RunKey, Arc<Logs>>,
+    live: BTreeMap<RunKey, Arc<LiveRun>>,
     /// Oldest first.
     stopped: VecDeque<(RunKey, Tails)>,
 }
 
+pub(super) struct LiveRun {
+    pub(super) logs: Logs,
+    files: LiveFiles,
+    gate: StartGate,
+}
+
 /// Keeps a run in the registry until it is dropped. It must outlive the run, which saves its tails when it is dropped.
 pub(super) struct Registration<'a> {
-    pub(super) logs: Arc<Logs>,
+    pub(super) run: Arc<LiveRun>,
     key: RunKey,
-    registry: &'a LiveLogs,
+    registry: &'a LiveRuns,
 }
 
 impl Executor {
+    /// Lists or reads the files of a native run. Returns `None` unless it is running.
+    pub(crate) async fn query_files(&self, key: RunKey, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
+        let Some(run) = self.live.get(&key).filter(|run| run.gate.has_started()) else { return Ok(None) };
+        let answer = tokio::time::timeout(QUERY_TIMEOUT, run.files.query(query)).await;
+        answer.map_err(|_| Failure::busy("the host is busy with the job's files; try again later"))?
+    }
+
     /// Returns the ends of the streams of a native run that its requester has given up, if this host has them.
     pub(crate) async fn log_tails(&self, key: RunKey) -> Result<Option<LogTails>, Failure> {
         // The cancellation may still be on its way.
         let live = match self.live.get(&key) {
-            Some(logs) => blocking(move || logs.tails()).await?,
+            Some(run) => blocking(move || run.logs.tails()).await?,
             None => None,
         };
         let tails = live.or_else(|| self.live.runs().tails(&key).cloned());
@@ -47,14 +65,15 @@ impl Executor {
     }
 }
 
-impl LiveLogs {
-    pub(super) fn register(&self, key: RunKey) -> Registration<'_> {
-        let logs = Arc::new(Logs::default());
-        self.runs().live.insert(key, Arc::clone(&logs));
-        Registration { logs, key, registry: self }
+impl LiveRuns {
+    pub(super) fn register(&self, key: RunKey, gate: &StartGate) -> (Registration<'_>, FileQueries) {
+        let (files, queries) = LiveFiles::channel();
+        let run = Arc::new(LiveRun { logs: Logs::default(), files, gate: gate.clone() });
+        self.runs().live.insert(key, Arc::clone(&run));
+        (Registration { run, key, registry: self }, queries)
     }
 
-    pub(super) fn get(&self, key: &RunKey) -> Option<Arc<Logs>> {
+    pub(super) fn get(&self, key: &RunKey) -> Option<Arc<LiveRun>> {
         self.runs().live.get(key).cloned()
     }
 
@@ -89,10 +108,10 @@ impl Drop for Registration<'_> {
     fn drop(&mut self) {
         let mut runs = self.registry.runs();
         // A new run may have taken the key while this one was stopping.
-        if runs.live.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, &self.logs)) {
+        if runs.live.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, &self.run)) {
             runs.live.remove(&self.key);
         }
-        if let Some(tails) = self.logs.saved_tails() {
+        if let Some(tails) = self.run.logs.saved_tails() {
             runs.keep(self.key, tails);
         }
     }

@@ -1,0 +1,180 @@
+//! Copies what a paused job has changed into the staging directory.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File, Metadata};
+use std::io::{self, Read as _, Seek as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use mesh30k_files::confined::ConfinedDir;
+use mesh30k_types::blob::{TREE_BYTES_MAX, new_parents};
+use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, STREAMS};
+use mesh30k_types::output::Omission;
+use rustix::process::{Pid, Signal};
+
+use super::observe::{self, nanoseconds};
+use super::quiescence::Stamp;
+use crate::linux::changes::{Change, Search};
+use crate::linux::log::Log;
+use crate::linux::workspace::Workspace;
+use crate::linux::{disk, processes};
+use crate::protocol::Launch;
+use crate::snapshot::{Snapshot, SnapshotEntry, copy_path};
+
+/// A job can continue itself with a timer, so it is stopped again after this many bytes.
+const CHUNK_BYTES: u64 = 64 << 20;
+/// What a tree stores for an entry besides its path, at most.
+const ENTRY_BYTES: usize = 64;
+
+/// Takes the snapshots of one run.
+pub(super) struct Copier<'a> {
+    launch: &'a Launch,
+    workspace: &'a Workspace,
+    staging: &'a Path,
+    /// The copies of the last snapshot that the next one can use.
+    copies: BTreeMap<Stamp, u64>,
+    next_copy: u64,
+}
+
+/// A snapshot in progress.
+#[derive(Default)]
+struct Draft {
+    snapshot: Snapshot,
+    listing_bytes: usize,
+    content_bytes: u64,
+    copies: BTreeMap<Stamp, u64>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) const fn new(launch: &'a Launch, workspace: &'a Workspace, staging: &'a Path) -> Self {
+        Self { launch, workspace, staging, copies: BTreeMap::new(), next_copy: 0 }
+    }
+
+    /// Returns a snapshot, unless `is_intact` rejects it afterwards. `init` is `None` once the job's processes have died.
+    pub(super) fn take(
+        &mut self,
+        init: Option<Pid>,
+        logs: &[Log; 2],
+        is_intact: impl FnOnce() -> io::Result<bool>,
+    ) -> io::Result<Option<Snapshot>> {
+        let first_copy = self.next_copy;
+        match self.draft(init, logs).and_then(|draft| Ok(is_intact()?.then_some(draft))) {
+            Ok(Some(draft)) => {
+                self.copies = draft.copies;
+                Ok(Some(draft.snapshot))
+            }
+            rejected => {
+                for copy in first_copy..self.next_copy {
+                    fs::remove_file(copy_path(self.staging, copy))?;
+                }
+                rejected.map(|_| None)
+            }
+        }
+    }
+
+    fn draft(&mut self, init: Option<Pid>, logs: &[Log; 2]) -> io::Result<Draft> {
+        let workspace = self.workspace;
+        let work = workspace.open()?;
+        let writers = init.map(|init| observe::writers(init, &workspace.dir.work())).unwrap_or_default();
+        let mut draft = Draft::default();
+        let search = Search::of_running(workspace, self.launch.outputs);
+        for path in search.touched.keys().filter(|path| !path.is_empty()) {
+            if work.entry(path.as_ref()).is_err_and(|error| error.is_not_found()) {
+                draft.insert(format!("{DELETED_PREFIX}{path}"), SnapshotEntry::Directory, None)?;
+            }
+        }
+        search.run(&work, &mut |path, change| {
+            let (entry, modified_ns) = match change {
+                Change::File(file) => {
+                    let metadata = file.metadata()?;
+                    draft.count_content(metadata.len(), self.launch)?;
+                    let copy = self.copy(&file, &metadata, init)?;
+                    // A write through a mapping need not change the stamp.
+                    if !writers.contains_key(path) {
+                        draft.copies.insert(Stamp::from(&metadata), copy);
+                    }
+                    let is_executable = metadata.mode() & libc::S_IXUSR != 0;
+                    (SnapshotEntry::File { copy, is_executable }, Some(modified_ns(&metadata)))
+                }
+                Change::Link(target) => (SnapshotEntry::Link(target.to_string_lossy().into_owned()), None),
+                Change::EmptyDirectory => (SnapshotEntry::Directory, None),
+                Change::Omitted(omission @ Omission::InvalidName) => {
+                    return Err(io::Error::other(format!("{path} was {omission}")));
+                }
+                Change::Omitted(_) => return Ok(()),
+            };
+            draft.insert_parents(&work, path)?;
+            draft.insert(format!("{FILES_PREFIX}{path}"), entry, modified_ns)
+        })?;
+        for (name, log) in STREAMS.into_iter().zip(logs) {
+            let (copy, mut file) = self.create(log.bytes)?;
+            log.copy_to(&mut file)?;
+            draft.insert(name.to_owned(), SnapshotEntry::File { copy, is_executable: false }, None)?;
+        }
+        Ok(draft)
+    }
+
+    fn copy(&mut self, mut file: &File, metadata: &Metadata, init: Option<Pid>) -> io::Result<u64> {
+        if let Some(copy) = self.copies.get(&Stamp::from(metadata)) {
+            return Ok(*copy);
+        }
+        let (copy, mut target) = self.create(metadata.len())?;
+        file.rewind()?;
+        for offset in (0..metadata.len()).step_by(CHUNK_BYTES as usize) {
+            if let Some(init) = init {
+                processes::signal_all(init, Signal::STOP);
+            }
+            io::copy(&mut file.take(CHUNK_BYTES.min(metadata.len() - offset)), &mut target)?;
+        }
+        Ok(copy)
+    }
+
+    fn create(&mut self, bytes: u64) -> io::Result<(u64, File)> {
+        disk::check_room(self.launch, self.staging, bytes).map_err(|full| io::Error::other(full.detail))?;
+        let copy = self.next_copy;
+        let file = File::create_new(copy_path(self.staging, copy))?;
+        self.next_copy += 1;
+        Ok((copy, file))
+    }
+}
+
+impl Draft {
+    /// Holes and hard links take no space in the job's directory, but their copies do.
+    fn count_content(&mut self, bytes: u64, launch: &Launch) -> io::Result<()> {
+        self.content_bytes = self.content_bytes.saturating_add(bytes);
+        match launch.limits.written_bytes {
+            Some(limit) if self.content_bytes > limit => {
+                Err(io::Error::other(format!("the job's files exceed its output limit of {} MiB", limit >> 20)))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn insert_parents(&mut self, work: &ConfinedDir, path: &str) -> io::Result<()> {
+        for parent in new_parents("", path) {
+            let name = format!("{FILES_PREFIX}{parent}");
+            if !self.snapshot.entries.contains_key(&name) {
+                let metadata = work.directory(parent.as_ref())?.metadata()?;
+                self.insert(name, SnapshotEntry::Directory, Some(modified_ns(&metadata)))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, name: String, entry: SnapshotEntry, modified_ns: Option<i64>) -> io::Result<()> {
+        let target_bytes = if let SnapshotEntry::Link(target) = &entry { target.len() } else { 0 };
+        self.listing_bytes += ENTRY_BYTES + name.len() + target_bytes;
+        if self.listing_bytes > TREE_BYTES_MAX {
+            let files = self.snapshot.entries.len();
+            return Err(io::Error::other(format!(
+                "the job has changed over {files} files; put scratch files in $TMPDIR"
+            )));
+        }
+        self.snapshot.entries.insert(name, (entry, modified_ns));
+        Ok(())
+    }
+}
+
+fn modified_ns(metadata: &Metadata) -> i64 {
+    nanoseconds(metadata.mtime(), metadata.mtime_nsec())
+}

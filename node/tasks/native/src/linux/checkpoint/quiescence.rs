@@ -1,0 +1,213 @@
+//! Quiescence detection: decides when a program is between two saves, so that a copy of its files is not torn.
+//!
+//! A save may consist of several files, so it is not enough that none is open for writing. The files must also have been
+//! unchanged for half of the program's longest recent pause, or for [`QUIET_MAX`]. This assumes that a program computes
+//! for longer between two saves than between two files of one save.
+//!
+//! Logs often lie beside the saves, and are never closed. They are ignored if they are open for appending, or have been
+//! open for [`ALWAYS_OPEN`] without growing much.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const QUIET_MAX: Duration = Duration::from_secs(10);
+/// A pause is forgotten once the later ones add up to its length, or to this time.
+const MEMORY_MAX: Duration = Duration::from_secs(30);
+pub(super) const ALWAYS_OPEN: Duration = Duration::from_secs(60);
+/// A file that grows by this much within [`ALWAYS_OPEN`] is a large save, and not a log.
+const LOG_GROWTH_BYTES_MAX: u64 = 8 << 20;
+
+/// Identifies one version of a file or a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Stamp {
+    pub(super) inode: u64,
+    pub(super) changed_ns: i64,
+    pub(super) bytes: u64,
+}
+
+/// How a file is open. If it is open twice, the greater value counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Writer {
+    Appending,
+    Overwriting,
+}
+
+/// What the checkpoint path holds at one moment. The keys are paths in the working directory.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub(super) stamps: BTreeMap<String, Stamp>,
+    pub(super) writers: BTreeMap<String, Writer>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Quiescence {
+    latest: Observation,
+    observed_at: Duration,
+    quiet_since: Duration,
+    pauses: Vec<Pause>,
+    /// Limits the memory of the first pause. That includes the program's start, so the later ones may be much shorter.
+    first_memory: Option<Duration>,
+    /// The files that are open for overwriting.
+    open: BTreeMap<String, OpenFile>,
+}
+
+#[derive(Debug)]
+struct Pause {
+    length: Duration,
+    remembered_for: Duration,
+}
+
+#[derive(Debug)]
+struct OpenFile {
+    inode: u64,
+    initial_bytes: u64,
+    /// On the clock of [`Quiescence::observe`] that omits starvation.
+    since: Duration,
+    is_log: bool,
+}
+
+impl Quiescence {
+    pub(super) fn new(initial: Observation, interval: Duration) -> Self {
+        Self { latest: initial, first_memory: Some(MEMORY_MAX.min(interval / 2)), ..Self::default() }
+    }
+
+    pub(super) const fn latest(&self) -> &Observation {
+        &self.latest
+    }
+
+    /// Takes an observation. The job has run for `now`, of which it has waited for a core for `starved`.
+    pub(super) fn observe(&mut self, seen: Observation, now: Duration, starved: Duration) {
+        let was_writing = self.open_file(false).is_some();
+        self.track_open_files(&seen, now.saturating_sub(starved));
+        let is_writing = self.open_file(false).is_some();
+        let paths: BTreeSet<_> = seen.stamps.keys().chain(self.latest.stamps.keys()).collect();
+        let has_changed = paths
+            .into_iter()
+            .any(|path| !seen.writers.contains_key(path) && seen.stamps.get(path) != self.latest.stamps.get(path));
+
+        if (has_changed || is_writing) && !was_writing {
+            self.end_pause(now);
+        }
+        if has_changed || is_writing || was_writing {
+            self.quiet_since = now;
+        }
+        self.latest = seen;
+        self.observed_at = now;
+    }
+
+    /// Returns whether the program was between two saves at the last observation.
+    pub(super) fn is_quiescent(&self) -> bool {
+        let longest = self.pauses.iter().map(|pause| pause.length).max().unwrap_or_default();
+        self.open_file(false).is_none() && self.quiet_for() >= QUIET_MAX.min(longest / 2)
+    }
+
+    /// Returns a file that is open for overwriting, and that does or does not count as a log.
+    pub(super) fn open_file(&self, is_log: bool) -> Option<&str> {
+        self.open.iter().find(|(_, file)| file.is_log == is_log).map(|(path, _)| path.as_str())
+    }
+
+    const fn quiet_for(&self) -> Duration {
+        self.observed_at.saturating_sub(self.quiet_since)
+    }
+
+    fn end_pause(&mut self, now: Duration) {
+        for pause in &mut self.pauses {
+            pause.remembered_for = pause.remembered_for.saturating_sub(now.saturating_sub(self.quiet_since));
+        }
+        let length = self.quiet_for();
+        self.pauses.push(Pause { length, remembered_for: length.min(self.first_memory.take().unwrap_or(MEMORY_MAX)) });
+        self.pauses.retain(|pause| !pause.remembered_for.is_zero());
+    }
+
+    fn track_open_files(&mut self, seen: &Observation, now: Duration) {
+        let mut earlier = std::mem::take(&mut self.open);
+        for (path, _) in seen.writers.iter().filter(|(_, writer)| **writer == Writer::Overwriting) {
+            let Some(&Stamp { inode, bytes, .. }) = seen.stamps.get(path) else { continue };
+            // A file that has shrunk was opened again for the next save.
+            let has_shrunk = self.latest.stamps.get(path).is_some_and(|before| bytes < before.bytes);
+            let continues = |file: &OpenFile| {
+                let is_slow = file.is_log || bytes.saturating_sub(file.initial_bytes) < LOG_GROWTH_BYTES_MAX;
+                file.inode == inode && !has_shrunk && is_slow
+            };
+            let opened = OpenFile { inode, initial_bytes: bytes, since: now, is_log: false };
+            let mut file = earlier.remove(path).filter(continues).unwrap_or(opened);
+            file.is_log |= now.saturating_sub(file.since) >= ALWAYS_OPEN;
+            self.open.insert(path.clone(), file);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICK: Duration = Duration::from_millis(50);
+
+    #[derive(Default)]
+    struct Program {
+        files: Observation,
+        quiescence: Quiescence,
+        ticks: u32,
+    }
+
+    impl Program {
+        /// Lets the open files grow by `bytes` at each tick. Returns whether any tick was quiescent.
+        fn run(&mut self, ticks: u32, bytes: u64) -> bool {
+            let mut was_quiescent = false;
+            for _ in 0..ticks {
+                self.ticks += 1;
+                for path in self.files.writers.keys() {
+                    self.files.stamps.get_mut(path).unwrap().bytes += bytes;
+                }
+                self.quiescence.observe(self.files.clone(), TICK * self.ticks, Duration::ZERO);
+                was_quiescent |= self.quiescence.is_quiescent();
+            }
+            was_quiescent
+        }
+
+        fn open(&mut self, path: &str, writer: Writer) {
+            self.files.stamps.insert(path.to_owned(), Stamp { inode: 1, changed_ns: self.ticks.into(), bytes: 0 });
+            self.files.writers.insert(path.to_owned(), writer);
+        }
+
+        fn save(&mut self, path: &str, ticks: u32) -> bool {
+            self.open(path, Writer::Overwriting);
+            let was_quiescent = self.run(ticks, 1 << 20);
+            self.files.writers.remove(path);
+            was_quiescent
+        }
+    }
+
+    #[test]
+    fn program_is_quiescent_between_saves_but_never_within_one() {
+        for (compute, between_files) in [(6, 2), (20, 8), (100, 40), (3_000, 190)] {
+            for write in [0, 1, 30, 2_000] {
+                let mut program = Program::default();
+                program.open("train.log", Writer::Appending);
+                for _ in 0..4 {
+                    assert!(program.run(compute, 1), "{compute} {write}");
+                    let torn =
+                        [program.save("model", write), program.run(between_files, 1), program.save("adam", write)];
+                    assert_eq!(torn, [false; 3], "{compute} {write}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn slow_start_does_not_block_a_program_that_saves_at_every_step() {
+        let mut program =
+            Program { quiescence: Quiescence::new(Observation::default(), TICK * 40), ..Program::default() };
+        program.run(10_000, 0);
+        let step = (0..1_000).find(|_| program.save("model", 0) || program.run(1, 0)).unwrap();
+        assert!(step <= 40, "{step}");
+    }
+
+    #[test]
+    fn file_that_is_never_closed_becomes_a_log() {
+        let mut program = Program::default();
+        program.open("events", Writer::Overwriting);
+        assert!(!program.run(1_199, 100) && program.run(3, 100));
+        assert_eq!(program.quiescence.open_file(true), Some("events"));
+    }
+}

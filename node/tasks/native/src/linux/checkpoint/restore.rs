@@ -1,0 +1,80 @@
+//! Applies a checkpoint to a fresh working directory. Its files then count as changes, and are returned at the end.
+
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader};
+use std::os::unix::fs::{OpenOptionsExt as _, lchown, symlink};
+use std::path::Path;
+
+use mesh30k_ledger::types::Hash;
+use mesh30k_types::blob::TreeEntry;
+use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, STREAMS};
+use mesh30k_types::failure::Failure;
+
+use crate::linux::channel::Channel;
+use crate::linux::disk;
+use crate::linux::inputs::Sources;
+use crate::linux::log::Log;
+use crate::linux::workspace::{Workspace, timespec};
+use crate::part_dir::{WORK, remove_tree};
+use crate::protocol::Launch;
+
+/// Restores the checkpoint `tree`. No process of the job may be alive.
+pub(in crate::linux) fn restore(
+    launch: &Launch,
+    tree: Hash,
+    workspace: &Workspace,
+    channel: &mut Channel,
+    logs: &mut [Log; 2],
+) -> Result<(), Failure> {
+    let mut sources = Sources::new(channel);
+    let listing = sources.listing(tree)?;
+    let work = workspace.open()?;
+    // Another host has chosen the paths, and an input may be a link to anywhere.
+    let confined = |path: &str| {
+        let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
+        work.directory(parent.as_ref()).map(|_| workspace.dir.work().join(path))
+    };
+    for (name, entry) in listing.entries() {
+        disk::check_room(launch, &workspace.dir.0, entry.content().map_or(0, |content| content.size))?;
+        if let Some(Ok(target)) = name.strip_prefix(DELETED_PREFIX).map(confined) {
+            remove_tree(&target)?;
+        } else if let Some(path) = name.strip_prefix(FILES_PREFIX) {
+            let target = confined(path).map_err(|error| Failure::invalid(format!("invalid checkpoint: {error}")))?;
+            if entry == TreeEntry::Directory && work.directory(path.as_ref()).is_ok() {
+                continue;
+            }
+            remove_tree(&target)?;
+            match entry {
+                TreeEntry::Directory => fs::create_dir(&target)?,
+                TreeEntry::Link(text) => symlink(text, &target)?,
+                TreeEntry::File(content) | TreeEntry::Executable(content) => {
+                    let mode = if matches!(entry, TreeEntry::Executable(_)) { 0o755 } else { 0o644 };
+                    let mut file = File::options().write(true).create_new(true).mode(mode).open(&target)?;
+                    let mut left_bytes = content.size;
+                    sources.copy(launch, tree, content, &mut file, &mut left_bytes)?;
+                }
+            }
+            lchown(&target, workspace.owner, workspace.owner)?;
+        } else if let Some((_, log)) = STREAMS.into_iter().zip(logs.iter_mut()).find(|(stream, _)| *stream == name)
+            && let Some(content) = entry.content()
+        {
+            append(log, sources.file(tree, content)?)?;
+        }
+    }
+    // Many programs continue from their newest file or directory.
+    for (name, (_, modified_ns)) in listing.timed_entries() {
+        if let Some((path, modified_ns)) = name.strip_prefix(FILES_PREFIX).zip(modified_ns) {
+            workspace.set_modified(Path::new(WORK).join(path).as_os_str(), timespec(modified_ns))?;
+        }
+    }
+    Ok(())
+}
+
+fn append(log: &mut Log, source: &Path) -> io::Result<()> {
+    let mut source = BufReader::new(File::open(source)?);
+    while !source.fill_buf()?.is_empty() {
+        log.append(source.buffer())?;
+        source.consume(source.buffer().len());
+    }
+    Ok(())
+}

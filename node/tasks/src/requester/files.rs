@@ -1,0 +1,101 @@
+//! The files of a part that has no result yet. They come from its host, or else from its checkpoint.
+
+use std::fs::File;
+use std::path::Path;
+use std::sync::Arc;
+
+use mesh30k_api::tasks::FileSource;
+use mesh30k_blobs::BlobError;
+use mesh30k_tasks_core::record::PlacedRun;
+use mesh30k_types::blob::{BlobRef, check_path};
+use mesh30k_types::checkpoint::FILES_PREFIX;
+use mesh30k_types::failure::{Failure, FailureCode};
+use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
+
+use super::context::CALL_TIMEOUT;
+use super::error::TaskError;
+use super::task::Task;
+use crate::services::Services;
+use crate::wire::FilesRequest;
+
+impl Task {
+    /// Lists or reads a part's files. Without a `source`, it tries the running program, and then the checkpoint.
+    ///
+    /// # Errors
+    /// Fails if the part has neither, or the file does not exist.
+    pub async fn query_files(
+        &self,
+        part: u32,
+        source: Option<FileSource>,
+        query: FileQuery,
+    ) -> Result<(FileSource, FileAnswer), TaskError> {
+        let (FileQuery::List { below: path } | FileQuery::Read { path, .. }) = &query;
+        if !path.is_empty() {
+            check_path(path).map_err(|error| TaskError::Invalid(error.to_string()))?;
+        }
+        if !self.is_native() {
+            return Err(TaskError::Conflict("only a native job has files while it runs".to_owned()));
+        }
+        let (run, checkpoint) = {
+            let record = self.0.task.record();
+            (record.runs_of(part).last().copied().filter(|_| record.ended().is_none()), record.checkpoint(part))
+        };
+        let live = match run.filter(|_| source != Some(FileSource::Checkpoint)) {
+            Some(run) => self.query_host(&run, query.clone()).await,
+            None => Ok(None),
+        };
+        let answer = match (live, checkpoint.filter(|_| source != Some(FileSource::Host))) {
+            (Ok(Some(answer)), _) => Ok((FileSource::Host, answer)),
+            (Ok(None) | Err(Failure { code: FailureCode::Unavailable, .. }), Some(checkpoint)) => {
+                let services = Arc::clone(&self.0.context.services);
+                let read = move || query_checkpoint(&services, checkpoint.tree, &query);
+                let answer = self.0.context.executor.read_task_listings(checkpoint.tree.size, read).await;
+                answer.map(|answer| (FileSource::Checkpoint, answer))
+            }
+            (Err(failure), _) => Err(failure),
+            (Ok(None), None) => return Err(self.without_files(part)),
+        };
+        answer.map_err(|failure| match failure.code {
+            FailureCode::Declined => TaskError::NotFound(failure.detail),
+            _ => TaskError::Unavailable(failure.to_string()),
+        })
+    }
+
+    async fn query_host(&self, run: &PlacedRun, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
+        let context = &self.0.context;
+        let host = run.on.host;
+        if host == context.services.me() {
+            return context.executor.query_files((host, run.id), query).await;
+        }
+        Ok(context.call(host, FilesRequest { run: run.id, query }, CALL_TIMEOUT).await?)
+    }
+
+    fn without_files(&self, part: u32) -> TaskError {
+        let id = self.0.task.id().short();
+        TaskError::Conflict(if self.parts(part, 1).pop().is_some_and(|row| row.result.is_some()) {
+            format!("part {part} has ended; get its files with `mesh30k task result {id}`")
+        } else {
+            format!("part {part} is not running; see `mesh30k task show {id}`")
+        })
+    }
+}
+
+fn query_checkpoint(services: &Services, tree: BlobRef, query: &FileQuery) -> Result<FileAnswer, Failure> {
+    let lease = |blob: BlobRef| services.blobs.get(services.me(), &blob).ok_or(BlobError::Missing(blob.hash));
+    let listing = services.blobs.listing(&lease(tree)?)?;
+    let mut files = listing.files().filter_map(|(name, blob)| Some((name.strip_prefix(FILES_PREFIX)?, blob)));
+    match query {
+        FileQuery::List { below } => {
+            let mut list = FileListBuilder::default();
+            for (path, blob) in files.filter(|(path, _)| Path::new(path).starts_with(below)) {
+                list.add(path, blob.size);
+            }
+            Ok(FileAnswer::List(list.build()))
+        }
+        FileQuery::Read { path, offset } => {
+            let found = files.find(|(name, _)| name == path);
+            let (_, blob) = found.ok_or_else(|| Failure::declined(format!("the checkpoint has no file {path:?}")))?;
+            Ok(FileAnswer::Read(FileChunk::read(&File::open(lease(blob)?.path())?, *offset)?))
+        }
+    }
+}

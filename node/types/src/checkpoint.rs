@@ -1,0 +1,55 @@
+//! Checkpoints of native jobs. A program saves its own state in files, and its part continues from them on any host.
+//!
+//! A checkpoint is a [`Tree`](crate::blob::Tree) with everything that the job has changed so far. So the next run finds
+//! what it would find after a restart on the user's own machine, and a file that has not changed is not sent again.
+//!
+//! | path | content |
+//! |---|---|
+//! | `deleted/PATH` | a directory entry for each input that the job has removed |
+//! | `files/PATH` | each file, link and directory that it has created or changed, with all its parents |
+//! | `stdout`, `stderr` | the streams so far |
+
+use borsh::{BorshDeserialize, BorshSerialize};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::blob::{BlobRef, check_path};
+use crate::job::JobError;
+
+/// The prefix of the removed inputs in a checkpoint.
+pub const DELETED_PREFIX: &str = "deleted/";
+/// The prefix of the created and changed files in a checkpoint.
+pub const FILES_PREFIX: &str = "files/";
+/// The paths of stdout and stderr in a checkpoint.
+pub const STREAMS: [&str; 2] = ["stdout", "stderr"];
+/// The shortest interval between checkpoints, in milliseconds.
+pub const INTERVAL_MS_MIN: u64 = 1_000;
+
+/// Where a program saves its state, and how often that is copied off its host.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CheckpointPolicy {
+    /// A directory or a file, relative to the working directory. No checkpoint is taken while the program writes there.
+    pub path: String,
+    /// The time between two checkpoints, in milliseconds.
+    pub interval_ms: u64,
+}
+
+/// One checkpoint of a part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize)]
+pub struct Checkpoint {
+    pub tree: BlobRef,
+    /// The run time that has led to it, including that of earlier runs. Of two checkpoints, the higher one wins.
+    pub progress_ms: u64,
+}
+
+impl CheckpointPolicy {
+    /// Checks the path and the interval.
+    ///
+    /// # Errors
+    /// Fails if the path could leave the working directory, or the interval is too short.
+    pub fn check(&self) -> Result<(), JobError> {
+        check_path(&self.path).map_err(|_| JobError::CheckpointPath(self.path.chars().take(100).collect()))?;
+        if self.interval_ms < INTERVAL_MS_MIN { Err(JobError::CheckpointInterval(self.interval_ms)) } else { Ok(()) }
+    }
+}
