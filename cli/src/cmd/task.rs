@@ -21,6 +21,7 @@ mod environment;
 mod escrow;
 mod failures;
 mod file_names;
+mod files;
 mod group;
 mod hazards;
 mod host_paths;
@@ -90,6 +91,12 @@ pub(crate) enum Task {
         #[arg(long, value_name = "N")]
         part: Option<u32>,
     },
+    /// List, print or save the files that a running job has written so far.
+    #[command(
+        after_help = "Examples:\n  mesh30k task files 5f0c9a1e\n  mesh30k task files 5f0c9a1e results/loss.csv\n  \
+                            mesh30k task files 5f0c9a1e ckpt --from-checkpoint --out so-far"
+    )]
+    Files(files::Files),
     /// Print the output of a task's finished parts, without waiting for the others.
     #[command(after_help = "Examples:\n  mesh30k task result 5f0c9a1e > answer.txt\n  \
                             mesh30k task result 5f0c9a1e --part 3 --out files")]
@@ -190,6 +197,7 @@ impl Task {
             Self::List(list) => list.run(session),
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
             Self::Logs { task, follow, part } => logs(session, &task, part, follow),
+            Self::Files(files) => files.run(session),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
             Self::Cancel(cancel) => cancel.run(session),

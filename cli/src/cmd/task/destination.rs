@@ -242,12 +242,11 @@ impl Out {
             Outputs::Changes => (format!("{OUT_DIR}/"), in_job),
             Outputs::Project => (in_job.unwrap_or_default(), Some(String::new())),
         };
-        let is_project = work_dir.is_some_and(|dir| dir.starts_with(&canonical)) || holds_startup_files(path);
         Ok(Self {
             path: path.to_owned(),
             prefix,
             second_prefix,
-            place: if is_project { Place::Staging } else { Place::Out },
+            place: if is_project(&canonical, work_dir) { Place::Staging } else { Place::Out },
         })
     }
 }
@@ -256,7 +255,9 @@ fn first_name(path: &str) -> &str {
     path.split_once('/').map_or(path, |(first, _)| first)
 }
 
-/// Returns whether a directory is a Git repository or a home directory, where some files run without being asked for.
-fn holds_startup_files(dir: &Path) -> bool {
-    [".git", ".ssh", ".profile", ".bashrc", ".zshrc"].iter().any(|name| dir.join(name).exists())
+/// Returns whether a canonical directory has files that run without being asked for. It does if it contains the task's
+/// `work_dir`, or is a Git repository or a home directory.
+pub(super) fn is_project(dir: &Path, work_dir: Option<&Path>) -> bool {
+    work_dir.is_some_and(|work_dir| work_dir.starts_with(dir))
+        || [".git", ".ssh", ".profile", ".bashrc", ".zshrc"].iter().any(|name| dir.join(name).exists())
 }

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
+use mesh30k_types::checkpoint::CheckpointPolicy;
 use mesh30k_types::host_dir::{CACHE_HOME, HostDir};
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{Outputs, ResourceRequest};
@@ -14,8 +15,12 @@ use mesh30k_types::native::{Outputs, ResourceRequest};
 use super::limits::LimitArgs;
 use super::source::{Kind, Restriction};
 use super::template::{Placeholder, Template};
-use super::tree::{MountArg, Mounts};
+use super::tree::{MountArg, Mounts, job_path};
 use super::{environment, quantity};
+use crate::output::note;
+use crate::when::Span;
+
+const CHECKPOINT_INTERVAL_MS_DEFAULT: u64 = 600_000;
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -62,13 +67,22 @@ pub(super) struct JobArgs {
     /// Limit the instructions of each part of a WebAssembly program [default: 3T, about ten minutes]
     #[arg(long, value_name = "N", value_parser = quantity::parse_count, help_heading = "Resources")]
     fuel: Option<u64>,
+    /// Continue from the state that the program saves in this directory or file, if its host stops or fails.
+    ///
+    /// The job's files are copied off its host between two saves, and the next run finds them. Before a drain or a
+    /// stop, the program gets SIGTERM and 60 s to save. If PATH exists here, the first run starts with it.
+    #[arg(long, value_name = "PATH", value_parser = job_path, help_heading = "Checkpoints")]
+    checkpoint: Option<String>,
+    /// Copy a checkpoint off the host this often [default: 10m]
+    #[arg(long, value_name = "DURATION", requires = "checkpoint", help_heading = "Checkpoints")]
+    checkpoint_interval: Option<Span>,
     /// Allow cached results for a native job, and a second copy of a slow part.
     #[arg(long, help_heading = "Placement")]
     pub(super) idempotent: bool,
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 15] {
+    pub(super) fn restrictions(&self) -> [Restriction; 16] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
@@ -84,6 +98,7 @@ impl JobArgs {
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
             ("--gpu-memory", self.limits.gpu_memory.is_some(), &[Kind::Native]),
             ("--time", self.limits.time.is_some(), &[Kind::Native]),
+            ("--checkpoint", self.checkpoint.is_some(), &[Kind::Native]),
             ("--idempotent", self.idempotent, &[Kind::Native]),
         ]
     }
@@ -114,12 +129,32 @@ impl JobArgs {
                 program.data.clone_from(&self.data);
                 program.caches.clone_from(&self.cache);
                 program.needs_network = self.allow_network;
+                program.checkpoint = self.checkpoint_policy();
                 program.is_idempotent = self.idempotent;
                 program.mounts = mounts.store(client, Kind::Native)?;
                 environment::apply(client, self.environment.as_deref(), self.project, program)?;
             }
         }
         Ok(())
+    }
+
+    /// Returns the `--mount` arguments. A local checkpoint is among them, so that the job continues as it would here.
+    pub(super) fn mounts(&self) -> Vec<MountArg> {
+        let mut mounts = self.mount.clone();
+        if let Some(path) = &self.checkpoint
+            && let Some(mount) = MountArg::if_present(path, self.project)
+        {
+            if !std::fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_none()) {
+                note(format_args!("the job starts with the checkpoint that is in {path}"));
+            }
+            mounts.insert(0, mount);
+        }
+        mounts
+    }
+
+    fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {
+        let interval_ms = self.checkpoint_interval.map_or(CHECKPOINT_INTERVAL_MS_DEFAULT, |span| span.ms);
+        Some(CheckpointPolicy { path: self.checkpoint.clone()?, interval_ms })
     }
 
     /// Returns the variables that were given without a value.

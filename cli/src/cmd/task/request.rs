@@ -148,7 +148,7 @@ impl Request {
         let line = self.command_line(kind, &division)?;
         let current = || fs::canonicalize(".").context("cannot find the current directory");
         let project = self.job.project.then(current).transpose()?;
-        let mut mounts = Mounts::read(project.as_deref(), &self.job.mount, kind, &selection)?;
+        let mut mounts = Mounts::read(project.as_deref(), &self.job.mounts(), kind, &selection)?;
         let mut part_files = PartFiles::default();
         if kind == Kind::Native {
             let current = current()?;

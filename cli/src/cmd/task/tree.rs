@@ -43,6 +43,12 @@ pub(super) struct MountArg {
 }
 
 impl MountArg {
+    /// Returns the mount that gives a job the local file or directory at a [`job_path`], if that exists.
+    pub(super) fn if_present(path: &str, is_project: bool) -> Option<Self> {
+        let is_present = Path::new(path).exists() && (is_project || !is_below(path, OUT));
+        is_present.then(|| Self { local: path.into(), destination: path.to_owned() })
+    }
+
     /// Returns the local path, if the job sees it under another one.
     pub(super) fn renamed(&self) -> Option<&Path> {
         (self.local.to_str().and_then(relative).as_ref() != Some(&self.destination)).then_some(self.local.as_path())
@@ -61,6 +67,11 @@ impl FromStr for MountArg {
         let destination = relative(text).or_else(|| relative(Path::new(text).file_name()?.to_str()?));
         Ok(Self { local: text.into(), destination: destination.ok_or("add a destination, as in ..:project")? })
     }
+}
+
+/// Parses the path of a file or directory below a job's working directory.
+pub(super) fn job_path(text: &str) -> Result<String, &'static str> {
+    relative(text).filter(|path| !path.is_empty()).ok_or("use a path below the job's working directory, without `..`")
 }
 
 /// Returns the normal form of a path that stays in its directory. The directory itself is the empty string.

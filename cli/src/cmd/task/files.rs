@@ -1,0 +1,153 @@
+//! `mesh30k task files`: lists, prints or saves what a running job has written so far.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail, ensure};
+use clap::Args;
+use mesh30k_api::tasks::{FileSource, PartFileChunk, PartFiles, TaskStatus};
+use mesh30k_client::ApiClient;
+use mesh30k_client::urls::percent_encode;
+use mesh30k_ledger::types::visible;
+use mesh30k_types::output::LogStream;
+
+use super::destination::is_project;
+use super::output_dir::{Consent, Ending, Origin, OutputDir, Producer};
+use super::streams::LocalStreams;
+use super::tree::job_path;
+use super::{TaskId, report};
+use crate::output::note;
+use crate::render::{Output, require_text};
+use crate::session::Session;
+use crate::units::size;
+
+/// Arguments of `task files`.
+#[derive(Args)]
+pub(crate) struct Files {
+    #[command(flatten)]
+    task: TaskId,
+    /// Print this file of the job, or list only this directory.
+    #[arg(value_parser = job_path)]
+    path: Option<String>,
+    /// Select this part; the first part is 0.
+    #[arg(long, value_name = "N")]
+    part: Option<u32>,
+    /// Save the files in this directory.
+    #[arg(long = "out", short = 'o', value_name = "DIR", value_parser = crate::files::directory)]
+    output: Option<PathBuf>,
+    /// Use the last checkpoint, which is never half written [default: only if the part is not running]
+    #[arg(long)]
+    from_checkpoint: bool,
+}
+
+/// The selected files of one part.
+struct Selection {
+    client: ApiClient,
+    part_url: String,
+    files: PartFiles,
+}
+
+impl Files {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        let (client, task) = self.task.find_with_output(session)?;
+        report::check_part(&task, self.part)?;
+        if self.part.is_none() && task.parts > 1 {
+            bail!("the task has {} parts; select one with --part", task.parts);
+        }
+        let part = self.part.unwrap_or(0);
+        let part_url = format!("/v1/tasks/{}/parts/{part}", task.id);
+        let path = self.path.as_deref().unwrap_or_default();
+        let source = if self.from_checkpoint { "&source=checkpoint" } else { "" };
+        let files: PartFiles = client.get(&format!("{part_url}/files?path={}{source}", percent_encode(path)))?;
+        if files.source == FileSource::Checkpoint && !self.from_checkpoint {
+            note("The part is not running or its host does not answer, so this is its last checkpoint.");
+        }
+        if files.list.omitted > 0 {
+            note(format_args!("warning: {} more files are left out; name a directory", files.list.omitted));
+        }
+        ensure!(path.is_empty() || !files.list.files.is_empty(), "the job has not created or changed {path} so far");
+
+        let is_file = files.list.files.iter().any(|file| file.path == path);
+        let selection = Selection { client, part_url, files };
+        match &self.output {
+            Some(dir) => selection.save(&task, part, dir),
+            None if is_file => selection.print(path),
+            None => Ok(selection.list()),
+        }
+    }
+}
+
+impl Selection {
+    fn list(&self) -> Output {
+        let files = &self.files.list.files;
+        let mut out = Output::new(&self.files);
+        let rows = files.iter().map(|file| vec![size(file.bytes), visible(&file.path).to_string()]);
+        out.table(&["size", "path"], &[0], rows.collect());
+        if files.is_empty() {
+            out.hint("The job has not created or changed a file so far.");
+        }
+        out
+    }
+
+    fn print(&self, path: &str) -> Result<Output> {
+        require_text("a file has no JSON form; omit --json, or add --out")?;
+        let mut streams = LocalStreams::open(false)?;
+        self.download(path, |bytes| streams.print(LogStream::Stdout, bytes))?;
+        streams.reset();
+        Ok(Output::empty())
+    }
+
+    fn save(&self, task: &TaskStatus, part: u32, path: &Path) -> Result<Output> {
+        OutputDir::prepare(path)?;
+        let canonical = path.canonicalize()?;
+        let shown = path.display();
+        if is_project(&canonical, task.work_dir.as_deref().map(Path::new)) {
+            bail!("{shown} is a project, and the host chooses the names of these files; use a new directory");
+        }
+        // An unfinished file could be taken for a result there.
+        let results = task.output_dir.as_deref().and_then(|dir| Path::new(dir).canonicalize().ok());
+        if results.as_ref() == Some(&canonical) {
+            bail!("{shown} receives the task's results; use another directory for its unfinished files");
+        }
+        let producer = Producer { id: task.id.short(), created: task.created };
+        let mut dir = OutputDir::open(path, producer, Consent::default())?;
+        let origin = Origin::new(part, "", Ending::Succeeded);
+        for file in &self.files.list.files {
+            dir.save(&origin, &file.path, false, |target| {
+                self.download(&file.path, |bytes| Ok(target.write_all(bytes)?)).map_err(io::Error::other)
+            })?;
+        }
+        for message in dir.summary().into_iter().chain(dir.messages()) {
+            note(message);
+        }
+        ensure!(dir.refusal().is_none(), "some files would replace your own in {shown}; use a new directory");
+        Ok(Output::new(&self.files))
+    }
+
+    /// Reads a file up to the size that it had at first, because a log may grow faster than it is read.
+    fn download(&self, path: &str, mut write: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
+        let source = match self.files.source {
+            FileSource::Host => "host",
+            FileSource::Checkpoint => "checkpoint",
+        };
+        let url = format!("{}/file?path={}&source={source}", self.part_url, percent_encode(path));
+        let PartFileChunk { mut data, file_bytes, version } = self.client.get(&url)?;
+        let mut offset = 0;
+        let mut has_changed = false;
+        loop {
+            let bytes = data.into_bytes()?;
+            write(&bytes)?;
+            offset += bytes.len() as u64;
+            if bytes.is_empty() || offset >= file_bytes {
+                break;
+            }
+            let next: PartFileChunk = self.client.get(&format!("{url}&offset={offset}"))?;
+            has_changed |= next.version != version;
+            data = next.data;
+        }
+        if has_changed {
+            note(format_args!("warning: {} changed while it was read, so this copy may be torn", visible(path)));
+        }
+        Ok(())
+    }
+}
