@@ -395,3 +395,15 @@ fn dispute_outlives_its_part_and_its_refund_leaves_the_bill_once() {
     assert_eq!((record.bill().royalty_uftns, record.bill().credits_ug), (Uftns(2), 3));
     assert_eq!(record.bill().waived_premium_uftns, Uftns(5));
 }
+
+#[test]
+fn host_that_returns_with_an_old_checkpoint_does_not_replace_a_newer_one() {
+    let checkpoint = |progress_ms: u64| Checkpoint { tree: BlobRef::of(&progress_ms.to_le_bytes()), progress_ms };
+    let mut record = TaskRecord::new(&submission());
+    for progress_ms in [100, 300, 200] {
+        record.apply(TimeMs(0), Event::Checkpointed { part: 0, checkpoint: checkpoint(progress_ms) });
+    }
+    assert_eq!(record.checkpoint(0), Some(checkpoint(300)));
+    record.apply(TimeMs(0), Event::CheckpointLost { part: 0 });
+    assert!(record.is_newer_checkpoint(0, &checkpoint(1)) && record.warnings().len() == 1);
+}
