@@ -197,7 +197,11 @@ impl Request {
 
     /// Returns a client for the node that will keep the task.
     fn client(&self, session: &Session, source: &Source) -> Result<ApiClient> {
-        let Some(member) = &self.via else { return session.home_node() };
+        let named = self.via.as_deref().map(|name| session.node(name)).transpose()?;
+        let Some(member) = via::choose(session, named, &self.after)? else { return session.home_node() };
+        if self.placement.local || self.payment.key.is_some() {
+            bail!("--local and --key do not work with --via; first run `mesh30k task wait`, and remove --after");
+        }
         if source.kind() == Kind::Agent || matches!(source, Source::Blob(_) | Source::Published(_)) {
             bail!("--via works only for a native command, or a WebAssembly file or URL; remove --via");
         }

@@ -13,23 +13,52 @@ use mesh30k_config::running::data_home;
 use mesh30k_files::if_present;
 use mesh30k_ledger::types::{Hash, NodeId};
 
+use crate::output::note;
 use crate::session::Session;
 
 /// Has a directory for each of the user's nodes, and in it one for each member that it has submitted through.
 const RECORDS_DIR: &str = "via.d";
 
-/// Returns a client that submits through the member `name`, once that has confirmed its consent.
-pub(super) fn connect(session: &Session, name: &str) -> Result<ApiClient> {
+/// Returns the member that gets a new task. A task can wait only for those that the same node keeps, so without a
+/// `named` member it follows the tasks of `after`.
+pub(super) fn choose(session: &Session, named: Option<NodeId>, after: &[String]) -> Result<Option<NodeId>> {
+    if after.is_empty() {
+        return Ok(named);
+    }
+    let home = session.home_node()?;
+    let own = super::payer::node_id(&home)?;
+    let mut chosen = named;
+    for prefix in after {
+        let (client, task) = find(session, prefix)?;
+        // Only this user's own record may send inputs to a member, and not that member's claim to have the task.
+        let client = if named.is_some() { client } else { client_of(home.clone(), Some(&task.id))? };
+        let keeper = client.via().map_or(own, |via| via.member);
+        let wanted = *chosen.get_or_insert(keeper);
+        ensure!(
+            keeper == wanted,
+            "a task on {} cannot wait for task {prefix:.8}, which {} keeps; submit them with the same --via",
+            session.node_label(wanted),
+            session.node_label(keeper)
+        );
+    }
+    let chosen = chosen.filter(|member| *member != own);
+    if let (None, Some(member)) = (named, chosen) {
+        note(format_args!("using --via {}, like the tasks of --after", session.node_label(member)));
+    }
+    Ok(chosen)
+}
+
+/// Returns a client that submits through `member`, once that has confirmed its consent.
+pub(super) fn connect(session: &Session, member: NodeId) -> Result<ApiClient> {
     let home = session.home_node()?;
     let own = own_member(&home)?.context("--via works only in a private mesh; remove it")?;
-    let member = session.node(name)?;
     if member == own.node {
         return Ok(home);
     }
     let client = home.through(Via { member, dir: records_of(&own)?.join(member.0.to_string()) });
     // An empty upload changes nothing, and needs the same rights as a task.
     let probe = client.post::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs: Vec::new() });
-    probe.with_context(|| format!("--via {name} failed, and nothing was sent"))?;
+    probe.with_context(|| format!("--via {} failed, and nothing was sent", session.node_label(member)))?;
     Ok(client)
 }
 

@@ -57,6 +57,8 @@ fn parts_finish_while_their_submitter_is_off() {
     laptop.wait_ready();
     fetch_parts(&laptop, &id);
     assert!(ok(&laptop, "mesh30k task list").contains(&id));
+    let first = "mesh30k run --via server --detach -- sh -c 'echo 7 >out/x'";
+    assert_eq!(ok(&laptop, &format!("mesh30k run --after $({first}) -- cat in/x")), "7");
     check_rights(&laptop, &server);
 
     ok(&server, "mesh30k node token revoke laptop");
