@@ -37,6 +37,7 @@ mod screen;
 mod session;
 mod signal;
 mod spreadsheet;
+mod time_zone;
 mod units;
 mod voters;
 mod when;

@@ -7,6 +7,8 @@ use mesh30k_api::diagnosis::{Finding, FindingKind as Kind, Severity};
 use mesh30k_config::{Layers, Origin};
 use mesh30k_ledger::types::Region;
 
+use crate::time_zone::time_zone;
+
 /// The time zone database's table of countries and their zones.
 const ZONE_TABLE: &str = "/usr/share/zoneinfo/zone.tab";
 
@@ -45,13 +47,6 @@ impl RegionChoice {
             None => Severity::Ok.of(Kind::Region, region.to_string()),
         }
     }
-}
-
-/// Returns the name of the local time zone, such as `Europe/Berlin`.
-fn time_zone() -> Option<String> {
-    let linked = || Some(fs::read_link("/etc/localtime").ok()?.to_str()?.to_owned());
-    let text = std::env::var("TZ").ok().or_else(linked)?;
-    text.trim_start_matches(':').rsplit("zoneinfo/").next().map(str::to_owned)
 }
 
 /// Looks up a zone in `table`, whose rows are a country, coordinates and a zone, separated by tabs.

@@ -21,6 +21,7 @@ use crate::output::note;
 use crate::when::Span;
 
 const CHECKPOINT_INTERVAL_MS_DEFAULT: u64 = 600_000;
+use crate::time_zone::time_zone;
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -173,9 +174,19 @@ impl JobArgs {
         Ok(())
     }
 
-    /// The last `--env` for a name wins.
+    /// Returns the variables of this process that have a value, and that the job does not get.
+    pub(super) fn unsent_variables(&self) -> BTreeMap<String, String> {
+        let sent = self.variables();
+        std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into_owned(), value.to_string_lossy().into_owned()))
+            .filter(|(name, value)| !value.is_empty() && !sent.contains_key(name))
+            .collect()
+    }
+
+    /// The last `--env` for a name wins. A project keeps this machine's time zone.
     fn variables(&self) -> BTreeMap<String, Option<String>> {
-        self.env.iter().cloned().collect()
+        let zone = self.project.then(time_zone).flatten().map(|zone| ("TZ".to_owned(), Some(zone)));
+        zone.into_iter().chain(self.env.iter().cloned()).collect()
     }
 
     fn limits(&self) -> Limits {

@@ -165,6 +165,9 @@ impl Request {
             }
         }
         mounts.note_omitted();
+        if let Some(root) = &project {
+            mounts.note_surroundings(root, &self.args, &self.job.unsent_variables());
+        }
 
         let client = self.client(session, &source)?;
         if kind == Kind::Native && self.placement.remote && !client.status()?.kind.is_membership_closed() {

@@ -4,6 +4,7 @@ mod git;
 mod omissions;
 mod part_files;
 mod project;
+mod surroundings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -149,6 +150,13 @@ impl Mounts {
         let may_be_used = !self.layers.is_empty() || args.iter().any(|arg| arg.contains(&name));
         if may_be_used && !name.is_empty() && !self.merged().contains_key(&name) {
             self.layers.insert(0, (String::new(), [(name, LocalEntry::Directory { modified_ns: None })].into()));
+        }
+    }
+
+    /// Names what the code of the project in `root` uses on this machine, such as the variables in `unsent`.
+    pub(super) fn note_surroundings(&self, root: &Path, args: &[String], unsent: &BTreeMap<String, String>) {
+        for message in surroundings::notices(root, &self.merged(), args, unsent) {
+            note(message);
         }
     }
 
