@@ -1,4 +1,4 @@
-//! The Python executor, the joblib backend and the Snakemake plugin, on a private mesh.
+//! The Python executor, the joblib backend, the Snakemake plugin and whole projects, on a private mesh.
 //!
 //! The Python files also run by hand, with `pytest FILE`. `MESH30K_API` selects the node, and `TEST_HOSTS` the hosts.
 
@@ -29,6 +29,7 @@ fn executor_runs_functions_and_survives_node_restart() {
     fs::write(user.shell.home().join("sweep.py"), block(GUIDE, "# sweep.py")).unwrap();
     assert_eq!(succeeds(python(&user, "ben", "sweep.py")), "1000 results\n");
     succeeds(python(&user, "ben", &format!("'{TESTS_DIR}/test_executor.py'")));
+    succeeds(python(&user, "ben", &format!("'{TESTS_DIR}/test_views.py'")));
 
     let sweep = python(&user, "ben", &format!("'{TESTS_DIR}/restart.py' 2>&1"));
     sweep.wait_for("restart the node now");
@@ -54,6 +55,20 @@ fn grid_search_matches_local_run() {
 #[ignore = "needs root, installs Snakemake twice, and takes minutes: make soak"]
 fn snakemake_runs_without_shared_file_system() {
     pytest("pytest==9.2.0 snakemake==9.27.2", "test_snakemake.py");
+}
+
+#[test]
+#[ignore = "needs root, and installs PyTorch and R: make soak"]
+fn projects_match_local_runs_or_warn() {
+    let mut user = Member::init("ana");
+    let lab = succeeds(user.shell.paste("lab", concat!("'", env!("CARGO_MANIFEST_DIR"), "/../.tools/lab.sh'")));
+    let path = format!("{}/bin:{}", lab.trim(), std::env::var("PATH").unwrap());
+    let mut host = Member::new("ben");
+    host.shell = host.shell.with("PATH", &path);
+    user.shell = user.shell.with("PATH", &path);
+    host.start("join", &format!("{} --native-jobs all", user.invite("")));
+    host.wait_ready();
+    succeeds(user.shell.paste("projects", &format!("TEST_HOSTS=ben python3 -B '{TESTS_DIR}/differential.py'")));
 }
 
 /// Installs the SDK and `packages` for a user.

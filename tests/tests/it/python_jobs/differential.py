@@ -1,0 +1,116 @@
+"""Runs ordinary projects locally and on another member, and compares their files, stdout and exit code.
+
+    PATH=$(.tools/lab.sh)/bin:$PATH TEST_HOSTS=ben python3 differential.py [PROJECT...]
+
+The host needs the same PATH, and both nodes need uv. A project is "equal", or "warned" if a warning names the cause of
+its difference, or else "SILENT". Each runs twice on the host: with the README's `--out results`, and without it.
+"""
+
+import hashlib
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+import tomllib
+from common import HOSTS
+
+PROJECTS = tomllib.loads(Path(__file__).with_name("projects.toml").read_text())
+EQUAL_MIN = 12
+# These differ between two local runs, too.
+TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake"}
+COMMIT = "git init -q; git add -A; git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git tag v1"
+
+
+def snapshot(root):
+    files = {}
+    for path in root.rglob("*"):
+        name = path.relative_to(root)
+        if not TOOL_STATE.isdisjoint(name.parts):
+            continue
+        if path.is_symlink():
+            files[str(name)] = os.readlink(path)
+        elif path.is_file():
+            files[str(name)] = (hashlib.sha256(path.read_bytes()).hexdigest(), os.access(path, os.X_OK))
+    return files
+
+
+def observe(directory, command, variables):
+    """Returns the effects of a command by name, and its stderr."""
+    before = snapshot(directory)
+    options = {"stdin": subprocess.DEVNULL, "capture_output": True, "text": True, "timeout": 900}
+    ended = subprocess.run(command, cwd=directory, env={**os.environ, **variables}, **options)
+    after = snapshot(directory)
+    effects = {name: after.get(name, "deleted") for name, _ in before.items() ^ after.items()}
+    stdout = re.sub(r" in \d+\.\d+s.*", "", ended.stdout)
+    return {**effects, "stdout": stdout, "exit code": ended.returncode}, ended.stderr
+
+
+def without_prefix(effects, prefix):
+    """Names each file as the program did."""
+    return {re.sub(prefix, "", name): effect for name, effect in effects.items() if name != "mesh30k-results/.gitignore"}
+
+
+def judge(project, local, remote, stderr):
+    """A warning excuses only the effects that the project lists for it."""
+    differences = {name for name, _ in local.items() ^ remote.items()}
+    warnings = [line for line in stderr.splitlines() if line.startswith(("warning:", "error:"))]
+    causes = project.get("differs", {})
+    silent = [name for name in differences if not any(name in causes and causes[name] in line for line in warnings)]
+    if silent:
+        return "SILENT", "".join(f"\n  {name}: {local.get(name)!r} != {remote.get(name)!r}" for name in silent)
+    return "warned" if differences else "equal", ", ".join(sorted(differences))
+
+
+def compare(name, project, top):
+    """Returns the verdicts for a project."""
+    original = top / "original"
+    original.mkdir()
+    for file, text in project.get("files", {}).items():
+        (original / file).parent.mkdir(parents=True, exist_ok=True)
+        (original / file).write_text(text)
+    subprocess.run(["sh", "-ec", f"{project.get('setup', ':')}\n{COMMIT}"], cwd=original, check=True)
+    command = shlex.split(project["command"])
+    variables = project.get("env", {})
+
+    def copy(name):
+        return shutil.copytree(original, top / name, symlinks=True)
+
+    home = top / "home"
+    home.mkdir()
+    local_variables = {**variables, "HOME": str(home), "OMP_NUM_THREADS": "1"}
+    local, stderr = observe(copy("local"), project.get("activate", []) + command, local_variables)
+    local.update({f"~/{file}": content for file, content in snapshot(home).items() if not file.startswith(".")})
+    assert local["exit code"] == project.get("exit", 0), f"{name} fails locally: {local}\n{stderr}"
+
+    verdicts = set()
+    for options, prefix in ((["--out", "results"], "^results/"), ([], r"^mesh30k-results/\w+/")):
+        run = ["mesh30k", "run", "--host", HOSTS[0], "--project", *options, "--", *command]
+        remote, stderr = observe(copy(f"remote-{len(options)}"), run, variables)
+        verdict, details = judge(project, without_prefix(local, prefix), without_prefix(remote, prefix), stderr)
+        print(f"{verdict:7}{name:18}{' '.join(options):15}{details}", flush=True)
+        print(stderr, file=sys.stderr, flush=True)
+        verdicts.add(verdict)
+    return verdicts
+
+
+def main():
+    # The comparison must be able to fail, whatever the warnings say.
+    for effect, stderr in (("a", "warning: b"), ("a", "cause"), ("b", "warning: cause")):
+        assert judge({"differs": {"a": "cause"}}, {effect: 1}, {}, stderr)[0] == "SILENT"
+    results = []
+    for name in sys.argv[1:] or PROJECTS:
+        with tempfile.TemporaryDirectory() as top:
+            results.append(compare(name, PROJECTS[name], Path(top)))
+    equal = results.count({"equal"})
+    silent = sum("SILENT" in verdicts for verdicts in results)
+    print(f"{len(results)} projects: {equal} equal, {silent} silently different")
+    return int(silent > 0 or (not sys.argv[1:] and equal < EQUAL_MIN))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
