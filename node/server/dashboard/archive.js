@@ -2,14 +2,15 @@
 
 /** The size in bytes of the field of each `Exit` variant, by tag. A text has its length in front. */
 const TEXT = -1;
-const EXIT_BYTES = [1, TEXT, 0, 0, 1, 8, 0, 4, TEXT];
+const EXIT_BYTES = [1, TEXT, 0, 0, 1, 8, 0, 4, TEXT, 0];
 
 /**
  * Splits an archive into stdout, stderr and the output files, without copying their contents.
  * @param {Blob} archive
+ * @param {string} dir The directory to which the paths in the archive are relative.
  * @returns {Promise<{ name: string, content: Blob }[]>}
  */
-export async function unpack(archive) {
+export async function unpack(archive, dir) {
   const length = new DataView(await archive.slice(0, 4).arrayBuffer()).getUint32(0, true);
   const index = new DataView(await archive.slice(4, 4 + length).arrayBuffer());
   let offset = 0;
@@ -24,8 +25,8 @@ export async function unpack(archive) {
   const exitBytes = EXIT_BYTES[index.getUint8(skip(1))];
   skip(exitBytes === TEXT ? u32() : exitBytes);
   const entries = [entry('stdout'), entry('stderr')];
-  for (let files = u32(); files > 0; files -= 1) entries.push(entry(`out/${text()}`));
-  // The rest of the index lists the executable files. A download cannot carry that bit.
+  for (let files = u32(); files > 0; files -= 1) entries.push(entry(`${dir}/${text()}`));
+  // The rest of the index lists executable bits, links and omitted files, which a download cannot carry.
   return entries;
 }
 

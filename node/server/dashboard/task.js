@@ -173,7 +173,8 @@ function showResult() {
     async function load() {
       box.replaceChildren(element('p', { class: 'hint' }, 'Loading…'));
       try {
-        const entries = await unpack(await (await request(`/v1/tasks/${id}/parts/${part}/output?wait_ms=10000`)).blob());
+        const dir = task?.outputs === 'changes' || task?.outputs === 'project' ? '.' : 'out';
+        const entries = await unpack(await (await request(`/v1/tasks/${id}/parts/${part}/output?wait_ms=10000`)).blob(), dir);
         const shown = entries.filter(({ name, content }) => name !== 'stderr' || content.size).slice(0, FILES_SHOWN);
         const more = entries.length > FILES_SHOWN + 1 ? [element('p', { class: 'hint' }, 'Run “mesh30k task result” to get the other files.')] : [];
         box.replaceChildren(...(await Promise.all(shown.map(output))), ...more);
@@ -191,7 +192,7 @@ function showResult() {
 
 /** Renders an output with a preview and a download button. @param {{ name: string, content: Blob }} entry */
 export async function output({ name, content }) {
-  const isFile = name.startsWith('out/');
+  const isFile = name.includes('/');
   const text = isFile || !content.size ? null : await preview(content, PREVIEW_BYTES);
   const note = !content.size ? 'empty' : `${bytes(content.size)}${isFile ? '' : text === null ? ', binary' : content.size > PREVIEW_BYTES ? `, first ${bytes(PREVIEW_BYTES)} shown` : ''}`;
   const button = element('button', { type: 'button', 'aria-label': `Download ${name}` }, 'Download');
