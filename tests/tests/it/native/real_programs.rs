@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::lan::Lan;
-use super::{machine, start, write};
+use super::{MESH_FAILED, exits, machine, start, started, write};
 use crate::private::Member;
 
 const SCRIPT_MAX: Duration = Duration::from_secs(900);
@@ -46,6 +46,16 @@ fn ffmpeg_numpy_make_and_xz_match_a_local_run() {
     succeeds(&ana, LOCAL_RUN);
 
     succeeds(&Lan::start(ana).founder, MESH_RUN);
+}
+
+#[test]
+#[ignore = "needs uv and PyPI: make soak"]
+fn python_project_gets_its_locked_versions_and_its_own_package() {
+    let ana = started("ana", "init", "lab");
+    succeeds(&ana, "uv init --package --name lab --python /usr/bin/python3; uv add --raw six; uv lock -P six==1.15.0");
+    write(&ana, "src/lab/__init__.py", "import six\ndef main(): assert six.__version__ == '1.15.0'");
+    succeeds(&ana, "mesh30k run --project -- env -C / lab");
+    exits(&ana, MESH_FAILED, "uv add --frozen idna; mesh30k run --project -- lab", &["run `uv lock`"]);
 }
 
 #[track_caller]
