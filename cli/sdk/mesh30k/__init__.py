@@ -23,7 +23,7 @@ from ._errors import BadInput, CallFailed, Conflict, Fail, Refuse, Refused
 from ._event import Event
 from ._executor import Executor
 from ._call import Call, RunResult
-from ._output import JobFailed, OutOfMemory, TimeLimit, UnsafeResult
+from ._output import HostMismatch, JobFailed, OutOfMemory, TimeLimit, UnsafeResult
 from ._subscriber import Subscriber, serve
 
 __all__ = [
@@ -31,4 +31,4 @@ __all__ = [
     "Refused", "RunResult", "Subscriber", "agent", "serve",
 ]
 # The single file is only for agents, and drops the next line.
-__all__ += ["Executor", "JobFailed", "OutOfMemory", "TimeLimit", "UnsafeResult"]
+__all__ += ["Executor", "HostMismatch", "JobFailed", "OutOfMemory", "TimeLimit", "UnsafeResult"]

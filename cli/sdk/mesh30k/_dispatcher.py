@@ -11,6 +11,7 @@ import secrets
 import tempfile
 import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError
 from contextlib import suppress
@@ -96,7 +97,8 @@ class Dispatcher:
         self._submitted: dict[Batch, int] = {}
         self._is_collecting = False
         self._state = State.OPEN
-        self._waiting_for: str | None = None
+        # Several tasks may wait at once, for different reasons.
+        self._reported_waits: deque[str] = deque(maxlen=TASKS_MAX)
 
     def check_open(self) -> None:
         if self._state is not State.OPEN:
@@ -266,8 +268,8 @@ class Dispatcher:
             log.warning("mesh30k cannot acknowledge the results of task %s: %s", batch.id[:8], error)
 
     def _report_wait(self, waiting_for: str | None) -> None:
-        if waiting_for not in (None, self._waiting_for):
-            self._waiting_for = waiting_for
+        if waiting_for is not None and waiting_for not in self._reported_waits:
+            self._reported_waits.append(waiting_for)
             log.warning("mesh30k: %s", waiting_for)
 
     def _cancel(self, batch: Batch) -> None:

@@ -14,17 +14,20 @@ import re
 import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from pathlib import Path
+from functools import partial
 from types import TracebackType
-from typing import Any, TypeVar
+from typing import Any, TextIO, TypeVar
 
 from ._bundle import Bundle
-from ._client import PYTHON_VERSION, Client, Json
+from ._client import PYTHON_VERSION, Client, Json, log
 from ._data import NotData, ScalarUnpickler, rebuild
 from ._dispatcher import PendingFuture
-from ._mounts import Uploader, walk
-from ._output import JobFailed, Output, Section, UnsafeResult, for_terminal
+from ._inputs import Inputs
+from ._mounts import Uploader
+from ._output import HostMismatch, JobFailed, Output, Section, UnsafeResult, for_terminal
+from ._pickling import pickle_call
 from ._sharing import CALL_BYTES_MAX, Record, SharingDispatcher
+from ._view import View, explain, inherited_variables
 from ._worker import OUTCOME_FILE
 
 T = TypeVar("T")
@@ -32,6 +35,9 @@ T = TypeVar("T")
 BYTES_PER_UNIT = {"B": 1, "kB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 SECONDS_PER_UNIT = {"ms": 0.001, "s": 1, "m": 60, "h": 3_600, "d": 86_400}
 DECLINED_HINT = f"If the hosts lack Python {PYTHON_VERSION}, set environment= to a conda file that includes it."
+WARNINGS_REMEMBERED_MAX = 10_000
+FILE_ADVICE = "name it in mounts=, and use a relative path"
+VARIABLE_ADVICE = "pass it in env= or secrets="
 
 
 class RemoteTraceback(Exception):
@@ -55,6 +61,7 @@ class Executor(concurrent.futures.Executor):
         trust_hosts: Allows results of any type. This unpickles them, so **the hosts can run code on this machine**.
         share_interpreters: Lets short calls that are submitted together run in one process, unless `allow_network` is
             set. A call that turns out to be long, or that ends the process, starts again in a process of its own.
+        strict: Raises `HostMismatch` if a call did not run as it would on this machine. Otherwise, that is a warning.
     """
 
     def __init__(
@@ -72,9 +79,10 @@ class Executor(concurrent.futures.Executor):
         allow_network: bool = False,
         trust_hosts: bool = False,
         share_interpreters: bool = True,
+        strict: bool = True,
     ) -> None:
         try:
-            self._cloudpickle = importlib.import_module("cloudpickle")
+            importlib.import_module("cloudpickle")
         except ModuleNotFoundError as error:
             raise ModuleNotFoundError("mesh30k.Executor needs cloudpickle; run `pip install cloudpickle`") from error
         if isinstance(mounts, str) or isinstance(hosts, str):
@@ -87,41 +95,47 @@ class Executor(concurrent.futures.Executor):
         if time is not None:
             resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
         self._trusts_hosts = trust_hosts
+        self._is_strict = strict
+        self._warnings: set[str] = set()
         # A shared call may start twice. With a network, that could repeat an effect outside its sandbox.
         self._shares_interpreters = share_interpreters and not allow_network
         self._client = Client()
         host_ids = self._client.resolve_hosts(hosts, "hosts=")
         self._dispatcher = SharingDispatcher(self._client, host_ids, DECLINED_HINT, dict(secrets or {}))
         self._uploader = Uploader(self._client)
-        self._mounts = [self._uploader.mount("/files", mount_entries(mounts))]
+        self._inputs = Inputs(self._uploader, mounts)
         # A job goes only to hosts that have its command, so the versioned name selects those with the right Python.
         python = f"python{PYTHON_VERSION}" if environment is None else "python3"
+        inherited = {name: value for name, value in inherited_variables().items() if name not in (secrets or {})}
         self._program: Json = {
             "args": [python, "code/bundle.zip", "pickle" if trust_hosts else "data"],
-            "env": dict(env or {}),
+            "env": {**inherited, **(env or {})},
             "environment": None if environment is None else self._client.resolve_environment(environment),
             "resources": resources,
             "needs_network": allow_network,
         }
         self._bundle = Bundle()
         self._bundle_lock = threading.Lock()
-        self._uploaded_files = 0
+        self._uploaded_version = 0
+        self._code: Json = {}
 
     def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> concurrent.futures.Future[T]:
         """Copies the call and queues it. Its future can be cancelled until it has an outcome."""
         self._dispatcher.check_open()
+        program = self._current_program()
         try:
-            call = self._cloudpickle.dumps((fn, args, kwargs))
+            call = pickle_call((fn, args, kwargs), self._bundle)
         except Exception as error:
             future = PendingFuture()
             future.fail(error)
             return future
         name = getattr(fn, "__name__", type(fn).__name__)
         label = f"python {name}"
-        program = self._current_program()
+        view = View(os.getcwd(), FILE_ADVICE, VARIABLE_ADVICE, self._inputs.sources, self._bundle.import_roots)
+        read = partial(self._read, view)
         if self._shares_interpreters and len(call) <= CALL_BYTES_MAX:
-            return self._dispatcher.submit_call(label, program, name, call, self._read, self._read_shared)
-        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, self._read)
+            return self._dispatcher.submit_call(label, program, name, call, read, partial(self._read_shared, view))
+        return self._dispatcher.submit(label, program, {"name": name, "stdin": self._client.upload(call)}, read)
 
     def map(
         self,
@@ -156,31 +170,32 @@ class Executor(concurrent.futures.Executor):
 
     def _current_program(self) -> Json:
         with self._bundle_lock:
-            files = self._bundle.add_imported_modules()
-            if files != self._uploaded_files:
-                code = self._uploader.mount("/code", {"bundle.zip": self._bundle.to_bytes()})
-                self._program = {**self._program, "mounts": [*self._mounts, code]}
-                self._uploaded_files = files
-            return self._program
+            version = self._bundle.add_imported_modules()
+            if version != self._uploaded_version:
+                self._code = self._uploader.mount("/code", {"bundle.zip": self._bundle.to_bytes()})
+                self._uploaded_version = version
+            return {**self._program, "mounts": [self._inputs.current(), self._code]}
 
-    def _read(self, output: Output) -> object:
+    def _read(self, view: View, output: Output) -> object:
         print_streams(output.stdout, output.stderr)
         if failure := output.failure("memory=", "time="):
             raise failure
         if OUTCOME_FILE not in output.files:
             raise JobFailed(f"{output.origin} exited before the function returned")
-        return self._read_outcome(output.origin, output.files[OUTCOME_FILE])
+        return self._read_outcome(view, output.origin, output.files[OUTCOME_FILE])
 
-    def _read_shared(self, origin: str, record: Record) -> object:
+    def _read_shared(self, view: View, origin: str, record: Record) -> object:
         print_streams(record.stdout, record.stderr)
-        return self._read_outcome(origin, record.outcome)
+        return self._read_outcome(view, origin, record.outcome)
 
-    def _read_outcome(self, origin: str, section: Section) -> object:
+    def _read_outcome(self, view: View, origin: str, section: Section) -> object:
+        self._inputs.expire()
         remote_traceback = None
         try:
             outcome = ScalarUnpickler(io.BytesIO(section.read())).load()
             if "traceback" in outcome:
                 remote_traceback = RemoteTraceback(for_terminal(f"in {origin}\n{outcome['traceback']}".rstrip()))
+            self._compare(view, origin, rebuild(outcome.get("report"), ()) or [], remote_traceback)
             value = self._decode(outcome)
         except NotData as error:
             raise UnsafeResult(
@@ -195,6 +210,18 @@ class Executor(concurrent.futures.Executor):
             value.msg = f"{value} on the host; name its package in environment=, or its file in mounts="
         raise value from remote_traceback
 
+    def _compare(self, view: View, origin: str, report: list[Any], cause: RemoteTraceback | None) -> None:
+        if cause is not None:
+            # The call's own exception says more than these.
+            report = [entry for entry in report if entry[0] not in ("written", "module")]
+        differences = view.differences(report)
+        if differences and self._is_strict:
+            raise HostMismatch(f"{explain(origin, differences)}\nIf that does not matter, set strict=False.") from cause
+        differences += view.warnings(report)
+        if news := [difference for difference in differences if difference not in self._warnings]:
+            self._warnings.update(news[: max(0, WARNINGS_REMEMBERED_MAX - len(self._warnings))])
+            log.warning("mesh30k: %s", explain(origin, news))
+
     def _decode(self, outcome: Json) -> Any:
         if "data" in outcome:
             return rebuild(outcome["data"], self._bundle.own_modules)
@@ -204,10 +231,14 @@ class Executor(concurrent.futures.Executor):
 
 
 def print_streams(stdout: Section, stderr: Section) -> None:
-    for section, stream in ((stdout, sys.stdout), (stderr, sys.stderr)):
-        is_terminal = hasattr(stream, "isatty") and stream.isatty()
-        for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
-            print(for_terminal(text) if is_terminal else text, end="", file=stream)
+    print_section(stdout, sys.stdout)
+    print_section(stderr, sys.stderr)
+
+
+def print_section(section: Section, stream: TextIO) -> None:
+    is_terminal = hasattr(stream, "isatty") and stream.isatty()
+    for text in codecs.iterdecode(section.chunks(), "utf-8", "replace"):
+        print(for_terminal(text) if is_terminal else text, end="", file=stream)
 
 
 def is_ordinary_exception(value: object) -> bool:
@@ -223,19 +254,3 @@ def parse_amount(option: str, value: float | str, units: Mapping[str, float]) ->
     if isinstance(amount, str) or not 0 < amount < math.inf:
         raise ValueError(f"invalid {option}={value!r}: use a positive number, or a string that ends in {list(units)}")
     return amount
-
-
-def mount_entries(mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str]) -> dict[str, Path]:
-    """A path inside the current directory keeps its place. Any other path keeps only its last component."""
-    entries: dict[str, Path] = {}
-    for source in mounts:
-        path = Path(os.path.abspath(source))
-        default = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path.name
-        destination = mounts[source] if isinstance(mounts, Mapping) else str(default)
-        for name, file in walk(destination, path, includes_hidden=False):
-            earlier = entries.setdefault(os.path.normpath(name), file)
-            if earlier != file and not (earlier.is_dir() and file.is_dir()):
-                raise ValueError(f"both {earlier} and {file} would be at {name}; use mounts={{source: destination}}")
-    if "." in entries and entries["."].is_dir():
-        del entries["."]
-    return entries

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import os
 import stat
 import struct
 from collections.abc import Iterator, Mapping
@@ -53,13 +55,17 @@ class Uploader:
             return DIRECTORY
         if not stat.S_ISREG(status.st_mode):
             raise ValueError(f"cannot send {source}: it is neither a file nor a directory")
-        version = (status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
+        version = file_version(status)
         blob = self._blobs.get(version)
         if blob is None or self._client.post("/v1/blob-uploads", {"blobs": [blob]})["blobs"]:
             with source.open("rb") as content:
                 blob = self._client.upload(content)
             self._blobs[version] = blob
         return (EXECUTABLE if status.st_mode & stat.S_IXUSR else FILE) + encode_blob(blob)
+
+
+def file_version(status: os.stat_result) -> tuple[int, ...]:
+    return (status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
 
 
 def encode_blob(blob: Json) -> bytes:
@@ -82,6 +88,11 @@ def stays_at_home(path: Path) -> bool:
     return False
 
 
+@functools.lru_cache(maxsize=10_000)
+def warn_once(skipped: Path) -> None:
+    log.warning("mesh30k skips %s, a possible secret or local state; to send it, name it in mounts=", skipped)
+
+
 def walk(name: str, source: Path, *, includes_hidden: bool) -> Iterator[tuple[str, Path]]:
     """Yields `source` and everything below it, each with its path below `name`."""
     root = source.resolve(strict=True)
@@ -98,6 +109,6 @@ def walk(name: str, source: Path, *, includes_hidden: bool) -> Iterator[tuple[st
             if includes_hidden or not any(map(stays_at_home, steps)):
                 yield from visit(f"{name}/{child.name}", child, (*ancestors, target))
             else:
-                log.warning("mesh30k skips %s, a possible secret or local state; to send it, name it in mounts=", child)
+                warn_once(child)
 
     return visit(name, source, ())

@@ -38,6 +38,10 @@ class TimeLimit(JobFailed):
     """The host killed a job at its time limit."""
 
 
+class HostMismatch(JobFailed):
+    """A job missed something that the caller has, or had an effect that does not reach the caller."""
+
+
 class UnsafeResult(JobFailed):
     """A function returned an object that only `trust_hosts=True` can bring back."""
 

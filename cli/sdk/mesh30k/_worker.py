@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import importlib
+import io
 import os
 import pickle
 import select
@@ -15,11 +16,14 @@ import struct
 import sys
 import time
 import traceback
+import zlib
 from collections.abc import Callable
 from contextlib import suppress
 from typing import IO, Any
 
 from ._data import NotData, flatten
+from ._state import matches, shorten, summarize
+from ._trace import Trace, call
 
 OUTCOME_FILE = "mesh30k-outcome"
 # The argument of a part whose stdin is a sequence of calls, each pickled a second time.
@@ -47,20 +51,85 @@ def main() -> None:
     os.makedirs("files", exist_ok=True)
     os.chdir("files")
     sys.path.append(os.getcwd())
+    # Importing a mounted module must not count as a change of the directory.
+    sys.dont_write_bytecode = True
+    runner = Runner(is_trusted)
     if is_shared:
-        watch(lambda announce: run_shared(announce, is_trusted))
+        watch(lambda announce: run_shared(announce, runner))
         return
-    outcome = run_call(lambda: pickle.load(sys.stdin.buffer), is_trusted)
+    outcome = runner.run(sys.stdin.buffer, lambda: None)
     with open(path, "wb") as file:
         pickle.dump(outcome, file)
 
 
-def run_call(load: Callable[[], Any], is_trusted: bool) -> dict[str, Any]:
-    try:
-        function, args, kwargs = load()
-        return encode(function(*args, **kwargs), is_trusted)
-    except BaseException as error:
-        return {**encode_exception(error, is_trusted), "traceback": traceback.format_exc()}
+class Runner:
+    """Runs calls (_pickling.py). Each outcome has a report of what may differ from a local call (_view.py)."""
+
+    def __init__(self, is_trusted: bool) -> None:
+        self._is_trusted = is_trusted
+        self._directory = os.getcwd()
+        self._inputs = self._files = list_files(self._directory)
+        # As they were before the first call that could change them.
+        self._globals: dict[tuple[str, str], str] = {}
+        self._trace = Trace({"work": self._directory, "code": sys.path[0]})
+        self._trace.install()
+
+    def run(self, pickled: IO[bytes], loaded: Callable[[], object]) -> dict[str, Any]:
+        report: list[tuple[str, str, Any]] = []
+        try:
+            unpickler = pickle.Unpickler(pickled)
+            function, args, kwargs = unpickler.load()
+            fingerprints, versions, shared = unpickler.load()
+            del unpickler
+            for (module, name), expected in fingerprints.items():
+                summary = self._summarize_global(module, name)
+                if summary is not None and not matches(summary, expected, self._trace.directories):
+                    report.append(("global", f"{module}.{name}", shorten(summary)))
+            # A module often reads variables that this call does not use. The fingerprints cover those that it does.
+            for kind, name, details in self._trace.take():
+                report.append(("variable at import" if kind == "variable" else kind, name, details))
+            checksums = list(map(checksum, shared))
+            loaded()
+            outcome = encode(call(function, args, kwargs), self._is_trusted)
+            for array, before in zip(shared, checksums):
+                if checksum(array) != before:
+                    report.append(("shared", f"{type(array).__name__} of shape {tuple(array.shape)}", None))
+            for package, expected in versions.items():
+                version = str(getattr(sys.modules.get(package), "__version__", expected))
+                if version != expected:
+                    report.append(("version", package, (version, str(expected))))
+        except BaseException as error:
+            outcome = {**encode_exception(error, self._is_trusted), "traceback": traceback.format_exc()}
+        self._files = list_files(self._directory)
+        for path in sorted({path for path, _ in self._files.items() ^ self._inputs.items()}):
+            if "/__pycache__" not in path:
+                report.append(("written", os.path.relpath(path, self._directory), ("work", None)))
+        return {**outcome, "report": flatten(report + self._trace.take())}
+
+    def is_unchanged(self) -> bool:
+        """Returns whether the working directory is as it was at first.
+
+        Deleting a call's files would not do, because the imported modules may remember them.
+        """
+        with suppress(OSError):
+            return os.getcwd() == self._directory and self._files == self._inputs
+        return False
+
+    def _summarize_global(self, module: str, name: str) -> str | None:
+        if (module, name) not in self._globals:
+            try:
+                value: object = importlib.import_module(module)
+            except ImportError:
+                # The call fails by itself if it needs the module.
+                return None
+            for word in name.split("."):
+                value = getattr(value, "__dict__", {}).get(word)
+            self._globals[module, name] = summarize(value)
+        return self._globals[module, name]
+
+
+def checksum(array: Any) -> int:
+    return zlib.crc32((array.detach().numpy() if hasattr(array, "detach") else array).ravel("K").view("B"))
 
 
 def watch(work: Callable[[Callable[[bytes], object]], None]) -> None:
@@ -99,28 +168,18 @@ class ImportAnnouncer:
             self._announce(PROGRESS)
 
 
-def run_shared(announce: Callable[[bytes], object], is_trusted: bool) -> None:
+def run_shared(announce: Callable[[bytes], object], runner: Runner) -> None:
     calls = open(os.dup(0), "rb")
     records = open(os.dup(1), "wb")
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     streams = [capture(1, "../stdout"), capture(2, "../stderr")]
     flush_c_streams = importlib.import_module("ctypes").CDLL(None).fflush
     pid = os.getpid()
-    directory = os.getcwd()
-    inputs = list_files(directory)
-    # Importing a mounted module must not count as a change of the directory.
-    sys.dont_write_bytecode = True
     sys.meta_path.insert(0, ImportAnnouncer(announce))
     deadline = None
     written_bytes = 0
-
-    def load() -> Any:
-        call = pickle.loads(pickle.load(calls))
-        announce(CALLING)
-        return call
-
     while calls.peek(1):
-        outcome = pickle.dumps(run_call(load, is_trusted))
+        outcome = pickle.dumps(runner.run(io.BytesIO(pickle.load(calls)), lambda: announce(CALLING)))
         # A copy that the call has forked must not write a second record.
         if os.getpid() != pid:
             return
@@ -134,7 +193,7 @@ def run_shared(announce: Callable[[bytes], object], is_trusted: bool) -> None:
         written_bytes += sum(map(len, fields))
         # The first call does not count, because it pays for the imports.
         deadline = deadline or time.monotonic() + SHARED_SECONDS_MAX
-        if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not is_unchanged(directory, inputs):
+        if time.monotonic() > deadline or written_bytes > SHARED_BYTES_MAX or not runner.is_unchanged():
             break
     records.write(END_RECORD)
     records.flush()
@@ -162,23 +221,15 @@ def list_files(directory: str) -> dict[str, tuple[int, ...]]:
     paths = [directory]
     while paths:
         path = paths.pop()
-        status = os.lstat(path)
-        if stat.S_ISDIR(status.st_mode):
-            versions[path] = (status.st_mode,)
-            paths += (f"{path}/{name}" for name in os.listdir(path))
-        else:
-            versions[path] = (status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
+        # What a call has made unreadable counts as removed.
+        with suppress(OSError):
+            status = os.lstat(path)
+            if stat.S_ISDIR(status.st_mode):
+                versions[path] = (status.st_mode,)
+                paths += (f"{path}/{name}" for name in os.listdir(path))
+            else:
+                versions[path] = (status.st_mode, status.st_ino, status.st_size, status.st_mtime_ns, status.st_ctime_ns)
     return versions
-
-
-def is_unchanged(directory: str, inputs: dict[str, tuple[int, ...]]) -> bool:
-    """Returns whether the working directory is as it was at first.
-
-    Deleting a call's files would not do, because the imported modules may remember them.
-    """
-    with suppress(OSError):
-        return os.getcwd() == directory and list_files(directory) == inputs
-    return False
 
 
 def encode(value: object, is_trusted: bool) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from joblib import parallel  # type: ignore[import-not-found, import-untyped, un
 from ._client import log
 from ._dispatcher import PendingFuture
 from ._executor import Executor
-from ._output import UnsafeResult
+from ._output import HostMismatch, UnsafeResult
 
 __all__ = ["Backend"]
 
@@ -37,6 +37,7 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
 
     The default `environment` has this program's versions of joblib, NumPy, pandas, SciPy and scikit-learn, as far as
     it has imported them. A loop whose results are not plain data runs on this machine, unless `trust_hosts` is set.
+    So does a loop that needs this machine's files, variables or shared memory, unless `strict` is false.
     """
 
     default_n_jobs = -1
@@ -96,7 +97,7 @@ class Backend(parallel.AutoBatchingMixin, parallel.ParallelBackendBase):  # type
         self.reset_batch_stats()
 
     def _finish(self, func: Callable[[], Any], remote: Future[Any], outcome: PendingFuture) -> None:
-        if remote.cancelled() or not isinstance(remote.exception(), UnsafeResult):
+        if remote.cancelled() or not isinstance(remote.exception(), (HostMismatch, UnsafeResult)):
             outcome.complete(remote.result)
             return
         # Libraries have loops that the user cannot change, such as the one that refits the best model of a search.

@@ -203,7 +203,9 @@ class SharingTest(unittest.TestCase):
             return found, count_calls(), 1 / (number - 7)
 
         with tempfile.NamedTemporaryFile() as file, contextlib.redirect_stdout(io.StringIO()) as printed:
-            futures = self.burst(call, 40, mounts={file.name: "input"})
+            with self.assertLogs("mesh30k") as logs:
+                futures = self.burst(call, 40, mounts={file.name: "input"}, strict=False)
+        self.assertIn("its change to input is lost", str(logs.output))
         self.assertEqual(sorted(map(int, printed.getvalue().split())), list(range(40)))
         self.assertIsInstance(futures[7].exception(), ZeroDivisionError)
         for number in set(range(40)) - {7}:
@@ -215,7 +217,7 @@ class SharingTest(unittest.TestCase):
             Path("generated.py").write_text(f"number = {number}")
             return __import__("generated").number
 
-        self.assertEqual([future.result() for future in self.burst(call, 9)], list(range(9)))
+        self.assertEqual([future.result() for future in self.burst(call, 9, strict=False)], list(range(9)))
 
     def test_only_the_call_that_crashes_or_exceeds_a_limit_is_affected(self):
         def call(number):

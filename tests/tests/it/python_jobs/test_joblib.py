@@ -50,3 +50,24 @@ def test_objects_are_computed_locally(caplog):
 def test_exception_ends_the_loop():
     with pytest.raises(Diverged):
         run(diverge, lambda: time.sleep(3600))
+
+
+def test_shared_memory_and_files_get_the_local_result(tmp_path, monkeypatch, caplog):
+    monkeypatch.chdir(tmp_path)
+    array = numpy.memmap("array.bin", dtype=int, shape=4, mode="w+")
+    view = numpy.asarray(array)[2:]
+    assert run(lambda: (array.sum().item(), os.getcwd() == str(tmp_path))) == [(0, False)]
+    run(lambda: array[:2].fill(1), lambda: view.fill(2), lambda: numpy.save("saved", 3))
+    assert array.tolist() == [1, 1, 2, 2] and numpy.load("saved.npy") == 3
+    assert "runs this loop on this machine" in caplog.text
+
+    items = []
+    with joblib.parallel_config(backend="mesh30k", hosts=HOSTS):
+        joblib.Parallel(require="sharedmem")([joblib.delayed(items.append)(1)])
+    assert items == [1]
+
+
+def test_other_package_version_is_named(monkeypatch, caplog):
+    monkeypatch.setattr(numpy, "__version__", "2.0.99")
+    assert run(lambda: numpy.add(1, 1)) == [2]
+    assert "2.0.99 here" in caplog.text

@@ -1,0 +1,93 @@
+# Validation of what a job saw on its host (_trace.py) against what it would have seen here.
+#
+# The host chooses the names in its report. They are only looked up, and nothing about them is sent back.
+
+from __future__ import annotations
+
+import importlib.util
+import os
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from ._output import for_terminal
+from ._trace import is_below, visible_names
+
+DIFFERENCES_SHOWN_MAX = 10
+# These change results without being read by the user's code, and are never secret.
+INHERITED_VARIABLES = ("TZ", "PYTHONHASHSEED", "PYTHONOPTIMIZE")
+
+
+def inherited_variables() -> dict[str, str]:
+    variables = {name: os.environ[name] for name in INHERITED_VARIABLES if name in os.environ}
+    if zone := os.path.realpath("/etc/localtime").partition("/zoneinfo/")[2]:
+        variables.setdefault("TZ", zone)
+    return variables
+
+
+@dataclass(frozen=True)
+class View:
+    """The caller's side of a job. The advice says how to send a file and a variable."""
+
+    directory: str
+    file_advice: str
+    variable_advice: str
+    #: The local path of each mount, by its path in the job.
+    mounts: Mapping[str, str] = field(default_factory=dict)
+    import_roots: Sequence[str] = ()
+
+    def differences(self, report: Iterable[Sequence[Any]]) -> list[str]:
+        differences = []
+        for kind, name, details in report:
+            if kind == "variable" and name in os.environ:
+                differences.append(f"the variable {name} is not set there; {self.variable_advice}")
+            # With a dot, `find_spec` would import the parent package.
+            elif kind == "module" and name.isidentifier() and importlib.util.find_spec(name):
+                differences.append(f"the module {name} is missing there; name it in environment= or mounts=")
+            elif kind == "global":
+                differences.append(f"{name} is {details} there, but has another value here; pass it as an argument")
+            elif kind == "shared":
+                differences.append(f"it changed its copy of a shared {name}; return the values instead")
+            elif kind == "written":
+                path = f"~/{name}" if details[0] == "home" else name
+                differences.append(f"its change to {path} is lost; return the data, or write to $TMPDIR")
+            elif kind in ("missing", "listed"):
+                root, names = details
+                for path in self._local_paths(root, name):
+                    differences += (f"{file} is missing there; {self.file_advice}" for file in unseen(path, names))
+        return differences
+
+    def warnings(self, report: Iterable[Sequence[Any]]) -> list[str]:
+        """Returns the differences that rarely change a result."""
+        warnings = []
+        for kind, name, details in report:
+            if kind == "version":
+                warnings.append(f"{name} is version {details[0]} there, and {details[1]} here; pin it in environment=")
+            elif kind == "variable at import":
+                warnings += self.differences([("variable", name, None)])
+        return warnings
+
+    def _local_paths(self, root: str | None, name: str) -> list[str]:
+        if root == "work":
+            for place, source in self.mounts.items():
+                if is_below(name, place):
+                    return [source + name.removeprefix(place)]
+        roots = {"work": [self.directory], "home": [os.path.expanduser("~")], "code": self.import_roots, None: ["/"]}
+        return [os.path.normpath(os.path.join(directory, name)) for directory in roots[root]]
+
+
+def unseen(path: str, names: Sequence[str] | None) -> list[str]:
+    """Returns what exists here, although the host has no `path`, or only `names` in it."""
+    if names is None:
+        return [path] if os.path.exists(path) else []
+    try:
+        return [os.path.join(path, name) for name in sorted(set(visible_names(path)).difference(names))]
+    except OSError:
+        return []
+
+
+def explain(origin: str, differences: Sequence[str]) -> str:
+    lines = list(dict.fromkeys(differences))
+    if len(lines) > DIFFERENCES_SHOWN_MAX:
+        lines[DIFFERENCES_SHOWN_MAX:] = [f"and {len(lines) - DIFFERENCES_SHOWN_MAX} more"]
+    return for_terminal("\n  ".join([f"{origin} did not run as it would on this machine:", *lines]))

@@ -1,0 +1,122 @@
+"""A call gives the local result, or fails and names what differs on the host. Needs only cloudpickle."""
+
+import glob
+import importlib
+import os
+import sqlite3
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+from unittest import mock
+
+import mesh30k
+from common import HOSTS
+
+MODEL = """
+import dataclasses, enum, functools, logging, pathlib, threading, time
+ROOT = pathlib.Path(__file__).parent
+STARTED_AT = time.time()
+LOCK, LOG, NAMES = threading.Lock(), logging.getLogger(), set("abcdef")
+class Mode(enum.Enum):
+    FAST = 1
+@dataclasses.dataclass
+class Settings:
+    rate: int = 1
+    depth = 1
+SETTINGS, SCALE = Settings(), 1
+@functools.cache
+def factor(): return SCALE
+def score(): return ROOT and LOCK and LOG and NAMES and Mode.FAST.value * factor() * SETTINGS.rate * Settings.depth
+def has_table(): return (ROOT / "data/a.csv").exists()
+"""
+
+
+def optional_import():
+    try:
+        import accelerator  # noqa: F401
+    except ImportError:
+        return "slow"
+
+
+def use_temporary_files():
+    with tempfile.TemporaryDirectory() as directory:
+        Path(directory, "data").write_text("scratch")
+    Path(tempfile.mkdtemp(), "data").write_text("scratch")
+    return os.path.exists("absent"), os.getenv("ABSENT"), subprocess.check_output(["echo", "a"])
+
+
+class ViewTest(unittest.TestCase):
+    def setUp(self):
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.addCleanup(os.chdir, os.getcwd())
+        os.chdir(directory.name)
+        sys.path.append(directory.name)
+        self.addCleanup(sys.path.remove, directory.name)
+        os.mkdir("data")
+        for name, text in {"data/a.csv": "1", "accelerator.py": "", "model.py": MODEL}.items():
+            Path(name).write_text(text)
+        self.model = importlib.import_module("model")
+        self.addCleanup(sys.modules.pop, "model")
+
+    def assert_mismatches(self, futures):
+        for pattern, future in futures:
+            with self.subTest(pattern):
+                self.assertRaisesRegex(mesh30k.HostMismatch, pattern, future.result)
+
+    @mock.patch.dict(os.environ, RATE="2")
+    def test_missing_inputs_and_lost_outputs_are_named(self):
+        absolute = os.path.abspath("data")
+        cases = [
+            ("a.csv is missing", lambda: glob.glob("data/*.csv")),
+            ("a.csv is missing", lambda: list(os.walk(absolute))),
+            ("a.csv is missing", lambda: subprocess.getoutput("cat data/a.csv")),
+            ("a.csv is missing", self.model.has_table),
+            ("variable RATE", lambda: os.getenv("RATE", "1")),
+            ("module accelerator", optional_import),
+            ("runs.db is lost", lambda: sqlite3.connect("runs.db").execute("create table t (a)").fetchall()),
+            ("~/fit.txt is lost", lambda: (Path.home() / "fit.txt").write_text("1")),
+        ]
+        with mesh30k.Executor(hosts=HOSTS) as pool:
+            self.assert_mismatches([(pattern, pool.submit(function)) for pattern, function in cases])
+            self.assertEqual(pool.submit(use_temporary_files).result(), (False, None, b"a\n"))
+
+    def test_changed_globals_are_named(self):
+        model = self.model
+        changes = [(model, "SCALE", 2), (model.SETTINGS, "rate", 2), (model.Settings, "depth", 2)]
+        changes.append((model, "factor", int))
+        with mesh30k.Executor(hosts=HOSTS) as pool:
+            unchanged = pool.submit(model.score)
+            futures = []
+            for owner, name, value in changes:
+                with mock.patch.object(owner, name, value):
+                    futures.append((name, pool.submit(lambda: model.score())))
+        self.assertEqual(unchanged.result(), 1)
+        self.assert_mismatches(futures)
+
+    def test_edit_takes_effect_with_the_reload(self):
+        with mesh30k.Executor(hosts=HOSTS) as pool, mesh30k.Executor(hosts=HOSTS) as unused:
+            futures = [pool.submit(self.model.score)]
+            Path("model.py").write_text(MODEL.replace("return SCALE", "return 5"))
+            futures.append(pool.submit(self.model.score))
+            self.assert_mismatches([("reload model", unused.submit(self.model.score))])
+            importlib.reload(self.model)
+            futures.append(pool.submit(self.model.score))
+        self.assertEqual([future.result() for future in futures], [1, 1, 5])
+
+    def test_mounts_follow_changes(self):
+        def read():
+            return [path.read_text() for path in Path("data").glob("*.csv")]
+
+        with mesh30k.Executor(hosts=HOSTS, mounts=["data"]) as pool:
+            before = pool.submit(read)
+            Path("data/a.csv").write_text("22")
+            self.assertEqual([pool.submit(read).result(), before.result()], [["22"], ["1"]])
+            os.chdir("data")
+            self.assertRaisesRegex(mesh30k.HostMismatch, "another executor", pool.submit, read)
+
+
+if __name__ == "__main__":
+    unittest.main()
