@@ -1,14 +1,17 @@
 """A Snakemake executor plugin that needs no shared file system: `snakemake --executor mesh30k --jobs 100`.
 
 Each job runs as a native job, with the workflow's sources and its declared inputs. Its declared outputs, logs and
-benchmarks come back.
+benchmarks come back. The host evaluates the Snakefile again, and the job fails if that gives another job.
 """
 
 import json
 import math
 import os
+import re
+import sys
 from collections.abc import AsyncIterator, Iterable
 from concurrent.futures import Future
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property, partial
 from pathlib import Path
@@ -19,12 +22,18 @@ from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
 from snakemake_interface_executor_plugins.settings import CommonSettings, ExecutorSettingsBase
 
-from mesh30k import Refused
+from mesh30k import HostMismatch, JobFailed, Refused
 from mesh30k._client import Client, Json
 from mesh30k._dispatcher import Dispatcher
-from mesh30k._mounts import Uploader, walk
+from mesh30k._executor import print_section
+from mesh30k._mounts import Uploader, stays_at_home, walk
+from mesh30k._output import CHUNK_BYTES, Output
+from mesh30k._state import fingerprint, nested_code, summarize
+from mesh30k._view import View, explain, inherited_variables
 
 from ._files import store_result
+from ._job import describe, key
+from ._listing import list_workflow
 from ._software import software
 
 # The limit covers all processes of a job, and one of them is Snakemake itself.
@@ -32,6 +41,10 @@ SNAKEMAKE_MEMORY_BYTES = 256 << 20
 # A check reads only futures, so it can be far more frequent than on a cluster.
 CHECK_SECONDS = 0.1
 DECLINED_HINT = "Check the rule's threads and resources, and --mesh30k-environment."
+LOCALE_VARIABLES = "LANG|LC_(ALL|COLLATE|CTYPE|NUMERIC|TIME)"
+NOT_SENT = "was not sent; declare it as an input, or add it to git"
+FILE_ADVICE = "link to it from the working directory, and declare the link as an input"
+VARIABLE_ADVICE = "declare it in `envvars:`"
 
 common_settings = CommonSettings(
     non_local_exec=True,
@@ -69,6 +82,7 @@ class Executor(RemoteExecutor):
             self._uploader = Uploader(self._client)
             self._program = {
                 "args": ["python3", "code/host.py"],
+                "env": {name: value for name, value in inherited_variables().items() if name not in self.envvars()},
                 "mounts": [self._uploader.mount("/code", code)],
                 "environment": self._client.resolve_environment(environment),
                 "needs_network": settings.allow_network,
@@ -78,7 +92,7 @@ class Executor(RemoteExecutor):
         self._dispatcher = Dispatcher(self._client, hosts, DECLINED_HINT, self.envvars())
 
     def get_python_executable(self) -> str:
-        return "python3"
+        return "python3 ../code/checked.py"
 
     def additional_general_args(self) -> str:
         # Without this, the job would use the absolute path of the workflow on this machine.
@@ -105,6 +119,9 @@ class Executor(RemoteExecutor):
             elif future.exception() is None:
                 self.report_job_success(active)
             else:
+                # Snakemake drops the message of a group.
+                if active.job.is_group():
+                    self.logger.error(str(future.exception()))
                 self.report_job_error(active, msg=f"{future.exception()}\n")
 
     def cancel_jobs(self, active_jobs: list[Any]) -> None:
@@ -117,31 +134,83 @@ class Executor(RemoteExecutor):
         outputs = relative_paths([*benchmarks, *(file for member in members for file in member.output)])
         logs = relative_paths(file for member in members for file in member.log)
         inputs: dict[str, Path] = {}
-        for name in relative_paths(file for file in self._inputs(job, members) if not os.path.isabs(file)):
+        root = Path.cwd()
+        needed = self._inputs(job, members)
+        files = (os.path.relpath(file) if Path(file).is_relative_to(root) else file for file in needed)
+        for name in relative_paths(file for file in files if not os.path.isabs(file)):
             inputs.update(walk(name, Path(name), includes_hidden=True))
-        request = {"command": self.format_job_exec(job), "outputs": outputs, "logs": logs}
+        request = {
+            "command": self.format_job_exec(job),
+            "outputs": outputs,
+            "logs": logs,
+            "listing": list_workflow({*outputs, *logs}),
+            "jobs": {key(member): fingerprints(member) for member in members},
+            "locale": {name: value for name, value in os.environ.items() if re.fullmatch(LOCALE_VARIABLES, name)},
+        }
         part = {
             "name": job.name,
             "stdin": self._client.upload(json.dumps(request).encode()),
             "mounts": [self._sources, self._uploader.mount("/workflow", inputs)],
         }
         program = {**self._program, "resources": resource_request(job)}
-        store = partial(store_result, Path.cwd(), outputs, logs)
+        store = partial(self._finish, root, outputs, logs)
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
+
+    def _finish(self, root: Path, outputs: list[str], logs: list[str], output: Output) -> None:
+        print_section(output.stdout, sys.stdout)
+        trace = output.files.get("trace.jsonl")
+        report = [*map(json.loads, trace.read().splitlines())] if trace else []
+        view = View(str(root), FILE_ADVICE, VARIABLE_ADVICE)
+        # An undeclared file is often only temporary.
+        warnings = view.differences(entry for entry in report if entry[0] == "written")
+        warnings += (f"{name} {NOT_SENT}" for kind, name, _ in report if kind == "placeholder")
+        differences = view.differences(entry for entry in report if entry[0] != "written")
+        for name in denied_files(root, logs, output):
+            differences.append(f"{name} {NOT_SENT}")
+        if differences:
+            with suppress(JobFailed):
+                store_result(root, [], logs, output)
+            raise HostMismatch(explain(output.origin, differences))
+        store_result(root, outputs, logs, output)
+        warnings += json.loads(output.files["warnings.json"].read())
+        if warnings:
+            self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
     def _inputs(self, job: Any, members: list[Any]) -> list[Any]:
         """The host evaluates a rule's input functions again, so it also needs the checkpoints that they may read."""
         has_functions = any(callable(item) for member in members for item in (*member.rule.input, *member.rule.params))
         checkpoints = list(self.workflow.checkpoints.created_output) if has_functions else []
-        return [*job.input, *(file for file in checkpoints if os.path.exists(file))]
+        updated = [file for member in members for file in member.output if file.flags.get("update")]
+        return [*job.input, *(file for file in (*checkpoints, *updated) if os.path.exists(file))]
 
     @cached_property
     def _sources(self) -> Json:
-        """Snakemake lists every file that is in git or beside a script. Hidden ones, such as `.env`, stay here."""
+        """Snakemake lists every file that is in git or beside a script. Secrets, such as `.env`, stay here."""
         configs = {os.path.relpath(file) for file in self.workflow.configfiles}
         needed = {self.snakefile, *configs}
-        visible = {name for name in self.dag.get_sources() if "/." not in f"/{name}" and os.path.isfile(name)}
+        visible = {name for name in self.dag.get_sources() if is_source(Path(name))}
         return self._uploader.mount("/workflow", {name: Path(name) for name in relative_paths(needed | visible)})
+
+
+def is_source(file: Path) -> bool:
+    steps = (file, file.resolve(), *file.parents[:-1])
+    return file.is_file() and ".snakemake" not in file.parts and not any(map(stays_at_home, steps))
+
+
+def fingerprints(job: Any) -> Json:
+    has_inputs = not any(map(callable, job.rule.params)) or all(map(os.path.exists, job.input))
+    values = describe(job, nested_code(job.rule.run_func.__code__), has_inputs)
+    return {name: fingerprint(summarize(value)) for name, value in values.items()}
+
+
+def denied_files(root: Path, logs: list[str], output: Output) -> list[str]:
+    """Returns the placeholders that a job has complained about. A shell ignores the failure in `echo $(cat file)`."""
+    sections = [output.stderr, *filter(None, (output.files.get(f"files/{log}") for log in logs))]
+    text = b"\n".join(section.tail(CHUNK_BYTES).read() for section in sections).decode(errors="replace")
+    lines = [line for line in text.splitlines() if "Permission denied" in line]
+    words = (word.strip() for line in lines for word in re.split("[:'\"‘’]", line))
+    names = (word.partition("/workflow/")[2] if os.path.isabs(word) else word for word in words)
+    return [name for name in names if name and os.path.exists(root / name)]
 
 
 def relative_paths(files: Iterable[Any]) -> list[str]:

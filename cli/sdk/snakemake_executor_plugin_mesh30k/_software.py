@@ -9,6 +9,7 @@ from pathlib import Path
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
+import mesh30k
 from mesh30k._client import CONDA_SUFFIXES
 
 SENT_PACKAGES = ("snakemake", "connection-pool")
@@ -16,7 +17,11 @@ SENT_PACKAGES = ("snakemake", "connection-pool")
 
 def software(environment_file: str | None) -> tuple[str | list[str], dict[str, Path]]:
     """Returns the environment to resolve, and the files to send. A conda environment has its own Snakemake."""
-    files = {"host.py": Path(__file__).with_name("_host.py")}
+    plugin = Path(__file__).parent
+    sdk = Path(mesh30k.__file__).parent
+    files = {"host.py": plugin / "_host.py", "checked.py": plugin / "_checked.py"}
+    for module in (plugin / "_job.py", sdk / "_state.py", sdk / "_trace.py"):
+        files[f"mesh30k_worker/{module.name}"] = module
     if environment_file and Path(environment_file).suffix in CONDA_SUFFIXES:
         return environment_file, files
     requirements = [Path(environment_file).read_text("utf-8")] if environment_file else []

@@ -52,7 +52,7 @@ def observe(directory, command, variables):
 
 def without_prefix(effects, prefix):
     """Names each file as the program did."""
-    return {re.sub(prefix, "", name): effect for name, effect in effects.items() if name != "mesh30k-results/.gitignore"}
+    return {re.sub(prefix, "", name): effects[name] for name in effects.keys() - {"mesh30k-results/.gitignore"}}
 
 
 def judge(project, local, remote, stderr):

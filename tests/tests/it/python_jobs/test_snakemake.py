@@ -16,6 +16,9 @@ from mesh30k._output import Output
 from snakemake_executor_plugin_mesh30k import ExecutorSettings
 from snakemake_executor_plugin_mesh30k._files import store_result
 
+SNAKEMAKE = [sys.executable, "-m", "snakemake"]
+ON_MESH = ["--executor", "mesh30k", "--jobs", "4", *(["--mesh30k-hosts", ",".join(HOSTS)] if HOSTS else [])]
+
 
 class TestSnakemakeSuite(snakemake.common.tests.TestWorkflowsLocalStorageBase):
     __test__ = True
@@ -32,9 +35,7 @@ class TestSnakemakeSuite(snakemake.common.tests.TestWorkflowsLocalStorageBase):
 
 def start(directory, rule):
     shutil.copy(Path(__file__).with_name("Snakefile"), directory)
-    hosts = ["--mesh30k-hosts", ",".join(HOSTS)] if HOSTS else []
-    command = [sys.executable, "-m", "snakemake", rule, "--executor", "mesh30k", "--jobs", "4", *hosts]
-    return subprocess.Popen(command, cwd=directory)
+    return subprocess.Popen([*SNAKEMAKE, rule, *ON_MESH], cwd=directory)
 
 
 def test_checkpoint_with_directory_output(tmp_path):
@@ -43,6 +44,47 @@ def test_checkpoint_with_directory_output(tmp_path):
     assert (tmp_path / "summary.txt").read_text() == "RAIN"
     assert (tmp_path / "tmp/split/empty").is_dir()
     assert not (tmp_path / "undeclared").exists()
+
+
+@pytest.fixture
+def views(tmp_path, monkeypatch):
+    """Returns a function that runs views.smk, whose data is not in git."""
+    files = {
+        **{f"data/{sample}.txt": sample for sample in "dbfaec"},
+        "config.yaml": "scale: 2",
+        "profiles/default/config.yaml": "keep-going: true",
+        "scripts/scale.py": "print(snakemake.config, file=open(snakemake.output[0], 'w'))",
+        "Snakefile": Path(__file__).with_name("views.smk").read_text(),
+        "../reference/genome.fa": "",
+    }
+    for name, text in files.items():
+        (tmp_path / "work" / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / "work" / name).write_text(text)
+    monkeypatch.chdir(tmp_path / "work")
+    monkeypatch.setenv("RATE", "2")
+    return lambda *args: subprocess.run([*SNAKEMAKE, *args, "--config", "depth=3"], capture_output=True, text=True)
+
+
+def test_globs_and_configuration_give_the_local_result(views):
+    names = ("merged", "counted", "scripted")
+    remote = views(*ON_MESH)
+    assert remote.returncode == 0 and "merged.index is lost" in remote.stderr, remote.stderr
+    results = [Path(name).read_text() for name in names]
+    assert views("--cores", "1", "--forceall").returncode == 0
+    assert results == [Path(name).read_text() for name in names]
+
+
+def test_job_that_differs_on_the_host_fails(views):
+    messages = {
+        "parameter": "params is ['1'] on the host",
+        "global_value": "RATE is '1' on the host",
+        "variable": "the variable RATE is not set",
+        "undeclared": "data/a.txt was not sent",
+        "outside": "genome.fa is missing",
+    }
+    remote = views(*messages, *ON_MESH)
+    assert remote.returncode == 1 and not list(Path().glob("*.bad")), remote.stderr
+    assert [message for message in messages.values() if message not in remote.stderr] == [], remote.stderr
 
 
 def test_failed_job_returns_only_its_log(tmp_path):
