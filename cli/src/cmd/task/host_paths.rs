@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use mesh30k_api::data_sets::{DataSearch, MemberData, SEARCH_PATH_BYTES_MAX, SEARCH_PATHS_MAX};
 use mesh30k_api::tasks::{Program, TaskOptions, TaskSpec};
 use mesh30k_client::ApiClient;
@@ -21,6 +21,9 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
     let args = || program.args.iter().chain(spec.parts.iter().flat_map(|part| &part.args));
     let has_word = |wanted: &str| args().flat_map(|arg| words(arg)).any(|word| word.trim_start_matches("./") == wanted);
     for link in program.data.iter().chain(&program.caches).map(|dir| &dir.destination) {
+        if program.checkpoint.as_ref().is_some_and(|policy| Path::new(&policy.path).starts_with(link)) {
+            bail!("--checkpoint lies in {link}, which never leaves its host; save checkpoints in another directory");
+        }
         if let Some(walker) = TREE_WALKERS.into_iter().find(|walker| has_word(walker) && has_word(link)) {
             note(format_args!("warning: {link} is a link, which {walker} may not follow; write {link}/. instead"));
         }
