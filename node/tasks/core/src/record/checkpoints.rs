@@ -33,6 +33,17 @@ impl TaskRecord {
         self.warnings.len() < WARNINGS_MAX && !self.warnings.iter().any(|known| known == warning)
     }
 
+    /// Says where the files are of a part that was between two runs when the task ended.
+    pub(super) fn checkpoint_warning(&self) -> Option<String> {
+        self.ended?;
+        let has_result = |part: u32| self.parts.get(part as usize).is_some_and(|state| state.result().is_some());
+        let part = self.checkpoints.keys().find(|part| !has_result(**part))?;
+        let id = self.id.short();
+        Some(format!(
+            "part {part} has only a checkpoint; save it with `mesh30k task files {id} --part {part} --out DIR`"
+        ))
+    }
+
     pub(super) fn on_checkpointed(&mut self, part: u32, checkpoint: Checkpoint) {
         if self.is_newer_checkpoint(part, &checkpoint) {
             self.checkpoints.insert(part, checkpoint);

@@ -375,7 +375,13 @@ impl TaskRecord {
 
     fn warnings(&self) -> Vec<String> {
         let inherited = self.inherited.iter().flat_map(|it| &it.warnings);
-        inherited.chain(&self.warnings).cloned().chain(self.version_warning()).chain(self.detached_warning()).collect()
+        inherited
+            .chain(&self.warnings)
+            .cloned()
+            .chain(self.version_warning())
+            .chain(self.detached_warning())
+            .chain(self.checkpoint_warning())
+            .collect()
     }
 
     fn detached_warning(&self) -> Option<String> {
