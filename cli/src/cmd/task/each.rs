@@ -22,8 +22,8 @@ use super::tree;
 
 /// The directory in which a part finds its file. It also keeps a name with a leading dash from acting as an option.
 const INPUT_DIR: &str = "in";
-/// Files that only describe their directory to git, and get no part.
-const GIT_MARKERS: [&str; 4] = [".gitattributes", ".gitignore", ".gitkeep", ".keep"];
+/// Files in which a tool describes their directory.
+const MARKERS: [&str; 5] = [".gitattributes", ".gitignore", ".gitkeep", ".keep", ".snakemake_timestamp"];
 
 /// Lists the files below `dir`, and checks that this kind of program can take them.
 pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<LocalTree> {
@@ -33,8 +33,7 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         bail!("--each and --out are both {shown}, so results could replace their inputs; choose another --out");
     }
     let mut files = tree::list(dir, selection)?;
-    let is_marker = |name: &str| GIT_MARKERS.iter().any(|marker| Path::new(name).ends_with(marker));
-    files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_marker(name));
+    files.retain(|name, entry| matches!(entry, LocalEntry::File(_)) && !is_metadata(name));
     if files.is_empty() {
         bail!("{shown} contains no files");
     }
@@ -47,6 +46,13 @@ pub(super) fn list(dir: &Path, kind: Kind, selection: &Selection) -> Result<Loca
         }
     }
     Ok(files)
+}
+
+/// Returns whether a file gets no part: a marker, the attributes that macOS stores beside a file, or Vim's swap file.
+fn is_metadata(path: &str) -> bool {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    let is_swap = name.starts_with('.') && Path::new(name).extension().is_some_and(|extension| extension == "swp");
+    MARKERS.contains(&name) || name.starts_with("._") || is_swap
 }
 
 /// Fails if a file is too large for an attached agent.
@@ -103,7 +109,7 @@ mod tests {
     fn files_are_sorted_and_outer_links_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         fs::create_dir_all(dir.path().join("b/empty")).unwrap();
-        for name in ["c", "b/x.y.jpg", "-a"] {
+        for name in ["c", "b/x.y.jpg", "-a", ".gitkeep", "b/._x.y.jpg", ".c.swp"] {
             fs::write(dir.path().join(name), name).unwrap();
         }
         let files = || list(dir.path(), Kind::Native, &Selection::default());
