@@ -51,9 +51,12 @@ class Executor(concurrent.futures.Executor):
         cpus: Cores for each call.
         memory: Memory for each call, in bytes or like "8GiB". The default is the host's share for `cpus`.
         gpus: GPUs for each call.
+        gpu_memory: Memory on one shared GPU for each call, instead of a whole GPU.
         time: Time limit for each call, in seconds or like "2h".
         environment: A conda file, a requirements file or a list of requirements. The default is the host's Python.
         mounts: Files and directories for each call's working directory, or a mapping from those to their paths there.
+        data: The hosts' data sets that calls read, each as "NAME" or "NAME:PATH".
+        cache: A name under which each host keeps `~/.cache` for your later calls.
         hosts: Member names or node ids. The default is every member. A public network has no default.
         env: Environment variables.
         secrets: Environment variables that the node never shows, and deletes when the calls have ended.
@@ -70,9 +73,12 @@ class Executor(concurrent.futures.Executor):
         cpus: int = 1,
         memory: int | str | None = None,
         gpus: int = 0,
+        gpu_memory: int | str | None = None,
         time: float | str | None = None,
         environment: str | os.PathLike[str] | Sequence[str] | None = None,
         mounts: Iterable[str | os.PathLike[str]] | Mapping[Any, str] = (),
+        data: Sequence[str] = (),
+        cache: str | None = None,
         hosts: Sequence[str | int] = (),
         env: Mapping[str, str] | None = None,
         secrets: Mapping[str, str] | None = None,
@@ -85,13 +91,15 @@ class Executor(concurrent.futures.Executor):
             importlib.import_module("cloudpickle")
         except ModuleNotFoundError as error:
             raise ModuleNotFoundError("mesh30k.Executor needs cloudpickle; run `pip install cloudpickle`") from error
-        if isinstance(mounts, str) or isinstance(hosts, str):
-            raise TypeError("mounts= and hosts= take a list, not a string")
+        if isinstance(mounts, str) or isinstance(data, str) or isinstance(hosts, str):
+            raise TypeError("data=, mounts= and hosts= take a list, not a string")
         if cpus < 1 or gpus < 0:
             raise ValueError(f"cpus={cpus} must be at least 1, and gpus={gpus} at least 0")
         resources = {"cpus": cpus, "gpus": gpus}
         if memory is not None:
             resources["memory_bytes"] = math.ceil(parse_amount("memory", memory, BYTES_PER_UNIT))
+        if gpu_memory is not None:
+            resources["gpu_memory_bytes"] = math.ceil(parse_amount("gpu_memory", gpu_memory, BYTES_PER_UNIT))
         if time is not None:
             resources["time_ms"] = math.ceil(parse_amount("time", time, SECONDS_PER_UNIT) * 1_000)
         self._trusts_hosts = trust_hosts
@@ -112,6 +120,8 @@ class Executor(concurrent.futures.Executor):
             "env": {**inherited, **(env or {})},
             "environment": None if environment is None else self._client.resolve_environment(environment),
             "resources": resources,
+            "data": [data_set(text) for text in data],
+            "caches": [] if cache is None else [{"name": cache, "destination": "~/.cache"}],
             "needs_network": allow_network,
         }
         self._bundle = Bundle()
@@ -245,6 +255,11 @@ def is_ordinary_exception(value: object) -> bool:
     """Other exceptions would let a host end the caller's program, even with exit code 0."""
     # A class can inherit from both `Exception` and `SystemExit`.
     return isinstance(value, Exception) and not isinstance(value, (SystemExit, KeyboardInterrupt))
+
+
+def data_set(text: str) -> Json:
+    name, _, path = text.partition(":")
+    return {"name": name, "destination": f"files/{os.path.normpath(path or name)}"}
 
 
 def parse_amount(option: str, value: float | str, units: Mapping[str, float]) -> float:

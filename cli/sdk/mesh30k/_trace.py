@@ -49,10 +49,16 @@ class Trace:
             for variable, name in (("HOME", ".h"), ("TMPDIR", ".t")):
                 os.environ[variable] += f"/{name}"
                 os.makedirs(os.environ[variable], exist_ok=True)
+            if "XDG_CACHE_HOME" in os.environ:
+                with suppress(FileExistsError):
+                    os.symlink(os.environ["XDG_CACHE_HOME"], f"{os.environ['HOME']}/.cache")
             self._watched = [os.environ["HOME"], os.path.dirname(os.environ["HOME"])]
+        # These lead to the host's own directories below /tmp, such as a data set.
+        self._mount_points = {f"{top}/{name}" for top in self._watched for name in os.listdir(top)}
         self._known_files: set[str] = set()
         self._roots = {**roots, "home": os.environ["HOME"]}
-        self._ignored = (os.environ["TMPDIR"], sys.prefix, sys.base_prefix, *SYSTEM_DIRECTORIES)
+        cache = os.environ.get("XDG_CACHE_HOME") or os.environ["TMPDIR"]
+        self._ignored = (os.environ["TMPDIR"], cache, sys.prefix, sys.base_prefix, *SYSTEM_DIRECTORIES)
         self.directories = [os.path.dirname(roots["work"]), os.environ["HOME"], os.environ["TMPDIR"]]
         self._seen: set[tuple[str, str]] = set()
 
@@ -107,6 +113,9 @@ class Trace:
         """Finds what C libraries and other programs have left in the home directory and in `/tmp`."""
         for top in self._watched:
             for parent, directories, files in os.walk(top):
+                if parent in self._mount_points:
+                    directories.clear()
+                    continue
                 directories[:] = (name for name in directories if not name.startswith("."))
                 for path in {f"{parent}/{name}" for name in files if not name.startswith(".")} - self._known_files:
                     self._known_files.add(path)
