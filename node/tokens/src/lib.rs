@@ -286,7 +286,10 @@ impl Tokens {
     /// Returns the job rights of a token, unless it has none or is revoked.
     #[must_use]
     pub fn job_rights(&self, id: TokenId) -> Option<JobRights> {
-        self.row(id)?.jobs
+        let row = self.row(id)?;
+        // By default, only the disk limits a member's inputs, as it does when that member sends jobs directly.
+        let default_bytes = row.name.member().map(|_| u64::MAX);
+        Some(JobRights { storage_bytes: row.jobs?.storage_bytes.or(default_bytes) })
     }
 
     /// Returns all spending tokens, sorted by name.

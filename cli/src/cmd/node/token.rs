@@ -38,7 +38,7 @@ pub(crate) enum Token {
         /// Let the member NAME submit tasks through this node with `mesh30k run --via`; it needs no secret.
         #[arg(long, group = "job_rights", conflicts_with_all = ["purpose", "prefer"])]
         member: bool,
-        /// Space for the holder's inputs and unread outputs [default: a quarter of the blob store]
+        /// Space for the holder's inputs and unread outputs [default: a quarter of the blob store; no limit for a member]
         #[arg(long, value_name = "SIZE", requires = "job_rights", value_parser = parse_bytes)]
         storage: Option<u64>,
         /// Purpose of its model calls, which sets their priority; a request may declare only a lower one.

@@ -25,6 +25,8 @@ fn parts_find_the_data_and_the_caches_of_their_host() {
 
     // The input and the result each exceed the quota of both nodes.
     ok(&ana, "head -c 9M /dev/urandom >large; mesh30k run --host ben -- cat large | cmp - large");
+    ok(&ben, "mesh30k node token add ana --member");
+    ok(&ana, "mesh30k run --via ben -- cat large | cmp - large");
 }
 
 fn cache_outlives_its_task_and_is_private(ana: &Member, ben: &Member) {
