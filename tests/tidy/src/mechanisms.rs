@@ -217,6 +217,8 @@ const MECHANISMS: &[Mechanism] = &[
             ("rustix::thread", "use rustix::thread::sched_setaffinity;"),
         ],
         exemptions: &[
+            ("cli/src/cmd/task/host_paths.rs", "names a directory of the hosts, and does not read it"),
+            ("node/tasks/native/src/data_set.rs", "names a directory that must not be offered, and does not read it"),
             ("node/blobs/src/group_commit.rs", "chooses between two ways to sync, and works without either hint"),
             ("node/tasks/native/src/linux/", "confines and measures a native job"),
             ("node/tasks/native/src/lib.rs", "compiles that module only on Linux"),
