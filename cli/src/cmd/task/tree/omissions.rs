@@ -20,7 +20,8 @@ const SECRETS: &str = "
     secrets .secret* secrets.json secrets.toml secrets.y*ml !*.example !*.sample !*.template !example.env
 ";
 /// What no job misses.
-const CACHES: &str = "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store mesh30k-results";
+const CACHES: &str =
+    "__pycache__ .pytest_cache .mypy_cache .ruff_cache .ipynb_checkpoints .DS_Store .replaced mesh30k-results";
 /// Version control, test environments, and the incomplete results of earlier tasks.
 const TOOL_DIRS: &str = ".git .hg .svn .jj .tox .nox .pixi .failed .stopped";
 /// A larger file is not searched for a private key.
