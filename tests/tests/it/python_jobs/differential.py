@@ -21,6 +21,7 @@ from common import HOSTS
 
 PROJECTS = tomllib.loads(Path(__file__).with_name("projects.toml").read_text())
 EQUAL_MIN = 12
+TASK_DIRECTORY = r"^mesh30k-results/\w+/"
 # These differ between two local runs, too.
 TOOL_STATE = {".git", ".venv", "__pycache__", ".pytest_cache", ".snakemake"}
 COMMIT = "git init -q; git add -A; git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; git tag v1"
@@ -58,7 +59,7 @@ def without_prefix(effects, prefix):
 def judge(project, local, remote, stderr):
     """A warning excuses only the effects that the project lists for it."""
     differences = {name for name, _ in local.items() ^ remote.items()}
-    warnings = [line for line in stderr.splitlines() if line.startswith(("warning:", "error:"))]
+    warnings = [line for line in stderr.splitlines() if line.startswith(("warning:", "mesh30k:"))]
     causes = project.get("differs", {})
     silent = [name for name in differences if not any(name in causes and causes[name] in line for line in warnings)]
     if silent:
@@ -87,11 +88,16 @@ def compare(name, project, top):
     local.update({f"~/{file}": content for file, content in snapshot(home).items() if not file.startswith(".")})
     assert local["exit code"] == project.get("exit", 0), f"{name} fails locally: {local}\n{stderr}"
 
+    runs = [(["--out", "results"], "^results/", project), ([], TASK_DIRECTORY, project)]
+    if "remedy" in project:
+        runs.append((project["remedy"].split(), TASK_DIRECTORY, {}))
     verdicts = set()
-    for options, prefix in ((["--out", "results"], "^results/"), ([], r"^mesh30k-results/\w+/")):
+    for number, (options, prefix, excuses) in enumerate(runs):
         run = ["mesh30k", "run", "--host", HOSTS[0], "--project", *options, "--", *command]
-        remote, stderr = observe(copy(f"remote-{len(options)}"), run, variables)
-        verdict, details = judge(project, without_prefix(local, prefix), without_prefix(remote, prefix), stderr)
+        remote, stderr = observe(copy(f"remote-{number}"), run, variables)
+        if "the files of failed parts are in" in stderr:
+            prefix += r"(\.failed/part-0/)?"
+        verdict, details = judge(excuses, without_prefix(local, prefix), without_prefix(remote, prefix), stderr)
         print(f"{verdict:7}{name:18}{' '.join(options):15}{details}", flush=True)
         print(stderr, file=sys.stderr, flush=True)
         verdicts.add(verdict)
