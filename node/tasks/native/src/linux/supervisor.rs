@@ -27,6 +27,8 @@ use super::{changes, cpu, sys};
 use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
+/// The processes that a program leaves behind get this long to finish.
+const LINGER: Duration = Duration::from_secs(2);
 /// A measurement pauses for this many times the CPU time that it took, so that it uses at most 1% of a core.
 const PAUSE_FACTOR: u32 = 100;
 /// The same for the checkpoint path, in which even short pauses of the program must be seen.
@@ -126,6 +128,8 @@ enum Phase {
     Warning(Grace),
     /// Its processes have got SIGTERM. All of them may use the grace, even after the first one has ended.
     Warned(Grace),
+    /// The program has ended, and the processes that it left may finish. A `tee` may still hold some of its output.
+    Lingering(Grace),
     /// The program has ended, and the processes that it left have got SIGKILL.
     Clearing { exit: Exit, ends_at: Duration },
     /// Init has reaped the last process.
@@ -145,6 +149,7 @@ impl Phase {
             Self::AwaitingSave(Grace { exit, .. })
             | Self::Warning(Grace { exit, .. })
             | Self::Warned(Grace { exit, .. })
+            | Self::Lingering(Grace { exit, .. })
             | Self::Clearing { exit, .. } => Some(exit.clone()),
             Self::Running | Self::Ended { .. } => None,
         }
@@ -274,6 +279,7 @@ impl Supervisor<'_> {
             if let Some(exit) = limit {
                 return Ok(self.state.phase.cause().unwrap_or(exit));
             }
+            self.kill_lingering()?;
             if let Some(exit) = self.advance_ending() {
                 return Ok(exit);
             }
@@ -297,9 +303,7 @@ impl Supervisor<'_> {
             return Ok(Some(exit));
         }
         if !is_warned {
-            processes::signal_all(self.init.pid, Signal::KILL);
-            self.state.is_suspended = false;
-            self.state.phase = Phase::Clearing { exit, ends_at: self.state.active + PROCESS_PAUSE_MAX };
+            self.state.phase = Phase::Lingering(Grace { exit, ends_at: self.state.active + LINGER });
         }
         Ok(None)
     }
@@ -363,6 +367,22 @@ impl Supervisor<'_> {
         RunTime { active: self.state.active, starved: self.starved() }
     }
 
+    /// Kills the processes that have outlived the program for too long. Their files may be incomplete, so it says that.
+    fn kill_lingering(&mut self) -> io::Result<()> {
+        let state = &mut self.state;
+        let Phase::Lingering(Grace { exit, ends_at }) = &state.phase else { return Ok(()) };
+        if state.active < *ends_at {
+            return Ok(());
+        }
+        processes::signal_all(self.init.pid, Signal::KILL);
+        state.is_suspended = false;
+        state.phase = Phase::Clearing { exit: exit.clone(), ends_at: state.active + PROCESS_PAUSE_MAX };
+        let [_, stderr] = &mut *self.logs;
+        stderr.append(
+            b"mesh30k: killed the background processes that the program left; if they must finish, add `wait`\n",
+        )
+    }
+
     /// Sends SIGTERM if that is due. Returns the part's exit if its time to end has run out.
     fn advance_ending(&mut self) -> Option<Exit> {
         if let Phase::Warning(grace) = &self.state.phase
@@ -375,7 +395,7 @@ impl Supervisor<'_> {
             Phase::Warning(Grace { exit, ends_at })
             | Phase::Warned(Grace { exit, ends_at })
             | Phase::Clearing { exit, ends_at } => (self.state.active >= *ends_at).then(|| exit.clone()),
-            Phase::Running | Phase::AwaitingSave(_) | Phase::Ended { .. } => None,
+            Phase::Running | Phase::AwaitingSave(_) | Phase::Lingering(_) | Phase::Ended { .. } => None,
         }
     }
 

@@ -124,3 +124,11 @@ async fn check_finds_only_commands_that_a_job_can_read() {
         assert_eq!(host.runner.check(command, false).await.unwrap_err().code, FailureCode::Declined);
     }
 }
+
+#[tokio::test]
+async fn background_process_finishes_or_is_reported() {
+    let host = Host::new(Confinement::Bubblewrap, None);
+    let outcome = host.succeed(host.shell("(sleep 0.1; echo late) &")).await;
+    assert_eq!([outcome.stdout, outcome.stderr], ["late\n", ""]);
+    assert!(host.succeed(host.shell("sleep 100 &")).await.stderr.contains("killed the background processes"));
+}

@@ -76,7 +76,8 @@ async fn second_part_finds_nothing_of_the_first(user: Option<u32>) {
             let first = host.succeed(part(&host, script)).await;
             let second = survey().await;
             assert_eq!(second.stdout, fresh.stdout, "after {script}");
-            assert!(LASTING_TRACES.contains(script) || first.stderr == second.stderr, "no reuse after {script}");
+            let identity = first.stderr.split("mesh30k: killed").next().unwrap();
+            assert!(LASTING_TRACES.contains(script) || identity == second.stderr, "no reuse after {script}");
         }
     }
 }
