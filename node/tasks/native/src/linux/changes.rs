@@ -16,7 +16,7 @@ use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuer
 use mesh30k_types::native::{OUT_DIR, Outputs};
 use mesh30k_types::output::Omission;
 
-use super::workspace::{Input, Workspace};
+use super::workspace::{Input, Workspace, modified_time};
 use crate::part_dir::TEMP;
 
 /// Directories that tools fill again when they are missing.
@@ -159,7 +159,13 @@ pub(super) fn answer(workspace: &Workspace, outputs: Outputs, query: &FileQuery)
 }
 
 fn equals_input(file: &File, input: Option<&Input>) -> io::Result<bool> {
-    let Some(&Input::File { content: BlobRef { hash, size }, is_executable }) = input else { return Ok(false) };
+    let Some(&Input::File { content: BlobRef { hash, size }, is_executable, modified }) = input else {
+        return Ok(false);
+    };
+    // A result that equals an earlier one is still a result.
+    if modified != Some(modified_time(&rustix::fs::fstat(file)?)) {
+        return Ok(false);
+    }
     let metadata = file.metadata()?;
     if metadata.len() != size || (metadata.mode() & libc::S_IXUSR != 0) != is_executable {
         return Ok(false);

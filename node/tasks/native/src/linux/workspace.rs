@@ -106,7 +106,7 @@ struct State {
 #[derive(PartialEq, Eq)]
 pub(super) enum Input {
     Directory,
-    File { content: BlobRef, is_executable: bool },
+    File { content: BlobRef, is_executable: bool, modified: Option<Timespec> },
     Symlink(PathBuf),
 }
 
@@ -434,7 +434,10 @@ impl Workspace {
             }
             let input = match &entry.kind {
                 Kind::Fixed | Kind::Directory => Input::Directory,
-                &Kind::Copy { content, is_executable } => Input::File { content, is_executable },
+                &Kind::Copy { content, is_executable } => {
+                    let modified = entry.state.as_ref().map(|state| modified_time(&state.stat));
+                    Input::File { content, is_executable, modified }
+                }
                 Kind::Symlink(target) => Input::Symlink(target.into()),
             };
             touched.insert(name, input);
@@ -506,7 +509,7 @@ pub(super) fn timespec(ns: i64) -> Timespec {
     Timespec { tv_sec: ns.div_euclid(1_000_000_000), tv_nsec: ns.rem_euclid(1_000_000_000) }
 }
 
-fn modified_time(stat: &Stat) -> Timespec {
+pub(super) fn modified_time(stat: &Stat) -> Timespec {
     Timespec { tv_sec: stat.st_mtime, tv_nsec: stat.st_mtime_nsec as _ }
 }
 

@@ -108,7 +108,8 @@ async fn everything_but_the_files_in_out_is_only_named(user: Option<u32>) {
 test_as_each_user!(project_returns_exactly_its_changes);
 async fn project_returns_exactly_its_changes(user: Option<u32>) {
     let cases = [
-        ("touch out/a/f; mkdir __pycache__; echo >__pycache__/a.pyc", "", ""),
+        ("touch -d 2030-01-01 out/a/f", "out/a/f", ""),
+        ("chmod u+r out/a/f; mkdir __pycache__; echo >__pycache__/a.pyc", "", ""),
         ("printf y 1<>out/a/f", "out/a/f", ""),
         ("mv out/a/f g; ln -s g latest; mkdir -p new/empty", "g latest new/empty", "Deleted: out/a/f"),
         ("rm -r out", "", "Deleted: out/a/f"),
