@@ -44,7 +44,8 @@ pub(super) fn find(client: &ApiClient, prefixes: &[String], read_now: &[&Path]) 
             let dir = inherited_out_dir(task.output_dir.as_deref(), task.work_dir.as_deref());
             notices.insert(format!("a job finds the out/ of task {id} in ./{dir}"));
         } else if output_dir.is_some() {
-            notices.insert(format!("a job finds the files of task {id} where that wrote them, whatever its --out is"));
+            notices
+                .insert(format!("a job finds the files of task {id} at their original paths, and not below its --out"));
         }
         if !ids.contains(&task.id) {
             ids.push(task.id);

@@ -42,6 +42,8 @@ pub(super) struct Destination {
     dirs: BTreeMap<Place, OutputDir>,
     /// The links and empty directories that have no place.
     uncreated: PathSample,
+    /// The files that were saved elsewhere than the job wrote them, so that the project does not have them.
+    displaced: PathSample,
 }
 
 /// The directory of `--out`.
@@ -83,6 +85,7 @@ impl Destination {
             out: out.map(|path| Out::open(path, outputs, work_dir)).transpose()?,
             dirs: BTreeMap::new(),
             uncreated: PathSample::default(),
+            displaced: PathSample::default(),
         };
         if destination.out.as_ref().is_some_and(|out| out.place == Place::Out) {
             destination.dir(Place::Out)?;
@@ -96,6 +99,9 @@ impl Destination {
         let taken: BTreeSet<_> = index.paths().filter_map(|path| path.strip_prefix(&prefix)).map(first_name).collect();
         for (path, bytes) in &index.files {
             let (place, name) = self.route(path, &taken);
+            if self.outputs == Outputs::Project && place != Place::Staging && name == path && index.exit.code() == 0 {
+                self.displaced.add(path);
+            }
             let is_executable = index.executables.contains(path);
             self.dir(place)?.save(origin, name, is_executable, |mut file| copy_exact(contents, *bytes, &mut file))?;
         }
@@ -212,6 +218,14 @@ impl Destination {
                 messages.extend(dir.summary());
             }
             messages.extend(dir.messages());
+        }
+        if self.displaced.count() > 0 {
+            let id = &self.task.id;
+            messages.push(format!(
+                "not written into the project, so later jobs will not see this version: {}; to write it, run `mesh30k \
+                 task result {id} --out .` there",
+                self.displaced
+            ));
         }
         if self.uncreated.count() > 0 {
             messages.push(format!("warning: did not create these links or empty directories: {}", self.uncreated));

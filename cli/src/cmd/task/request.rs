@@ -141,6 +141,8 @@ impl Request {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
+        let output = self.output.as_deref().map(path::absolute).transpose()?;
+        let created_dir = output.as_deref().and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
         let selection = self.input.selection(self.job.project || !self.job.mount.is_empty(), canonical_output)?;
@@ -160,8 +162,11 @@ impl Request {
             for message in &part_files.notices {
                 note(message);
             }
-            if let Some(dir) = selection.excluded.first() {
-                mounts.add_output_dir(dir, &self.args, &current);
+            match (created_dir, selection.excluded.first()) {
+                // A project's script may create this directory itself, or take it for a sign that its work is done.
+                (Some(dir), _) if self.job.project => mounts.remove_dir(dir, &current),
+                (_, Some(dir)) => mounts.add_output_dir(dir, &self.args, &current),
+                (_, None) => {}
             }
         }
         mounts.note_omitted();
@@ -279,6 +284,11 @@ impl Request {
     /// Creates the output directory, checks that it is writable, and returns its absolute path.
     fn checked_output_dir(&self) -> Result<Option<String>> {
         let Some(dir) = &self.output else { return Ok(None) };
+        if dir.to_string_lossy().contains('{') && !dir.exists() {
+            bail!(
+                "--out is one directory for all parts, so it takes no placeholder; put that into the program's arguments"
+            );
+        }
         OutputDir::prepare(dir)?;
         let absolute = path::absolute(dir)?;
         Ok(Some(absolute.to_str().context("the path of --out is not valid UTF-8")?.to_owned()))

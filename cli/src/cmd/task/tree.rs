@@ -160,6 +160,13 @@ impl Mounts {
         }
     }
 
+    /// Takes an absolute directory below `current` out of the project.
+    pub(super) fn remove_dir(&mut self, dir: &Path, current: &Path) {
+        if let (Ok(name), Some((_, project))) = (dir.strip_prefix(current), self.layers.first_mut()) {
+            project.retain(|path, _| !Path::new(path).starts_with(name));
+        }
+    }
+
     /// Names what has stayed at home.
     pub(super) fn note_omitted(&self) {
         for message in omissions::notices(&self.omitted) {

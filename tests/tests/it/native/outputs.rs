@@ -23,6 +23,8 @@ fn stray_files_and_links_come_back(user: &Member) {
 
 fn project_changes_only_with_consent(user: &Member) {
     write(user, "config", "mine");
+    let run = "mesh30k run --project --out fresh -- sh -c 'mkdir fresh && echo | tee fresh/a config'";
+    exits(user, 0, run, &["later jobs will not see this version: config;"]);
     let run = "mesh30k run --project --out . -- sh -c 'printf new | tee config model conftest.py'";
     let stderr = unwrapped(&exits(user, MESH_FAILED, run, &["replace config", "create model"]).stderr);
     assert_eq!(ok(user, "test ! -e model && cat config"), "mine");

@@ -14,7 +14,7 @@ use super::{SYSTEM_DIRS, TMP, is_below, summary};
 
 /// The extensions of shell scripts, and of other code whose usual commands follow the locale.
 const SCRIPTS: &str = "sh bash mk smk r rmd";
-const OTHER_SOURCES: &str = "py ipynb jl pl rb js ts lua m c cc cpp go rs java nf yaml yml toml ini cfg";
+const OTHER_SOURCES: &str = "py ipynb jl pl rb js ts lua m c cc cpp go rs java nf yaml yml toml ini cfg json";
 const LOCALE_COMMANDS: &str = "sort ls join comm order factor";
 /// A host sets these, or they describe the login session. `*` stands for any ending.
 const MACHINE_VARIABLES: &str = "PATH HOME USER LOGNAME PWD OLDPWD TMPDIR SHELL SHLVL TERM HOSTNAME TZ LANG LC_* XDG_* \
@@ -23,7 +23,7 @@ const MACHINE_VARIABLES: &str = "PATH HOME USER LOGNAME PWD OLDPWD TMPDIR SHELL 
 const TOOL_VARIABLES: &str = "PYTHONPATH PYTHONHASHSEED PYTHONOPTIMIZE PYTHONWARNINGS PYTEST_ADDOPTS R_LIBS* \
     CC CXX CFLAGS CXXFLAGS CPPFLAGS LDFLAGS MAKEFLAGS SOURCE_DATE_EPOCH";
 /// How code spells `~/`.
-const HOME_SPELLINGS: [&str; 4] = ["$HOME/", "${HOME}/", "home() / \"", "home() / '"];
+const HOME_SPELLINGS: [&str; 6] = ["home()/\"", "home()/'", "$HOME/", "${HOME}/", "home() / \"", "home() / '"];
 const FILES_MAX: usize = 2_000;
 const FILE_BYTES_MAX: u64 = 256 << 10;
 const PATHS_MAX: usize = 2_000;
