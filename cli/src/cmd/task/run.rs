@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use anyhow::{Context as _, Result, anyhow};
-use mesh30k_api::tasks::{Program, TaskStatus};
+use mesh30k_api::tasks::{Program, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::process::is_hangup_ignored;
@@ -29,6 +29,9 @@ use crate::session::Session;
 
 /// After a cancellation, the command checks at this interval whether the delivery is stuck on a full stdout.
 const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// With `--detach`, the command watches a task that needs a GPU or a data set this many times, at this interval.
+const REFUSAL_CHECKS: u32 = 10;
+const REFUSAL_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What the main thread waits for. The delivery has its own thread, because a full pipe can block it indefinitely.
 enum Event {
@@ -69,7 +72,11 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         submitted => Ok(submitted?),
     };
     if is_detached {
-        return detach(&client, &submit()?, extra);
+        let task = submit()?;
+        if matches!(&spec.program, Program::Native(program) if program.resources.gpus > 0 || !program.data.is_empty()) {
+            check_not_refused(session, &client, &task.id)?;
+        }
+        return detach(&client, &task, extra);
     }
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
     // Each of the two threads sends one event.
@@ -111,6 +118,20 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
             Ok(ExitCode::Interrupted as u8)
         }
     }
+}
+
+/// Fails if all hosts refuse a new task at once, so that its user does not leave in the belief that it runs.
+fn check_not_refused(session: &Session, client: &ApiClient, id: &Hash) -> Result<()> {
+    for _ in 0..REFUSAL_CHECKS {
+        thread::sleep(REFUSAL_CHECK_INTERVAL);
+        let task = client.task(id)?;
+        match task.state {
+            TaskState::Queued => {}
+            TaskState::Failed => return Err(anyhow!(with_names(session, &report::incomplete(&task, 0)))),
+            _ => break,
+        }
+    }
+    Ok(())
 }
 
 /// Waits until the files of a cancelled task are saved. Returns `None` if that fails, or if nobody reads stdout.
