@@ -10,7 +10,7 @@ use std::fs::{self, DirBuilder};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 
-use mesh30k_api::tasks::{TaskFilter, TaskSpec, TaskStatus};
+use mesh30k_api::tasks::{Bill, TaskFilter, TaskSpec, TaskStatus};
 use mesh30k_files::{Access, if_present};
 use mesh30k_ledger::types::{Hash, NodeId, TimeMs};
 use mesh30k_types::native::Outputs;
@@ -133,7 +133,9 @@ impl ApiClient {
         let outputs = if created.is_some() { outputs } else { status.outputs };
         let created = created.unwrap_or(status.created);
         let ended = status.ended.map(|ended| created.plus_ms(ended.since_ms(status.created)));
-        Ok(TaskStatus { token: None, created, ended, output_dir, work_dir, outputs, secret_names, ..status })
+        // The member's own parts are not local to this user.
+        let bill = Bill { local_parts: 0, ..status.bill };
+        Ok(TaskStatus { token: None, bill, created, ended, output_dir, work_dir, outputs, secret_names, ..status })
     }
 }
 
