@@ -1,5 +1,6 @@
 //! `mesh30k task files`: lists, prints or saves what a running job has written so far.
 
+use std::cell::OnceCell;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -45,6 +46,8 @@ struct Selection {
     client: ApiClient,
     part_url: String,
     files: PartFiles,
+    /// The version of the first piece that was read.
+    version: OnceCell<String>,
 }
 
 impl Files {
@@ -68,7 +71,7 @@ impl Files {
         ensure!(path.is_empty() || !files.list.files.is_empty(), "the job has not created or changed {path} so far");
 
         let is_file = files.list.files.iter().any(|file| file.path == path);
-        let selection = Selection { client, part_url, files };
+        let selection = Selection { client, part_url, files, version: OnceCell::new() };
         match &self.output {
             Some(dir) => selection.save(&task, part, dir),
             None if is_file => selection.print(path),
@@ -124,6 +127,15 @@ impl Selection {
         Ok(Output::new(&self.files))
     }
 
+    fn chunk(&self, url: &str) -> Result<PartFileChunk> {
+        let chunk: PartFileChunk = self.client.get(url)?;
+        let first_version = self.version.get_or_init(|| chunk.version.clone());
+        if self.files.source == FileSource::Checkpoint && chunk.version != *first_version {
+            bail!("a newer checkpoint has replaced this one, so the copy is incomplete; run the command again");
+        }
+        Ok(chunk)
+    }
+
     /// Reads a file up to the size that it had at first, because a log may grow faster than it is read.
     fn download(&self, path: &str, mut write: impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let source = match self.files.source {
@@ -131,7 +143,7 @@ impl Selection {
             FileSource::Checkpoint => "checkpoint",
         };
         let url = format!("{}/file?path={}&source={source}", self.part_url, percent_encode(path));
-        let PartFileChunk { mut data, file_bytes, version } = self.client.get(&url)?;
+        let PartFileChunk { mut data, file_bytes, version } = self.chunk(&url)?;
         let mut offset = 0;
         let mut has_changed = false;
         loop {
@@ -141,7 +153,7 @@ impl Selection {
             if bytes.is_empty() || offset >= file_bytes {
                 break;
             }
-            let next: PartFileChunk = self.client.get(&format!("{url}&offset={offset}"))?;
+            let next: PartFileChunk = self.chunk(&format!("{url}&offset={offset}"))?;
             has_changed |= next.version != version;
             data = next.data;
         }

@@ -262,7 +262,10 @@ pub(super) fn incomplete(task: &TaskStatus, part: u32) -> String {
 /// Describes a task after a request to cancel it.
 pub(super) fn cancelled(task: &TaskStatus) -> String {
     let warning = group::late_cancellation(task).map(|warning| format!("\n{warning}")).unwrap_or_default();
-    format!("{}{warning}", summary_with_refund(task))
+    let is_stopping = !task.state.has_ended() && task.resources.is_some();
+    let stopping =
+        if is_stopping { "\nThe task ends when its jobs have stopped and returned their files." } else { "" };
+    format!("{}{warning}{stopping}", summary_with_refund(task))
 }
 
 /// Returns whether a part of an ended task was stopped, and has left a result.

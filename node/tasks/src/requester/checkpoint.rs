@@ -18,7 +18,7 @@ use super::context::CALL_TIMEOUT;
 use super::follow::Ordered;
 use super::funding::Funding;
 use crate::services::blocking;
-use crate::wire::{CheckpointRequest, Delivery};
+use crate::wire::{CheckpointOffer, CheckpointRequest, Delivery};
 
 /// After this many failed copies in a row, the user is warned. After the second number, a run that has ended is given up.
 const QUIET_FAILURES_MAX: u32 = 4;
@@ -63,9 +63,16 @@ impl Attempt {
             never = copier.copy_each(gap) => match never {},
         };
         copier.failures = 0;
-        while delivery.report.exit_code != 0 && copier.failures < FAILURES_MAX {
-            match copier.copy_latest().await {
+        // After a success, only the last warning is of interest.
+        let has_succeeded = delivery.report.exit_code == 0;
+        while copier.failures < FAILURES_MAX {
+            let is_stopped = if has_succeeded { copier.ask().await.map(|_| false) } else { copier.copy_latest().await };
+            match is_stopped {
                 Ok(is_stopped) if is_stopped && !self.state.stop.is_cancelled() => {
+                    // A host that has crashed has no measurement.
+                    if delivery.cpu_us > 0 {
+                        self.state.set_energy_mj(self.funding.bounded(&delivery.report).energy_mj);
+                    }
                     return Err(Failure::unavailable("the host has stopped the run").into());
                 }
                 Ok(_) => break,
@@ -101,9 +108,9 @@ impl Copier<'_> {
         }
     }
 
-    /// Returns whether the run was stopped before its program had finished.
-    async fn copy_latest(&mut self) -> Result<bool, Failure> {
-        let Funding { context, task } = &self.attempt.funding;
+    /// Asks the host for its latest checkpoint, and passes its warning on.
+    async fn ask(&self) -> Result<CheckpointOffer, Failure> {
+        let context = &self.attempt.funding.context;
         let host = self.attempt.host();
         let run = self.attempt.spec.id;
         let offer = if host == context.services.me() {
@@ -114,6 +121,14 @@ impl Copier<'_> {
         if let Some(warning) = &offer.warning {
             self.warn(warning);
         }
+        Ok(offer)
+    }
+
+    /// Returns whether the run was stopped before its program had finished.
+    async fn copy_latest(&mut self) -> Result<bool, Failure> {
+        let task = &self.attempt.funding.task;
+        let run = self.attempt.spec.id;
+        let offer = self.ask().await?;
         let newer = offer.latest.filter(|(checkpoint, _)| task.record().is_newer_checkpoint(run.part, checkpoint));
         if let Some((checkpoint, ticket)) = newer {
             self.store(checkpoint, &ticket).await?;

@@ -8,7 +8,7 @@ use mesh30k_api::tasks::FileSource;
 use mesh30k_blobs::BlobError;
 use mesh30k_tasks_core::record::PlacedRun;
 use mesh30k_types::blob::{BlobRef, check_path};
-use mesh30k_types::checkpoint::FILES_PREFIX;
+use mesh30k_types::checkpoint::{Checkpoint, FILES_PREFIX};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::live_files::{FileAnswer, FileChunk, FileListBuilder, FileQuery};
 
@@ -48,7 +48,7 @@ impl Task {
             (Ok(Some(answer)), _) => Ok((FileSource::Host, answer)),
             (Ok(None) | Err(Failure { code: FailureCode::Unavailable, .. }), Some(checkpoint)) => {
                 let services = Arc::clone(&self.0.context.services);
-                let read = move || query_checkpoint(&services, checkpoint.tree, &query);
+                let read = move || query_checkpoint(&services, checkpoint, &query);
                 let answer = self.0.context.executor.read_task_listings(checkpoint.tree.size, read).await;
                 answer.map(|answer| (FileSource::Checkpoint, answer))
             }
@@ -80,9 +80,9 @@ impl Task {
     }
 }
 
-fn query_checkpoint(services: &Services, tree: BlobRef, query: &FileQuery) -> Result<FileAnswer, Failure> {
+fn query_checkpoint(services: &Services, checkpoint: Checkpoint, query: &FileQuery) -> Result<FileAnswer, Failure> {
     let lease = |blob: BlobRef| services.blobs.get(services.me(), &blob).ok_or(BlobError::Missing(blob.hash));
-    let listing = services.blobs.listing(&lease(tree)?)?;
+    let listing = services.blobs.listing(&lease(checkpoint.tree)?)?;
     let mut files = listing.files().filter_map(|(name, blob)| Some((name.strip_prefix(FILES_PREFIX)?, blob)));
     match query {
         FileQuery::List { below } => {
@@ -95,7 +95,9 @@ fn query_checkpoint(services: &Services, tree: BlobRef, query: &FileQuery) -> Re
         FileQuery::Read { path, offset } => {
             let found = files.find(|(name, _)| name == path);
             let (_, blob) = found.ok_or_else(|| Failure::declined(format!("the checkpoint has no file {path:?}")))?;
-            Ok(FileAnswer::Read(FileChunk::read(&File::open(lease(blob)?.path())?, *offset)?))
+            let chunk = FileChunk::read(&File::open(lease(blob)?.path())?, *offset)?;
+            // All files of one checkpoint have the same version, so a client can tell whether they belong together.
+            Ok(FileAnswer::Read(FileChunk { version: checkpoint.progress_ms, ..chunk }))
         }
     }
 }

@@ -17,8 +17,9 @@ echo $run >>runs.log
 case $run in
 1) rm todo; touch -d 2020-01-01 old; trap 'save; exit 0' TERM; echo "run 1" ;;
 2) exec 3>ckpt/state; echo "run 2"; sleep 2; echo 2 >&3; exec 3>&- ;;
-3) trap 'save; exit 1' TERM; echo "run 3" ;;
-4) echo "run 4"; save; until [ -e "$1/tear" ]; do sleep 0.1; done
+3) mkfifo ~/never; (read line <~/never) & worker=$!
+   trap 'sleep 0.2; kill -0 $worker; save; exit 1' TERM; echo "run 3" ;;
+4) exec 4>>runs.log; echo "run 4"; save; until [ -e "$1/tear" ]; do sleep 0.1; done
    exec 3>ckpt/state; echo 7 >&3; sleep 2; echo torn ;;
 *) [ ! -e todo ]; echo "run $run in $(date -r old +%Y)"; exit 0 ;;
 esac
@@ -61,7 +62,8 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
     stop(&mut ben, Signal::KILL);
     restart(&mut ben);
 
-    assert_eq!(ok(&ana, &format!("mesh30k task wait {id} --out ../end")), "run 1 run 2 run 3 run 4 run 5 in 2020");
+    let end = exits(&ana, 0, &format!("mesh30k task wait {id} --out ../end"), &["had not flushed: runs.log"]);
+    assert_eq!(end.stdout, "run 1\nrun 2\nrun 3\nrun 4\nrun 5 in 2020\n");
     assert_eq!([read(&ana, "../end/runs.log"), read(&ana, "../end/ckpt/latest")], ["1\n2\n3\n4\n5\n", "4\n"]);
 }
 

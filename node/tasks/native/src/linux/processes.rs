@@ -139,6 +139,48 @@ pub(super) fn terminate_all(root: Pid) -> bool {
     has_signalled
 }
 
+/// A process that runs the same program as its parent, which handles SIGTERM.
+pub(super) struct Worker {
+    pid: i32,
+    parent: i32,
+}
+
+/// Sends SIGTERM to the stopped processes below `root`, and continues them. Returns the workers, which it spares.
+///
+/// A pool or a data loader raises an error when it loses a worker, even in the middle of a save.
+pub(super) fn terminate_except_workers(root: Pid) -> Vec<Worker> {
+    let program = |pid: i32| fs::read_link(format!("/proc/{pid}/exe")).ok();
+    let mut workers: Vec<Worker> = Vec::new();
+    let mut others = Vec::new();
+    for Process { pid, parent, .. } in list(root) {
+        let is_managed = handles_sigterm(parent) || workers.iter().any(|worker| worker.pid == parent);
+        if is_managed && program(pid).is_some_and(|own| Some(own) == program(parent)) {
+            workers.push(Worker { pid, parent });
+        } else {
+            others.extend(Pid::from_raw(pid));
+        }
+    }
+    for pid in others {
+        _ = kill_process(pid, Signal::TERM);
+    }
+    signal_all(root, Signal::CONT);
+    workers
+}
+
+/// Sends SIGTERM to the workers whose parents have ended, and removes them.
+pub(super) fn terminate_orphans(root: Pid, workers: &mut Vec<Worker>) {
+    let is_orphan = |worker: &mut Worker| Process::read(worker.pid).is_none_or(|now| now.parent != worker.parent);
+    for orphan in workers.extract_if(.., is_orphan).filter(|orphan| descends_from(orphan.pid, root)) {
+        _ = Pid::from_raw(orphan.pid).map(|pid| kill_process(pid, Signal::TERM));
+    }
+}
+
+fn handles_sigterm(pid: i32) -> bool {
+    let Some(status) = read(format!("/proc/{pid}/status")) else { return false };
+    let caught = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigCgt:")?.trim(), 16).ok());
+    caught.is_some_and(|mask| mask & (1 << (libc::SIGTERM - 1)) != 0)
+}
+
 /// Kills and reaps until the kernel reports that the helper has no children, and therefore no descendants.
 pub(super) fn kill_all() -> io::Result<()> {
     let mut should_block = false;

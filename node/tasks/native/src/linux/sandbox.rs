@@ -18,7 +18,7 @@ use mesh30k_types::output::{Exit, LogStream};
 use rustix::process::{Rlimit, getpid};
 
 use super::channel::Channel;
-use super::checkpoint::{self, Checkpointer};
+use super::checkpoint::Checkpointer;
 use super::disk::{self, Level, Ranking};
 use super::exposure::{Exposure, Rule, Secrets};
 use super::init::Totals;
@@ -88,10 +88,8 @@ impl Sandbox {
         let meter = workspace.meter(launch)?;
         let log = |stream| Log::new(launch, stream, workspace.owner);
         let mut logs = [log(LogStream::Stdout)?, log(LogStream::Stderr)?];
-        if let Some(tree) = launch.checkpoint.as_ref().and_then(|plan| plan.resume) {
-            checkpoint::restore(launch, tree, workspace, channel, &mut logs)?;
-        }
-        let checkpointer = launch.checkpoint.as_ref().map(|plan| Checkpointer::new(launch, plan, workspace));
+        let checkpointer =
+            launch.checkpoint.as_ref().map(|plan| Checkpointer::start(launch, plan, workspace, channel, &mut logs));
         let files = Files { workspace, meter: &meter, ranking: &self.ranking, checkpointer: checkpointer.transpose()? };
         wait_until_wanted(launch, channel)?;
 

@@ -20,7 +20,7 @@ use super::hold::{self, Hold, Step};
 use super::init::{Report, Totals};
 use super::log::Log;
 use super::memory::{Mapped, Unnamed};
-use super::processes::{self, Process};
+use super::processes::{self, Process, Worker};
 use super::spawn::{self, Init, Program};
 use super::workspace::{DiskMeter, Workspace};
 use super::{changes, cpu, sys};
@@ -136,6 +136,13 @@ enum Phase {
     Ended { is_clean: bool },
 }
 
+struct CleanStop {
+    /// Those that have not got SIGTERM yet.
+    workers: Vec<Worker>,
+    /// Set once all processes have ended by themselves.
+    exit: Option<Exit>,
+}
+
 #[derive(Clone)]
 struct Grace {
     exit: Exit,
@@ -184,8 +191,8 @@ struct State {
     incomplete_walks: u32,
     /// For how many ticks this has been the largest part. `None` while the disk has room.
     shortage_ticks: Option<u32>,
-    /// Whether the program got SIGTERM between two saves of its checkpoint, and has not crashed since.
-    is_stopping_cleanly: bool,
+    /// Set if the program got SIGTERM between two saves of its checkpoint.
+    clean_stop: Option<CleanStop>,
     checkpoint_pace: Pace,
     process_pace: Pace,
     page_pace: Pace,
@@ -245,6 +252,7 @@ impl Pace {
 impl Supervisor<'_> {
     /// Waits until the last process has ended, or until the part must be killed.
     fn watch(&mut self) -> Result<Exit, Failure> {
+        self.send_snapshot_news()?;
         let mut previous = sys::time(ClockId::Monotonic);
         let mut next_tick = previous + TICK;
         loop {
@@ -294,7 +302,9 @@ impl Supervisor<'_> {
             report => return Err(Failure::failed(format!("cannot start the program: {}", report.into_error()))),
         };
         self.state.count(totals);
-        self.state.is_stopping_cleanly &= matches!(exit, Exit::Code(_)) || exit == Exit::Signal(libc::SIGTERM as u8);
+        if let Some(stop) = self.state.clean_stop.as_mut().filter(|_| is_clean.is_some()) {
+            stop.exit = Some(exit.clone());
+        }
         let is_warned = matches!(self.state.phase, Phase::Warned(_));
         let exit = self.state.phase.cause().filter(|_| is_warned).unwrap_or(exit);
         if let Some(is_clean) = is_clean {
@@ -322,6 +332,9 @@ impl Supervisor<'_> {
         let time = self.run_time();
         let init = self.init.pid;
         let state = &mut self.state;
+        if let Some(stop) = &mut state.clean_stop {
+            processes::terminate_orphans(init, &mut stop.workers);
+        }
         let is_working = !state.is_suspended && matches!(state.phase, Phase::Running | Phase::AwaitingSave(_));
         let Some(checkpointer) = self.checkpointer.as_mut().filter(|_| is_working) else { return Ok(false) };
         let observe = || checkpointer.observe(init, time);
@@ -331,18 +344,24 @@ impl Supervisor<'_> {
 
         let is_wanted = matches!(state.phase, Phase::AwaitingSave(_)) || checkpointer.is_due(time);
         let is_paused = is_quiescent && is_wanted && checkpointer.pause(init, time);
-        match &state.phase {
-            // The processes continue when they get SIGTERM.
-            Phase::AwaitingSave(Grace { exit, ends_at }) if is_paused || time.active >= *ends_at => {
-                state.is_stopping_cleanly = is_paused;
-                state.phase = Phase::Warning(Grace { exit: exit.clone(), ends_at: time.active + CHECKPOINT_GRACE });
+        // A stop takes a snapshot too, because the program's last save may fail.
+        if is_paused {
+            self.store_logs()?;
+            if let Some(checkpointer) = &mut self.checkpointer {
+                checkpointer.take(init, self.logs, time);
             }
-            Phase::Running if is_paused => {
-                self.store_logs()?;
-                if let Some(checkpointer) = &mut self.checkpointer {
-                    checkpointer.take(init, self.logs, time);
-                }
+        }
+        let state = &mut self.state;
+        let ends_at = time.active + CHECKPOINT_GRACE;
+        match state.phase.clone() {
+            Phase::AwaitingSave(grace) if is_paused => {
+                state.clean_stop = Some(CleanStop { workers: processes::terminate_except_workers(init), exit: None });
+                state.phase = Phase::Warned(Grace { ends_at, ..grace });
             }
+            Phase::AwaitingSave(grace) if time.active >= grace.ends_at => {
+                state.phase = Phase::Warning(Grace { ends_at, ..grace });
+            }
+            _ if is_paused => _ = processes::signal_all(init, Signal::CONT),
             _ => {}
         }
         self.send_snapshot_news()?;
@@ -351,9 +370,9 @@ impl Supervisor<'_> {
 
     fn take_last_checkpoint(&mut self) -> io::Result<()> {
         let time = self.run_time();
-        let has_obeyed = self.state.is_stopping_cleanly && matches!(self.state.phase, Phase::Ended { .. });
+        let obeyed = self.state.clean_stop.as_ref().and_then(|stop| stop.exit.as_ref());
         if let Some(checkpointer) = &mut self.checkpointer {
-            checkpointer.finish(has_obeyed, self.logs, time);
+            checkpointer.finish(obeyed, self.logs, time);
         }
         self.send_snapshot_news()
     }

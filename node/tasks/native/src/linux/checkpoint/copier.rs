@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal};
 
 use super::observe::{self, nanoseconds};
 use super::quiescence::Stamp;
+use super::{OPEN_PREFIX, WORK_DIR_LINK, work_dir};
 use crate::linux::changes::{Change, Search};
 use crate::linux::log::Log;
 use crate::linux::workspace::Workspace;
@@ -89,8 +90,10 @@ impl<'a> Copier<'a> {
                     let metadata = file.metadata()?;
                     draft.count_content(metadata.len(), self.launch)?;
                     let copy = self.copy(&file, &metadata, init)?;
-                    // A write through a mapping need not change the stamp.
-                    if !writers.contains_key(path) {
+                    // A write through a mapping need not change the stamp, so an open file is copied again each time.
+                    if writers.contains_key(path) {
+                        draft.insert(format!("{OPEN_PREFIX}{path}"), SnapshotEntry::Directory, None)?;
+                    } else {
                         draft.copies.insert(Stamp::from(&metadata), copy);
                     }
                     let is_executable = metadata.mode() & libc::S_IXUSR != 0;
@@ -111,6 +114,8 @@ impl<'a> Copier<'a> {
             log.copy_to(&mut file)?;
             draft.insert(name.to_owned(), SnapshotEntry::File { copy, is_executable: false }, None)?;
         }
+        let seen_as = work_dir(self.launch, workspace).to_string_lossy().into_owned();
+        draft.insert(WORK_DIR_LINK.to_owned(), SnapshotEntry::Link(seen_as), None)?;
         Ok(draft)
     }
 

@@ -11,18 +11,21 @@ mod restore;
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh30k_ledger::types::SpanMs;
+use mesh30k_types::failure::Failure;
+use mesh30k_types::output::Exit;
 use rustix::process::{Pid, Signal};
 
 use self::copier::Copier;
 use self::quiescence::{ALWAYS_OPEN, Observation, Quiescence, Stamp};
-pub(super) use self::restore::restore;
+use super::channel::Channel;
 use super::log::Log;
-use super::processes;
 use super::workspace::Workspace;
+use super::{bubblewrap, processes};
+use crate::enforcement::Confinement;
 use crate::protocol::{CheckpointPlan, Launch};
 use crate::snapshot::{Snapshot, SnapshotNews};
 
@@ -33,6 +36,13 @@ const PAUSE_DELAY: Duration = Duration::from_millis(20);
 /// The user is warned if a snapshot is this late, or if the program has saved nothing after the second time.
 const LATE: Duration = Duration::from_secs(300);
 const UNUSED: Duration = Duration::from_secs(3_600);
+/// The exit code for SIGTERM.
+const TERMINATED: u8 = 143;
+
+/// Two further entries of a checkpoint, which only helpers read: a directory entry below this prefix for each file that
+/// was open for writing, and a link to the working directory as the job saw it.
+const OPEN_PREFIX: &str = "open/";
+const WORK_DIR_LINK: &str = "work-dir";
 
 /// Decides when to take the snapshots of one run. A failure does not end the job, but becomes a warning.
 pub(super) struct Checkpointer<'a> {
@@ -57,8 +67,18 @@ pub(super) struct RunTime {
 }
 
 impl<'a> Checkpointer<'a> {
-    /// Call it before the program starts.
-    pub(super) fn new(launch: &'a Launch, plan: &'a CheckpointPlan, workspace: &'a Workspace) -> io::Result<Self> {
+    /// Restores the plan's checkpoint, if it has one. Call it before the program starts.
+    pub(super) fn start(
+        launch: &'a Launch,
+        plan: &'a CheckpointPlan,
+        workspace: &'a Workspace,
+        channel: &mut Channel,
+        logs: &mut [Log; 2],
+    ) -> Result<Self, Failure> {
+        let warning = match plan.resume {
+            Some(tree) => restore::restore(launch, tree, workspace, channel, logs)?,
+            None => None,
+        };
         let saved = observe::stamps(&workspace.open()?, &plan.policy.path)?;
         let interval = Duration::from_millis(plan.policy.interval_ms);
         Ok(Self {
@@ -66,11 +86,11 @@ impl<'a> Checkpointer<'a> {
             interval,
             workspace,
             copier: Copier::new(launch, workspace, &plan.staging),
-            quiescence: Quiescence::new(Observation { stamps: saved.clone(), writers: BTreeMap::new() }, interval),
+            quiescence: Quiescence::new(Observation { stamps: saved.clone(), writers: BTreeMap::new() }),
             saved,
             due_at: interval,
-            news: SnapshotNews::default(),
-            has_unsent_news: false,
+            has_unsent_news: warning.is_some(),
+            news: SnapshotNews { latest: None, warning },
         })
     }
 
@@ -90,7 +110,7 @@ impl<'a> Checkpointer<'a> {
         if !self.has_new_save() {
             self.due_at = self.due_at.max(time.active);
         } else if time.active > self.due_at.saturating_add(LATE) {
-            let busy = self.quiescence.open_file(false).unwrap_or(self.path);
+            let busy = self.quiescence.open_file().unwrap_or(self.path);
             let late = SpanMs(LATE.as_millis() as u64);
             self.warn(format!("a checkpoint was over {late} late, because the program kept writing to {busy}"));
         }
@@ -104,7 +124,9 @@ impl<'a> Checkpointer<'a> {
 
     /// Stops the job's processes, and returns `true` if the program is still between two saves. If not, they continue.
     pub(super) fn pause(&mut self, init: Pid, time: RunTime) -> bool {
-        processes::signal_all(init, Signal::STOP);
+        if !processes::signal_all(init, Signal::STOP) {
+            return false;
+        }
         std::thread::sleep(PAUSE_DELAY);
         let is_quiescent = self.observe(init, time);
         if !is_quiescent {
@@ -113,28 +135,32 @@ impl<'a> Checkpointer<'a> {
         is_quiescent
     }
 
-    /// Takes a snapshot after [`Self::pause`], and continues the job.
+    /// Takes a snapshot after [`Self::pause`], unless the last one has the same save.
     pub(super) fn take(&mut self, init: Pid, logs: &[Log; 2], time: RunTime) {
-        if let Some(path) = self.quiescence.open_file(true) {
-            self.warn(format!("the program never closes {path}, so a checkpoint has this file as after a crash"));
+        if self.has_new_save() {
+            self.snapshot(Some(init), self.quiescence.latest().stamps.clone(), logs, time);
         }
-        self.snapshot(Some(init), self.quiescence.latest().stamps.clone(), logs, time);
-        processes::signal_all(init, Signal::CONT);
     }
 
-    /// Takes the last snapshot of a part that has not succeeded. `has_obeyed` says that its program got SIGTERM between
-    /// two saves, and has ended by itself.
-    pub(super) fn finish(&mut self, has_obeyed: bool, logs: &[Log; 2], time: RunTime) {
+    /// Takes the last snapshot of a part that has not succeeded. `obeyed` is the exit of a program that got SIGTERM
+    /// between two saves, if all its processes have ended by themselves.
+    pub(super) fn finish(&mut self, obeyed: Option<&Exit>, logs: &[Log; 2], time: RunTime) {
+        let path = self.path;
         let Some(stamps) = self.stamps() else { return };
-        let was_quiescent = self.quiescence.is_quiescent() && stamps == self.quiescence.latest().stamps;
-        if stamps.is_empty() {
-            self.warn(format!("a run ended with nothing saved in {}, so it left no checkpoint", self.path));
-        } else if stamps == self.saved {
-            // The last checkpoint has the same state.
-        } else if has_obeyed || was_quiescent {
-            self.snapshot(None, stamps, logs, time);
-        } else {
-            self.warn(format!("a run may have ended while it wrote to {}, so that save is not restored", self.path));
+        let has_empty_file = stamps.iter().any(|(name, stamp)| stamp.bytes == 0 && self.saved.get(name) != Some(stamp));
+        match obeyed.map(Exit::code) {
+            _ if stamps.is_empty() => self.warn(format!("a run ended with nothing saved in {path}")),
+            _ if stamps == self.saved => {}
+            Some(0 | TERMINATED) => self.snapshot(None, stamps, logs, time),
+            // Many handlers exit with a code of their own, but so does a program whose save has failed.
+            Some(code @ 1..128) if !has_empty_file => {
+                self.warn(format!(
+                    "the program exited with code {code} after SIGTERM, so check its last save in {path}"
+                ));
+                self.snapshot(None, stamps, logs, time);
+            }
+            _ => self
+                .warn(format!("a run ended abruptly, so what it wrote to {path} after its checkpoint is not restored")),
         }
     }
 
@@ -176,4 +202,9 @@ impl<'a> Checkpointer<'a> {
         self.has_unsent_news |= self.news.warning.as_ref() != Some(&warning);
         self.news.warning = Some(warning);
     }
+}
+
+/// Returns the working directory, as the job sees it.
+fn work_dir(launch: &Launch, workspace: &Workspace) -> PathBuf {
+    if launch.confinement == Confinement::Bubblewrap { bubblewrap::WORK_DIR.into() } else { workspace.dir.work() }
 }

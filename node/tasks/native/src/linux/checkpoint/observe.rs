@@ -47,6 +47,7 @@ pub(super) fn stamps(work: &ConfinedDir, top: &str) -> io::Result<BTreeMap<Strin
                 dir.metadata()?
             }
             Err(ConfinedError::Io(error)) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Err(error @ ConfinedError::Symlink(_)) if path == Path::new(top) => return Err(error.into()),
             // A link, or a file that has just gone, shows in the stamp of its directory.
             Err(_) => continue,
         };

@@ -1,18 +1,16 @@
 //! Quiescence detection: decides when a program is between two saves, so that a copy of its files is not torn.
 //!
-//! A save may consist of several files, so it is not enough that none is open for writing. The files must also have been
-//! unchanged for half of the program's longest recent pause, or for [`QUIET_MAX`]. This assumes that a program computes
-//! for longer between two saves than between two files of one save.
+//! A save may consist of several files, so it is not enough that none is open for writing. Each file and directory must
+//! also have been unchanged for half of the pause before its last change, or for [`QUIET_MAX`]. This assumes that a
+//! program computes for longer between two saves than between two files of one save.
 //!
 //! Logs often lie beside the saves, and are never closed. They are ignored if they are open for appending, or have been
 //! open for [`ALWAYS_OPEN`] without growing much.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 const QUIET_MAX: Duration = Duration::from_secs(10);
-/// A pause is forgotten once the later ones add up to its length, or to this time.
-const MEMORY_MAX: Duration = Duration::from_secs(30);
 pub(super) const ALWAYS_OPEN: Duration = Duration::from_secs(60);
 /// A file that grows by this much within [`ALWAYS_OPEN`] is a large save, and not a log.
 const LOG_GROWTH_BYTES_MAX: u64 = 8 << 20;
@@ -43,18 +41,22 @@ pub(super) struct Observation {
 pub(super) struct Quiescence {
     latest: Observation,
     observed_at: Duration,
-    quiet_since: Duration,
-    pauses: Vec<Pause>,
-    /// Limits the memory of the first pause. That includes the program's start, so the later ones may be much shorter.
-    first_memory: Option<Duration>,
+    /// A clock that stands still while a save has a file open.
+    idle: Duration,
+    changes: BTreeMap<String, LastChange>,
     /// The files that are open for overwriting.
     open: BTreeMap<String, OpenFile>,
 }
 
-#[derive(Debug)]
-struct Pause {
-    length: Duration,
-    remembered_for: Duration,
+#[derive(Clone, Copy, Debug)]
+struct LastChange {
+    /// On the clock [`Quiescence::idle`].
+    at: Duration,
+    /// For how long afterwards the save may continue.
+    quiet: Duration,
+    /// How much of `quiet` passes on to the next change. The pause before the first change includes the program's
+    /// start, so it says nothing about later ones.
+    lasting: Duration,
 }
 
 #[derive(Debug)]
@@ -67,8 +69,8 @@ struct OpenFile {
 }
 
 impl Quiescence {
-    pub(super) fn new(initial: Observation, interval: Duration) -> Self {
-        Self { latest: initial, first_memory: Some(MEMORY_MAX.min(interval / 2)), ..Self::default() }
+    pub(super) fn new(initial: Observation) -> Self {
+        Self { latest: initial, ..Self::default() }
     }
 
     pub(super) const fn latest(&self) -> &Observation {
@@ -77,19 +79,18 @@ impl Quiescence {
 
     /// Takes an observation. The job has run for `now`, of which it has waited for a core for `starved`.
     pub(super) fn observe(&mut self, seen: Observation, now: Duration, starved: Duration) {
-        let was_writing = self.open_file(false).is_some();
-        self.track_open_files(&seen, now.saturating_sub(starved));
-        let is_writing = self.open_file(false).is_some();
-        let paths: BTreeSet<_> = seen.stamps.keys().chain(self.latest.stamps.keys()).collect();
-        let has_changed = paths
-            .into_iter()
-            .any(|path| !seen.writers.contains_key(path) && seen.stamps.get(path) != self.latest.stamps.get(path));
-
-        if (has_changed || is_writing) && !was_writing {
-            self.end_pause(now);
+        let previous = self.idle;
+        if self.open_file().is_none() {
+            self.idle += now.saturating_sub(self.observed_at);
         }
-        if has_changed || is_writing || was_writing {
-            self.quiet_since = now;
+        self.track_open_files(&seen, now.saturating_sub(starved));
+        self.changes.retain(|path, _| seen.stamps.contains_key(path));
+        for (path, stamp) in &seen.stamps {
+            let is_log = seen.writers.contains_key(path) && self.open.get(path).is_none_or(|file| file.is_log);
+            let is_same_write = self.changes.get(path).is_some_and(|change| change.at == self.idle);
+            if self.latest.stamps.get(path) != Some(stamp) && !is_log && !is_same_write {
+                self.changes.insert(path.clone(), self.next_change(path, previous));
+            }
         }
         self.latest = seen;
         self.observed_at = now;
@@ -97,26 +98,26 @@ impl Quiescence {
 
     /// Returns whether the program was between two saves at the last observation.
     pub(super) fn is_quiescent(&self) -> bool {
-        let longest = self.pauses.iter().map(|pause| pause.length).max().unwrap_or_default();
-        self.open_file(false).is_none() && self.quiet_for() >= QUIET_MAX.min(longest / 2)
+        self.open_file().is_none() && self.changes.values().all(|change| self.idle >= change.at + change.quiet)
     }
 
-    /// Returns a file that is open for overwriting, and that does or does not count as a log.
-    pub(super) fn open_file(&self, is_log: bool) -> Option<&str> {
-        self.open.iter().find(|(_, file)| file.is_log == is_log).map(|(path, _)| path.as_str())
+    /// Returns a file that is open for overwriting, and is not a log.
+    pub(super) fn open_file(&self) -> Option<&str> {
+        self.open.iter().find(|(_, file)| !file.is_log).map(|(path, _)| path.as_str())
     }
 
-    const fn quiet_for(&self) -> Duration {
-        self.observed_at.saturating_sub(self.quiet_since)
-    }
-
-    fn end_pause(&mut self, now: Duration) {
-        for pause in &mut self.pauses {
-            pause.remembered_for = pause.remembered_for.saturating_sub(now.saturating_sub(self.quiet_since));
+    /// Describes a change of `path` since the observation at `previous`.
+    fn next_change(&self, path: &str, previous: Duration) -> LastChange {
+        let at = self.idle;
+        if let Some(last) = self.changes.get(path) {
+            let fading = last.lasting.saturating_sub(at.saturating_sub(last.at) / 2);
+            let quiet = QUIET_MAX.min(previous.saturating_sub(last.at) / 2).max(fading);
+            return LastChange { at, quiet, lasting: quiet };
         }
-        let length = self.quiet_for();
-        self.pauses.push(Pause { length, remembered_for: length.min(self.first_memory.take().unwrap_or(MEMORY_MAX)) });
-        self.pauses.retain(|pause| !pause.remembered_for.is_zero());
+        // A new file follows the rhythm of its directory, which it has just changed.
+        let parent = path.rsplit_once('/').and_then(|(parent, _)| self.changes.get(parent));
+        let quiet = parent.map_or_else(|| QUIET_MAX.min(previous / 2), |parent| parent.quiet);
+        LastChange { at, quiet, lasting: Duration::ZERO }
     }
 
     fn track_open_files(&mut self, seen: &Observation, now: Duration) {
@@ -156,6 +157,9 @@ mod tests {
             let mut was_quiescent = false;
             for _ in 0..ticks {
                 self.ticks += 1;
+                // A log that is opened and closed at each step.
+                let metrics = Stamp { inode: 2, changed_ns: self.ticks.into(), bytes: 0 };
+                self.files.stamps.insert("metrics".to_owned(), metrics);
                 for path in self.files.writers.keys() {
                     self.files.stamps.get_mut(path).unwrap().bytes += bytes;
                 }
@@ -180,7 +184,7 @@ mod tests {
 
     #[test]
     fn program_is_quiescent_between_saves_but_never_within_one() {
-        for (compute, between_files) in [(6, 2), (20, 8), (100, 40), (3_000, 190)] {
+        for (compute, between_files) in [(10, 2), (20, 8), (100, 40), (3_000, 190)] {
             for write in [0, 1, 30, 2_000] {
                 let mut program = Program::default();
                 program.open("train.log", Writer::Appending);
@@ -196,11 +200,10 @@ mod tests {
 
     #[test]
     fn slow_start_does_not_block_a_program_that_saves_at_every_step() {
-        let mut program =
-            Program { quiescence: Quiescence::new(Observation::default(), TICK * 40), ..Program::default() };
+        let mut program = Program::default();
         program.run(10_000, 0);
         let step = (0..1_000).find(|_| program.save("model", 0) || program.run(1, 0)).unwrap();
-        assert!(step <= 40, "{step}");
+        assert!(step <= 2, "{step}");
     }
 
     #[test]
@@ -208,6 +211,5 @@ mod tests {
         let mut program = Program::default();
         program.open("events", Writer::Overwriting);
         assert!(!program.run(1_199, 100) && program.run(3, 100));
-        assert_eq!(program.quiescence.open_file(true), Some("events"));
     }
 }

@@ -6,10 +6,12 @@ use std::os::unix::fs::{OpenOptionsExt as _, lchown, symlink};
 use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
-use mesh30k_types::blob::TreeEntry;
+use mesh30k_types::blob::{Tree, TreeEntry};
 use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, STREAMS};
 use mesh30k_types::failure::Failure;
+use mesh30k_types::output::PathSample;
 
+use super::{OPEN_PREFIX, WORK_DIR_LINK, work_dir};
 use crate::linux::channel::Channel;
 use crate::linux::disk;
 use crate::linux::inputs::Sources;
@@ -18,17 +20,22 @@ use crate::linux::workspace::{Workspace, timespec};
 use crate::part_dir::{WORK, remove_tree};
 use crate::protocol::Launch;
 
-/// Restores the checkpoint `tree`. No process of the job may be alive.
-pub(in crate::linux) fn restore(
+/// Restores the checkpoint `tree`. No process of the job may be alive. Returns a warning about what may differ.
+pub(super) fn restore(
     launch: &Launch,
     tree: Hash,
     workspace: &Workspace,
     channel: &mut Channel,
     logs: &mut [Log; 2],
-) -> Result<(), Failure> {
+) -> Result<Option<String>, Failure> {
     let mut sources = Sources::new(channel);
     let listing = sources.listing(tree)?;
     let work = workspace.open()?;
+    let new_dir = work_dir(launch, workspace);
+    let old_dir = match listing.entries().find(|(name, _)| *name == WORK_DIR_LINK) {
+        Some((_, TreeEntry::Link(dir))) => dir.into(),
+        _ => new_dir.clone(),
+    };
     // Another host has chosen the paths, and an input may be a link to anywhere.
     let confined = |path: &str| {
         let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
@@ -46,7 +53,10 @@ pub(in crate::linux) fn restore(
             remove_tree(&target)?;
             match entry {
                 TreeEntry::Directory => fs::create_dir(&target)?,
-                TreeEntry::Link(text) => symlink(text, &target)?,
+                TreeEntry::Link(text) => match Path::new(&text).strip_prefix(&old_dir) {
+                    Ok(inner) => symlink(new_dir.join(inner), &target)?,
+                    Err(_) => symlink(&text, &target)?,
+                },
                 TreeEntry::File(content) | TreeEntry::Executable(content) => {
                     let mode = if matches!(entry, TreeEntry::Executable(_)) { 0o755 } else { 0o644 };
                     let mut file = File::options().write(true).create_new(true).mode(mode).open(&target)?;
@@ -67,7 +77,23 @@ pub(in crate::linux) fn restore(
             workspace.set_modified(Path::new(WORK).join(path).as_os_str(), timespec(modified_ns))?;
         }
     }
-    Ok(())
+    Ok(warning(&listing, old_dir != new_dir))
+}
+
+fn warning(listing: &Tree, has_moved: bool) -> Option<String> {
+    let mut open = PathSample::default();
+    for path in listing.entries().filter_map(|(name, _)| name.strip_prefix(OPEN_PREFIX)) {
+        open.add(path);
+    }
+    let mut differences = Vec::new();
+    if has_moved {
+        differences.push("in another directory, so absolute paths in its files are wrong".to_owned());
+    }
+    if open.count() > 0 {
+        differences
+            .push(format!("with files that were open at its checkpoint, and lack what it had not flushed: {open}"));
+    }
+    (!differences.is_empty()).then(|| format!("the job continued {}", differences.join(", and ")))
 }
 
 fn append(log: &mut Log, source: &Path) -> io::Result<()> {
