@@ -217,6 +217,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("rustix::thread", "use rustix::thread::sched_setaffinity;"),
         ],
         exemptions: &[
+            ("cli/src/cmd/task/stdin.rs", "refills a pipe where that is possible, and gives a hint elsewhere"),
             ("cli/src/cmd/task/host_paths.rs", "names a directory of the hosts, and does not read it"),
             ("node/tasks/native/src/data_set.rs", "names a directory that must not be offered, and does not read it"),
             ("node/blobs/src/group_commit.rs", "chooses between two ways to sync, and works without either hint"),

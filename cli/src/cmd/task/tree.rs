@@ -268,7 +268,7 @@ fn reference(path: &str, current: &Path, mounted: &LocalTree, is_project: bool) 
     if name.is_empty() || is_mounted || is_output(name.as_ref()) {
         return None;
     }
-    // An argument such as `--exclude .env` is no request to send a secret.
+    // An argument may name a secret only to exclude it, so that is no request to send it.
     let is_secret = [&current.join(path), &target].into_iter().any(|path| omissions::is_secret(path, current));
     let is_sent = target.is_file() && !is_secret && inner.is_some_and(|inner| !is_output(inner));
     Some(if is_sent { Reference::File(name) } else { Reference::Unsent })
