@@ -172,8 +172,8 @@ impl Executor {
             stop: stopped,
             hold: options.gate.progress().cloned(),
         };
-        let parked_max =
-            job.checkpoint.as_ref().map(|_| if job.resources.gpus > 0 { Duration::ZERO } else { PARKED_MAX });
+        let cards = if job.resources.gpu_memory_bytes.is_some() { 1 } else { needs.gpus };
+        let parked_max = job.checkpoint.as_ref().map(|_| if cards > 0 { Duration::ZERO } else { PARKED_MAX });
         let running = async {
             tokio::select! {
                 measured = with_machine_usage(Box::pin(services.native.run(run))) => measured,
@@ -186,7 +186,6 @@ impl Executor {
             options.checkpoints.send_modify(|checkpoints| checkpoints.is_stopped = true);
         }
         drop(grant);
-        let cards = if job.resources.gpu_memory_bytes.is_some() { 1 } else { needs.gpus };
         let energy = self.energy.of_native(&execution, cards, machine);
         let output = match execution.archive {
             mesh30k_native::Archive::InMemory(bytes) => {
