@@ -99,6 +99,7 @@ fn job_rights_add_only_uploads_and_submissions() {
         "POST /v1/blob-batches",
         "POST /v1/blob-uploads",
         "POST /v1/blobs",
+        "POST /v1/data-sets/search",
         "POST /v1/environments",
         "POST /v1/tasks",
         "POST /v1/tasks/{id}/acknowledge",

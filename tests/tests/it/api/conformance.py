@@ -19,6 +19,7 @@ NOT_MADE = {"/v1/conflicts/{id}", "/v1/councils/{id}", "/v1/calls/{id}", "/v1/ca
 NAMES = {"1", "61", "latest", "global", "made", "refused", "tiny", *re.findall(r"ftns1\w+|[0-9a-f]{32,64}", Path("things.stdout").read_text())}
 ACCOUNT = min(name for name in NAMES if name.startswith("ftns1"))
 QUERIES = {
+    "/v1/tasks/{id}/parts/{part}/file": {"path": "state"},
     "/v1/tasks/{id}/parts/{part}/log": {"stream": "stdout"},
     "/v1/conflicts/log": {"sector": 0},
     "/v1/harness/releases": {"event": next(name for name in NAMES if len(name) == 32)},

@@ -12,6 +12,7 @@ mesh30k wallet stake add 20 --role host --key alice --json
 mesh30k market offer program "$toolbox" --royalty 5% --key alice --json
 mesh30k gov award propose bob 25 --kind research --evidence "$paper" --json
 soon mesh30k run "$toolbox" --text rain --json -- cat
+mesh30k run --checkpoint state --time 1s --detach --json -- sh -c 'echo 1 >state; sleep 100'
 soon mesh30k event cascade --json
 # hub.py has written the model and a stand-in for llama-server. The trial request fills the model's log.
 mesh30k model add tiny.gguf
