@@ -7,7 +7,9 @@
 //! |---|---|
 //! | `deleted/PATH` | a directory entry for each input that the job has removed |
 //! | `files/PATH` | each file, link and directory that it has created or changed, with all its parents |
+//! | `open/PATH` | a directory entry for each file that was open for writing |
 //! | `stdout`, `stderr` | the streams so far |
+//! | `work-dir` | a link to the working directory, as the job saw it |
 
 use borsh::{BorshDeserialize, BorshSerialize};
 use schemars::JsonSchema;
@@ -20,6 +22,10 @@ use crate::job::JobError;
 pub const DELETED_PREFIX: &str = "deleted/";
 /// The prefix of the created and changed files in a checkpoint.
 pub const FILES_PREFIX: &str = "files/";
+/// The prefix of the open files in a checkpoint.
+pub const OPEN_PREFIX: &str = "open/";
+/// The path of the link to the working directory in a checkpoint.
+pub const WORK_DIR_LINK: &str = "work-dir";
 /// The paths of stdout and stderr in a checkpoint.
 pub const STREAMS: [&str; 2] = ["stdout", "stderr"];
 /// The shortest interval between checkpoints, in milliseconds.

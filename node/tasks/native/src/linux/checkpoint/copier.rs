@@ -8,13 +8,13 @@ use std::path::Path;
 
 use mesh30k_files::confined::ConfinedDir;
 use mesh30k_types::blob::{TREE_BYTES_MAX, new_parents};
-use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, STREAMS};
+use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK};
 use mesh30k_types::output::Omission;
 use rustix::process::{Pid, Signal};
 
 use super::observe::{self, nanoseconds};
 use super::quiescence::Stamp;
-use super::{OPEN_PREFIX, WORK_DIR_LINK, work_dir};
+use super::work_dir;
 use crate::linux::changes::{Change, Search};
 use crate::linux::log::Log;
 use crate::linux::workspace::Workspace;

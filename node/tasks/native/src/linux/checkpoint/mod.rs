@@ -39,11 +39,6 @@ const UNUSED: Duration = Duration::from_secs(3_600);
 /// The exit code for SIGTERM.
 const TERMINATED: u8 = 143;
 
-/// Two further entries of a checkpoint, which only helpers read: a directory entry below this prefix for each file that
-/// was open for writing, and a link to the working directory as the job saw it.
-const OPEN_PREFIX: &str = "open/";
-const WORK_DIR_LINK: &str = "work-dir";
-
 /// Decides when to take the snapshots of one run. A failure does not end the job, but becomes a warning.
 pub(super) struct Checkpointer<'a> {
     path: &'a str,

@@ -7,11 +7,11 @@ use std::path::Path;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::{Tree, TreeEntry};
-use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, STREAMS};
+use mesh30k_types::checkpoint::{DELETED_PREFIX, FILES_PREFIX, OPEN_PREFIX, STREAMS, WORK_DIR_LINK};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::PathSample;
 
-use super::{OPEN_PREFIX, WORK_DIR_LINK, work_dir};
+use super::work_dir;
 use crate::linux::channel::Channel;
 use crate::linux::disk;
 use crate::linux::inputs::Sources;
