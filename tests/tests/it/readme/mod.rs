@@ -99,7 +99,11 @@ fn two_machines_connect_and_run_the_first_jobs() {
     fs::create_dir(home.join("videos")).unwrap();
     fs::write(home.join("videos/first clip.mov"), "frames").unwrap();
     fs::create_dir(home.join("my-project")).unwrap();
-    fs::write(home.join("my-project/train.py"), "import sys; open('results/rate', 'w').write(sys.argv[2])").unwrap();
+    fs::write(
+        home.join("my-project/train.py"),
+        "import os, sys; os.mkdir('results'); open('results/rate', 'w').write(sys.argv[2])",
+    )
+    .unwrap();
     let said = guide::run_in(&ana.shell, &format!("README.md#{FIRST_TASK}"));
     for words in ["HELLO", "on ben", "2 machines", "/#token="] {
         assert!(said.contains(words), "`{words}` is not in: {said}");
