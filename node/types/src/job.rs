@@ -15,7 +15,7 @@ use crate::native::ENVIRONMENT_BYTES_MAX;
 
 /// Version of the sandbox's behaviour. Increase it with any change that can alter a job's output or fuel, such as a new
 /// wasmtime release series. Nodes run and verify only jobs of their own version.
-pub const ENGINE_VERSION: u32 = 2;
+pub const ENGINE_VERSION: u32 = 3;
 /// Maximum size of a WebAssembly module, in bytes.
 pub const MODULE_BYTES_MAX: u64 = 128 << 20;
 /// Maximum size of an encoded job, in bytes. Nearly all of it is arguments and environment.

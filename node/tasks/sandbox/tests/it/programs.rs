@@ -64,7 +64,7 @@ async fn results_are_fixed_for_this_engine_version() {
         let execution = host.run(run).await.execution;
         results.push(format!("{} {}", execution.fuel, execution.output.hash.short()));
     }
-    assert_eq!(results, ["60958 eafe15eb", "50655 fb56b2b5", "100036497 9354cd8d", "47035 9789144e"]);
+    assert_eq!(results, ["60958 f1d62478", "50655 47ff083e", "100036497 55e6932e", "47035 4c1f5780"]);
 }
 
 #[tokio::test]
