@@ -76,9 +76,14 @@ impl Directory {
     ///
     /// # Errors
     /// Same as [`Self::read`].
-    pub fn read_filtered(path: &Path, selection: &Selection, filter: &mut dyn FnMut(&Candidate<'_>) -> bool) -> Result<Self, ClientError> {
+    pub fn read_filtered(
+        path: &Path,
+        selection: &Selection,
+        filter: &mut dyn FnMut(&Candidate<'_>) -> bool,
+    ) -> Result<Self, ClientError> {
         let root = fs::canonicalize(path).map_err(file_error(path))?;
-        let mut walk = Walk { selection, filter, root: &root, ancestors: Vec::new(), found: Self::default(), listing_bytes: 0 };
+        let mut walk =
+            Walk { selection, filter, root: &root, ancestors: Vec::new(), found: Self::default(), listing_bytes: 0 };
         walk.visit(path, &root, "")?;
         Ok(walk.found)
     }
@@ -132,7 +137,8 @@ impl Walk<'_> {
         for child in children {
             let added = self.add(&child, canonical, prefix);
             if self.listing_bytes > TREE_BYTES_MAX {
-                let limit = format!("too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive instead");
+                let limit =
+                    format!("too many files: the listing exceeds {TREE_BYTES_MAX} bytes; store an archive instead");
                 return Err(file_error(self.root)(limit));
             }
             match added {
@@ -216,7 +222,8 @@ impl Walk<'_> {
     /// Returns the canonical target of a link that becomes a copy.
     fn follow(&self, path: &Path) -> Result<PathBuf, ClientError> {
         let target = fs::canonicalize(path).map_err(file_error(path))?;
-        if !self.selection.follows_links && !target.starts_with(self.root) && !self.selection.excluded.contains(&target) {
+        if !self.selection.follows_links && !target.starts_with(self.root) && !self.selection.excluded.contains(&target)
+        {
             return Err(file_error(path)(
                 "the symbolic link leads out of the directory; replace it with a copy, or give `mesh30k run` the \
                  option --follow-links",
@@ -255,7 +262,8 @@ mod tests {
         symlink(".env", dir.path().join("alias")).unwrap();
         let excluded = vec![dir.path().join("results").canonicalize().unwrap()];
         let selection = Selection { excluded, ..Selection::default() };
-        let mut is_visible = |entry: &Candidate<'_>| ![".env", ".git"].iter().any(|name| entry.location.ends_with(name));
+        let mut is_visible =
+            |entry: &Candidate<'_>| ![".env", ".git"].iter().any(|name| entry.location.ends_with(name));
         let found = Directory::read_filtered(dir.path(), &selection, &mut is_visible).unwrap();
         assert_eq!(found.entries.keys().collect::<Vec<_>>(), ["a", "b"]);
         assert_eq!(found.excluded, [dir.path().join("results")]);
@@ -304,7 +312,10 @@ mod tests {
         let empty = TreeEntry::Directory;
         let entries: Vec<_> =
             found.entries.iter().map(|(name, entry)| (name.as_str(), entry.hash().unwrap().0)).collect();
-        assert_eq!(entries, [("a/empty", empty.clone()), ("a/file", file.clone()), ("b/empty", empty), ("b/file", file)]);
+        assert_eq!(
+            entries,
+            [("a/empty", empty.clone()), ("a/file", file.clone()), ("b/empty", empty), ("b/file", file)]
+        );
     }
 
     #[test]
