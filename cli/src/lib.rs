@@ -76,7 +76,7 @@ enum Command {
     /// cancels the task. A host sees the input of the parts that it runs.
     ///
     /// A native command runs confined, in a fresh directory. Files below the current directory that its arguments name
-    /// are sent along; add others with --mount. The files that it writes to out/ come back.
+    /// are sent along; add others with --project or --mount. The files that it writes come back.
     Run(Box<cmd::run::Run>),
     /// List, inspect, cancel and retry tasks; fetch their output.
     #[command(subcommand, after_help = "For the carbon emissions of tasks, run `mesh30k market carbon report`.")]
