@@ -68,6 +68,24 @@ fn job_continues_after_a_drain_a_restart_a_retry_and_a_kill() {
 }
 
 #[test]
+fn failed_save_after_sigterm_does_not_replace_the_good_one() {
+    let ana = started("ana", "init", "lab");
+    for handler in [": >state; exit 1", "echo half >state; kill -9 $$"] {
+        write(
+            &ana,
+            "job.sh",
+            format!("cat state && exit; echo good >state; trap '{handler}' TERM; echo ready >&2; sleep 1000 & wait"),
+        );
+        let id = ok(&ana, "mesh30k run --checkpoint state --detach -- sh job.sh");
+        wait_for(&ana, &format!("task logs {id} 2>&1"), "ready");
+        ok(&ana, &format!("mesh30k task cancel {id}"));
+        wait_for(&ana, &format!("task show {id}"), "cancelled");
+        assert_eq!(exits(&ana, 0, &format!("mesh30k task retry {id}"), &["not restored"]).stdout, "good\n");
+    }
+    exits(&ana, 1, "mesh30k run --checkpoint ckpt -- sh -c 'mkdir a; ln -s a ckpt; false'", &["cannot read ckpt"]);
+}
+
+#[test]
 #[ignore = "needs root, installs PyTorch, and takes minutes: make soak"]
 fn training_survives_ten_drains_and_ten_kills() {
     /// One interval of 3 s at ten steps a second, and the steps between two of the program's own saves.
