@@ -34,6 +34,7 @@ fn project_changes_only_with_consent(user: &Member) {
 }
 
 fn sweep_loses_no_result(user: &Member) {
+    exits(user, MESH_FAILED, "mesh30k run --array 1-2 --out 'sweep/{index}' -- true", &["takes no placeholder"]);
     let sweep = "for rate in 1 2 3; do mesh30k run --detach --out sweep -- sh -c 'echo $0 >out/score' $rate; done";
     let waits = format!("for id in $({sweep}); do mesh30k task wait $id; done");
     ok(user, &waits);

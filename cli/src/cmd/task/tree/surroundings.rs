@@ -168,6 +168,8 @@ mod tests {
             ("a.py", "os.getenv('RATE', 1)", Some("\"RATE\"")),
             ("a.py", "glob('../data/*.csv')", Some("\"../data\"")),
             ("a.py", "Path.home() / 'data'", Some("\"~/data\"")),
+            ("a.py", "Path.home()/'data'", Some("\"~/data\"")),
+            ("a.json", r#"{"input": "../data"}"#, Some("\"../data\"")),
             ("Makefile", "VERSION = $(shell git describe)", Some("--mount .git")),
             ("a.R", "sort(names)", Some("--env LANG=sv_SE.UTF-8")),
             ("a.py", "# RATE\nnames.sort(); RATES = a / b; open('/dev/null', '../absent', HOME)", None),
