@@ -36,9 +36,9 @@ pub(super) struct Oracle {
     durable: BTreeSet<u32>,
     /// The runs that the requester has good reason to give up.
     dispensable: BTreeSet<(NodeId, RunId)>,
-    /// The slots that the ledger has released, by part.
     /// The runs that the requester has left on their hosts on purpose.
     detached: BTreeSet<RunId>,
+    /// The slots that the ledger has released, by part.
     payments: BTreeMap<u32, BTreeSet<Slot>>,
     gang_start: Option<MeshTimeUs>,
     has_requester_crashed: bool,

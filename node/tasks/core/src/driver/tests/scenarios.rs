@@ -167,6 +167,27 @@ fn retry_collects_the_result_that_a_silent_host_had_at_the_cancellation() {
 }
 
 #[test]
+fn retry_after_a_timeout_collects_a_silent_hosts_result_an_hour_later() {
+    let setup = Setup { timeout_ms: Some(90_000), ..Setup::new(Kind::Native, vec![MINUTE_MS], &[0, 1]) };
+    let retry_ms = 60 * MINUTE_MS;
+    let silence = (Fault::Partition(A), 10_000, 400_000);
+    assert_eq!(run(&setup, &[silence]).record.state(), TaskState::Failed);
+    let ending = run(&setup, &[silence, (Fault::Retry, retry_ms, retry_ms + 1_000)]);
+    assert_eq!((starts(&ending).len(), result(&ending)), (1, (A, Exit::Code(0))));
+}
+
+#[test]
+fn retry_runs_a_part_again_that_a_late_cancellation_has_stopped() {
+    let faults = [
+        (Fault::Partition(A), 10_000, 200_000),
+        (Fault::Cancellation, 100_000, 101_000),
+        (Fault::Retry, 400_000, 401_000),
+    ];
+    let ending = one_part(Kind::Native, 10 * MINUTE_MS, &[0, 1], &faults);
+    assert_eq!((starts(&ending).len(), result(&ending)), (2, (A, Exit::Code(0))));
+}
+
+#[test]
 fn timeout_that_passes_while_the_requester_is_away_discards_no_work() {
     let away = [Fault::Crash(ME), Fault::Suspension(ME)];
     let cases = [(MINUTE_MS, TaskState::Done, Exit::Code(0)), (60 * MINUTE_MS, TaskState::Failed, Exit::Stopped)];
