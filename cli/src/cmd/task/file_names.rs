@@ -12,7 +12,7 @@ pub(super) const UNTRUSTED: &str = ".untrusted";
 const HIDDEN_DATA: &str = ".*.crc .*done .buildinfo .coverage .coverage.* .doctrees .gitkeep .hydra .keep .nojekyll \
                            .snakemake .snakemake_timestamp .zarray .zattrs .zgroup .zmetadata";
 /// Two paths never get the same name, because a name that has the suffix gets it again.
-const ACTIVE_NAMES: &str = "*.untrusted __pycache__ __tests__ mesh30k-results";
+const ACTIVE_NAMES: &str = "*.untrusted __mocks__ __pycache__ __tests__ mesh30k-results";
 const ACTIVE_FILES: &str = "conftest.py test*.py *_test.py __init__.py* __init__*.so sitecustomize.* usercustomize.* \
                             *_test.go";
 const JAVASCRIPT_EXTENSIONS: &str = "js jsx cjs mjs ts tsx cts mts";

@@ -88,7 +88,7 @@ fn every_file_has_one_place() {
 fn hostile_host_plants_no_code_even_with_consent() {
     let planted = ".envrc .git/config .git/hooks/pre-commit a/.GIT/config a/.gitignore bare/HEAD conftest.py \
                    conftest.py.untrusted a/test_a.py a/test.txt a/b.test.js a/__pycache__/a.pyc .failed/a \x1b[2J \
-                   mesh30k-results/0/a b/conftest.py>../.envrc";
+                   a/__mocks__/lodash.js mesh30k-results/0/a b/conftest.py>../.envrc";
     for out in [None, Some("results"), Some(".")] {
         let project = Project::with(&[".git/config"]);
         let mut destination = project.deliver(Outputs::Project, out, OVERWRITE, &[planted, "grid/.zarray"]);
