@@ -289,7 +289,7 @@ impl OutputDir {
             }
             // This comes last, because the user may edit the old file during a long download.
             lock = self.lock();
-            room = self.make_room(target, content, Some(&writer))?;
+            room = self.make_room(target, content, is_executable, Some(&writer))?;
             Ok(room == Room::Free)
         });
         drop(lock);
@@ -444,7 +444,7 @@ impl OutputDir {
             self.record(origin.part, to, Room::Identical);
             return Ok(());
         };
-        let room = self.make_room(to, saved.content, saved.writer.as_deref())?;
+        let room = self.make_room(to, saved.content, saved.is_executable, saved.writer.as_deref())?;
         self.record(origin.part, to, room);
         let moved = match room {
             Room::Free => self.root.rename(from.as_ref(), to.as_ref()),
@@ -468,11 +468,17 @@ impl OutputDir {
     }
 
     /// Decides whether the part `writer` may put `content` at `path`, and sets the file aside that this would destroy.
-    fn make_room(&mut self, path: &str, content: blake3::Hash, writer: Option<&str>) -> io::Result<Room> {
+    fn make_room(
+        &mut self,
+        path: &str,
+        content: blake3::Hash,
+        is_executable: bool,
+        writer: Option<&str>,
+    ) -> io::Result<Room> {
         let Some(old) = ExistingFile::read(&self.root, path)? else { return Ok(Room::Free) };
         Ok(match old.writer.as_deref() {
             Some(earlier) if old.content == content || Some(earlier) == writer => Room::Free,
-            None if old.content == content => Room::Identical,
+            None if old.matches(content, is_executable) => Room::Identical,
             None if old.modified >= self.task_created => Room::Refused(Notice::Edited),
             None if !self.consent.overwrite => Room::Refused(Notice::Occupied),
             earlier => {

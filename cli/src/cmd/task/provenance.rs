@@ -8,6 +8,7 @@
 
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::SystemTime;
 
@@ -22,6 +23,7 @@ const MARK_BYTES_MAX: usize = 128;
 /// A file that is already in the output directory.
 pub(super) struct ExistingFile {
     pub(super) content: blake3::Hash,
+    pub(super) is_executable: bool,
     pub(super) modified: SystemTime,
     /// The part that wrote it, if it is an unchanged result.
     pub(super) writer: Option<String>,
@@ -48,7 +50,14 @@ impl ExistingFile {
             .split_at_checked(blake3::OUT_LEN)
             .filter(|(hash, _)| metadata.len() == 0 || mark(path, &content) == **hash)
             .map(|(_, writer)| String::from_utf8_lossy(writer).into_owned());
-        Ok(Some(Self { content, modified: metadata.modified()?, writer }))
+        let is_executable = metadata.permissions().mode() & 0o100 != 0;
+        Ok(Some(Self { content, is_executable, modified: metadata.modified()?, writer }))
+    }
+
+    /// Returns whether this file can stand for a result. It may be executable in any case, because some file systems
+    /// show every file so.
+    pub(super) fn matches(&self, content: blake3::Hash, is_executable: bool) -> bool {
+        self.content == content && (self.is_executable || !is_executable)
     }
 }
 

@@ -31,6 +31,8 @@ fn project_changes_only_with_consent(user: &Member) {
     let advice = stderr.split('`').find(|command| command.ends_with("--overwrite")).unwrap();
     ok(user, &format!("cd ..; {advice}"));
     assert_eq!(["config", "model", "conftest.py.untrusted"].map(|name| read(user, name)), ["new"; 3]);
+    write(user, "tool", "echo runs");
+    assert_eq!(ok(user, "mesh30k run --project --out . --overwrite -- chmod +x tool && ./tool"), "runs");
 }
 
 fn sweep_loses_no_result(user: &Member) {

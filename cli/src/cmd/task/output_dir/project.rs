@@ -24,9 +24,8 @@ impl OutputDir {
                     let existing =
                         ExistingFile::read(&self.root, &to).with_context(|| format!("cannot write {to:?}"))?;
                     match existing {
-                        Some(old) => {
-                            ExistingFile::read(&staged.root, from)?.is_some_and(|new| new.content == old.content)
-                        }
+                        Some(old) => ExistingFile::read(&staged.root, from)?
+                            .is_some_and(|new| old.matches(new.content, new.is_executable)),
                         None => false,
                     }
                 }
