@@ -1,4 +1,4 @@
-//! Warns about what a project's code uses besides its files: variables, outside paths, git and the locale.
+//! Warns about what a project's code uses besides its files: variables, outside paths, git, earlier results and the locale.
 //!
 //! A job has none of these, and a script often continues without them, with another result. This searches the text of
 //! the command and the source files, so it misses names that are computed.
@@ -10,11 +10,15 @@ use std::path::Path;
 
 use mesh30k_client::blobs::{LocalEntry, LocalTree};
 
-use super::{SYSTEM_DIRS, TMP, is_below, summary};
+use super::{SYSTEM_DIRS, TMP, is_below, relative, summary};
+use crate::cmd::task::destination::RESULTS_DIR;
 
 /// The extensions of shell scripts, and of other code whose usual commands follow the locale.
-const SCRIPTS: &str = "sh bash mk smk r rmd";
-const OTHER_SOURCES: &str = "py ipynb jl pl rb js ts lua m c cc cpp go rs java nf yaml yml toml ini cfg json";
+const SCRIPTS: &str = "sh bash zsh sbatch slurm mk smk r rmd qmd";
+const OTHER_SOURCES: &str = "py pyx ipynb jl pl pm rb php js mjs cjs ts lua awk m c cc cpp cu h hpp f f90 go rs java kt \
+    scala cmake nf yaml yml toml ini cfg conf config json";
+/// R runs this hidden file when it starts.
+const R_PROFILE: &str = ".Rprofile";
 const LOCALE_COMMANDS: &str = "sort ls join comm order factor";
 /// A host sets these, or they describe the login session. `*` stands for any ending.
 const MACHINE_VARIABLES: &str = "PATH HOME USER LOGNAME PWD OLDPWD TMPDIR SHELL SHLVL TERM HOSTNAME TZ LANG LC_* XDG_* \
@@ -35,6 +39,7 @@ struct Mentions {
     variables: BTreeSet<String>,
     paths: BTreeSet<String>,
     git: bool,
+    earlier_results: bool,
     locale: bool,
 }
 
@@ -47,6 +52,8 @@ impl Mentions {
                 }
                 self.locale |= word == "setlocale" || (is_script && is_among(word, LOCALE_COMMANDS));
             }
+            self.earlier_results |= line.contains(RESULTS_DIR);
+            self.paths.extend(joined_path(line).filter(|_| self.paths.len() < PATHS_MAX));
             let line = HOME_SPELLINGS.iter().fold(line.to_owned(), |line, home| line.replace(home, " ~/"));
             for word in line.split(|c: char| c.is_whitespace() || "\"'`=;&|<>(),[]".contains(c)) {
                 self.git |= word == "git" || word.starts_with(".git/");
@@ -69,7 +76,7 @@ pub(super) fn notices(
     mentions.search(&args.join(" "), true, unsent);
     // The paths in the command have their own hints.
     mentions.paths.retain(|path| path.starts_with('~'));
-    for (path, is_script) in sources(files) {
+    for (path, is_script) in sources(files, args) {
         // The upload reports a file that cannot be read.
         if fs::metadata(path).is_ok_and(|file| file.len() <= FILE_BYTES_MAX)
             && let Ok(text) = fs::read_to_string(path)
@@ -95,6 +102,12 @@ pub(super) fn notices(
     if mentions.git && !files.contains_key(".git") && root.join(".git").exists() {
         notices.push("warning: not sent: \".git\"; if the job runs git, add --mount .git".to_owned());
     }
+    if mentions.earlier_results
+        && root.join(RESULTS_DIR).exists()
+        && !files.keys().any(|name| is_below(name, RESULTS_DIR))
+    {
+        notices.push(format!("warning: not sent: {RESULTS_DIR:?}; if the job reads it, add --mount {RESULTS_DIR}"));
+    }
     let locale = ["LC_ALL", "LC_COLLATE", "LANG"].iter().find_map(|name| unsent.get_key_value(*name));
     if let Some((name, locale)) = locale.filter(|(_, locale)| mentions.locale && !is_among(locale, "C C.* POSIX")) {
         notices.push(format!(
@@ -105,8 +118,10 @@ pub(super) fn notices(
     notices
 }
 
-/// Returns the source files nearest to the top, and whether each is one of the [`SCRIPTS`].
-fn sources(files: &LocalTree) -> Vec<(&Path, bool)> {
+/// Returns the source files nearest to the top, and whether each is one of the [`SCRIPTS`]. A file that the command
+/// names may be code in any language.
+fn sources<'a>(files: &'a LocalTree, args: &[String]) -> Vec<(&'a Path, bool)> {
+    let named: BTreeSet<_> = args.iter().filter_map(|arg| relative(arg)).collect();
     let mut sources = Vec::new();
     for (name, entry) in files {
         let LocalEntry::File(path) = entry else { continue };
@@ -117,7 +132,8 @@ fn sources(files: &LocalTree) -> Vec<(&Path, bool)> {
             None => name.ends_with(char::is_lowercase),
         };
         let is_source = is_script || extension.is_some_and(|extension| is_among(&extension, OTHER_SOURCES));
-        if is_source && !name.split('/').any(|name| name.starts_with('.')) {
+        let is_hidden = name != R_PROFILE && name.split('/').any(|name| name.starts_with('.'));
+        if named.contains(name) || (is_source && !is_hidden) {
             sources.push((path.as_path(), is_script));
         }
     }
@@ -130,6 +146,20 @@ fn is_among(word: &str, patterns: &str) -> bool {
     patterns
         .split(' ')
         .any(|pattern| pattern.strip_suffix('*').map_or(word == pattern, |start| word.starts_with(start)))
+}
+
+/// Returns the start of an outside path that a line builds from strings, as in `os.path.join("..", "data", name)`.
+fn joined_path(line: &str) -> Option<String> {
+    let strings = line.split(['"', '\'']).skip(1).step_by(2);
+    let mut names = strings.skip_while(|text| !matches!(*text, ".." | "~" | "HOME"));
+    let mut path = names.next()?.replace("HOME", "~");
+    for name in names {
+        path = format!("{path}/{name}");
+        if name != ".." {
+            return Some(before_wildcard(&path).to_owned());
+        }
+    }
+    None
 }
 
 /// Returns `path`, or the directory before its first wildcard or variable.
@@ -161,6 +191,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let root = home.path().join("project");
         fs::create_dir_all(root.join(".git")).unwrap();
+        fs::create_dir(root.join(RESULTS_DIR)).unwrap();
         fs::create_dir(home.path().join("data")).unwrap();
         let unsent = [("HOME", home.path().to_str().unwrap()), ("RATE", "2"), ("LANG", "sv_SE.UTF-8")];
         let unsent = BTreeMap::from(unsent.map(|(name, value)| (name.to_owned(), value.to_owned())));
@@ -170,6 +201,11 @@ mod tests {
             ("a.py", "Path.home() / 'data'", Some("\"~/data\"")),
             ("a.py", "Path.home()/'data'", Some("\"~/data\"")),
             ("a.json", r#"{"input": "../data"}"#, Some("\"../data\"")),
+            ("a.py", "open(os.path.join('..', 'data', name), 'r')", Some("\"../data\"")),
+            ("a.R", r#"file.path(Sys.getenv("HOME"), "data")"#, Some("\"~/data\"")),
+            ("a.py", "glob('mesh30k-results/*/score')", Some("--mount mesh30k-results")),
+            (".Rprofile", "Sys.getenv('RATE')", Some("\"RATE\"")),
+            ("named.tcl", "puts $env(RATE)", Some("\"RATE\"")),
             ("Makefile", "VERSION = $(shell git describe)", Some("--mount .git")),
             ("a.R", "sort(names)", Some("--env LANG=sv_SE.UTF-8")),
             ("a.py", "# RATE\nnames.sort(); RATES = a / b; open('/dev/null', '../absent', HOME)", None),
@@ -177,7 +213,7 @@ mod tests {
         ] {
             fs::write(root.join(name), code).unwrap();
             let files = LocalTree::from([(name.to_owned(), LocalEntry::File(root.join(name)))]);
-            let text = notices(&root, &files, &[], &unsent).join("\n");
+            let text = notices(&root, &files, &["./named.tcl".to_owned()], &unsent).join("\n");
             assert!(expected.map_or(text.is_empty(), |expected| text.contains(expected)), "{code}: {text}");
         }
     }
