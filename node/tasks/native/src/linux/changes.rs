@@ -185,7 +185,7 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
             let path = parent.join(child.file_name());
             let name = path.to_string_lossy().into_owned();
             match child.file_type() {
-                _ if SCRATCH_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix)) => {}
+                _ if is_scratch(&path) => {}
                 Ok(kind) if kind.is_dir() => pending.push(path),
                 // An empty file is a lock or a mount point.
                 Ok(kind) if kind.is_file() && child.metadata().is_ok_and(|file| file.len() > 0) => files.push(name),
@@ -194,4 +194,10 @@ pub(super) fn temporary_files(workspace: &Workspace) -> Vec<String> {
         }
     }
     files
+}
+
+/// `~/tmp` is the user's own directory, although it starts like the names of `mktemp`.
+fn is_scratch(path: &Path) -> bool {
+    let name = path.strip_prefix("tmp").unwrap_or(path).to_string_lossy();
+    SCRATCH_PREFIXES.split(' ').any(|prefix| name.starts_with(prefix))
 }
