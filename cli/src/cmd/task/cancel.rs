@@ -90,7 +90,8 @@ fn cancel_one(session: &Session, prefix: &str) -> Result<Output> {
         note("The task has already ended, so there is nothing to cancel.");
     }
     let task = run::cancel(&client, &task.id)?;
-    let mut out = Output::new(&task).with_line(report::cancelled(&task));
+    let mut out = Output::new(&task);
+    out.lines(report::cancelled(&task).lines());
     // The hint is optional, so a failed request must not hide the bill.
     if report::has_stopped_parts(&client, &task).unwrap_or(false) {
         out.hint(report::stopped_hint(&task));

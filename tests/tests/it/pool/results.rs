@@ -39,7 +39,8 @@ fn retry_collects_a_result_whose_host_was_off_at_the_cancellation() {
     ben.node = None;
 
     restart(&mut ana);
-    ok(&ana, &format!("mesh30k task cancel {}", job.task));
+    let cancelled = ok(&ana, &format!("mesh30k task cancel {}", job.task));
+    assert!(!cancelled.contains('\\'), "an escaped line break: {cancelled}");
     ana.prints(&format!("task show {}", job.task), "keeps its results");
     restart(&mut ben);
     // The cancellation reaches the host no later than this order.
