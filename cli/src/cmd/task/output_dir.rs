@@ -267,15 +267,16 @@ impl OutputDir {
             self.saved.insert(target, Saved::File);
             return Ok(fill(&mut io::sink())?);
         }
-        self.write(origin.part, &target, is_executable, fill)
+        self.write(origin.part, &target, is_executable, None, fill)
     }
 
-    /// Writes a file at its final path, unless the user's file must stay there.
+    /// Writes a file at its final path, unless the user's file must stay there. `modified` defaults to now.
     fn write(
         &mut self,
         part: u32,
         target: &str,
         is_executable: bool,
+        modified: Option<SystemTime>,
         fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
     ) -> Result<()> {
         let writer = if part == 0 { self.task_id.clone() } else { format!("{}-{part}", self.task_id) };
@@ -286,6 +287,9 @@ impl OutputDir {
             let content = write_result(file, target, &writer, fill)?;
             if is_executable {
                 make_executable(file)?;
+            }
+            if let Some(modified) = modified {
+                file.set_modified(modified)?;
             }
             // This comes last, because the user may edit the old file during a long download.
             lock = self.lock();

@@ -49,7 +49,9 @@ impl OutputDir {
                 Saved::File => {
                     let mut file = staged.root.file(from.as_ref())?;
                     let is_executable = file.metadata()?.permissions().mode() & 0o100 != 0;
-                    self.write(0, &to, is_executable, |copy| io::copy(&mut file, copy).map(drop))?;
+                    // A source that was edited while the job ran must be newer than its targets, or `make` skips them.
+                    let modified = Some(self.task_created);
+                    self.write(0, &to, is_executable, modified, |copy| io::copy(&mut file, copy).map(drop))?;
                     self.saved.contains_key(&to)
                 }
                 Saved::Link(target) => self.link(&to, target).is_ok(),

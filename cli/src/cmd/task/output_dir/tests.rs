@@ -38,6 +38,18 @@ fn concurrent_tasks_lose_no_result() {
 }
 
 #[test]
+fn target_is_older_than_a_source_that_was_edited_during_the_job() {
+    let [project, staging] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    write_before_task(&project.path().join("kept.c"), "as submitted");
+    fs::write(project.path().join("edited.c"), "edited").unwrap();
+    let mut staged = open(staging.path());
+    save(&mut staged, 0, "program").unwrap();
+    open(project.path()).take_results(&mut staged).unwrap();
+    let modified = |name: &str| project.path().join(name).metadata().unwrap().modified().unwrap();
+    assert!(modified("kept.c") < modified("program") && modified("program") < modified("edited.c"));
+}
+
+#[test]
 fn never_writes_outside_the_directory() {
     let inside = tempfile::tempdir().unwrap();
     let outside = tempfile::tempdir().unwrap();
