@@ -14,13 +14,15 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # They match lines of the form "BINARY_ID TEST_NAME". Soak tests are never skipped, so they need no entry.
 requirements() {
     local native_jobs='^mesh30k-native::it (escapes|files|holds|lifecycle|limits|programs)::'
-    requires 'root' '((EUID == 0))' '::as_root$' pool::people::other_users_ worker_closes_inherited_descriptors
+    requires 'root' '((EUID == 0))' '::as_root$' pool::people::other_users_ worker_closes_inherited_descriptors \
+        tunnels::only_the_submitter_
     requires 'root, for network namespaces with iproute2 and nftables' 'unshare --net sh -c "ip link && nft list tables"' \
         '^mesh30k-tests::it nat::' private::nat:: pool::shared_home::machines_ jepsen::short_schedule_
     requires 'root, to mount a small disk' 'unshare --mount mount -t tmpfs probe /tmp' \
         chaos::full_disk::full_disk_ pool::storage::full_disk_ pool::queue::task_waits_for_a_full_disk jepsen::short_schedule_
     requires 'root, to simulate GPUs' 'unshare --mount mount -t tmpfs probe /sys/class' serving::simulated_cards_
-    requires 'bubblewrap, with permission to create user namespaces' 'bwrap --unshare-all --ro-bind / / true' "$native_jobs"
+    requires 'bubblewrap, with permission to create user namespaces' 'bwrap --unshare-all --ro-bind / / true' "$native_jobs" \
+        ' native::'{tunnels,ranks}::
     requires 'bubblewrap 0.8' 'bwrap --unshare-user --disable-userns --ro-bind / / true' lifecycle::blocked_user_namespaces_
     requires 'permission to mount in a user namespace' 'unshare -rm true' limits::full_disk_is_the_failure_of_the_host
     requires 'Linux 6.2 with Landlock' has_landlock "$native_jobs" landlock_alone_ server_with_a_memory_limit_ \

@@ -74,7 +74,9 @@ if [ "$want_tests" = yes ] && [ "$(uname)" = Linux ]; then
     has faketime || lacks "faketime (for tests with wrong clocks)" faketime
 fi
 if [ "${SOAK:-}" = 1 ]; then
-    [ -x /usr/sbin/sshd ] || lacks "sshd (to compare --together with ssh)" openssh-server
+    [ -x /usr/sbin/sshd ] || lacks "sshd (to run as a job, and to compare --together with ssh)" openssh-server
+    has mpicc || lacks "Open MPI (to run with --nodes)" libopenmpi-dev
+    has socat || lacks "socat (as Open MPI's remote shell)" socat
     has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
     has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
     has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg

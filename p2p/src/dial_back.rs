@@ -48,7 +48,8 @@ pub async fn dial_back(peer: &PeerInfo, addresses: &[Multiaddr]) -> bool {
 /// stops the peer from replacing its existing connection to this node.
 async fn shake_hands(address: Multiaddr) -> Option<PeerId> {
     let sockets = tcp::tokio::Transport::new(tcp::Config::default());
-    let mut carrier = transport::secured(&Keypair::generate_ed25519(), DIAL_BACK_TIMEOUT, sockets).ok()?;
+    let mut carrier =
+        transport::secured(&Keypair::generate_ed25519(), DIAL_BACK_TIMEOUT, transport::STREAMS_MAX, sockets).ok()?;
     let dial = carrier.dial(address, DialOpts { role: Endpoint::Dialer, port_use: PortUse::New }).ok()?;
     dial.await.ok().map(|(peer, _connection)| peer)
 }

@@ -143,7 +143,13 @@ mod tests {
     const OPTIONS: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
     fn carrier(keypair: &Keypair) -> Carrier {
-        secured(keypair, Duration::from_secs(30), tcp::tokio::Transport::new(tcp::Config::default())).unwrap()
+        secured(
+            keypair,
+            Duration::from_secs(30),
+            crate::transport::STREAMS_MAX,
+            tcp::tokio::Transport::new(tcp::Config::default()),
+        )
+        .unwrap()
     }
 
     /// Starts a peer that completes handshakes. Returns its id and its port.

@@ -22,7 +22,9 @@ use crate::muxer::Muxer;
 use crate::resolver::Resolver;
 
 /// Maximum streams per connection, in both directions, including those of libp2p's own protocols.
-const MAX_STREAMS_PER_CONNECTION: usize = 256;
+pub(crate) const STREAMS_MAX: usize = 256;
+/// The same where membership is closed. Only there do connections carry tunnels.
+const STREAMS_WITH_TUNNELS_MAX: usize = 1_024;
 /// Idle time before the first TCP keepalive probe. With the probe settings below, a dead connection is detected after
 /// seven seconds.
 const PROBE_AFTER: Duration = Duration::from_secs(4);
@@ -39,24 +41,28 @@ pub(crate) fn build(
 ) -> Result<Carrier, SpawnError> {
     let keypair = &config.keypair;
     let timeout = config.timing.handshake;
+    let streams_max = if config.is_membership_closed { STREAMS_WITH_TUNNELS_MAX } else { STREAMS_MAX };
     let direct = match config.transport {
         TransportKind::Memory => {
             let sockets = MemoryTransport::default().map(move |socket, _| CountedSocket { socket, counters });
-            secured(keypair, timeout, sockets)?
+            secured(keypair, timeout, streams_max, sockets)?
         }
-        TransportKind::Net => net(keypair, timeout, counters)?,
+        TransportKind::Net => net(keypair, timeout, streams_max, counters)?,
     };
-    Ok(secured(keypair, timeout, circuits)?.or_transport(direct).map(|either, _| either.into_inner()).boxed())
+    Ok(secured(keypair, timeout, streams_max, circuits)?
+        .or_transport(direct)
+        .map(|either, _| either.into_inner())
+        .boxed())
 }
 
-fn net(keypair: &Keypair, timeout: Duration, counters: Arc<Live>) -> Result<Carrier, SpawnError> {
+fn net(keypair: &Keypair, timeout: Duration, streams_max: usize, counters: Arc<Live>) -> Result<Carrier, SpawnError> {
     let sockets = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(move |socket, _| {
         if let Err(error) = enable_keepalive(&socket.0) {
             tracing::debug!(%error, "failed to enable TCP keepalive; relying on pings to detect a dead connection");
         }
         CountedSocket { socket, counters }
     });
-    Ok(Resolver::new(secured(keypair, timeout, sockets)?).boxed())
+    Ok(Resolver::new(secured(keypair, timeout, streams_max, sockets)?).boxed())
 }
 
 /// Enables TCP keepalive, which detects a dead network path (after a suspend or an address change) and keeps NAT
@@ -75,7 +81,12 @@ fn enable_keepalive(socket: &tokio::net::TcpStream) -> io::Result<()> {
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_EVERY).with_retries(PROBES))
 }
 
-pub(crate) fn secured<T>(keypair: &Keypair, timeout: Duration, sockets: T) -> Result<Carrier, SpawnError>
+pub(crate) fn secured<T>(
+    keypair: &Keypair,
+    timeout: Duration,
+    streams_max: usize,
+    sockets: T,
+) -> Result<Carrier, SpawnError>
 where
     T: Transport + Send + Unpin + 'static,
     T::Output: futures::AsyncRead + futures::AsyncWrite + Unpin + Send + 'static,
@@ -85,7 +96,7 @@ where
 {
     let noise = noise::Config::new(keypair).map_err(|e| SpawnError::Transport(e.into()))?;
     let mut yamux = yamux::Config::default();
-    yamux.set_max_num_streams(MAX_STREAMS_PER_CONNECTION);
+    yamux.set_max_num_streams(streams_max);
     let upgraded = sockets.upgrade(Version::V1Lazy).authenticate(noise).multiplex(yamux).timeout(timeout).boxed();
     Ok(upgraded.map(|(peer, muxer), _| (peer, Muxer::wrap(muxer))).boxed())
 }

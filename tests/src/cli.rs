@@ -206,8 +206,19 @@ impl Background {
     /// Panics on timeout.
     #[track_caller]
     pub fn wait_for(&self, words: &str) {
+        self.wait_until_written(&self.out, words);
+    }
+
+    /// Like [`Self::wait_for`], for the standard error.
+    #[track_caller]
+    pub fn wait_for_stderr(&self, words: &str) {
+        self.wait_until_written(&self.err, words);
+    }
+
+    #[track_caller]
+    fn wait_until_written(&self, file: &Path, words: &str) {
         wait_until(&format!("it says `{words}`"), COMMAND_MAX, || {
-            if unwrapped(&read(&self.out)).contains(words) { Ok(()) } else { Err(self.said()) }
+            if unwrapped(&read(file)).contains(words) { Ok(()) } else { Err(self.said()) }
         });
     }
 

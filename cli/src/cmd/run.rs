@@ -20,6 +20,8 @@ const HELP: &str = "Examples:
   mesh30k run --each videos/ --out small/ --cpus 4 -- ffmpeg -i {} out/{name}.mp4
   mesh30k run --environment environment.yml --array 1-500 --time 2h -- python simulate.py {index}
   mesh30k run --gpus 1 --mount data/ --detach -- python train.py
+  mesh30k run --gpus 1 --port 8888 --environment requirements.txt -- jupyter lab
+  mesh30k run --nodes 3 --project -- torchrun --nnodes 3 --node-rank {index} --master-addr node0 train.py
   mesh30k run --all -- uptime
   mesh30k run --all --together --min 90% -- ./load.sh
   mesh30k run --each logs/ --out sorted/ -- sh -c 'sort \"$1\" > \"out/$2.txt\"' sh {} {name}

@@ -7,6 +7,8 @@
 //! 3. `delivery` streams each part's `archive` to stdout, stderr and the `destination`, and `report` prints the bill.
 //!    `live` adds the output of running parts, also for `logs`, and `failures` lists what went wrong.
 //!    The `collector` saves the files of detached tasks.
+//!
+//! `forward` and `shell` connect to a running job.
 
 mod after;
 mod archive;
@@ -22,6 +24,7 @@ mod escrow;
 mod failures;
 mod file_names;
 mod files;
+mod forward;
 mod group;
 mod hazards;
 mod host_paths;
@@ -44,6 +47,7 @@ pub(crate) mod reconnect;
 pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
+mod shell;
 pub(crate) mod source;
 mod stdin;
 mod streams;
@@ -97,6 +101,14 @@ pub(crate) enum Task {
                             mesh30k task files 5f0c9a1e ckpt --from-checkpoint --out so-far"
     )]
     Files(files::Files),
+    /// Open a shell in a running job's sandbox, or run one command there.
+    #[command(after_help = "Examples:\n  mesh30k task shell 5f0c9a1e\n  mesh30k task shell 5f0c9a1e -- nvidia-smi")]
+    Shell(shell::ShellArgs),
+    /// Forward local ports to a running job, until it ends or you press Ctrl-C.
+    #[command(
+        after_help = "Examples:\n  mesh30k task forward 5f0c9a1e 6006\n  mesh30k task forward 5f0c9a1e 9000:8888"
+    )]
+    Forward(forward::Forward),
     /// Print the output of a task's finished parts, without waiting for the others.
     #[command(after_help = "Examples:\n  mesh30k task result 5f0c9a1e > answer.txt\n  \
                             mesh30k task result 5f0c9a1e --part 3 --out files")]
@@ -198,6 +210,8 @@ impl Task {
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
             Self::Logs { task, follow, part } => logs(session, &task, part, follow),
             Self::Files(files) => files.run(session),
+            Self::Shell(shell) => like_program(|| shell.run(session)),
+            Self::Forward(forward) => forward.run(session),
             Self::Result { fetch, part } => like_program(|| fetch.result(session, part)),
             Self::Wait(fetch) => like_program(|| fetch.delivery(session)?.follow()?.finish(Extra::new())),
             Self::Cancel(cancel) => cancel.run(session),
@@ -231,6 +245,27 @@ impl TaskId {
         }
         if let (TaskState::Damaged, Some(failure)) = (task.state, &task.failure) {
             bail!(failure.clone());
+        }
+        Ok((client, task))
+    }
+}
+
+/// Selects a part of a task that has not ended.
+#[derive(Args)]
+struct RunningPart {
+    #[command(flatten)]
+    task: TaskId,
+    /// Select this part or rank.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    part: u32,
+}
+
+impl RunningPart {
+    fn find(&self, session: &Session) -> Result<(ApiClient, TaskStatus)> {
+        let (client, task) = self.task.find_with_output(session)?;
+        report::check_part(&task, Some(self.part))?;
+        if task.state.has_ended() {
+            bail!("the task has ended; see `mesh30k task show {}`", task.id.short());
         }
         Ok((client, task))
     }

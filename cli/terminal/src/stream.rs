@@ -33,6 +33,16 @@ impl ByteStream {
         Ok(Self::new(io::stdout().as_fd().try_clone_to_owned()?.into(), escapes))
     }
 
+    /// Writes to stdout without a filter, for a remote terminal that the user has asked for.
+    ///
+    /// # Errors
+    /// The file descriptor cannot be duplicated.
+    pub fn unfiltered_stdout() -> io::Result<Self> {
+        let mut stream = Self::stdout(Escapes::Colours)?;
+        stream.filter = None;
+        Ok(stream)
+    }
+
     /// Writes to stderr.
     ///
     /// # Errors

@@ -46,6 +46,7 @@ pub mod signing_key;
 pub mod ssh_agent;
 pub mod tasks;
 pub mod transaction_file;
+mod tunnels;
 pub mod urls;
 pub mod via;
 pub mod wallet;

@@ -19,7 +19,9 @@ use mesh30k_p2p::{AcceptError, Control, Lane, PeerId, Permit, RateLimit, Request
 use mesh30k_runtime::shared_tick;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_types::failure::Failure;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, copy_bidirectional_with_sizes};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, DuplexStream, copy_bidirectional_with_sizes, duplex,
+};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -52,8 +54,8 @@ pub struct Tunnels {
 }
 
 /// An open tunnel. Use the stream only within [`Lease::guard`].
-pub struct Tunnel {
-    pub stream: Stream,
+pub struct Tunnel<S = Stream> {
+    pub stream: S,
     pub lease: Lease,
 }
 
@@ -61,7 +63,8 @@ pub struct Tunnel {
 pub struct Lease {
     tunnels: Tunnels,
     member: NodeId,
-    _permit: Permit,
+    /// `None` within one node.
+    _permit: Option<Permit>,
 }
 
 /// A tunnel whose opener waits for this node's decision.
@@ -94,6 +97,13 @@ impl Tunnels {
         timeout(SETUP_TIMEOUT, setup).await.map_err(silent)?
     }
 
+    /// Returns both ends of a tunnel from this node, which is `me`, to itself. It has no budget.
+    #[must_use]
+    pub fn loopback(&self, me: NodeId) -> [Tunnel<DuplexStream>; 2] {
+        let ends: [DuplexStream; 2] = duplex(BUFFER_BYTES).into();
+        ends.map(|stream| Tunnel { stream, lease: Lease { tunnels: self.clone(), member: me, _permit: None } })
+    }
+
     /// Starts to accept tunnels.
     ///
     /// # Errors
@@ -119,7 +129,7 @@ impl Tunnels {
         let permit = self.control.admit(peer, &R::BUDGET).map_err(|error| {
             if self.control.is_connected(&peer) { Failure::busy(error.to_string()) } else { offline() }
         })?;
-        Ok((peer, Lease { tunnels: self.clone(), member, _permit: permit }))
+        Ok((peer, Lease { tunnels: self.clone(), member, _permit: Some(permit) }))
     }
 
     /// Returns `None` unless the node is a member. A removed validator stays in the roster until it is replaced.
@@ -178,7 +188,7 @@ impl Pending {
     }
 }
 
-impl Tunnel {
+impl<S: AsyncRead + AsyncWrite + Unpin> Tunnel<S> {
     /// Copies bytes between the tunnel and `local` until both have closed.
     ///
     /// # Errors

@@ -15,6 +15,8 @@ const LISTENING: &str = "0A";
 pub struct TcpSocket {
     /// The local address. An IPv4 address that is mapped to IPv6 appears as IPv4.
     pub address: SocketAddr,
+    /// The address of the other end, in the same form. That of a listener is unspecified.
+    pub peer: SocketAddr,
     pub is_listening: bool,
     /// The user who created the socket.
     pub uid: u32,
@@ -42,12 +44,36 @@ pub fn tcp_tables() -> io::Result<Vec<impl Iterator<Item = io::Result<TcpSocket>
     Ok(tables)
 }
 
+/// Returns the user of the local socket at `client` that is connected to `server`, or `None` if it has been closed.
+///
+/// # Errors
+/// As for [`tcp_tables`].
+pub fn client_uid(client: SocketAddr, server: SocketAddr) -> io::Result<Option<u32>> {
+    for socket in tcp_tables()?.into_iter().flatten() {
+        let socket = socket?;
+        // A closed socket has no inode, and may appear to be root's.
+        if socket.address == client && socket.peer == server && socket.inode != 0 {
+            return Ok(Some(socket.uid));
+        }
+    }
+    Ok(None)
+}
+
 fn parse_row(row: &str) -> Option<TcpSocket> {
     let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, state, _, _, _, uid, _, inode, ..] = fields[..] else { return None };
-    let (host, port) = local.split_once(':')?;
-    let address = SocketAddr::new(parse_host(host)?, u16::from_str_radix(port, 16).ok()?);
-    Some(TcpSocket { address, is_listening: state == LISTENING, uid: uid.parse().ok()?, inode: inode.parse().ok()? })
+    let [_, local, peer, state, _, _, _, uid, _, inode, ..] = fields[..] else { return None };
+    Some(TcpSocket {
+        address: parse_address(local)?,
+        peer: parse_address(peer)?,
+        is_listening: state == LISTENING,
+        uid: uid.parse().ok()?,
+        inode: inode.parse().ok()?,
+    })
+}
+
+fn parse_address(text: &str) -> Option<SocketAddr> {
+    let (host, port) = text.split_once(':')?;
+    Some(SocketAddr::new(parse_host(host)?, u16::from_str_radix(port, 16).ok()?))
 }
 
 /// The kernel prints an address as 32-bit words in the machine's byte order.
@@ -76,7 +102,19 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let socket = File::from(OwnedFd::from(listener));
         let metadata = socket.metadata().unwrap();
-        let expected = TcpSocket { address, is_listening: true, uid: metadata.uid(), inode: metadata.ino() };
+        let peer = "0.0.0.0:0".parse().unwrap();
+        let expected = TcpSocket { address, peer, is_listening: true, uid: metadata.uid(), inode: metadata.ino() };
         assert!(tcp_tables().unwrap().into_iter().flatten().any(|row| row.unwrap() == expected));
+    }
+
+    #[test]
+    fn only_an_open_client_has_a_user() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let server = listener.local_addr().unwrap();
+        let client = std::net::TcpStream::connect(server).unwrap();
+        let (_accepted, address) = listener.accept().unwrap();
+        assert_eq!(client_uid(address, server).unwrap(), Some(crate::process::own_uid()));
+        drop(client);
+        assert_eq!(client_uid(address, server).unwrap(), None);
     }
 }

@@ -119,6 +119,8 @@ rules! {
     RPC = on_lane(lanes::RPC, "rpc", lanes::RPC.from(), (60_000, 64), "in a private mesh, one byte stream to the model service, or to an `rpc-server` that runs for the sender");
     /// A tunnel from a member that submits its tasks through this node.
     VIA = on_lane(lanes::VIA, "via", lanes::VIA.from(), (60_000, 64), "in a private mesh, one request to the task API, within the limits of the sender's token");
+    /// A tunnel to a job's port or shell, between two ranks, or from a job to its submitter's gateway.
+    JOB = on_lane(lanes::JOB, "job", lanes::JOB.from(), (60_000, 512), "in a private mesh, one connection or shell in a sandbox of the sender's task, or one connection to the gateway");
     /// Dial-back request that tests the sender's reachability.
     DIAL_BACK = on_lane(lanes::DIAL_BACK, "dial-back", Unregistered, (20, 2), "four handshakes with the requesting host");
     /// An application to join a private mesh, or a check whether the sender is a member.

@@ -36,6 +36,8 @@ pub const MODEL: Lane = Lane::new("model").with_max_body_bytes((2 << 20) + 1_024
 pub const RPC: Lane = Lane::new("rpc").with_max_body_bytes(1 << 10).only_from(PeerClass::Member);
 /// Tunnels that each carry one request of `run --via` to a member's task API.
 pub const VIA: Lane = Lane::new("via").with_max_body_bytes(8 << 10).only_from(PeerClass::Member);
+/// Tunnels into and out of the sandboxes of native jobs. The setup carries the command line of a shell.
+pub const JOB: Lane = Lane::new("job").with_max_body_bytes(32 << 10).only_from(PeerClass::Member);
 /// Dial-back requests that test a node's reachability.
 pub const DIAL_BACK: Lane = Lane::new("dial-back").with_max_body_bytes(1 << 10);
 /// Applications to join a private mesh. It is the only lane that a peer without membership may use there.
@@ -43,10 +45,10 @@ pub const ADMISSION: Lane =
     Lane::new("admission").with_max_body_bytes(256 << 10).with_max_request_bytes(4 << 10).open_to_guests();
 
 /// The lanes that carry tunnels instead of messages.
-pub const TUNNELS: [Lane; 2] = [RPC, VIA];
+pub const TUNNELS: [Lane; 3] = [RPC, VIA, JOB];
 
 /// All lanes.
-pub const ALL: [Lane; 17] = [
+pub const ALL: [Lane; 18] = [
     RAFT,
     RAFT_APPEND,
     SYNC,
@@ -62,6 +64,7 @@ pub const ALL: [Lane; 17] = [
     MODEL,
     RPC,
     VIA,
+    JOB,
     DIAL_BACK,
     ADMISSION,
 ];

@@ -61,6 +61,9 @@ pub(super) fn scope_of(tokens: &Tokens, headers: &HeaderMap) -> Option<Scope> {
     if tokens.is_login(secret, TimeMs(clock::wall_ms())) {
         return Some(Scope::Login);
     }
+    if tokens.is_of_jobs(secret) {
+        return Some(Scope::Calls);
+    }
     let row = tokens.row(tokens.spender(secret)?)?;
     Some(if row.jobs.is_some() { Scope::Jobs } else { Scope::Calls })
 }

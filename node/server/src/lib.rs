@@ -53,6 +53,7 @@ mod heal;
 mod health;
 mod hosts;
 mod hub_status;
+mod job_gateway;
 mod jobs;
 mod ledger;
 mod live;

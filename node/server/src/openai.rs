@@ -1,7 +1,8 @@
 //! The routes of the OpenAI-compatible gateway, which `mesh30k_models` implements.
 
 use axum::Json;
-use axum::extract::{Request as HttpRequest, State};
+use axum::extract::{FromRequestParts, Request as HttpRequest, State};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
@@ -13,17 +14,37 @@ use mesh30k_tasks_core::models::{Endpoint, REQUEST_BYTES_MAX, Vendor};
 use super::bearer::Caller;
 use super::conversations::chat;
 use super::extract::{Body, RawBody, Segment};
+use super::job_gateway::JobCaller;
 use super::problem::{ApiError, PROBLEM_JSON};
 use super::routes::Routes;
 use super::shares::Share;
 use super::state::ApiState;
 
 /// The paths below this one are those of a model server.
-const ROOT: &str = "/openai";
+pub(super) const ROOT: &str = "/openai";
 /// Maximum size of a form, in bytes. It travels as JSON, in which its file is a third larger.
 const FORM_BYTES_MAX: usize = REQUEST_BYTES_MAX / 4 * 3;
 /// Maximum size of problem details that are converted, in bytes.
 const PROBLEM_BYTES_MAX: usize = 64 << 10;
+/// The options that reach the conversations and the agents of a job's submitter.
+const OPTIONS_DENIED_TO_JOBS: [&str; 2] = ["checks", "conversation"];
+
+/// Who has sent a request to the gateway.
+enum Sender {
+    Client(Caller),
+    Job(JobCaller),
+}
+
+impl FromRequestParts<ApiState> for Sender {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &ApiState) -> Result<Self, ApiError> {
+        match parts.extensions.remove() {
+            Some(job) => Ok(Self::Job(job)),
+            None => Caller::from_request_parts(parts, state).await.map(Self::Client),
+        }
+    }
+}
 
 pub(super) fn routes() -> Routes {
     let models =
@@ -33,10 +54,10 @@ pub(super) fn routes() -> Routes {
     paths.chain([alias]).fold(models, |routes, (endpoint, path)| {
         let path = format!("{ROOT}{path}");
         if endpoint.info().is_form {
-            let handler = move |state, caller, headers, form| respond_to_form(endpoint, state, caller, headers, form);
+            let handler = move |state, sender, headers, form| respond_to_form(endpoint, state, sender, headers, form);
             return routes.undescribed_post(&path, handler);
         }
-        let handler = move |state, caller, headers, body| respond(endpoint, state, caller, headers, body);
+        let handler = move |state, sender, headers, body| respond(endpoint, state, sender, headers, body);
         routes.undescribed_post(&path, handler)
     })
 }
@@ -44,7 +65,7 @@ pub(super) fn routes() -> Routes {
 async fn respond_to_form(
     endpoint: Endpoint,
     state: State<ApiState>,
-    caller: Caller,
+    sender: Sender,
     headers: HeaderMap,
     form: RawBody<FORM_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
@@ -55,20 +76,29 @@ async fn respond_to_form(
     };
     form.charge_json(&body.to_bytes())?;
     drop(form);
-    respond(endpoint, state, caller, headers, Body(body)).await
+    respond(endpoint, state, sender, headers, Body(body)).await
 }
 
 async fn respond(
     endpoint: Endpoint,
     State(state): State<ApiState>,
-    caller: Caller,
+    sender: Sender,
     headers: HeaderMap,
     Body(mut body): Body<RequestBody, REQUEST_BYTES_MAX>,
 ) -> Result<Response, ApiError> {
+    let (caller, group) = match sender {
+        Sender::Client(caller) => (caller, None),
+        Sender::Job(job) => (job.token.map_or(Caller::Owner, Caller::Spender), Some(job.budget.sharing_budget())),
+    };
     let chat = chat(&state, caller)?;
     let dropped = Dropped::take_from(&mut body);
     charge_copy(&body)?;
-    let request = Request::new(endpoint, body, chat.token);
+    let is_from_job = group.is_some();
+    let request = Request { group, ..Request::new(endpoint, body, chat.token) };
+    let is_set = |name: &&str| !matches!(request.option::<serde_json::Value>(name), Ok(None));
+    if let Some(name) = OPTIONS_DENIED_TO_JOBS.into_iter().filter(|_| is_from_job).find(is_set) {
+        return Err(ApiError::forbidden(format!("a job cannot use the option `mesh30k.{name}`; remove it")));
+    }
     let answer = |request| chat.answer(request).boxed();
     let answered = state.member()?.gateway.respond(request, &headers, answer).await;
     let response = answered.unwrap_or_else(|error| error.response_for(endpoint.info().vendor));

@@ -53,8 +53,9 @@ pub async fn serve(listener: &TcpListener, state: ApiState, shutdown: Cancellati
     let for_tools = api.clone().route_layer(middleware::from_fn_with_state(Arc::clone(&auth), authorize_tool));
     let gateways = mesh30k_mcp::routes(for_tools);
     let app = protected(api.merge(gateways).route_layer(middleware::from_fn_with_state(auth, authorize)), access.hosts);
-    let members = super::via::serve(state, app.clone(), shutdown.clone());
-    tokio::join!(members, connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown));
+    let members = super::via::serve(state.clone(), app.clone(), shutdown.clone());
+    let jobs = super::job_gateway::serve(state, app.clone(), shutdown.clone());
+    tokio::join!(members, jobs, connections::serve(listener, app, Limits::of_process(), Some(metrics), shutdown));
     Ok(())
 }
 

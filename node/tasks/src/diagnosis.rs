@@ -10,6 +10,9 @@ use mesh30k_tasks_core::queue::GpuState;
 
 use crate::services::Services;
 
+/// Ubuntu 24.04 lets a program create user namespaces only if its profile says so.
+const APPARMOR_PROFILE: &str = "abi <abi/4.0>, profile bwrap /usr/bin/bwrap flags=(unconfined) { userns, }";
+
 /// Examines this machine. What it lacks is a warning only if other nodes may send native jobs.
 pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>, StateError> {
     let settings = &services.native_settings;
@@ -19,7 +22,11 @@ pub(crate) async fn native_findings(services: &Services) -> Result<Vec<Finding>,
     let cards: Vec<_> = gpu_names.zip(services.sandbox.pool().gpus()).collect();
     Ok(vec![
         consent(settings, &names),
-        confinement(&services.native.enforcement().await, !settings.allow.is_empty()),
+        confinement(
+            &services.native.enforcement().await,
+            !settings.allow.is_empty(),
+            mesh30k_native::is_restricted_by_apparmor(),
+        ),
         gpus(&cards),
         tools(&services.environments.missing_tools().await),
     ])
@@ -48,7 +55,7 @@ fn consent(settings: &NativeSettings, members: &[&str]) -> Finding {
     }
 }
 
-fn confinement(enforcement: &Enforcement, is_hosting: bool) -> Finding {
+fn confinement(enforcement: &Enforcement, is_hosting: bool, is_restricted_by_apparmor: bool) -> Finding {
     let severity = match enforcement.confinement {
         None | Some(Confinement::Unconfined) if is_hosting => Severity::Warn,
         _ => Severity::Ok,
@@ -60,15 +67,23 @@ fn confinement(enforcement: &Enforcement, is_hosting: bool) -> Finding {
         enforcement.to_string()
     };
     let finding = severity.of(Kind::Confinement, text);
-    let install = "install bubblewrap on Linux, allow user namespaces, and restart the node";
+    let install = if is_restricted_by_apparmor {
+        format!(
+            "install bubblewrap, let AppArmor allow user namespaces for it alone with `echo '{APPARMOR_PROFILE}' | \
+             sudo tee /etc/apparmor.d/bwrap && sudo apparmor_parser -r /etc/apparmor.d/bwrap`, and restart the node"
+        )
+    } else {
+        "install bubblewrap on Linux, allow user namespaces, and restart the node".to_owned()
+    };
     match enforcement.confinement {
         None => finding.with_remedy(format!("to run them, {install}")),
         Some(Confinement::Unconfined) => {
             finding.with_remedy(format!("jobs can read your files and the node's keys, so {install}"))
         }
-        Some(Confinement::Landlock) => {
-            finding.with_remedy(format!("jobs can read the command line of every process; to hide them, {install}"))
-        }
+        Some(Confinement::Landlock) => finding.with_remedy(format!(
+            "jobs can read the command line of every process, and get no ports, shells, models, ranks or images; \
+                 to change that, {install}"
+        )),
         Some(Confinement::Bubblewrap) if is_hosting && !enforcement.has_cgroup => {
             finding.with_remedy("`mesh30k node service install` asks systemd for a cgroup")
         }
@@ -116,9 +131,20 @@ mod tests {
     fn missing_confinement_warns_only_a_host() {
         for mechanism in [None, Some(Confinement::Unconfined)] {
             let enforcement = Enforcement { confinement: mechanism, ..Enforcement::default() };
-            let severities = [false, true].map(|is_hosting| confinement(&enforcement, is_hosting).severity);
+            let severities = [false, true].map(|is_hosting| confinement(&enforcement, is_hosting, false).severity);
             assert_eq!(severities, [Severity::Ok, Severity::Warn]);
         }
+    }
+
+    #[test]
+    fn apparmor_profile_is_advised_only_where_it_helps() {
+        let advises_profile = |mechanism, is_restricted| {
+            let enforcement = Enforcement { confinement: Some(mechanism), ..Enforcement::default() };
+            format!("{:?}", confinement(&enforcement, true, is_restricted)).contains(APPARMOR_PROFILE)
+        };
+        assert!(advises_profile(Confinement::Landlock, true));
+        assert!(!advises_profile(Confinement::Landlock, false));
+        assert!(!advises_profile(Confinement::Bubblewrap, true));
     }
 
     #[test]

@@ -22,7 +22,7 @@ use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::features::priority::SchedulingPriority;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{AccountId, Hash, NodeId, Purpose};
-use mesh30k_native::{InputTree, Logs, TreeSource};
+use mesh30k_native::{InputTree, TreeSource};
 use mesh30k_runtime::budget::BudgetPermit;
 use mesh30k_runtime::telemetry::TaskOutcome;
 use mesh30k_sandbox::energy::Energy;
@@ -37,7 +37,7 @@ use mesh30k_types::failure::{Failure, FailureCode, Retry};
 use mesh30k_types::job::{Job, Mount};
 use mesh30k_types::output::{Exit, LogStream};
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::archive::Archive;
 use self::calls::WaitingCalls;
@@ -46,6 +46,7 @@ pub use self::jobs::{JobTable, ListedJob, NewJob};
 pub(crate) use self::listings::check_task_listings;
 use self::listings::{ListingBudget, Listings, check_listings};
 use self::live_runs::LiveRuns;
+pub(crate) use self::live_runs::{DialingJob, LiveRun};
 pub use self::model_reservation::{ModelLimits, ModelNeeds, ModelReservation, Pressure};
 pub(crate) use self::native::NativeOffer;
 use crate::data_sets::DataSets;
@@ -147,6 +148,8 @@ pub struct Executor {
     pub(crate) data_sets: DataSets,
     energy: EnergyMeter,
     live: LiveRuns,
+    /// Announces the jobs that may open tunnels.
+    dialing: mpsc::Sender<DialingJob>,
     calls: WaitingCalls,
     listings: Listings,
     reservations: Mutex<Reservations<Reserved>>,
@@ -220,7 +223,12 @@ fn paths_of<'a>(leases: impl Iterator<Item = &'a Lease>) -> BTreeMap<Hash, PathB
 }
 
 impl Executor {
-    pub(crate) fn new(services: Arc<Services>, job_table: Arc<JobTable>, data_sets: DataSets) -> Self {
+    pub(crate) fn new(
+        services: Arc<Services>,
+        job_table: Arc<JobTable>,
+        data_sets: DataSets,
+        dialing: mpsc::Sender<DialingJob>,
+    ) -> Self {
         let kill_switch = Arc::new(KillSwitch::new(services.mesh.clone()));
         Self {
             services,
@@ -229,6 +237,7 @@ impl Executor {
             data_sets,
             energy: EnergyMeter::new(),
             live: LiveRuns::default(),
+            dialing,
             calls: WaitingCalls::default(),
             listings: Listings::default(),
             reservations: Mutex::default(),
@@ -326,7 +335,7 @@ impl Executor {
             self.check_disk()?;
         }
         let (registration, file_queries) = self.live.register((inputs.requester, id), &options.gate);
-        let logs = Logs::clone(&registration.run.logs);
+        let live = &registration.run;
         let gate = options.gate.clone();
         let mut run = Box::pin(async {
             match work {
@@ -344,7 +353,7 @@ impl Executor {
                         .with_archive()
                         .await
                 }
-                Work::Native(job) => self.run_native(id.task, job, inputs, &options, logs, file_queries).await,
+                Work::Native(job) => self.run_native(id, job, inputs, &options, live, file_queries).await,
                 Work::Call(call) => self.call_agent(id, call, inputs, &options).await,
             }
         });

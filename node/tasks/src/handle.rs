@@ -26,7 +26,7 @@ use mesh30k_tokens::TokenId;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::attached::{ContextService, Peers};
 use crate::back_off;
@@ -40,17 +40,20 @@ use crate::host::{Host, HostedPart};
 use crate::machine::Machine;
 use crate::requester::{Context, NewTask, Outlook, PoolView, Task, TaskError, Tasks, Uploads};
 use crate::services::{Services, now};
+use crate::tunnels::JobTunnels;
 use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
     FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest,
+    RanksRequest, Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
 pub(crate) const REQUESTS_MAX: usize = 512;
 /// The same in a private mesh, where every member may have a long poll open for each of its reservations.
 pub(crate) const PRIVATE_REQUESTS_MAX: usize = 4_096;
+/// Maximum number of starting jobs that wait until their tunnels are served.
+const DIALING_BACKLOG: usize = 16;
 
 /// An error from starting the task service.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +77,7 @@ pub struct TaskHandle {
     pool: Arc<PoolView>,
     calls: CallLog,
     contexts: Arc<ContextService>,
+    tunnels: Arc<JobTunnels>,
 }
 
 /// Starts the task service, and resumes the tasks whose journals are in `dir`, a child of the data directory.
@@ -89,21 +93,30 @@ pub fn start(services: Services, dir: &Path) -> Result<TaskHandle, StartError> {
         spawn_restarted("gpu-readings", Arc::clone(&services), |services| Box::pin(gpu_readings::run(services)));
     }
     spawn_restarted("job-caches", Arc::clone(&services), |services| Box::pin(services.trim_caches()));
-    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?, DataSets::open(dir)?));
+    let (dialing, dialing_jobs) = mpsc::channel(DIALING_BACKLOG);
+    let executor = Arc::new(Executor::new(Arc::clone(&services), JobTable::open(dir)?, DataSets::open(dir)?, dialing));
     services.attached.set_kill_switch(&executor.kill_switch);
     let host = Host::open(Arc::clone(&services), Arc::clone(&executor));
     spawn_restarted("host-runs", Arc::clone(&host), |host| Box::pin(host.sweep()));
     spawn_restarted("output-keys", Arc::clone(&host), |host| Box::pin(host.reveal_keys()));
     let verifier = Arc::new(Verifier::new(Arc::clone(&services), Arc::clone(&executor)));
     let tasks = Arc::new(Tasks::open(Arc::clone(&services), Arc::clone(&host), Arc::clone(&verifier), dir)?);
+    let tunnels = Arc::new(JobTunnels::new(Arc::clone(&tasks)));
     if services.kind().is_membership_closed() {
+        let listener = services.tunnels().listen()?;
+        spawn_restarted("job-tunnels", (Arc::clone(&tunnels), listener), |(tunnels, listener)| {
+            Box::pin(tunnels.serve(listener))
+        });
+        spawn_restarted("dialing-jobs", (Arc::clone(&tunnels), dialing_jobs), |(tunnels, jobs)| {
+            Box::pin(tunnels.serve_dialing_jobs(jobs))
+        });
         spawn_restarted("holdings", Arc::clone(tasks.context()), |context| Box::pin(context.follow_holdings()));
     }
     let (writer, calls) = Writer::open(&services.store, now());
     spawn("model-call-log", writer.run(services.shutdown.clone()));
     let pool = Arc::new(PoolView::new(Arc::clone(&tasks)));
     let contexts = start_contexts(&services, &executor);
-    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, calls, contexts };
+    let handle = TaskHandle { services, executor, host, verifier, tasks, pool, calls, contexts, tunnels };
     spawn_restarted("tasks", (inbox, handle.clone()), |(inbox, handle)| Box::pin(handle.serve(inbox)));
     Ok(handle)
 }
@@ -181,6 +194,12 @@ impl TaskHandle {
     #[must_use]
     pub const fn host(&self) -> &Arc<Host> {
         &self.host
+    }
+
+    /// Returns the tunnels into and out of native jobs.
+    #[must_use]
+    pub const fn tunnels(&self) -> &Arc<JobTunnels> {
+        &self.tunnels
     }
 
     /// Returns the part of the history that has the model calls.
@@ -381,6 +400,7 @@ impl TaskHandle {
             TaskCall::Files(request) => {
                 accept::<FilesRequest>(self.executor.query_files((from.id, request.run), request.query).await?)
             }
+            TaskCall::Ranks(request) => accept::<RanksRequest>(self.tasks.ranks(from.id, request.0)?),
             TaskCall::Reserve(reservation) => accept::<Reservation>(self.host.reserve(&from, &reservation).await?),
             TaskCall::Unreserve(request) => {
                 self.executor.release(from.id, request.0);

@@ -60,6 +60,7 @@ mod running;
 mod seal;
 mod services;
 pub mod split;
+pub mod tunnels;
 mod verifier;
 pub mod wire;
 

@@ -110,6 +110,8 @@ requests! {
     Checkpoint(CheckpointRequest) -> CheckpointOffer;
     /// Lists or reads the files of a native run. The answer is `None` unless its program is running.
     Files(FilesRequest) -> Option<FileAnswer>;
+    /// Asks a requester where the ranks of a task run. Only the host of one of them gets an answer.
+    Ranks(RanksRequest) -> Vec<RankRun>;
 }
 
 /// The program and the shared mounts of the parts that an offer is for.
@@ -168,6 +170,13 @@ pub struct FilesRequest {
     pub run: RunId,
     pub query: FileQuery,
 }
+
+/// See [`TaskCall::Ranks`]. It names the caller's own run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RanksRequest(pub RunId);
+
+/// The host and the run of one rank.
+pub type RankRun = (NodeId, RunId);
 
 /// See [`TaskCall::Unreserve`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]

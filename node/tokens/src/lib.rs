@@ -28,6 +28,7 @@ use serde::{Deserialize, Serialize};
 /// A token is this prefix, followed by `SECRET_BYTES` random bytes in hexadecimal and the node's user id.
 const PREFIX: &str = "m30k_";
 const SECRET_BYTES: usize = 24;
+const JOBS_SEPARATOR: &str = "/jobs/";
 const FILE: &str = "tokens.json";
 /// Maximum number of spending tokens.
 const TOKENS_MAX: usize = 256;
@@ -118,7 +119,7 @@ pub struct Tokens {
     folder: PathBuf,
     store: Store,
     owner: TokenId,
-    /// The secret part of [`Self::bearer_of_member`]. It exists only in this process.
+    /// The secret part of [`Self::bearer_of_member`] and [`Self::bearer_of_jobs`]. It exists only in this process.
     member_secret: Arc<str>,
     spenders: Arc<Mutex<Spenders>>,
     /// Serialises the changes of `spenders`. Every request reads those, so their own lock is not held during a write.
@@ -275,6 +276,18 @@ impl Tokens {
     #[must_use]
     pub fn bearer_of_member(&self, member: NodeId) -> Option<String> {
         self.job_rights(id_of_member(member)).map(|_| format!("{}/{}", self.member_secret, member.0))
+    }
+
+    /// Returns the bearer token that the node adds to the model calls of a person's jobs. `None` stands for the owner.
+    #[must_use]
+    pub fn bearer_of_jobs(&self, submitter: Option<TokenId>) -> String {
+        format!("{}{JOBS_SEPARATOR}{}", self.member_secret, submitter.unwrap_or(Hash::ZERO))
+    }
+
+    /// Returns whether `token` is from [`Self::bearer_of_jobs`].
+    #[must_use]
+    pub fn is_of_jobs(&self, token: &str) -> bool {
+        token.split_once(JOBS_SEPARATOR).is_some_and(|(secret, _)| id_of(secret) == id_of(&self.member_secret))
     }
 
     /// Returns a spending token's name, limit and amount spent.

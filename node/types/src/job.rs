@@ -88,6 +88,10 @@ pub enum JobError {
     CheckpointPath(String),
     #[error("the checkpoint interval is {0} ms, but must be at least 1 s")]
     CheckpointInterval(u64),
+    #[error("--nodes is {0}, but must be between 1 and {max}", max = crate::connectivity::RANKS_MAX)]
+    Ranks(u32),
+    #[error("--idle-timeout is {0} ms, but must be at least 4 s")]
+    IdleTimeout(u64),
     #[error("the job has {0} mounts, but the limit is {MOUNTS_MAX}; mount a common parent directory")]
     Mounts(usize),
     #[error("cannot mount at {0:?}: use an absolute path without `.` or `..`, outside {OUTPUT_DIR} and {TEMP_DIR}")]

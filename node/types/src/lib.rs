@@ -10,6 +10,7 @@
 //! - [`blob`], [`job`] and [`output`]: content-addressed files, a sandboxed run over them, and its result.
 //! - [`native`]: a run of an ordinary program, with its resources and its environment.
 //! - [`host_dir`]: the data sets and caches that such a run finds on its host.
+//! - [`connectivity`]: the tunnels into and out of such a run.
 //!
 //! A type belongs here only if two of those crates need it and neither owns it.
 #![cfg_attr(
@@ -28,6 +29,7 @@ pub mod agent_name;
 pub mod blob;
 pub mod checkpoint;
 pub mod command;
+pub mod connectivity;
 pub mod failure;
 pub mod host_dir;
 pub mod job;

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::blob::BlobRef;
 use crate::checkpoint::CheckpointPolicy;
+use crate::connectivity::Connectivity;
 use crate::host_dir::HostDir;
 use crate::job::{JobError, Mount, check_invocation};
 
@@ -42,6 +43,7 @@ pub struct NativeJob {
     pub resources: ResourceRequest,
     /// Whether the program may use the network. The host's owner must allow it too.
     pub needs_network: bool,
+    pub connectivity: Connectivity,
 }
 
 /// Which files a job returns. Its archive names the other files that it has created, changed or deleted.
@@ -124,6 +126,7 @@ pub struct Requirements {
     pub environment: Option<Environment>,
     pub resources: ResourceRequest,
     pub needs_network: bool,
+    pub connectivity: Connectivity,
 }
 
 /// Omits the values of the variables, which may be secrets.
@@ -142,6 +145,7 @@ impl fmt::Debug for NativeJob {
             .field("environment", &self.environment)
             .field("resources", &self.resources)
             .field("needs_network", &self.needs_network)
+            .field("connectivity", &self.connectivity)
             .finish()
     }
 }
@@ -169,6 +173,7 @@ impl NativeJob {
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
+            connectivity: self.connectivity,
         }
     }
 
@@ -194,6 +199,7 @@ impl Requirements {
             return Err(JobError::NoCommand);
         }
         HostDir::check_all(&Vec::from_iter(&self.data))?;
+        self.connectivity.check()?;
         let amounts = [
             ("cpus", Some(u64::from(self.resources.cpus))),
             ("memory", self.resources.memory_bytes),

@@ -223,6 +223,7 @@ const MECHANISMS: &[Mechanism] = &[
             ("node/blobs/src/group_commit.rs", "chooses between two ways to sync, and works without either hint"),
             ("node/tasks/native/src/linux/", "confines and measures a native job"),
             ("node/tasks/native/src/lib.rs", "compiles that module only on Linux"),
+            ("node/tasks/native/src/descriptors.rs", "must compile where no native job runs"),
             ("node/tasks/native/src/gpu.rs", "finds the device files that a native job may open"),
             ("node/tasks/sandbox/src/worker/", "confines a worker"),
             ("node/tasks/sandbox/src/autogroup.rs", "confines a worker's use of the CPU"),

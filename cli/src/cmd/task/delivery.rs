@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use anyhow::{Result, anyhow, bail};
-use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskState, TaskStatus};
+use mesh30k_api::tasks::{PartRow, RESULTS_PAGE_MAX, TaskSpec, TaskState, TaskStatus};
 use mesh30k_client::{ApiClient, ClientError};
 use mesh30k_ledger::types::Hash;
 use mesh30k_runtime::clock::monotonic;
@@ -136,11 +136,11 @@ impl Delivery {
         })
     }
 
-    /// Prints the output while the program runs, if its lines are labelled or the task has only one part.
-    pub(super) fn stream_live(&mut self, is_gang: bool) {
+    /// Prints output while the program runs: all labelled lines, or else the output of the only part or of rank 0.
+    pub(super) fn stream_live(&mut self, spec: &TaskSpec) {
         if group::is_labelled(&self.task) {
-            self.live_group = Some(LiveGroup::new(is_gang));
-        } else if self.task.parts == 1 {
+            self.live_group = Some(LiveGroup::new(spec.options.together));
+        } else if self.task.parts == 1 || spec.program.connectivity().ranks.is_some() {
             self.live = Some(LivePart::new(!self.streams.stdout.is_terminal()));
         }
     }

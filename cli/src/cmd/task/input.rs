@@ -80,15 +80,15 @@ pub(super) struct Input {
 }
 
 /// How the input divides into parts.
-pub(super) enum Division<'a> {
+pub(super) enum Division {
     Whole,
     Split(Format),
     Each(LocalTree),
     Table(Table),
-    Array(&'a Array),
+    Array(Array),
 }
 
-impl Division<'_> {
+impl Division {
     /// Returns the parts that are known without reading the input.
     pub(super) fn drafts(&self, kind: Kind) -> Vec<Draft> {
         match self {
@@ -147,7 +147,7 @@ impl Input {
     }
 
     /// Decides how the input divides, without contacting the node.
-    pub(super) fn division(&self, kind: Kind, selection: &Selection, args: &[String]) -> Result<Division<'_>> {
+    pub(super) fn division(&self, kind: Kind, selection: &Selection, args: &[String]) -> Result<Division> {
         if let Some(file) = self.each.as_ref().filter(|path| path.exists() && !path.is_dir()) {
             if kind == Kind::Agent {
                 bail!("{kind} takes no arguments; for one call per line, use --input FILE --split lines --part-size 1");
@@ -164,7 +164,7 @@ impl Input {
             if let Some(file) = self.file().filter(|file| kind == Kind::Agent && file.is_file()) {
                 each::check_agent_input(file).context("cannot send the input without --split")?;
             }
-            return Ok(self.array.as_ref().map_or(Division::Whole, Division::Array));
+            return Ok(self.array.clone().map_or(Division::Whole, Division::Array));
         };
         Ok(Division::Split(match (split, self.record_lines) {
             (Split::Lines, lines) => lines.map_or(Format::Lines, Format::Records),
@@ -185,10 +185,12 @@ impl Input {
     ) -> Result<Vec<PartSpec>> {
         let part = |name, stdin, values| PartSpec { name, stdin, args: line.expand(&values), mounts: Vec::new() };
         match division {
-            Division::Whole => Ok(vec![part(String::new(), self.store_whole(client, kind)?, Values::default())]),
+            Division::Whole => {
+                Ok(vec![part(String::new(), self.store_whole(client, division, kind)?, Values::default())])
+            }
             Division::Each(files) => each::store(client, files, kind, line),
             Division::Array(_) | Division::Table(_) => {
-                let stdin = self.store_whole(client, kind)?;
+                let stdin = self.store_whole(client, division, kind)?;
                 Ok(division.drafts(kind).into_iter().map(|Draft { name, values }| part(name, stdin, values)).collect())
             }
             Division::Split(format) => {
@@ -211,14 +213,15 @@ impl Input {
         }
     }
 
-    fn store_whole(&self, client: &ApiClient, kind: Kind) -> Result<BlobRef> {
+    fn store_whole(&self, client: &ApiClient, division: &Division, kind: Kind) -> Result<BlobRef> {
         match self.file() {
             Some(file) if file.is_file() => Ok(client.put_blob_file(file)?),
             None if self.input.is_none() && self.text.is_none() && !io::stdin().is_terminal() => {
-                let option = match (&self.array, &self.each) {
-                    (None, None) => return stdin::lend(kind, |reader| store_stream(client, reader)),
-                    (Some(_), _) => "--array",
-                    (None, Some(_)) => "--each",
+                let option = match (division, &self.array) {
+                    (Division::Array(_), Some(_)) => "--array",
+                    (Division::Array(_), None) => "--nodes",
+                    (Division::Table(_), _) => "--each",
+                    _ => return stdin::lend(kind, |reader| store_stream(client, reader)),
                 };
                 // An inherited stdin, as under ssh or a CI runner, may never end.
                 if rustix::io::ioctl_fionread(io::stdin()).is_ok_and(|waiting_bytes| waiting_bytes > 0) {

@@ -8,20 +8,25 @@ use clap::Args;
 use mesh30k_api::tasks::{Program, Secrets};
 use mesh30k_client::ApiClient;
 use mesh30k_types::checkpoint::CheckpointPolicy;
+use mesh30k_types::connectivity::{Connectivity, RANKS_MAX, Ranks};
 use mesh30k_types::host_dir::{CACHE_HOME, HostDir};
 use mesh30k_types::job::Limits;
 use mesh30k_types::native::{Outputs, ResourceRequest};
 
+use super::forward::PortMapping;
 use super::limits::LimitArgs;
 use super::source::{Kind, Restriction};
 use super::template::{Placeholder, Template};
 use super::tree::{MountArg, Mounts, job_path};
 use super::{environment, quantity};
 use crate::output::note;
+use crate::time_zone::time_zone;
 use crate::when::Span;
 
 const CHECKPOINT_INTERVAL_MS_DEFAULT: u64 = 600_000;
-use crate::time_zone::time_zone;
+const IDLE_TIMEOUT_MS_DEFAULT: u64 = 3_600_000;
+/// The options that give a task several independent parts.
+const MANY_PARTS: [&str; 4] = ["each", "array", "split", "all"];
 
 #[derive(Args)]
 pub(super) struct JobArgs {
@@ -60,6 +65,26 @@ pub(super) struct JobArgs {
     /// Let a native job use the network; it then runs only on hosts that allow this.
     #[arg(long, help_heading = "Environment")]
     allow_network: bool,
+    /// Forward a local port to this port of the job, such as 8888 or 9000:8888; can be repeated.
+    ///
+    /// Only you can connect. The job gets a share of the CPU even on a busy host, and ends when it is idle.
+    #[arg(long, value_name = "[LOCAL:]PORT", conflicts_with_all = MANY_PARTS, help_heading = "Tunnels")]
+    pub(super) port: Vec<PortMapping>,
+    /// End a job with --port after this time without traffic and computation, with a warning before [default: 1h]
+    #[arg(long, value_name = "DURATION", requires = "port", help_heading = "Tunnels")]
+    idle_timeout: Option<Span>,
+    /// Let the job call the mesh's models in your name, at $OPENAI_BASE_URL.
+    #[arg(long, help_heading = "Tunnels")]
+    pub(super) models: bool,
+    /// Start one rank on each of N members; the ranks reach each other by TCP as node0, node1 and so on.
+    ///
+    /// {index} in an argument and $MESH30K_RANK are the rank. If one rank fails, all end. --port leads to rank 0.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(RANKS_MAX)))]
+    #[arg(conflicts_with_all = MANY_PARTS, conflicts_with_all = ["min", "checkpoint"], help_heading = "Tunnels")]
+    pub(super) nodes: Option<u32>,
+    /// With --nodes, let several ranks run on one member.
+    #[arg(long, requires = "nodes", help_heading = "Tunnels")]
+    share_hosts: bool,
     #[command(flatten)]
     limits: LimitArgs,
     /// Reserve this many GPUs for each part of a native job [default: 0]
@@ -83,7 +108,7 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 16] {
+    pub(super) fn restrictions(&self) -> [Restriction; 19] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
@@ -95,6 +120,9 @@ impl JobArgs {
             ("--data", !self.data.is_empty(), &[Kind::Native]),
             ("--cache", !self.cache.is_empty(), &[Kind::Native]),
             ("--allow-network", self.allow_network, &[Kind::Native]),
+            ("--port", !self.port.is_empty(), &[Kind::Native]),
+            ("--models", self.models, &[Kind::Native]),
+            ("--nodes", self.nodes.is_some(), &[Kind::Native]),
             ("--cpus", self.limits.cpus.is_some(), &[Kind::Native]),
             ("--gpus", self.gpus.is_some(), &[Kind::Native]),
             ("--gpu-memory", self.limits.gpu_memory.is_some(), &[Kind::Native]),
@@ -130,6 +158,7 @@ impl JobArgs {
                 program.data.clone_from(&self.data);
                 program.caches.clone_from(&self.cache);
                 program.needs_network = self.allow_network;
+                program.connectivity = self.connectivity();
                 program.checkpoint = self.checkpoint_policy();
                 program.is_idempotent = self.idempotent;
                 program.mounts = mounts.store(client, Kind::Native)?;
@@ -151,6 +180,15 @@ impl JobArgs {
             mounts.insert(0, mount);
         }
         mounts
+    }
+
+    fn connectivity(&self) -> Connectivity {
+        let idle_timeout_ms = self.idle_timeout.map_or(IDLE_TIMEOUT_MS_DEFAULT, |span| span.ms);
+        Connectivity {
+            idle_timeout_ms: (!self.port.is_empty()).then_some(idle_timeout_ms),
+            has_models: self.models,
+            ranks: self.nodes.map(|count| Ranks { count, may_share_hosts: self.share_hosts }),
+        }
     }
 
     fn checkpoint_policy(&self) -> Option<CheckpointPolicy> {

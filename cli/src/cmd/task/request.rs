@@ -11,6 +11,8 @@ use mesh30k_client::ApiClient;
 use mesh30k_ledger::types::{NodeId, Purpose, Uftns};
 use serde::de::DeserializeOwned;
 
+use super::array::Array;
+use super::forward::{Listeners, PortMapping};
 use super::input::{Division, Input};
 use super::job_args::JobArgs;
 use super::output_dir::{Consent, OutputDir};
@@ -133,6 +135,9 @@ pub(crate) struct Prepared {
     pub(crate) spec: TaskSpec,
     pub(super) is_detached: bool,
     pub(super) consent: Consent,
+    pub(super) ports: Vec<PortMapping>,
+    /// The local ends of `ports`, unless the task is detached.
+    pub(super) listeners: Listeners,
 }
 
 impl Request {
@@ -141,12 +146,16 @@ impl Request {
         let source = self.source(session)?;
         let kind = source.kind();
         self.check_options(kind)?;
+        let listeners = if self.detach { Listeners::default() } else { Listeners::bind(&self.job.port)? };
         let output = self.output.as_deref().map(path::absolute).transpose()?;
         let created_dir = output.as_deref().and_then(|dir| dir.ancestors().take_while(|dir| !dir.exists()).last());
         let output_dir = self.checked_output_dir()?;
         let canonical_output = self.output.as_ref().map(fs::canonicalize).transpose()?;
         let selection = self.input.selection(self.job.project || !self.job.mount.is_empty(), canonical_output)?;
-        let division = self.input.division(kind, &selection, &self.args)?;
+        let division = match self.job.nodes {
+            Some(count) => Division::Array(Array((0..count).map(|rank| rank.to_string()).collect())),
+            None => self.input.division(kind, &selection, &self.args)?,
+        };
         let line = self.command_line(kind, &division)?;
         let current = || fs::canonicalize(".").context("cannot find the current directory");
         let project = self.job.project.then(current).transpose()?;
@@ -200,7 +209,14 @@ impl Request {
         if let Some(wallet) = &wallet {
             spec.options.mandate = payer::mandate(wallet, spec.id, self.payment.max_cost.unwrap_or(MAX_COST_DEFAULT))?;
         }
-        Ok(Prepared { client, spec, is_detached: self.detach, consent: self.consent })
+        Ok(Prepared {
+            client,
+            spec,
+            is_detached: self.detach,
+            consent: self.consent,
+            ports: self.job.port.clone(),
+            listeners,
+        })
     }
 
     /// Returns a client for the node that will keep the task.
@@ -237,7 +253,7 @@ impl Request {
             ("arguments", !self.args.is_empty(), Kind::JOBS),
             ("--out", self.output.is_some(), Kind::JOBS),
             ("--key", key.is_some(), Kind::PAID),
-            ("--max-cost", max_cost.is_some(), Kind::PAID),
+            ("--max-cost", max_cost.is_some() && !self.job.models, Kind::PAID),
             ("--verify", verify.is_some_and(|verify| verify != Verify::Never), &[Kind::Wasm]),
             self.input.restriction(),
         ];
@@ -269,7 +285,11 @@ impl Request {
         self.job.check_variables(division.columns())?;
         let drafts = division.drafts(kind);
         let is_repeated = matches!(division, Division::Array(_)) && drafts.len() > 1 && !line.uses(Placeholder::Index);
-        if is_repeated && !self.placement.together && (kind == Kind::Wasm || self.job.idempotent) {
+        if is_repeated
+            && !self.placement.together
+            && self.job.nodes.is_none()
+            && (kind == Kind::Wasm || self.job.idempotent)
+        {
             bail!("all parts of the array would have the same result; put {{index}} into an argument, as a seed");
         }
         let module = self.program.iter().map(|program| program.trim_end_matches(".wasm").to_owned());
@@ -305,7 +325,7 @@ impl Request {
             after: after::find(client, &self.after, &self.read_now())?,
             at_most_once: false,
             all: self.placement.all,
-            together: self.placement.together,
+            together: self.placement.together || self.job.nodes.is_some(),
             minimum: self.placement.min,
             hosts: self.placement.hosts(session, client)?,
             excluded_host: if self.placement.remote { Some(payer::node_id(client)?) } else { None },

@@ -15,12 +15,12 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::collector;
 use super::delivery::Delivery;
 use super::report::{self, Extra};
 use super::request::Prepared;
 use super::source::missing_agent_hint;
 use super::streams::ClosedStdout;
+use super::{collector, forward};
 use crate::exit::{ExitCode, ProgramExit};
 use crate::member_names::with_names;
 use crate::output::{self, note};
@@ -56,7 +56,7 @@ pub(crate) fn like_program(command: impl FnOnce() -> Result<u8>) -> Result<Outpu
 
 /// Submits the task, delivers its results and returns the program's exit code. `extra` is added to the JSON report.
 pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8> {
-    let Prepared { client, spec, is_detached, consent } = task;
+    let Prepared { client, spec, is_detached, consent, ports, listeners } = task;
     let submit = || match client.submit_task(&spec) {
         Err(error @ ClientError::Unreachable { .. }) => {
             Err(error).with_context(|| format!("task {} may have started; see `mesh30k task list`", spec.id.short()))
@@ -76,6 +76,9 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
         if matches!(&spec.program, Program::Native(program) if program.resources.gpus > 0 || !program.data.is_empty()) {
             check_not_refused(session, &client, &task.id)?;
         }
+        if !ports.is_empty() {
+            note(format_args!("To connect, run `{}`.", forward::command(task.id, &ports)));
+        }
         return detach(&client, &task, extra);
     }
     let refund = if session.members().is_empty() { " for the refund" } else { "" };
@@ -83,10 +86,11 @@ pub(crate) fn run(session: &Session, task: Prepared, extra: Extra) -> Result<u8>
     let (sender, events) = sync_channel(2);
     let has_hung_up = on_interrupt(sender.clone())?;
     let task = submit()?;
+    listeners.forward(&client, task.id, 0)?;
     let mut delivery = Delivery::new(client.clone(), task.clone(), None, consent, session)?;
     let is_native = matches!(spec.program, Program::Native(_));
     if is_native {
-        delivery.stream_live(spec.options.together);
+        delivery.stream_live(&spec);
     }
     thread::spawn(move || drop(sender.send(Event::Delivered(Box::new(delivery.follow())))));
     let id = spec.id.short();

@@ -1,6 +1,5 @@
 //! The `PROGRAM` argument: where a task's program comes from.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::{self, File};
 use std::io::Read as _;
@@ -17,7 +16,6 @@ use mesh30k_ledger::types::Hash;
 use mesh30k_sandbox::{check_module_header, programs};
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::job::{JobError, MODULE_BYTES_MAX, Mount};
-use mesh30k_types::native::{Outputs, ResourceRequest};
 use sha2::{Digest as _, Sha256};
 
 use crate::exit::UsageError;
@@ -166,19 +164,7 @@ impl Source {
 }
 
 fn native_task(command: &str) -> TaskSpec {
-    let program = NativeProgram {
-        args: vec![command.to_owned()],
-        env: BTreeMap::new(),
-        mounts: Vec::new(),
-        outputs: Outputs::OutDir,
-        data: Vec::new(),
-        caches: Vec::new(),
-        environment: None,
-        resources: ResourceRequest::default(),
-        needs_network: false,
-        checkpoint: None,
-        is_idempotent: false,
-    };
+    let program = NativeProgram { args: vec![command.to_owned()], ..NativeProgram::default() };
     task(file_name(command), Program::Native(program), &[])
 }
 

@@ -58,7 +58,7 @@ pub enum Permission {
     Call,
     /// Upload files, and submit and retry tasks.
     SubmitTasks,
-    /// Prepare the uploads and environments of jobs, and release their outputs.
+    /// Prepare the uploads and environments of jobs, connect to them, and release their outputs.
     StageJobs,
     /// Use the dashboard: approve and run stored plans, answer reviews, and send signed commands.
     Operate,

@@ -153,6 +153,7 @@ pub const ROUTES: &[(Permission, &[&str])] = &[
             "POST /v1/data-sets/search",
             "POST /v1/environments",
             "POST /v1/tasks/{id}/acknowledge",
+            "POST /v1/tasks/{id}/parts/{part}/tunnel",
         ],
     ),
     (

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mesh30k_plans_core::value::{Fields, Value};
 use mesh30k_tasks_core::spec::NativeProgram;
+use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::native::{Environment, EnvironmentKind, Outputs, ResourceRequest};
 
@@ -26,6 +27,7 @@ pub(super) fn program(arguments: &Fields, env: BTreeMap<String, String>) -> Nati
         env,
         mounts: Vec::new(),
         outputs: Outputs::OutDir,
+        connectivity: Connectivity::default(),
         data: Vec::new(),
         caches: Vec::new(),
         environment: None,

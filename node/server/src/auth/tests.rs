@@ -80,7 +80,7 @@ fn everything_but_liveness_needs_a_token_behind_a_proxy() {
 }
 
 #[test]
-fn job_rights_add_only_uploads_and_submissions() {
+fn job_rights_add_only_uploads_submissions_and_tunnels() {
     let folder = tempfile::tempdir().unwrap();
     let auth = auth(&folder);
     let [app, mut added] = [("editor", None), ("bob", Some(JobRights::default()))].map(|(name, jobs)| {
@@ -103,6 +103,7 @@ fn job_rights_add_only_uploads_and_submissions() {
         "POST /v1/environments",
         "POST /v1/tasks",
         "POST /v1/tasks/{id}/acknowledge",
+        "POST /v1/tasks/{id}/parts/{part}/tunnel",
         "POST /v1/tasks/{id}/retry",
     ];
     assert_eq!(added, wanted);

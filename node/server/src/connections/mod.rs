@@ -27,7 +27,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use mesh30k_runtime::telemetry::Metrics;
 use mesh30k_runtime::{open_files, supervise};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -56,7 +57,7 @@ pub(super) struct Limits {
     idle: Duration,
     /// Time for which a client may stop sending a request body or reading a response.
     stall: Duration,
-    /// Replaces `stall` for blobs and task outputs. They need a token, and often pass through a slow pipe.
+    /// Replaces `stall` for blobs, task outputs and tunnels. They need a token, and often pass through a slow pipe.
     transfer_stall: Duration,
 }
 
@@ -79,7 +80,11 @@ impl Limits {
     }
 
     fn stall_of(&self, path: &str) -> Duration {
-        if path.contains("/v1/blobs") || path.ends_with("/output") { self.transfer_stall } else { self.stall }
+        if path.contains("/v1/blobs") || path.ends_with("/output") || path.ends_with("/tunnel") {
+            self.transfer_stall
+        } else {
+            self.stall
+        }
     }
 }
 
@@ -133,6 +138,8 @@ pub(super) async fn serve_admitted(
             }
             // After an eviction, this waits until the evicted socket is closed.
             let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return };
+            // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
+            let _ = stream.set_nodelay(true);
             let served = serve_one(stream, Connection::new(&idle, limits.stall), app.clone(), limits, stop.clone());
             supervise::spawn("api-connection", async move {
                 served.await;
@@ -149,15 +156,23 @@ pub(super) async fn serve_admitted(
     drop(slots.acquire_many(limits.connections_max).await);
 }
 
+/// Serves one connection that has no listener. Its source must limit the number of those.
+pub(super) async fn serve_stream(
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    app: Router,
+    stop: CancellationToken,
+) {
+    let limits = Limits::of_process();
+    serve_one(stream, Connection::new(&Arc::default(), limits.stall), app, limits, stop).await;
+}
+
 async fn serve_one(
-    stream: TcpStream,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     connection: Arc<Connection>,
     app: Router,
     limits: Limits,
     stop: CancellationToken,
 ) {
-    // With Nagle's algorithm, a streamed body would wait 40 ms for the acknowledgement of its headers.
-    let _ = stream.set_nodelay(true);
     let io = TokioIo::new(StallTimeout::new(stream, &connection));
     let evicted = connection.evicted();
     let app = TowerToHyperService::new(app);
@@ -177,7 +192,7 @@ async fn serve_one(
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new()).header_read_timeout(limits.idle).max_buf_size(BUFFER_BYTES_MAX);
-    let mut served = pin!(builder.serve_connection(io, service));
+    let mut served = pin!(builder.serve_connection(io, service).with_upgrades());
     tokio::select! {
         // An error concerns only this client.
         _ = served.as_mut() => return,

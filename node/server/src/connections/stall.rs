@@ -9,7 +9,6 @@ use std::task::{Context, Poll, ready};
 use axum::body::{Bytes, HttpBody};
 use hyper::body::{Frame, Incoming, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::{Sleep, sleep};
 
 use super::connection::Connection;
@@ -64,7 +63,7 @@ impl HttpBody for StallTimeout<Incoming> {
 }
 
 /// Socket reads have no timeout, because hyper also reads during a long poll, to detect a disconnect.
-impl AsyncRead for StallTimeout<TcpStream> {
+impl<S: AsyncRead + Unpin> AsyncRead for StallTimeout<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -74,7 +73,7 @@ impl AsyncRead for StallTimeout<TcpStream> {
     }
 }
 
-impl AsyncWrite for StallTimeout<TcpStream> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for StallTimeout<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }

@@ -7,6 +7,7 @@ use axum::routing::{get, post};
 use futures::{StreamExt as _, stream};
 use mesh30k_client::ApiClient;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use super::*;

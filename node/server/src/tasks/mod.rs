@@ -7,6 +7,7 @@ mod bulk;
 mod json_array;
 mod output;
 mod parts;
+mod tunnel;
 
 use std::time::Duration;
 
@@ -70,6 +71,7 @@ pub(super) fn routes() -> Routes {
         .get("/v1/tasks/{id}/parts/{part}/log", parts::log, "Read the stdout or stderr of a running or finished part")
         .get("/v1/tasks/{id}/parts/{part}/files", parts::files, "List the files that a running part has written")
         .get("/v1/tasks/{id}/parts/{part}/file", parts::file, "Read a file of a running part")
+        .undescribed_post("/v1/tasks/{id}/parts/{part}/tunnel", tunnel::open)
         .post("/v1/tasks/{id}/acknowledge", parts::acknowledge, "Let the node evict outputs that the client has stored")
         .get("/v1/tasks/{id}/timeline", timeline, "Get a task's timeline, oldest first")
         .post("/v1/tasks/{id}/cancel", cancel, "Cancel a task and wait up to 20 seconds for the refund")

@@ -12,6 +12,7 @@ use mesh30k_ledger::types::{AccountId, AgentId, Hash, NodeId, Purpose, Skill, Sp
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::blob::BlobRef;
 use mesh30k_types::checkpoint::CheckpointPolicy;
+use mesh30k_types::connectivity::{Connectivity, Ranks};
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, JobError, Limits, Mount};
 use mesh30k_types::native::{Environment, NativeJob, Outputs, Requirements, ResourceRequest};
@@ -102,6 +103,9 @@ pub struct NativeProgram {
     pub resources: ResourceRequest,
     #[serde(default)]
     pub needs_network: bool,
+    /// A task with ranks must have `together`, and one part for each rank.
+    #[serde(default, skip_serializing_if = "Connectivity::is_none")]
+    pub connectivity: Connectivity,
     /// Lets a part that was interrupted continue from the files that it has saved.
     #[serde(default)]
     pub checkpoint: Option<CheckpointPolicy>,
@@ -273,6 +277,10 @@ pub enum SpecError {
     MinimumWithoutGroup,
     #[error("with --all or --together, no part runs twice; remove {0}")]
     GroupOption(&'static str),
+    #[error("a task with {0} ranks needs as many parts and `together`, and neither `all` nor a minimum")]
+    Ranks(u32),
+    #[error("a job with {0} depends on more than its inputs; remove --idempotent")]
+    IdempotentWithTunnels(&'static str),
 }
 
 impl TaskOptions {
@@ -365,6 +373,20 @@ impl TaskSpec {
         }
     }
 
+    fn check_connectivity(&self) -> Result<(), SpecError> {
+        let connectivity = self.program.connectivity();
+        let Some(option) = connectivity.option() else { return Ok(()) };
+        if self.program.is_idempotent() {
+            return Err(SpecError::IdempotentWithTunnels(option));
+        }
+        let options = &self.options;
+        let is_gang = options.together && !options.all && options.minimum.is_none();
+        match connectivity.ranks {
+            Some(Ranks { count, .. }) if !is_gang || count as usize != self.parts.len() => Err(SpecError::Ranks(count)),
+            _ => Ok(()),
+        }
+    }
+
     /// Checks everything that can be checked without reading the task's files.
     ///
     /// # Errors
@@ -391,6 +413,7 @@ impl TaskSpec {
             query.check()?;
         }
         self.check_group()?;
+        self.check_connectivity()?;
         self.options.secrets.check()?;
         self.check_parts(&self.options.secrets)
     }
@@ -445,6 +468,12 @@ impl Program {
     #[must_use]
     pub const fn resources(&self) -> Option<ResourceRequest> {
         if let Self::Native(program) = self { Some(program.resources) } else { None }
+    }
+
+    /// Returns the tunnels that the parts need.
+    #[must_use]
+    pub fn connectivity(&self) -> Connectivity {
+        if let Self::Native(program) = self { program.connectivity } else { Connectivity::default() }
     }
 
     /// Returns which files each part returns.
@@ -504,6 +533,7 @@ impl NativeProgram {
             environment: self.environment.clone(),
             resources: self.resources,
             needs_network: self.needs_network,
+            connectivity: self.connectivity,
             checkpoint: self.checkpoint.clone(),
         }
     }

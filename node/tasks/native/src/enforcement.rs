@@ -3,6 +3,7 @@
 use std::fmt;
 
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_types::failure::Failure;
 
 /// The mechanism that separates a job from its host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -26,6 +27,19 @@ pub struct Enforcement {
     pub supports_network: bool,
     /// Why each stronger confinement is unavailable.
     pub obstacles: Vec<String>,
+}
+
+impl Confinement {
+    /// Fails unless jobs get the namespaces that `feature` needs.
+    pub(crate) fn check_namespaces(self, feature: &str) -> Result<(), Failure> {
+        if self == Self::Bubblewrap {
+            return Ok(());
+        }
+        Err(Failure::declined(format!(
+            "{feature} needs a host with bubblewrap and user namespaces; its owner can see the remedy with \
+             `mesh30k doctor`"
+        )))
+    }
 }
 
 impl Enforcement {

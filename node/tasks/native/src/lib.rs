@@ -21,11 +21,13 @@
 //!
 //! [`Environments`] builds conda and Python environments, with package managers that run in the same confinement.
 //! [`Caches`] keeps writable directories between tasks. A job reaches those, and data sets, through a [`HostLink`].
+//! A [`Portal`] opens connections and shells in a running sandbox, and receives the job's own connections.
 //! [`confine_server`] applies Landlock and seccomp to a program that the caller starts and supervises itself.
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::expect_used, clippy::panic))]
 #![cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux has a helper"))]
 
 mod data_set;
+mod descriptors;
 mod enforcement;
 pub mod environment;
 mod gpu;
@@ -38,6 +40,7 @@ mod live_files;
 mod logs;
 mod part_dir;
 mod pool;
+mod portal;
 mod protocol;
 mod runner;
 mod snapshot;
@@ -51,6 +54,7 @@ pub use grants::{Grants, SocketCall, SocketSource};
 pub use live_files::{FileQueries, LiveFiles};
 pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
+pub use portal::{Dial, Portal, RunningShell};
 pub use protocol::{
     ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, STOP_GRACE, TreeSource,
 };
@@ -69,6 +73,12 @@ pub const DELEGATED_VARIABLE: &str = "MESH30K_CGROUP_DELEGATED";
 /// Fails if the system does not know the binary's path.
 pub fn own_helper() -> std::io::Result<Vec<std::ffi::OsString>> {
     Ok(vec![mesh30k_platform::process::own_executable()?.into(), HELPER_ARGUMENT.into()])
+}
+
+/// Returns whether AppArmor denies user namespaces to programs without a profile, as it does on Ubuntu 24.04.
+#[must_use]
+pub fn is_restricted_by_apparmor() -> bool {
+    std::fs::read("/proc/sys/kernel/apparmor_restrict_unprivileged_userns").is_ok_and(|value| value.starts_with(b"1"))
 }
 
 /// Overwrites secret arguments of this process, so that jobs cannot read them. `is_secret` gets each one in order.

@@ -7,6 +7,7 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path;
 use std::process::Stdio;
 use std::sync::{Arc, Weak};
@@ -17,21 +18,28 @@ use mesh30k_platform::launch::{BootTimeUs, Progress};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::LogStream;
 use parking_lot::Mutex;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::{ChildStdin, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+use tokio::process::{ChildStdout, Command};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
 
-use crate::DELEGATED_VARIABLE;
 use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
-use crate::protocol::{Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame};
+use crate::portal::Portal;
+use crate::protocol::{
+    Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame, receive,
+};
 use crate::snapshot::SnapshotNews;
+use crate::{DELEGATED_VARIABLE, descriptors};
 
 /// A helper exits after it has been idle for one to two times this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Up to this many idle helpers are left to their tasks, so that tasks that take turns keep their sandboxes.
 const RESERVED_HELPERS_MAX: usize = 8;
+/// A helper hears of the use of a tunnel at most this often.
+const USE_REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(crate) struct HelperPool {
     command: Vec<OsString>,
@@ -49,6 +57,7 @@ pub(crate) struct Controls {
     pub(crate) trees: TreeSource,
     pub(crate) snapshots: watch::Sender<SnapshotNews>,
     pub(crate) file_queries: FileQueries,
+    pub(crate) portal: Portal,
 }
 
 impl Default for Controls {
@@ -59,6 +68,7 @@ impl Default for Controls {
             progress: watch::Sender::default(),
             snapshots: watch::Sender::default(),
             file_queries: FileQueries::default(),
+            portal: Portal::default(),
             trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
         }
     }
@@ -72,12 +82,15 @@ struct Forwarded {
     is_scheduled: bool,
     /// Set while a query about files has no answer.
     responder: Option<Responder>,
+    has_asked_for_portal: bool,
+    use_reported_at: Option<Instant>,
 }
 
 /// Dropping a helper closes its stdin. It then kills its part, cleans up and exits.
 struct Helper {
     pid: Option<u32>,
-    requests: ChildStdin,
+    /// The helper's stdin. It is a socket, so that a descriptor can come back on it.
+    requests: UnixStream,
     replies: BufReader<ChildStdout>,
     reaper: JoinHandle<()>,
     /// A helper that has run a foreign job keeps its low priority.
@@ -155,9 +168,11 @@ impl HelperPool {
         let mut command = Command::new(program);
         let inherited = ["PATH", DELEGATED_VARIABLE].map(|name| Some((name, std::env::var_os(name)?)));
         command.args(args).env_clear().envs(inherited.into_iter().flatten());
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let (requests, stdin) = std::os::unix::net::UnixStream::pair()?;
+        requests.set_nonblocking(true)?;
+        let requests = UnixStream::from_std(requests)?;
+        let mut child = command.stdin(OwnedFd::from(stdin)).stdout(Stdio::piped()).spawn()?;
         let pid = child.id();
-        let requests = child.stdin.take().ok_or(io::ErrorKind::BrokenPipe)?;
         let replies = BufReader::new(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
         let idle = Arc::downgrade(&self.idle);
         let reaper = tokio::spawn(async move {
@@ -210,6 +225,10 @@ impl Helper {
                         }
                         continue;
                     }
+                    Reply::Portal(answer) => {
+                        controls.portal.provide(answer.and_then(|()| Ok(descriptors::receive_one(&self.requests)?)));
+                        continue;
+                    }
                     Reply::NeedsTree(hash) => Request::Tree(load_tree(Arc::clone(&controls.trees), hash).await),
                     // On another thread, this could create the file after a cancelled caller has removed it.
                     Reply::NeedsOutput => {
@@ -231,6 +250,13 @@ impl Controls {
         let has_toggled = async { self.suspended.wait_for(|wanted| *wanted == toggled).await.is_ok() };
         let is_stopped = async { self.stop.wait_for(|stop| *stop).await.is_ok() };
         let scheduled = async { progress.wait_for(|progress| progress.at.is_some()).await.ok()?.at };
+        let use_reported_at = forwarded.use_reported_at;
+        let used = async {
+            if let Some(reported_at) = use_reported_at {
+                sleep_until(reported_at + USE_REPORT_INTERVAL).await;
+            }
+            self.portal.used().await;
+        };
         tokio::select! {
             biased;
             true = is_stopped, if !forwarded.is_stopped => {
@@ -250,7 +276,14 @@ impl Controls {
                 forwarded.responder = Some(responder);
                 Request::Files(query)
             }
-            else => std::future::pending().await,
+            () = self.portal.wanted(), if !forwarded.has_asked_for_portal => {
+                forwarded.has_asked_for_portal = true;
+                Request::Portal
+            }
+            () = used => {
+                forwarded.use_reported_at = Some(Instant::now());
+                Request::Used
+            }
         }
     }
 }
@@ -276,11 +309,4 @@ fn retire_if_unused(idle: &Weak<Mutex<Vec<Helper>>>, pid: Option<u32>) {
     if let Some(idle) = idle.upgrade() {
         idle.lock().retain_mut(|helper| helper.pid != pid || std::mem::take(&mut helper.was_used));
     }
-}
-
-async fn receive(replies: &mut BufReader<ChildStdout>) -> io::Result<Reply> {
-    let length = replies.read_u32_le().await?;
-    let mut bytes = Vec::new();
-    replies.take(length.into()).read_to_end(&mut bytes).await?;
-    borsh::from_slice(&bytes)
 }

@@ -14,12 +14,14 @@ use borsh::{BorshDeserialize, BorshSerialize};
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::Tree;
 use mesh30k_types::checkpoint::CheckpointPolicy;
+use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::Mount;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use mesh30k_types::native::Outputs;
 use mesh30k_types::output::Exit;
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 
 use crate::enforcement::Confinement;
 use crate::snapshot::SnapshotNews;
@@ -111,6 +113,10 @@ pub(crate) enum Request {
     },
     /// Asks for [`Reply::Files`]. There is no answer if the part ends first.
     Files(FileQuery),
+    /// Asks for [`Reply::Portal`]. There is no answer if the part ends first.
+    Portal,
+    /// The job's submitter has used a tunnel.
+    Used,
     /// Answers [`Reply::NeedsTree`].
     Tree(Result<SentTree, Failure>),
     /// Answers [`Reply::NeedsOutput`].
@@ -138,6 +144,8 @@ pub(crate) enum Reply {
     NeedsOutput,
     Snapshots(SnapshotNews),
     Files(Result<FileAnswer, Failure>),
+    /// Unless it is a refusal, the helper has sent the [portal's](crate::Portal) socket back on its stdin.
+    Portal(Result<(), Failure>),
     Ended(Result<NativeExecution, Failure>),
 }
 
@@ -177,7 +185,11 @@ pub(crate) struct Launch {
     pub(crate) output: HostPath,
     pub(crate) checkpoint: Option<CheckpointPlan>,
     pub(crate) access: Access,
+    pub(crate) connectivity: Connectivity,
+    /// The part's index in a task with ranks, and otherwise 0.
+    pub(crate) rank: u32,
     pub(crate) limits: Limits,
+    /// Whether the program gets the lowest priority.
     pub(crate) is_foreign: bool,
     /// True if `args` contains the launcher's prefix, so that the program waits for [`Request::StartAt`].
     pub(crate) is_held: bool,
@@ -197,10 +209,23 @@ impl Launch {
         self.links.iter().any(|link| *link.target == *dir)
     }
 
+    /// Returns whether the program has a network namespace of its own. With tunnels, it has one even if it may use the
+    /// network, so that the host's other users cannot reach its ports.
+    pub(crate) fn has_own_network(&self) -> bool {
+        self.confinement == Confinement::Bubblewrap && !(self.access.has_network && self.connectivity.is_none())
+    }
+
+    /// Returns whether a broker sends some of the program's connections out of its own network namespace.
+    pub(crate) fn has_router(&self) -> bool {
+        self.has_own_network() && (self.access.has_network || self.connectivity.is_dialing())
+    }
+
     /// Returns whether this program may run in the sandbox that was built for `first`.
     pub(crate) fn can_follow(&self, first: &Self) -> bool {
         self.task.is_some()
             && self.task == first.task
+            && self.connectivity.is_none()
+            && first.connectivity.is_none()
             && self.confinement == first.confinement
             && self.outputs == first.outputs
             && self.access == first.access
@@ -277,4 +302,12 @@ pub(crate) fn stopped_before_start() -> Failure {
 
 pub(crate) fn frame(message: &impl BorshSerialize) -> io::Result<Vec<u8>> {
     borsh::to_vec(&borsh::to_vec(message)?)
+}
+
+/// Reads exactly one message.
+pub(crate) async fn receive<T: BorshDeserialize>(source: &mut (impl AsyncRead + Unpin)) -> io::Result<T> {
+    let length = source.read_u32_le().await?;
+    let mut bytes = Vec::new();
+    source.take(length.into()).read_to_end(&mut bytes).await?;
+    borsh::from_slice(&bytes)
 }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use mesh30k_ledger::types::Hash;
 use mesh30k_platform::launch::{COMMAND_PREFIX, Progress};
+use mesh30k_types::connectivity::{Connectivity, GATEWAY};
 use mesh30k_types::failure::{Failure, FailureCode};
 use mesh30k_types::host_dir::CACHE_HOME;
 use mesh30k_types::native::{Capacity, NativeJob, Outputs};
@@ -30,6 +31,7 @@ use crate::live_files::FileQueries;
 use crate::logs::Logs;
 use crate::part_dir::PartDir;
 use crate::pool::{Controls, HelperPool};
+use crate::portal::Portal;
 use crate::protocol::{
     self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits, NativeExecution, Server,
     TreeSource,
@@ -49,6 +51,9 @@ const THREAD_VARIABLES: [&str; 7] = [
 ];
 /// Only this much of the end of a tool's stdout, and of its stderr, is returned.
 const TOOL_LOG_BYTES_MAX: u64 = 32 << 20;
+const BROKER_NEEDS: &str = "Linux 5.19 and the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE";
+/// Clients insist on a key. The tunnel authenticates the job, so this one is no secret and works nowhere else.
+const GATEWAY_KEY: &str = "valid-only-inside-this-job";
 const COMMANDS_MAX: usize = 1_024;
 /// A command that was found is not searched for again for this long, unless its file changes.
 const LOOKUP_LIFETIME: Duration = Duration::from_secs(1);
@@ -84,6 +89,8 @@ pub struct NativeRun {
     /// Parts with the same value may follow each other in one sandbox. It must differ between requesters.
     pub task: Hash,
     pub job: NativeJob,
+    /// The part's index in its task.
+    pub part: u32,
     pub stdin: PathBuf,
     /// Provides the directories of the job's mounts. It is called only for those that the sandbox lacks.
     pub trees: TreeSource,
@@ -100,9 +107,10 @@ pub struct NativeRun {
     pub output: PathBuf,
     pub logs: Logs,
     pub file_queries: FileQueries,
+    pub portal: Portal,
     /// Required if the job has a checkpoint policy.
     pub checkpointing: Option<Checkpointing>,
-    /// Whether the job is another node's, and therefore gets the lowest priority.
+    /// Whether the job is another node's, and therefore gets the lowest priority, unless it is interactive.
     pub is_foreign: bool,
     /// The part's processes are stopped while this is `true`.
     pub suspended: watch::Receiver<bool>,
@@ -285,6 +293,27 @@ impl Runner {
         Ok(Some(fingerprint))
     }
 
+    /// Checks that jobs get namespaces here, which the `option` of `mesh30k run` needs.
+    ///
+    /// # Errors
+    /// Returns `Declined` unless the confinement is bubblewrap.
+    pub async fn check_namespaces(&self, option: &str) -> Result<(), Failure> {
+        self.machine().await?.confinement.check_namespaces(option)
+    }
+
+    /// Checks that this machine can give a job its tunnels.
+    ///
+    /// # Errors
+    /// Returns `Declined` if it lacks a feature that they need.
+    pub async fn check_tunnels(&self, connectivity: Connectivity) -> Result<(), Failure> {
+        let Some(option) = connectivity.option() else { return Ok(()) };
+        self.check_namespaces(option).await?;
+        if connectivity.is_dialing() && !self.machine().await?.features.can_broker_connections {
+            return Err(Failure::declined(format!("{option} needs a host with {BROKER_NEEDS}")));
+        }
+        Ok(())
+    }
+
     /// Returns what every job sees of this machine's files.
     ///
     /// # Errors
@@ -320,6 +349,7 @@ impl Runner {
         if *run.stop.borrow() {
             return Err(protocol::stopped_before_start());
         }
+        self.check_tunnels(run.job.connectivity).await?;
         let gpus = self.0.gpus.select(&run.gpus);
         let mut launch = self.launch(machine, run.job.needs_network)?;
         launch.task = Some(run.task);
@@ -334,6 +364,7 @@ impl Runner {
         // Python buffers a pipe, which would delay live logs and lose them at a limit.
         launch.env.insert("PYTHONUNBUFFERED".to_owned(), "1".to_owned());
         add_links(run.links, &mut launch);
+        add_tunnels(run.job.connectivity, run.part, &mut launch)?;
         launch.env.extend(run.job.env);
         launch.env.extend(gpus.variables());
         if let Some(prefix) = run.environment {
@@ -345,7 +376,7 @@ impl Runner {
         launch.access.devices = host_paths(gpus.devices().cloned())?;
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
         launch.output = HostPath(run.output);
-        launch.is_foreign = run.is_foreign;
+        launch.is_foreign = run.is_foreign && launch.connectivity.idle_timeout_ms.is_none();
         launch.limits = Limits {
             cpus: Some(run.grant.cpus),
             memory_bytes: Some(run.grant.memory_bytes),
@@ -362,6 +393,7 @@ impl Runner {
         let controls = Controls {
             snapshots: run.checkpointing.map(|checkpointing| checkpointing.news).unwrap_or_default(),
             file_queries: run.file_queries,
+            portal: run.portal,
             suspended: run.suspended,
             stop: run.stop,
             progress: run.hold.unwrap_or_default(),
@@ -400,10 +432,9 @@ impl Runner {
     /// Returns a launch without a command, with a new directory and a temporary output.
     fn launch(&self, machine: &Machine, has_network: bool) -> Result<Launch, Failure> {
         if has_network && !machine.supports_network() {
-            return Err(Failure::declined(
-                "this host cannot give a job the network without exposing the node's API; it needs Linux 5.19 and \
-                 the system call pidfd_getfd, which Docker allows with --cap-add SYS_PTRACE",
-            ));
+            return Err(Failure::declined(format!(
+                "this host cannot give a job the network without exposing the node's API; it needs {BROKER_NEEDS}"
+            )));
         }
         let dir = self.unused_path();
         let env = [("PATH", &*machine.search_path), ("LANG", "C.UTF-8"), ("USER", "mesh30k"), ("LOGNAME", "mesh30k")];
@@ -425,6 +456,8 @@ impl Runner {
             mounts: Vec::new(),
             outputs: Outputs::OutDir,
             access: Access { has_network, ..self.0.access.borrow().clone() },
+            connectivity: Connectivity::default(),
+            rank: 0,
             limits: Limits { disk_reserve_bytes: self.0.disk_reserve_bytes, ..Limits::default() },
             is_foreign: false,
             is_held: false,
@@ -561,6 +594,29 @@ fn add_links(links: Vec<HostLink>, launch: &mut Launch) {
         }
     }
     launch.links = links;
+}
+
+/// Tells the job its rank, and where the gateway is.
+fn add_tunnels(connectivity: Connectivity, part: u32, launch: &mut Launch) -> Result<(), Failure> {
+    launch.connectivity = connectivity;
+    let mut variables = Vec::new();
+    if let Some(ranks) = connectivity.ranks {
+        if part >= ranks.count {
+            return Err(Failure::invalid(format!("part {part} is not one of the task's {} ranks", ranks.count)));
+        }
+        launch.rank = part;
+        variables.extend([("MESH30K_RANK", part.to_string()), ("MESH30K_NODES", ranks.count.to_string())]);
+    }
+    if connectivity.has_models {
+        variables.extend([
+            ("OPENAI_BASE_URL", format!("http://{GATEWAY}/openai/v1")),
+            ("OPENAI_API_KEY", GATEWAY_KEY.to_owned()),
+            ("ANTHROPIC_BASE_URL", format!("http://{GATEWAY}/openai")),
+            ("ANTHROPIC_API_KEY", GATEWAY_KEY.to_owned()),
+        ]);
+    }
+    launch.env.extend(variables.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    Ok(())
 }
 
 /// Activates a conda environment or a Python virtual environment. Its scripts run as a part of the confined job.

@@ -1,24 +1,28 @@
-//! Finds the logs and the files of a run while it is in progress, and keeps the tails of its logs if it is stopped.
+//! Finds the logs, files and sandbox of a run in progress, and keeps the tails of its logs if it is stopped.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use mesh30k_ledger::types::NodeId;
-use mesh30k_native::{FileQueries, LiveFiles, Logs, Tail, Tails};
+use mesh30k_native::{FileQueries, LiveFiles, Logs, Portal, Tail, Tails};
 use mesh30k_sandbox::StartGate;
+use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 
 use super::Executor;
 use crate::services::blocking;
-use crate::wire::{LogTail, LogTails, RunKey};
+use crate::wire::{LogTail, LogTails, RankRun, RunKey};
 
 /// Maximum number of stopped runs whose tails are kept. They take at most 16 MiB.
 const STOPPED_MAX: usize = 512;
 /// A helper answers no query while it copies inputs or a checkpoint.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(6);
+/// Maximum number of tunnels of one run. It is below the budget between two members, so one job cannot use that up.
+const TUNNELS_MAX: usize = 384;
 
 /// The running and the recently stopped parts, own and foreign.
 #[derive(Default)]
@@ -31,10 +35,22 @@ struct Runs {
     stopped: VecDeque<(RunKey, Tails)>,
 }
 
-pub(super) struct LiveRun {
+pub(crate) struct LiveRun {
     pub(super) logs: Logs,
+    pub(crate) portal: Portal,
+    /// Where the ranks of its task run, once the requester has said that.
+    pub(crate) ranks: OnceCell<Vec<RankRun>>,
+    tunnels: Arc<Semaphore>,
     files: LiveFiles,
     gate: StartGate,
+}
+
+/// A run on this node that may open tunnels.
+#[derive(Clone)]
+pub(crate) struct DialingJob {
+    pub(crate) key: RunKey,
+    pub(crate) run: Arc<LiveRun>,
+    pub(crate) connectivity: Connectivity,
 }
 
 /// Keeps a run in the registry until it is dropped. It must outlive the run, which saves its tails when it is dropped.
@@ -44,7 +60,35 @@ pub(super) struct Registration<'a> {
     registry: &'a LiveRuns,
 }
 
+impl LiveRun {
+    /// Counts one tunnel against the run's limit, until the result is dropped.
+    pub(crate) fn take_place(&self) -> Result<OwnedSemaphorePermit, Failure> {
+        let full = |_| Failure::busy(format!("the job has reached its limit of {TUNNELS_MAX} connections; close some"));
+        Arc::clone(&self.tunnels).try_acquire_owned().map_err(full)
+    }
+
+    /// Waits until a held run has its start time.
+    pub(crate) async fn scheduled(&self) {
+        if let Some(progress) = self.gate.progress() {
+            // This cannot fail, because the gate holds the sender.
+            drop(progress.subscribe().wait_for(|progress| progress.at.is_some()).await);
+        }
+    }
+}
+
 impl Executor {
+    /// Returns a run whose program has started, and is not frozen.
+    pub(crate) fn reachable_run(&self, key: RunKey) -> Result<Arc<LiveRun>, Failure> {
+        // A request to the helper of a held run could cancel its start.
+        let is_released = |gate: &StartGate| gate.progress().is_none_or(|progress| progress.borrow().started.is_some());
+        let run = self.live.get(&key).filter(|run| run.gate.has_started() && is_released(&run.gate));
+        let run = run.ok_or_else(|| Failure::unavailable("the job's program is not running"))?;
+        if run.gate.is_frozen() {
+            return Err(Failure::unavailable("the job is frozen"));
+        }
+        Ok(run)
+    }
+
     /// Lists or reads the files of a native run. Returns `None` unless it is running.
     pub(crate) async fn query_files(&self, key: RunKey, query: FileQuery) -> Result<Option<FileAnswer>, Failure> {
         let Some(run) = self.live.get(&key).filter(|run| run.gate.has_started()) else { return Ok(None) };
@@ -68,7 +112,14 @@ impl Executor {
 impl LiveRuns {
     pub(super) fn register(&self, key: RunKey, gate: &StartGate) -> (Registration<'_>, FileQueries) {
         let (files, queries) = LiveFiles::channel();
-        let run = Arc::new(LiveRun { logs: Logs::default(), files, gate: gate.clone() });
+        let run = Arc::new(LiveRun {
+            logs: Logs::default(),
+            portal: Portal::default(),
+            ranks: OnceCell::new(),
+            tunnels: Arc::new(Semaphore::new(TUNNELS_MAX)),
+            files,
+            gate: gate.clone(),
+        });
         self.runs().live.insert(key, Arc::clone(&run));
         (Registration { run, key, registry: self }, queries)
     }
@@ -106,6 +157,7 @@ impl Runs {
 
 impl Drop for Registration<'_> {
     fn drop(&mut self) {
+        self.run.portal.close();
         let mut runs = self.registry.runs();
         // A new run may have taken the key while this one was stopping.
         if runs.live.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, &self.run)) {

@@ -1,16 +1,17 @@
 //! Admits native jobs, and runs them with resources from the host's pool.
 
 use std::convert::Infallible;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
 use mesh30k_ledger::codec::encode;
 use mesh30k_ledger::query;
 use mesh30k_ledger::types::{Hash, NodeId, Purpose};
-use mesh30k_native::{CacheLease, FileQueries, Logs, NativeRun};
+use mesh30k_native::{CacheLease, FileQueries, NativeRun};
 use mesh30k_sandbox::{Grant, StartGate};
 use mesh30k_tasks_core::consent;
-use mesh30k_tasks_core::order::native_module;
+use mesh30k_tasks_core::order::{RunId, native_module};
 use mesh30k_tasks_core::person::Person;
 use mesh30k_tasks_core::queue::{Claim, GpuState};
 use mesh30k_types::agent_name::AgentName;
@@ -21,7 +22,7 @@ use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
 use super::checkpoint::Importer;
-use super::{Archive, Executor, Finished, Inputs, RunOptions, check_listings};
+use super::{Archive, DialingJob, Executor, Finished, Inputs, LiveRun, RunOptions, check_listings};
 use crate::meter::with_machine_usage;
 use crate::services::blocking;
 
@@ -64,6 +65,10 @@ impl Executor {
         self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
         let fingerprint = services.native.check(&wanted.command, wanted.environment.is_some()).await?;
+        if let Some(option) = wanted.connectivity.option().filter(|_| !services.kind().is_membership_closed()) {
+            return Err(Failure::declined(format!("{option} works only in a private mesh")));
+        }
+        services.native.check_tunnels(wanted.connectivity).await?;
         if let Some(environment) = &wanted.environment {
             services.environments.check(environment).await?;
         }
@@ -109,11 +114,11 @@ impl Executor {
 
     pub(super) async fn run_native(
         &self,
-        task: Hash,
+        id: RunId,
         job: &NativeJob,
         inputs: &Inputs,
         options: &RunOptions,
-        logs: Logs,
+        live: &Arc<LiveRun>,
         file_queries: FileQueries,
     ) -> Result<Finished, Failure> {
         let services = &self.services;
@@ -152,10 +157,18 @@ impl Executor {
         let (stop, stopped) = watch::channel(false);
         let (importer, checkpointing) =
             job.checkpoint.as_ref().map(|_| Importer::new(services, options)).transpose()?.unzip();
+        if job.connectivity.is_dialing() {
+            let job = DialingJob { key: (inputs.requester, id), run: Arc::clone(live), connectivity: job.connectivity };
+            self.dialing.send(job).await.map_err(|_| Failure::unavailable("the host serves no tunnels"))?;
+        }
         let run = NativeRun {
             // A requester chooses its tasks' ids, so the id alone must not open another person's sandbox.
-            task: Hash::derive("mesh30k sandbox owner v1", &[&encode(&(inputs.requester, options.origin.token, task))]),
+            task: Hash::derive(
+                "mesh30k sandbox owner v1",
+                &[&encode(&(inputs.requester, options.origin.token, id.task))],
+            ),
             job: job.clone(),
+            part: id.part,
             stdin: inputs.path(&job.stdin.hash)?,
             trees: self.tree_source(inputs),
             environment: prefix.as_ref().map(|prefix| prefix.path().to_owned()),
@@ -164,8 +177,9 @@ impl Executor {
             gpus: grant.gpus(),
             scratch_bytes: self.scratch_bytes(),
             output: output.path().to_owned(),
-            logs,
+            logs: live.logs.clone(),
             file_queries,
+            portal: live.portal.clone(),
             checkpointing,
             is_foreign,
             suspended,

@@ -71,7 +71,7 @@ impl Context {
     }
 
     /// Returns a host's name for messages: its member name if that is known, and else its id.
-    pub(super) fn name_of(&self, host: NodeId) -> String {
+    pub(crate) fn name_of(&self, host: NodeId) -> String {
         match self.services.ledger.reader().read(|state| query::member(state, host)) {
             Ok(Some(member)) => member.name.to_string(),
             Ok(None) | Err(_) => format!("node {host}"),

@@ -49,6 +49,7 @@ mod survey;
 mod task;
 mod tasks;
 mod token_rights;
+mod tunnels;
 mod turns;
 mod unsynced;
 mod uploads;

@@ -128,6 +128,9 @@ pub(super) async fn prepare(
 
 /// Fills in the options that depend on the kind of mesh. Refuses secrets that a stranger could receive.
 fn complete_options(spec: &mut TaskSpec, me: NodeId, kind: NetworkKind) -> Result<(), TaskError> {
+    if let Some(option) = spec.program.connectivity().option().filter(|_| !kind.is_membership_closed()) {
+        return Err(TaskError::Invalid(format!("{option} works only in a private mesh")));
+    }
     if matches!(spec.program, Program::Native(_)) {
         spec.options.verify = Some(Verify::Never);
         // Any stranger could accept a native job, read its inputs and forge its results.

@@ -34,10 +34,14 @@ pub(super) fn authorize(
     if is_member && matches!(spec.program, Program::Agent(_)) {
         return Err(TaskError::Invalid("agents cannot be called through another member; remove --via".to_owned()));
     }
+    let has_models = spec.program.connectivity().has_models;
+    if is_member && has_models {
+        return Err(TaskError::Invalid("models cannot be called through another member; remove --via".to_owned()));
+    }
     if options.mandate.is_some() {
         return Err(TaskError::Invalid("a token pays from its spending limit; remove --key".to_owned()));
     }
-    let is_free = is_native || !services.kind().is_work_paid() || options.hosts == [services.me()];
+    let is_free = !has_models && (is_native || !services.kind().is_work_paid() || options.hosts == [services.me()]);
     let left = row.map_or(0, |row| row.limit_uftns.0.saturating_sub(row.spent_uftns.0));
     let fees = services.token_charge(Uftns::ZERO);
     let affordable = Uftns(left.saturating_sub(fees.0));

@@ -13,6 +13,7 @@ use mesh30k_ledger::types::{AgentId, Hash, NodeId, Purpose, TimeMs, Uftns};
 use mesh30k_tasks_core::order::{Order, Quote, RunId, Signed, Slot, Work};
 use mesh30k_tasks_core::run::{Command, Commands, Session, Watch};
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::connectivity::{Connectivity, Frame};
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
 use mesh30k_types::job::{ENGINE_VERSION, Job, Limits, Mount};
@@ -22,7 +23,7 @@ pub use sandbox_error::SandboxError;
 use wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
     FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    OrderPayment, Request, Reservation, ReservationId, RunOrder, TaskCall, UsageRequest,
+    OrderPayment, RanksRequest, Request, Reservation, ReservationId, RunOrder, TaskCall, UsageRequest,
 };
 
 use super::blobs::Ticket;
@@ -95,6 +96,7 @@ pub fn samples() -> Vec<(&'static str, Vec<u8>)> {
         resources: ResourceRequest::default(),
         needs_network: false,
         checkpoint: None,
+        connectivity: Connectivity::default(),
     };
     let signature = Signature([0; 64]);
     let request = RunOrder {
@@ -152,6 +154,8 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::borsh::<Answer<LogTailsRequest>>("task-log-tails"),
         Message::borsh::<Answer<CheckpointRequest>>("task-checkpoint"),
         Message::borsh::<Answer<FilesRequest>>("task-files"),
+        Message::borsh::<Answer<RanksRequest>>("task-ranks"),
+        Message::borsh::<Frame>("job-frame"),
         Message::borsh::<Answer<Reservation>>("task-reservation"),
         Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),
         Message::borsh::<Answer<UsageRequest>>("task-usage"),

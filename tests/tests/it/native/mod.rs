@@ -8,8 +8,10 @@ mod inputs;
 pub(crate) mod lan;
 mod outputs;
 mod placement;
+mod ranks;
 mod real_programs;
 mod soak;
+pub(crate) mod tunnels;
 pub(crate) mod via;
 
 use std::fs;

@@ -7,11 +7,13 @@ use mesh30k_api::status::Paths;
 use mesh30k_tests::cli::unwrapped;
 use mesh30k_tests::guide;
 use mesh30k_tests::internet::{Internet, Machine, Router};
+use mesh30k_tests::tools::installed;
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, Stopwatch, wait_until};
 
 use super::{MESH, Member};
 use crate::models::{StandIn, wait_for_servers};
-use crate::native::via;
+use crate::native::tunnels::{self, Forwarded};
+use crate::native::{self, via};
 
 const DEFAULT_API_PORT: u16 = 7_400;
 /// Timeout for storing or fetching a large file.
@@ -107,7 +109,7 @@ fn members_behind_nat_work_through_a_reachable_one() {
 fn laptop_behind_nat_fetches_what_finished_while_it_was_off() {
     let mut internet = Internet::create();
     let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
-    let mut host = crate::native::machine("server");
+    let mut host = native::machine("server");
     host.shell = host.shell.with("MESH30K_NATIVE_ALLOW", "all");
     let server = Site::start(internet.machine(Some(Router::Symmetric)), host, ["join", &ana.enter().invite("")]);
     let mut laptop = ana.add("laptop", internet.machine(Some(Router::Symmetric)));
@@ -123,6 +125,84 @@ fn laptop_behind_nat_fetches_what_finished_while_it_was_off() {
     laptop.member.wait_ready();
     via::fetch_parts(laptop.enter(), &id);
     assert_eq!(laptop.paths().relayed_members.iter().map(|name| name.as_str()).collect::<Vec<_>>(), ["server"]);
+}
+
+#[test]
+#[ignore = "installs JupyterLab, and starts two meshes and a browser: make soak"]
+fn notebook_shell_and_ssh_work_between_homes() {
+    let tools = tempfile::tempdir().unwrap();
+    let venv = tools.path().join("venv").display().to_string();
+    // Jobs cannot read the test's own Python.
+    let install = format!(
+        "/usr/bin/python3 -m venv --without-pip {venv}
+        python3 -m pip --python {venv}/bin/python install --quiet jupyterlab==4.7.0"
+    );
+    let installer = Member::new("installer");
+    let output = installer.shell.paste("install", &install).ended_within(TRANSFER_TIMEOUT);
+    assert_eq!(output.code, Some(0), "{output:?}");
+
+    for (router, relayed) in [(Router::PortRestricted, 0), (Router::Symmetric, 1)] {
+        let mut internet = Internet::create();
+        let ana = Site::start(internet.machine(None), Member::new("ana"), ["init", MESH]);
+        let mut host = native::machine("server");
+        host.shell = host.shell.with("MESH30K_NATIVE_ALLOW", "all").with("MESH30K_NATIVE_PATHS", &venv);
+        let _server = Site::start(internet.machine(Some(router)), host, ["join", &ana.enter().invite("")]);
+        let mut laptop = ana.add("laptop", internet.machine(Some(router)));
+        wait_until("the laptop has its path to the server", OUTCOME_TIMEOUT, || {
+            let paths = laptop.paths();
+            let counts = [paths.direct_members.len(), paths.relayed_members.len()];
+            if counts == [2 - relayed, relayed] { Ok(()) } else { Err(format!("{paths:?}")) }
+        });
+        use_notebook(&mut laptop, &venv);
+        use_ssh(&laptop);
+    }
+}
+
+fn use_notebook(laptop: &mut Site, venv: &str) {
+    let user = laptop.enter();
+    let kernel = r#""kernelspec":{"name":"python3","display_name":"Python 3"}"#;
+    let notebook = format!(r#"{{"cells":[],"metadata":{{{kernel}}},"nbformat":4,"nbformat_minor":5}}"#);
+    native::write(user, "new.ipynb", notebook);
+    native::write(user, "tunnels.py", tunnels::SCRIPT);
+    let arguments =
+        format!("run --host server --port 8888 --env JUPYTER_TOKEN=secret --mount new.ipynb -- {venv}/bin/jupyter lab");
+    let job = Forwarded::start(user, "jupyter", &arguments);
+    job.command.wait_for_stderr("is running at");
+    native::ok(user, &format!("python3 tunnels.py use_terminal mesh30k task shell {}", job.id));
+
+    let browse = format!(
+        "XDG_CACHE_HOME='{}/../..' exec node '{}/tests/it/private/notebook.mjs' \
+         'http://localhost:8888/lab/tree/new.ipynb?token=secret'",
+        installed("browser").display(),
+        env!("CARGO_MANIFEST_DIR")
+    );
+    let browser = user.shell.paste("browser", &browse);
+    wait_until("the first cell has run", TRANSFER_TIMEOUT, || match browser.said() {
+        said if said.contains("restart the node now") || said.contains("Error") => Ok(()),
+        said => Err(said),
+    });
+    laptop.member.node = None;
+    laptop.member.node = Some(laptop.member.shell.start(&["join"]));
+    laptop.member.wait_ready();
+    laptop.script("touch restarted");
+    let output = browser.ended_within(TRANSFER_TIMEOUT);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    job.command.interrupt();
+}
+
+/// Follows the guide's recipe.
+fn use_ssh(laptop: &Site) {
+    let page = include_str!("../../../../docs/guides/interactive.md");
+    let user = laptop.enter();
+    let sshd = native::start(user, "sshd", &guide::block(page, "ssh-keygen").replace("--remote", "--host server"));
+    sshd.wait_for_stderr("Server listening");
+    // OpenSSH ignores $HOME.
+    let config = guide::block(page, "Host job").replace('~', &user.shell.home().display().to_string());
+    native::write(user, "config", config);
+    let copy =
+        "head -c 20000000 /dev/urandom >sent && scp -F config sent job:/job/ && scp -F config job:/job/sent back";
+    assert_eq!(native::ok(user, &format!("{copy} && cmp sent back && ssh -F config job id -un")), "mesh30k");
+    native::ok(user, "python3 tunnels.py use_terminal ssh -F config job");
 }
 
 /// The second machine stands for a container, and the LAN for Docker's bridge.

@@ -232,7 +232,7 @@ def question_over_its_budget_does_not_stop_the_file():
     (user.home / "long.jsonl").write_text(f'"{"word " * 10_000}"\n"How many?"')
     code, stdout, _ = user.attempt("ask", "--model", MODELS[0], "--input", "long.jsonl", "--max-cost", "0.02", "--parallel", 1)
     long, short = map(json.loads, stdout.splitlines())
-    assert code == 1 and "its limit is" in long["error"] and short["answer"] == "5", stdout
+    assert code == 1 and "but the limit is" in long["error"] and short["answer"] == "5", stdout
 
 
 def freeze_refuses_the_question():

@@ -25,11 +25,15 @@ impl Dispatcher<'_> {
             let general = coverage.obstacle.as_ref().filter(|_| coverage.refusals.is_empty());
             return Some(refusal.or(general).cloned().unwrap_or_else(|| Failure::absent("its host made no offer")));
         }
-        let slots: u32 = self.scheduler.candidates().iter().map(|it| it.slots.min(GANG_SLOTS_MAX)).sum();
+        let slots: u32 = self.scheduler.candidates().iter().map(|it| self.gang_slots(it)).sum();
         let parts = self.submission.spec.parts.len();
         let others = coverage.obstacle.as_ref().map(|obstacle| format!(" ({obstacle})")).unwrap_or_default();
         let code = if coverage.has_absent_host { FailureCode::Unavailable } else { FailureCode::Declined };
-        let advice = "use fewer or smaller parts, or a lower --min";
+        let advice = match self.submission.spec.program.connectivity().ranks {
+            None => "use fewer or smaller parts, or a lower --min",
+            Some(ranks) if ranks.may_share_hosts => "use fewer or smaller ranks",
+            Some(_) => "lower --nodes, or add --share-hosts",
+        };
         Some(Failure::new(code, format!("the hosts can run only {slots} of {parts} parts at once{others}; {advice}")))
     }
 
@@ -96,8 +100,15 @@ impl Dispatcher<'_> {
         let pin = self.submission.pins.get(part as usize);
         self.scheduler.candidates().iter().filter(move |candidate| match pin {
             Some(pin) => candidate.id == *pin,
-            None => self.scheduler.placed(candidate.id) < candidate.slots.min(GANG_SLOTS_MAX),
+            None => self.scheduler.placed(candidate.id) < self.gang_slots(candidate),
         })
+    }
+
+    fn gang_slots(&self, candidate: &Candidate) -> u32 {
+        match self.submission.spec.program.connectivity().ranks {
+            Some(ranks) if !ranks.may_share_hosts => candidate.slots.min(1),
+            _ => candidate.slots.min(GANG_SLOTS_MAX),
+        }
     }
 }
 

@@ -78,6 +78,13 @@ impl<E: Effects> Driver<'_, E> {
         if record.is_cancelling() {
             return Some(Cause::Cancelled);
         }
+        // The other ranks would wait for the failed one for ever.
+        if self.submission.spec.program.connectivity().ranks.is_some()
+            && !record.is_gathering()
+            && let Some(failure) = record.failure_of_rank()
+        {
+            return Some(Cause::Failed(failure));
+        }
         if record.waiting().is_empty()
             && self.dispatcher.paying().is_empty()
             && !self.attempts.keys().any(|id| self.is_verifying(*id))

@@ -251,6 +251,10 @@ pub enum Event {
     Warned {
         warning: String,
     },
+    /// The model calls of the task's jobs have cost at most this much in all.
+    ModelCallsCharged {
+        total: Uftns,
+    },
     /// A part has ended without a result. The other parts go on.
     PartFailed {
         part: u32,

@@ -62,6 +62,19 @@ impl TaskRecord {
         self.group_status().is_some_and(|group| group.is_met())
     }
 
+    /// Describes the first part that has failed, for a task whose parts are ranks.
+    #[must_use]
+    pub fn failure_of_rank(&self) -> Option<Failure> {
+        let rank = *self.failed.first()?;
+        let state = self.parts.get(rank as usize)?;
+        match state.result() {
+            Some(result) => Some(Failure::exited(format!("rank {rank} {}, so all ranks were stopped", result.exit))),
+            None => {
+                Some(state.failure()?.clone().context(format_args!("all ranks were stopped, because of rank {rank}")))
+            }
+        }
+    }
+
     /// Returns why a waiting part of a group must not get a new run.
     pub(crate) fn obstacle_to_new_run(&self, part: u32) -> Option<Failure> {
         let group = self.group.as_ref()?;

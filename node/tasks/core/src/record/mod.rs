@@ -88,6 +88,8 @@ pub struct TaskRecord {
     is_settled: bool,
     is_read: bool,
     max_cost: Uftns,
+    /// An upper bound on what the jobs' model calls have cost. Each call has a bill of its own.
+    model_calls_cost: Uftns,
     mandate: Option<Mandate>,
     bill: Bill,
     liars: BTreeMap<NodeId, FalseReceipt>,
@@ -132,6 +134,7 @@ impl TaskRecord {
             is_settled: false,
             is_read: false,
             max_cost: submission.max_cost,
+            model_calls_cost: Uftns::ZERO,
             mandate: spec.options.mandate.clone(),
             bill: Bill::default(),
             liars: BTreeMap::new(),
@@ -161,6 +164,7 @@ impl TaskRecord {
             Event::Checkpointed { part, checkpoint } => self.on_checkpointed(part, checkpoint),
             Event::CheckpointLost { part } => self.on_checkpoint_lost(at, part),
             Event::Warned { warning } => self.on_warned(warning),
+            Event::ModelCallsCharged { total } => self.model_calls_cost = total,
             Event::Detached { part, on } => _ = self.detached.insert((part, on)),
             Event::PartFailed { part, failure } => self.on_part_failed(at, part, failure),
             Event::OutputRead { part } => self.on_output_read(part),
@@ -267,6 +271,12 @@ impl TaskRecord {
     #[must_use]
     pub const fn max_cost(&self) -> Uftns {
         self.max_cost
+    }
+
+    /// Returns an upper bound on what the model calls of the task's jobs have cost.
+    #[must_use]
+    pub const fn model_calls_cost(&self) -> Uftns {
+        self.model_calls_cost
     }
 
     #[must_use]

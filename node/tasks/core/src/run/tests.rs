@@ -15,8 +15,13 @@ const LIMITS: Limits = Limits { result_bytes: 1_000_000, sandbox_slots: 1 };
 const FREE: Terms = Terms { billing: Billing::Free, token: None, argument_bytes: 0, is_held: false };
 const FUNDS: Funds = Funds { slot: Slot { escrow: Hash::ZERO, index: 0 }, limit: Uftns(1) };
 const PAID: Terms = Terms { billing: Billing::Paid { funds: FUNDS, is_job: false }, ..FREE };
-const PATIENT: Patience =
-    Patience { base_ms: 60_000, on_silence: OnSilence::Wait, is_urgent: false, is_repeatable: false };
+const PATIENT: Patience = Patience {
+    base_ms: 60_000,
+    on_silence: OnSilence::Wait,
+    is_urgent: false,
+    is_repeatable: false,
+    is_awaited: false,
+};
 const PLAN: Plan = Plan { funds: None, order_bytes: 1_000, patience: PATIENT, pace: None, suspended_with: None };
 
 fn id(part: usize) -> RunId {

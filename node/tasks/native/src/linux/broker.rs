@@ -9,7 +9,8 @@
 #![expect(clippy::disallowed_methods, reason = "the helper has no supervisor, and a panic affects only its part")]
 
 use std::ffi::OsStr;
-use std::net::{IpAddr, Shutdown, TcpStream};
+use std::net::{IpAddr, Shutdown, SocketAddr, TcpStream};
+use std::ops::Range;
 use std::os::fd::{OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -18,10 +19,12 @@ use std::{fs, io, thread};
 
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps};
 use rustix::io::Errno;
+use rustix::net::{SocketType, listen, sockopt};
 use rustix::process::Pid;
 
 use super::caller::Caller;
 use super::memory::Memfds;
+use super::router::{self, Route, Router};
 use super::seccomp::{Filter, SIGNAL_CALLS, SYS_FCHMODAT2};
 use super::sys::{self, Listener};
 use super::{network, processes};
@@ -29,6 +32,8 @@ use crate::protocol::Access;
 
 /// Each blocking `connect` gets a thread, up to this many. Further calls wait.
 const THREADS_MAX: usize = 64;
+/// The place of the port in `sockaddr_in` and in `sockaddr_in6`.
+const PORT_BYTES: Range<usize> = 2..4;
 
 pub(super) struct Broker {
     pub(super) listener: Listener,
@@ -40,6 +45,8 @@ pub(super) struct Broker {
     /// The ancestor of all the job's processes.
     pub(super) init: Pid,
     pub(super) memfds: Memfds,
+    /// Set if the job has a network namespace of its own, which some of its connections leave.
+    pub(super) router: Option<Arc<Router>>,
 }
 
 enum Verdict {
@@ -140,6 +147,14 @@ impl Broker {
     }
 
     fn listen(&self, socket: OwnedFd, backlog: libc::c_int) -> io::Result<Verdict> {
+        if let Some(router) = &self.router {
+            // On a socket of the host, the job could be reached by others than its submitter.
+            if !router.is_inside(&socket)? {
+                return Err(Errno::ACCESS.into());
+            }
+            listen(&socket, backlog)?;
+            return Ok(Verdict::Done);
+        }
         let copy = TcpStream::from(socket.try_clone()?);
         // A Unix socket has no port.
         let port = || copy.local_addr().map_or(0, |address| address.port());
@@ -147,7 +162,7 @@ impl Broker {
             |port| if port == 0 { Ok(()) } else { network::check_listening_port(&self.access, self.init, port) };
         let checked_port = port();
         check(checked_port)?;
-        sys::listen(&socket, backlog)?;
+        listen(&socket, backlog)?;
         // Another thread of the job may have bound the socket meanwhile.
         if port() != checked_port
             && let Err(error) = check(port())
@@ -168,8 +183,31 @@ impl Broker {
     ) -> io::Result<Verdict> {
         let mut address = vec![0; size_of::<libc::sockaddr_storage>().min(length as usize)];
         caller.read(pointer, &mut address)?;
-        let socket = caller.duplicate(descriptor)?;
-        let socket_file = self.check_address(caller, &socket, &address)?;
+        let mut socket = caller.duplicate(descriptor)?;
+        let route = match (&self.router, ip_address(&address)?) {
+            (Some(router), Some(destination)) if router.is_inside(&socket)? => {
+                Some((Arc::clone(router), router.route(&socket, destination)?))
+            }
+            _ => None,
+        };
+        let socket_file = match route {
+            Some((router, Route::Tunnel(destination))) => {
+                return self.finish(id, true, move || {
+                    address.splice(PORT_BYTES, router.dial(destination)?.to_be_bytes());
+                    sys::connect(&socket, &address).map(|()| Verdict::Done)
+                });
+            }
+            // Without the network, the namespaces confine every other call, whatever its address is by then.
+            _ if self.router.is_some() && !self.access.has_network => return Ok(Verdict::Continue),
+            Some((_, Route::Sandbox)) => None,
+            Some((_, Route::Host)) => {
+                self.check_address(caller, &socket, &address)?;
+                socket = router::host_socket_like(&socket)?;
+                self.listener.replace(id, descriptor, &socket, caller.close_on_exec_flag(descriptor)?)?;
+                None
+            }
+            None => self.check_address(caller, &socket, &address)?,
+        };
         // If the caller has died, its ID may belong to another process by now.
         if !self.listener.is_waiting(id) {
             return Err(Errno::SRCH.into());
@@ -200,25 +238,38 @@ impl Broker {
 
     /// Fails if the job may not connect to an encoded `sockaddr`. Returns the file of a Unix socket.
     fn check_address(&self, caller: &Caller, socket: &OwnedFd, address: &[u8]) -> io::Result<Option<OwnedFd>> {
-        let host = match i32::from(u16::from_ne_bytes(bytes_at(address, 0)?)) {
-            libc::AF_UNSPEC => return Ok(None),
-            libc::AF_INET => IpAddr::from(bytes_at::<4>(address, 4)?),
-            libc::AF_INET6 => IpAddr::from(bytes_at::<16>(address, 8)?).to_canonical(),
+        if let Some(destination) = ip_address(address)? {
+            // Programs connect UDP sockets to find routes. Denying that would gain nothing, because `sendto` is open.
+            if sockopt::socket_type(socket)? != SocketType::DGRAM {
+                network::check_destination(&self.access, self.init, destination.ip(), destination.port())?;
+            }
+            return Ok(None);
+        }
+        match family_of(address)? {
+            libc::AF_UNSPEC => Ok(None),
             libc::AF_UNIX => {
                 let name = address.get(2..).and_then(|name| name.split(|byte| *byte == 0).next());
                 // An abstract address starts with NUL.
                 let path = OsStr::from_bytes(name.filter(|name| !name.is_empty()).ok_or(Errno::ACCESS)?);
-                return self.check_own(caller.resolve(libc::AT_FDCWD, Path::new(path), OFlags::empty())?).map(Some);
+                self.check_own(caller.resolve(libc::AT_FDCWD, Path::new(path), OFlags::empty())?).map(Some)
             }
-            _ => return Err(Errno::AFNOSUPPORT.into()),
-        };
-        let port = u16::from_be_bytes(bytes_at(address, 2)?);
-        // Programs connect UDP sockets to find routes. Denying that would gain nothing, because `sendto` is open.
-        if sys::socket_type(socket)? != libc::SOCK_DGRAM {
-            network::check_destination(&self.access, self.init, host, port)?;
+            _ => Err(Errno::AFNOSUPPORT.into()),
         }
-        Ok(None)
     }
+}
+
+fn family_of(address: &[u8]) -> Result<libc::c_int, Errno> {
+    Ok(u16::from_ne_bytes(bytes_at(address, 0)?).into())
+}
+
+/// Decodes a `sockaddr`, unless it is of another family than IPv4 and IPv6. A mapped IPv4 address becomes plain.
+fn ip_address(address: &[u8]) -> Result<Option<SocketAddr>, Errno> {
+    let host = match family_of(address)? {
+        libc::AF_INET => IpAddr::from(bytes_at::<4>(address, 4)?),
+        libc::AF_INET6 => IpAddr::from(bytes_at::<16>(address, 8)?).to_canonical(),
+        _ => return Ok(None),
+    };
+    Ok(Some(SocketAddr::new(host, u16::from_be_bytes(bytes_at(address, PORT_BYTES.start)?))))
 }
 
 fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], Errno> {

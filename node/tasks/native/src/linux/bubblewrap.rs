@@ -13,12 +13,14 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use mesh30k_types::connectivity::{rank_address, rank_name};
 use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::{getgid, getuid};
 use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, move_into_link_name_space, set_capabilities};
 
 use super::exposure::{Exposure, Rule};
 use super::user::UserSwitch;
-use super::{processes, sys};
+use super::{interface, processes, sys};
 use crate::part_dir::PartDir;
 use crate::protocol::Launch;
 use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
@@ -43,14 +45,42 @@ const PROC_FLAGS: libc::c_ulong = libc::MS_NOSUID | libc::MS_NODEV | libc::MS_NO
 pub(super) struct Bubblewrap(Child);
 
 #[derive(Default)]
-struct Options(Vec<u8>);
+struct Options {
+    words: Vec<u8>,
+    /// The files that the options name by their descriptors.
+    files: Vec<File>,
+}
 
 impl Options {
     fn add(&mut self, name: &str, values: &[&dyn AsRef<OsStr>]) {
         for word in [OsStr::new(name)].into_iter().chain(values.iter().map(|value| value.as_ref())) {
-            self.0.extend_from_slice(word.as_bytes());
-            self.0.push(0);
+            self.words.extend_from_slice(word.as_bytes());
+            self.words.push(0);
         }
+    }
+
+    /// Gives the job its host name, the names of the other ranks, and a user whom `sshd` accepts.
+    fn add_names(&mut self, launch: &Launch, has_own_user: bool) -> io::Result<()> {
+        if let Some(ranks) = launch.connectivity.ranks {
+            self.add("--hostname", &[&rank_name(launch.rank)]);
+            let lines = (0..ranks.count).map(|rank| format!("{} {}\n", rank_address(rank), rank_name(rank)));
+            self.prepend("/etc/hosts", &lines.collect::<String>())?;
+        }
+        let ids = if has_own_user {
+            format!("{NOBODY}:{NOBODY}")
+        } else {
+            format!("{}:{}", getuid().as_raw(), getgid().as_raw())
+        };
+        let shell = if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
+        self.prepend("/etc/passwd", &format!("mesh30k:*:{ids}::{TEMP_DIR}:{shell}\n"))
+    }
+
+    /// Shows the job a copy of a file, with `lines` before the others.
+    fn prepend(&mut self, path: &str, lines: &str) -> io::Result<()> {
+        let file = inheritable_file(&[lines.as_bytes(), &fs::read(path)?].concat())?;
+        self.add("--ro-bind-data", &[&file.as_raw_fd().to_string(), &path]);
+        self.files.push(file);
+        Ok(())
     }
 
     fn add_mounts(&mut self, launch: &Launch, exposure: &Exposure, mut switch: Option<&mut UserSwitch>) {
@@ -105,7 +135,7 @@ impl Bubblewrap {
             options.add(flag, &[]);
         }
         options.add("--cap-drop", &[&"ALL"]);
-        if launch.access.has_network {
+        if !launch.has_own_network() {
             options.add("--share-net", &[]);
         }
         if switch.is_some() {
@@ -113,8 +143,10 @@ impl Bubblewrap {
             options.add("--gid", &[&NOBODY]);
         }
         options.add_mounts(launch, exposure, switch.as_mut());
-        let file = File::from(memfd_create(c"bwrap", MemfdFlags::empty())?);
-        file.write_all_at(&options.0, 0)?;
+        if !launch.connectivity.is_none() {
+            options.add_names(launch, switch.is_some())?;
+        }
+        let file = inheritable_file(&options.words)?;
 
         let inherited = std::env::var("PATH");
         let search_paths = [STANDARD_PATH].into_iter().chain(inherited.as_deref());
@@ -142,10 +174,13 @@ impl Bubblewrap {
     pub(super) fn enter(&self, launch: &Launch) -> io::Result<()> {
         UserSwitch::of(launch).iter().try_for_each(UserSwitch::change_user)?;
         let placeholder = processes::children(self.0.id().cast_signed()).pop().ok_or(ErrorKind::NotFound)?;
-        let kinds = ["user", "mnt", "ipc", "uts"].into_iter().chain((!launch.access.has_network).then_some("net"));
+        let kinds = ["user", "mnt", "ipc", "uts"].into_iter().chain(launch.has_own_network().then_some("net"));
         let namespaces = kinds.map(|kind| File::open(format!("/proc/{placeholder}/ns/{kind}")));
         for namespace in namespaces.collect::<io::Result<Vec<_>>>()? {
             move_into_link_name_space(namespace.as_fd(), None)?;
+        }
+        if launch.has_router() && (launch.connectivity.ranks.is_some() || launch.access.has_network) {
+            interface::create(launch)?;
         }
         // A kernel without cgroup namespaces only shows the job the name of its cgroup.
         drop(sys::unshare(libc::CLONE_NEWCGROUP));
@@ -164,6 +199,12 @@ impl Drop for Bubblewrap {
         // This closes its stdin first. If it fails, the process is reaped with the sandbox.
         drop(self.0.wait());
     }
+}
+
+fn inheritable_file(content: &[u8]) -> io::Result<File> {
+    let file = File::from(memfd_create(c"bwrap", MemfdFlags::empty())?);
+    file.write_all_at(content, 0)?;
+    Ok(file)
 }
 
 fn mount_kernel_files(has_gpus: bool) -> io::Result<()> {

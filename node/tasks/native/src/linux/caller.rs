@@ -48,6 +48,13 @@ impl Caller {
         Ok(pidfd_getfd(pidfd_open(process, PidfdFlags::empty())?, number, PidfdGetfdFlags::empty())?)
     }
 
+    /// Returns `O_CLOEXEC` if the caller's descriptor has that flag, and otherwise 0.
+    pub(super) fn close_on_exec_flag(&self, number: RawFd) -> io::Result<libc::c_int> {
+        let info = fs::read_to_string(self.entry(&format!("fdinfo/{number}")))?;
+        let octal = info.lines().find_map(|line| line.strip_prefix("flags:")).ok_or(Errno::BADF)?;
+        Ok(libc::c_int::from_str_radix(octal.trim(), 8).map_err(io::Error::other)? & libc::O_CLOEXEC)
+    }
+
     /// Opens what the caller means by `path` below its descriptor `base`. An empty path means `base` itself.
     pub(super) fn resolve(&self, base: RawFd, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
         // glibc implements `lchmod` with such a path.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write as _};
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::Duration;
 
 use borsh::BorshDeserialize;
@@ -12,6 +12,7 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileQuery;
 
 use super::sys;
+use crate::descriptors;
 use crate::protocol::{Reply, Request, SentTree, frame};
 
 pub(super) struct Channel {
@@ -28,6 +29,10 @@ pub(super) struct Wanted {
     pub(super) is_suspended: bool,
     pub(super) is_stopped: bool,
     pub(super) start_at: Option<BootTimeUs>,
+    /// Set until the node has got the portal's socket.
+    pub(super) needs_portal: bool,
+    /// Set if the submitter has used a tunnel since the supervisor last looked.
+    pub(super) was_used: bool,
 }
 
 impl Channel {
@@ -62,6 +67,8 @@ impl Channel {
             Request::StartAt { boot_us } => self.wanted.start_at = Some(BootTimeUs(boot_us)),
             Request::Stop { is_suspended } => self.wanted = Wanted { is_suspended, is_stopped: true, ..self.wanted },
             Request::Files(query) => self.file_query = Some(query),
+            Request::Portal => self.wanted.needs_portal = true,
+            Request::Used => self.wanted.was_used = true,
             answer => return Ok(Some(answer)),
         }
         Ok(None)
@@ -83,6 +90,10 @@ impl Channel {
                 return created;
             }
         }
+    }
+
+    pub(super) fn send_portal(&self, socket: Result<BorrowedFd<'_>, Failure>) -> io::Result<()> {
+        self.send(&Reply::Portal(socket.and_then(|socket| Ok(descriptors::send(&self.requests, &[socket])?))))
     }
 
     /// Sends a reply. If the node is gone, the next [`Self::receive`] reports that.

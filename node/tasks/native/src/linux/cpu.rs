@@ -3,14 +3,19 @@
 use std::fs::{self, File};
 use std::io;
 
+use rustix::process::{getpriority_process, setpriority_process};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu};
 
 use super::{processes, sys};
+use crate::protocol::Launch;
 
 /// The entries of a core's directory that its first, second, third and fourth part lock. Any would do.
 const LOCK_FILES: [&str; 4] = [".", "uevent", "topology", "topology/core_id"];
 /// The kernel kills jobs first if the machine runs out of memory.
 const OOM_SCORE: &str = "1000";
+const BATCH_NICENESS: i32 = 19;
+/// Beside one busy program of the owner, an interactive job gets a quarter of a core.
+const INTERACTIVE_NICENESS: i32 = 5;
 
 /// The cores of one part. Dropping it frees them.
 pub(super) struct Cores {
@@ -49,13 +54,15 @@ impl Cores {
 }
 
 /// Makes the calling process yield CPU and memory to its helper and to the node. Runs in the child.
-pub(super) fn lower_priority(is_foreign: bool) -> io::Result<()> {
+pub(super) fn lower_priority(launch: &Launch) -> io::Result<()> {
     // Some container runtimes refuse these two settings. The job is still confined without them.
     drop(fs::write("/proc/self/oom_score_adj", OOM_SCORE));
-    if is_foreign {
+    if launch.is_foreign {
         drop(sys::schedule_when_idle());
     }
-    Ok(rustix::process::setpriority_process(None, 19)?)
+    let niceness = if launch.connectivity.idle_timeout_ms.is_some() { INTERACTIVE_NICENESS } else { BATCH_NICENESS };
+    // An ordinary user cannot get a higher priority than the node has.
+    Ok(setpriority_process(None, niceness.max(getpriority_process(None)?))?)
 }
 
 /// Undoes a change of a process's OOM score. The kernel lets every process return to the score of its ancestors.

@@ -3,9 +3,12 @@
 //! Init is a fork of the helper. It applies the limits, the priority and the seccomp filter to itself once, and every
 //! program inherits them. So a part costs little more than `vfork` and `exec`. The helper sends all signals.
 //!
+//! While a program runs, init also creates sockets and starts shells for the node's [portal](crate::Portal).
+//!
 //! A job cannot reach init. With bubblewrap, init is process 1 and has capabilities that the job lacks. With Landlock,
 //! it stays outside the domain that each program enters.
 
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -18,17 +21,23 @@ use std::process::ExitStatus;
 
 use ::landlock::RulesetCreated;
 use borsh::{BorshDeserialize, BorshSerialize};
+use mesh30k_types::connectivity::Shell;
+use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
-use rustix::process::{self, DumpableBehavior, Resource, Rlimit, Signal};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
+use rustix::process::{self, DumpableBehavior, Pid, Resource, Rlimit, Signal};
 
 use super::bubblewrap::{self, Bubblewrap};
 use super::exposure::Exposure;
 use super::seccomp::Filter;
 use super::sys::{self, Children, Words};
-use super::{channel, cpu, landlock, processes};
+use super::{channel, cpu, landlock, processes, shell};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
 use crate::protocol::{HostPath, Launch, frame};
+use crate::{descriptors, portal};
 
 /// The stack of a program's process until `exec`. Only the pages that it touches use memory.
 const STACK_BYTES: usize = 8 << 20;
@@ -40,6 +49,8 @@ pub(super) struct Link {
     pub(super) messages: UnixStream,
     /// Carries the descriptors of a message, which are sent before it.
     pub(super) files: UnixDatagram,
+    /// The helper passes its end on to the node.
+    pub(super) portal: UnixDatagram,
 }
 
 #[derive(BorshSerialize, BorshDeserialize)]
@@ -123,12 +134,28 @@ struct Server<'a> {
     link: &'a Link,
     ruleset: Option<RulesetCreated>,
     stack: Vec<u8>,
+    /// Readable once a child has ended.
+    child_signals: OwnedFd,
+    /// Where the exit code of each running shell goes.
+    shells: BTreeMap<i32, UnixStream>,
+}
+
+/// How a new process relates to terminals.
+#[derive(Clone, Copy)]
+enum Session {
+    /// It leads a process group in the session of init.
+    Inherited,
+    /// It leads a session. If its stdin is a terminal, it controls that.
+    New { has_terminal: bool },
 }
 
 /// Runs in the helper's child, until the helper closes the link.
 pub(super) fn main(setup: &Setup<'_>, link: &Link) -> ! {
-    let served = confine(setup, link)
-        .and_then(|ruleset| Server { launch: setup.launch, link, ruleset, stack: vec![0; STACK_BYTES] }.serve());
+    let served = confine(setup, link).and_then(|ruleset| {
+        let child_signals = sys::watch_children()?;
+        let stack = vec![0; STACK_BYTES];
+        Server { launch: setup.launch, link, ruleset, stack, child_signals, shells: BTreeMap::new() }.serve()
+    });
     if let Err(error) = served {
         // This fails only if the helper has died.
         drop(send(link, &Report::failed(&error)));
@@ -143,7 +170,7 @@ fn send(link: &Link, report: &Report) -> io::Result<()> {
 /// Returns the Landlock rules for programs, if the sandbox has any.
 fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>> {
     let launch = setup.launch;
-    sys::close_descriptors(&[link.messages.as_raw_fd(), link.files.as_raw_fd()])?;
+    sys::close_descriptors(&[link.messages.as_raw_fd(), link.files.as_raw_fd(), link.portal.as_raw_fd()])?;
     let null = OwnedFd::from(File::open("/dev/null")?);
     (0..=2).try_for_each(|number| sys::install_descriptor(&null, number))?;
     drop(null);
@@ -160,7 +187,7 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
         let lowest = wanted.into_iter().chain(process::getrlimit(resource).maximum).min();
         process::setrlimit(resource, Rlimit { current: lowest, maximum: lowest })?;
     }
-    cpu::lower_priority(launch.is_foreign)?;
+    cpu::lower_priority(launch)?;
 
     match setup.bubblewrap {
         Some(bubblewrap) => bubblewrap.enter(launch)?,
@@ -170,9 +197,7 @@ fn confine(setup: &Setup<'_>, link: &Link) -> io::Result<Option<RulesetCreated>>
     let ruleset = has_rules.then(|| landlock::ruleset(launch, setup.dir, setup.exposure)).transpose()?;
     process::set_dumpable_behavior(DumpableBehavior::NotDumpable)?;
     match &setup.filter {
-        Some(filter) if setup.has_broker => {
-            sys::send_descriptors(&link.files, &[sys::install_filter(&filter.0)?.as_fd()])?
-        }
+        Some(filter) if setup.has_broker => descriptors::send(&link.files, &[sys::install_filter(&filter.0)?.as_fd()])?,
         Some(filter) => drop(sys::set_filter(&filter.0, 0)?),
         None => {}
     }
@@ -204,28 +229,31 @@ impl Server<'_> {
                     }
                     Report::Ready
                 }
-                Order::Spawn(command) => self.run(command)?,
+                Order::Spawn(command) => self.run(&command)?,
             };
             send(self.link, &report)?;
         }
         Ok(())
     }
 
-    fn run(&mut self, command: Command) -> io::Result<Report> {
-        let (first, has_started) = self.spawn(command)?;
+    fn run(&mut self, command: &Command) -> io::Result<Report> {
+        let (first, has_started) = self.spawn(command, descriptors::receive(&self.link.files)?, Session::Inherited)?;
         let mut totals = Totals::default();
         let status = loop {
-            let Children::Reaped(child) = sys::reap(true)? else { return Err(ErrorKind::NotFound.into()) };
-            totals.count(&child);
-            if child.pid == first {
-                break child.status;
+            self.wait(command)?;
+            if let Some(status) = self.reap_until(first, &mut totals)? {
+                break status;
             }
         };
+        // The shells end with the program, as if their terminals had closed.
+        for shell in self.shells.keys().copied().filter_map(Pid::from_raw) {
+            _ = process::kill_process_group(shell, Signal::HUP);
+        }
         let exit = if has_started { exit_of(status) } else { Exit::Code(CANNOT_EXECUTE) };
         let mut should_block = false;
         loop {
             match sys::reap(should_block)? {
-                Children::Reaped(child) => totals.count(&child),
+                Children::Reaped(child) => self.on_reaped(&child, &mut totals),
                 Children::Running => {
                     send(self.link, &Report::Exited { exit: exit.clone(), totals })?;
                     should_block = true;
@@ -233,20 +261,90 @@ impl Server<'_> {
                 Children::None => break,
             }
         }
-        let has_own_network = self.launch.confinement == Confinement::Bubblewrap && !self.launch.access.has_network;
-        let is_clean = !has_own_network || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
+        let is_clean =
+            !self.launch.has_own_network() || bubblewrap::has_lingering_sockets().is_ok_and(|has_any| !has_any);
         Ok(Report::Ended { exit, totals, is_clean })
     }
 
+    /// Waits for the end of a child, or carries out one order of the portal.
+    fn wait(&mut self, program: &Command) -> io::Result<()> {
+        let mut events =
+            [PollFd::new(&self.child_signals, PollFlags::IN), PollFd::new(&self.link.portal, PollFlags::IN)];
+        retry_on_intr(|| poll(&mut events, None))?;
+        let [has_signal, has_order] = events.map(|event| event.revents().contains(PollFlags::IN));
+        if has_signal {
+            rustix::io::read(&self.child_signals, &mut [0; size_of::<libc::signalfd_siginfo>()])?;
+        }
+        if has_order {
+            // The node may have given up, and a job may have used up the descriptors. Neither ends the job.
+            drop(self.serve_portal(program));
+        }
+        Ok(())
+    }
+
+    /// Reaps the children that have ended. Stops at the process `first`, and returns its status.
+    fn reap_until(&mut self, first: i32, totals: &mut Totals) -> io::Result<Option<ExitStatus>> {
+        while let Children::Reaped(child) = sys::reap(false)? {
+            self.on_reaped(&child, totals);
+            if child.pid == first {
+                return Ok(Some(child.status));
+            }
+        }
+        Ok(None)
+    }
+
+    fn on_reaped(&mut self, child: &sys::Reaped, totals: &mut Totals) {
+        totals.count(child);
+        if let Some(mut call) = self.shells.remove(&child.pid) {
+            // This fails if the user has left.
+            drop(call.write_all(&[exit_of(child.status).code()]));
+        }
+    }
+
+    fn serve_portal(&mut self, program: &Command) -> io::Result<()> {
+        let mut call = UnixStream::from(descriptors::receive_one(&self.link.portal)?);
+        let opened = match channel::read_frame(&call)?.ok_or(ErrorKind::UnexpectedEof)? {
+            portal::Order::Socket { is_ipv6 } => self.create_socket(is_ipv6),
+            portal::Order::Shell(shell) => self.start_shell(&shell, program, &call),
+        };
+        let files: Vec<_> = opened.iter().flatten().map(OwnedFd::as_fd).collect();
+        descriptors::send(&call, &files)?;
+        call.write_all(&frame(&opened.as_ref().map(|_| ()))?)
+    }
+
+    fn create_socket(&self, is_ipv6: bool) -> Result<Vec<OwnedFd>, Failure> {
+        // A socket in the host's network would reach the services of the host.
+        if !self.launch.has_own_network() {
+            return Err(Failure::declined(
+                "the job shares its host's network; to reach its ports, start it with --port beside --allow-network",
+            ));
+        }
+        let family = if is_ipv6 { AddressFamily::INET6 } else { AddressFamily::INET };
+        let socket = socket_with(family, SocketType::STREAM, SocketFlags::CLOEXEC | SocketFlags::NONBLOCK, None);
+        Ok(vec![socket.map_err(io::Error::from)?])
+    }
+
+    fn start_shell(&mut self, shell: &Shell, program: &Command, call: &UnixStream) -> Result<Vec<OwnedFd>, Failure> {
+        let call = call.try_clone()?;
+        let streams = shell::streams(shell)?;
+        let session = Session::New { has_terminal: shell.terminal.is_some() };
+        let (pid, _) = self.spawn(&shell::command(shell, program), streams.inner, session)?;
+        self.shells.insert(pid, call);
+        Ok(streams.outer)
+    }
+
     /// Returns the new process, and whether it has executed the program. If not, its stderr says why.
-    fn spawn(&mut self, command: Command) -> io::Result<(i32, bool)> {
-        let files = sys::receive_descriptors(&self.link.files)?;
+    fn spawn(&mut self, command: &Command, files: Vec<OwnedFd>, session: Session) -> io::Result<(i32, bool)> {
         let name = String::from_utf8_lossy(command.args.first().ok_or(ErrorKind::InvalidInput)?).into_owned();
         let path = CString::new(command.path.as_os_str().as_bytes())?;
-        let args = Words::new(command.args)?;
-        let env = Words::new(command.env)?;
+        let args = Words::new(command.args.clone())?;
+        let env = Words::new(command.env.clone())?;
         let prepare = || {
-            process::setpgid(None, None)?;
+            sys::unblock_sigchld()?;
+            match session {
+                Session::Inherited => process::setpgid(None, None)?,
+                Session::New { has_terminal } => start_session(files.first().filter(|_| has_terminal))?,
+            }
             match &self.ruleset {
                 Some(ruleset) => landlock::enter(ruleset.try_clone()?, !self.launch.access.devices.is_empty())?,
                 None if self.launch.confinement == Confinement::Bubblewrap => landlock::drop_capabilities()?,
@@ -254,7 +352,7 @@ impl Server<'_> {
             }
             process::set_parent_process_death_signal(Some(Signal::KILL))?;
             process::chdir(&*command.work_dir)?;
-            // The received descriptors are above 2 and ascend, so none is replaced before it is copied.
+            // The descriptors are above 2, and those of a program ascend. So none is replaced before it is copied.
             files.iter().zip(0..).try_for_each(|(file, number)| sys::install_descriptor(file, number))
         };
         let mut is_prepared = false;
@@ -275,6 +373,16 @@ impl Server<'_> {
             (_, Some(error)) => Err(error),
         }
     }
+}
+
+/// Runs in the child.
+fn start_session(terminal: Option<&OwnedFd>) -> io::Result<()> {
+    process::setsid()?;
+    // A node that was started in the background ignores these, and Ctrl-C must work.
+    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+        sys::restore_default_action(signal);
+    }
+    Ok(terminal.map_or(Ok(()), process::ioctl_tiocsctty)?)
 }
 
 impl Totals {

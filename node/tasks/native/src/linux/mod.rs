@@ -4,6 +4,9 @@
 //! [`supervisor`] watches a running part, and [`archive`] collects its output. [`exposure`] decides which paths it
 //! sees, and [`bubblewrap`] or [`landlock`] enforces that. [`seccomp`] denies system calls, or passes them to the
 //! [`broker`] if the decision depends on a path or an address.
+//!
+//! For a job's tunnels, [`interface`] sets up its addresses, the [`router`] decides where its connections go, init
+//! starts a [`shell`], and [`idle`] ends a job that nobody uses.
 
 mod archive;
 mod broker;
@@ -19,16 +22,20 @@ mod cpu;
 mod disk;
 mod exposure;
 mod hold;
+mod idle;
 mod init;
 mod inputs;
+mod interface;
 mod landlock;
 mod log;
 mod memory;
 mod network;
 mod processes;
+mod router;
 mod sandbox;
 mod seccomp;
 pub(crate) mod server;
+mod shell;
 mod spawn;
 mod supervisor;
 mod sys;

@@ -13,7 +13,7 @@ use rustix::process::Pid;
 use super::processes;
 use crate::protocol::{Access, Server};
 
-const DNS_PORT: u16 = 53;
+pub(super) const DNS_PORT: u16 = 53;
 
 /// Allows other machines, DNS, the servers in `access`, and ports on which only the job itself listens.
 pub(super) fn check_destination(access: &Access, init: Pid, host: IpAddr, port: u16) -> io::Result<()> {

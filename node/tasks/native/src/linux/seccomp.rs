@@ -8,6 +8,7 @@ use std::io;
 use libc::{BPF_ABS, BPF_ALU, BPF_AND, BPF_JEQ, BPF_JGT, BPF_JMP, BPF_LD, BPF_RET, c_int, c_long, sock_filter};
 
 use self::Test::{Is, IsNot, Masked};
+use crate::protocol::Launch;
 
 pub(super) const SYS_FCHMODAT2: c_long = 452;
 /// `mseal`, from Linux 6.10. The calls of the x32 ABI also have higher numbers.
@@ -132,14 +133,16 @@ impl Filter {
         Self::build(Self::add_connection_rules)
     }
 
-    /// A job with the network always has a broker.
-    pub(super) fn inside_bubblewrap(has_network: bool, has_broker: bool) -> io::Result<Self> {
+    /// A job with the network or with a router always has a broker.
+    pub(super) fn inside_bubblewrap(launch: &Launch) -> io::Result<Self> {
         Self::build(|filter| {
-            if has_network {
+            if launch.access.has_network {
                 filter.always(&[libc::SYS_listen], BROKER);
                 filter.add_connection_rules();
+            } else if launch.has_router() {
+                filter.always(&[libc::SYS_connect], BROKER);
             }
-            if has_broker {
+            if launch.has_broker {
                 filter.always(&[libc::SYS_memfd_create], BROKER);
             }
             // The next part inherits the limits of init.

@@ -19,6 +19,7 @@ use super::caller::Caller;
 use super::exposure::{Exposure, Secrets};
 use super::seccomp::Filter;
 use super::{landlock, sys};
+use crate::descriptors;
 use crate::enforcement::Confinement;
 use crate::grants::{Grants, SocketCall, SocketSource};
 use crate::protocol::{Access, HostPath};
@@ -51,7 +52,7 @@ pub(crate) fn confine(command: &mut Command, grants: Grants) -> io::Result<()> {
         landlock::enter(ruleset, has_gpus)?;
         let listener = sys::install_filter(&filter.0)?;
         // Without a broker, the calls that it would decide fail with `ENOSYS`.
-        broker.as_ref().map_or(Ok(()), |broker| sys::send_descriptors(&broker.sender, &[listener.as_fd()]))?;
+        broker.as_ref().map_or(Ok(()), |broker| descriptors::send(&broker.sender, &[listener.as_fd()]))?;
         // This comes last, because the child has all of the supervisor's memory and descriptors until `exec`.
         if memory_bytes_max.is_some() {
             setrlimit(Resource::Data, Rlimit { current: memory_bytes_max, maximum: memory_bytes_max })?;
@@ -88,7 +89,7 @@ fn run_broker(receiver: &UnixDatagram, cancelled: &PipeReader, mut sockets: Sock
     while let Some(call) = listener.next_call()? {
         let replaced = socket_call(&call)
             .and_then(&mut sockets)
-            .and_then(|socket| listener.replace(call.id, call.data.args[0] as RawFd, &socket));
+            .and_then(|socket| listener.replace(call.id, call.data.args[0] as RawFd, &socket, libc::O_CLOEXEC));
         let errno = replaced.map_or_else(|error| error.raw_os_error().unwrap_or(libc::EACCES), |()| 0);
         // This fails only if the caller has died.
         drop(listener.respond(call.id, errno, 0));

@@ -27,12 +27,13 @@ use super::init::{self, Command, Link, Order, Report, Setup};
 use super::log::Log;
 use super::memory::Memfds;
 use super::processes::{self, Process};
+use super::router::Router;
 use super::seccomp::Filter;
 use super::{channel, landlock, sys};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
 use crate::protocol::{HostPath, Launch, frame};
-use crate::view;
+use crate::{descriptors, view};
 
 /// A part may have this many processes and threads per core, within [`TASKS_MIN`] and [`TASKS_MAX`].
 const TASKS_PER_CORE: u32 = 512;
@@ -51,6 +52,8 @@ pub(super) struct Init {
     /// After this time, the sandbox may expose secrets that are newer than its rules.
     expires_at: Duration,
     affinity: Option<CpuSet>,
+    /// Whether the node has the portal. Its late orders must not reach another part.
+    is_portal_lent: bool,
     pub(super) commands: Commands,
 }
 
@@ -97,8 +100,10 @@ impl Init {
 
         let (messages, their_messages) = UnixStream::pair()?;
         let (files, their_files) = UnixDatagram::pair()?;
-        let link = Link { messages, files };
-        let theirs = Link { messages: their_messages, files: their_files };
+        let (portal, their_portal) = UnixDatagram::pair()?;
+        let router = launch.has_router().then(|| Router::new(launch, their_portal.try_clone()?)).transpose()?;
+        let link = Link { messages, files, portal };
+        let theirs = Link { messages: their_messages, files: their_files, portal: their_portal };
         let entrance = cgroup.as_ref().map(Cgroup::entrance);
         let setup =
             Setup { launch, dir, exposure, bubblewrap: bubblewrap.as_ref(), entrance, filter, has_broker, descriptors };
@@ -129,6 +134,7 @@ impl Init {
                 access,
                 init: pid,
                 memfds: Memfds::default(),
+                router: router.map(Arc::new),
             }
             .start()
         };
@@ -143,6 +149,7 @@ impl Init {
             cgroup,
             expires_at,
             affinity: None,
+            is_portal_lent: false,
             commands: Commands::default(),
         };
         let is_visible = || Process::read(pid.as_raw_pid()).is_some();
@@ -156,6 +163,7 @@ impl Init {
     /// Returns whether another program may start in this sandbox.
     pub(super) fn is_usable(&self) -> bool {
         self.is_alive
+            && !self.is_portal_lent
             && sys::time(ClockId::Monotonic) < self.expires_at
             && !self.broker.as_ref().is_some_and(Broker::is_connecting)
             // An idle init sends nothing, so its socket is readable only if it has died.
@@ -164,6 +172,12 @@ impl Init {
 
     pub(super) fn events(&self) -> BorrowedFd<'_> {
         self.link.messages.as_fd()
+    }
+
+    /// Returns the node's end of the portal.
+    pub(super) fn lend_portal(&mut self) -> BorrowedFd<'_> {
+        self.is_portal_lent = true;
+        self.link.portal.as_fd()
     }
 
     fn send(&self, order: &Order) -> io::Result<()> {
@@ -193,7 +207,7 @@ impl Init {
         let mut files = vec![stdin.as_fd()];
         files.extend(logs.iter().map(Log::writer));
         files.extend(launcher.as_ref().map(|(_, theirs)| theirs.as_fd()));
-        sys::send_descriptors(&self.link.files, &files)?;
+        descriptors::send(&self.link.files, &files)?;
         self.send(&Order::Spawn(command(launch, dir, path)))?;
         Ok(Program { launcher: launcher.map(|(ours, _)| ours), _cores: cores })
     }
@@ -228,7 +242,7 @@ fn init_died() -> Failure {
 fn filter(launch: &Launch) -> io::Result<Option<Filter>> {
     let has_network = launch.access.has_network;
     Ok(match launch.confinement {
-        Confinement::Bubblewrap => Some(Filter::inside_bubblewrap(has_network, launch.has_broker)?),
+        Confinement::Bubblewrap => Some(Filter::inside_bubblewrap(launch)?),
         Confinement::Landlock => Some(Filter::with_landlock(has_network, landlock::can_scope_signals()?)?),
         Confinement::Unconfined => None,
     })

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
+use mesh30k_ledger::types::SpanMs;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::output::Exit;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -17,6 +18,7 @@ use super::channel::Channel;
 use super::checkpoint::{Checkpointer, RunTime, SAVE_WAIT};
 use super::disk::{self, Level, Ranking, Usage, Walk};
 use super::hold::{self, Hold, Step};
+use super::idle::{Alarm, IdleTimer};
 use super::init::{Report, Totals};
 use super::log::Log;
 use super::memory::{Mapped, Unnamed};
@@ -72,8 +74,11 @@ pub(super) fn supervise(
 ) -> Result<Ending, Failure> {
     let hold = program.launcher.take().map(Hold::new);
     let state = State { log_bytes: logs.iter().map(|log| log.bytes).sum(), ..State::default() };
+    // The submitter's ports lead to the first rank, and the others end with it.
+    let idle_timeout = launch.connectivity.idle_timeout_ms.filter(|_| launch.rank == 0).map(Duration::from_millis);
+    let idle = idle_timeout.map(IdleTimer::new);
     let mut supervisor =
-        Supervisor { launch, channel, init, workspace, disk, ranking, checkpointer, logs, hold, state };
+        Supervisor { launch, channel, init, workspace, disk, ranking, checkpointer, logs, hold, idle, state };
     let watched = supervisor.watch();
     if !matches!(supervisor.state.phase, Phase::Ended { is_clean: true }) {
         supervisor.measure_cpu(&Sample::of(supervisor.init.pid));
@@ -115,6 +120,7 @@ struct Supervisor<'a> {
     logs: &'a mut [Log; 2],
     /// Set until a held part starts.
     hold: Option<Hold>,
+    idle: Option<IdleTimer>,
     state: State,
 }
 
@@ -271,6 +277,10 @@ impl Supervisor<'_> {
             }
             if let Some(query) = self.channel.file_query.take() {
                 self.channel.send(&Reply::Files(changes::answer(self.workspace, self.launch.outputs, &query)))?;
+            }
+            if std::mem::take(&mut self.channel.wanted.needs_portal) {
+                let checked = self.launch.confinement.check_namespaces("a shell or a forwarded port");
+                self.channel.send_portal(checked.map(|()| self.init.lend_portal()))?;
             }
             if self.advance_hold()? {
                 previous = sys::time(ClockId::Monotonic);
@@ -510,6 +520,7 @@ impl Supervisor<'_> {
         if self.launch.limits.time_ms.is_some_and(|limit_ms| counted >= Duration::from_millis(limit_ms)) {
             self.start_grace(Exit::TimeLimit);
         }
+        self.check_idle()?;
         let limit = spawn::tasks_max(self.launch);
         if processes.iter().map(|process| process.threads).sum::<u64>() > limit.into() {
             return Ok(Some(Exit::ProcessLimit { limit }));
@@ -528,6 +539,30 @@ impl Supervisor<'_> {
             return Ok(Some(Exit::OutputLimit));
         }
         Ok(self.measure_memory(&processes))
+    }
+
+    /// Warns an interactive job that nobody uses, and later stops it.
+    fn check_idle(&mut self) -> io::Result<()> {
+        let Some(idle) = self.idle.as_mut().filter(|_| matches!(self.state.phase, Phase::Running)) else {
+            return Ok(());
+        };
+        if std::mem::take(&mut self.channel.wanted.was_used) || self.hold.is_some() {
+            idle.on_use(self.state.active);
+        }
+        let span = |time: Duration| SpanMs(time.as_millis() as u64);
+        let timeout = span(idle.timeout);
+        let message = match idle.poll(self.state.active, self.state.sampled_cpu_us) {
+            None => return Ok(()),
+            Some(Alarm::Warning(left)) => {
+                format!("warning: the job is idle, and ends in {} unless you use it", span(left))
+            }
+            Some(Alarm::Expired) => {
+                self.start_grace(Exit::Signal(libc::SIGTERM as u8));
+                format!("stopping the job, because it was idle for {timeout}; --idle-timeout sets that time")
+            }
+        };
+        let [_, stderr] = &mut *self.logs;
+        stderr.append(format!("mesh30k: {message}\n").as_bytes())
     }
 
     /// Estimates how long a foreign part has waited for the owner's programs, which always come first.

@@ -3,7 +3,7 @@
 
 use std::ffi::{CStr, CString, c_void};
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitStatus};
@@ -14,6 +14,8 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::retry_on_intr;
 use rustix::process::Pid;
 use rustix::time::{ClockId, clock_gettime};
+
+use crate::descriptors;
 
 const F_SETSIG: libc::c_int = 10;
 
@@ -301,8 +303,8 @@ impl Listener {
     }
 
     /// Makes the caller's descriptor `number` refer to `file`. The call still needs a response.
-    pub(super) fn replace(&self, id: u64, number: RawFd, file: &OwnedFd) -> io::Result<()> {
-        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SETFD as u32, number, file, libc::O_CLOEXEC)
+    pub(super) fn replace(&self, id: u64, number: RawFd, file: &OwnedFd, file_flags: libc::c_int) -> io::Result<()> {
+        self.add_descriptor(id, libc::SECCOMP_ADDFD_FLAG_SETFD as u32, number, file, file_flags)
     }
 
     fn add_descriptor(
@@ -326,73 +328,51 @@ impl Listener {
     }
 }
 
-pub(super) fn socket_type(socket: &OwnedFd) -> io::Result<libc::c_int> {
-    let mut kind: libc::c_int = 0;
-    let mut length = size_of::<libc::c_int>() as libc::socklen_t;
-    let value = (&raw mut kind).cast();
-    // SAFETY: The kernel writes at most `length` bytes to `kind`.
-    checked(unsafe { libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_TYPE, value, &raw mut length) })?;
-    Ok(kind)
-}
-
 /// Connects `socket` to an encoded `sockaddr`.
 pub(super) fn connect(socket: &OwnedFd, address: &[u8]) -> io::Result<()> {
     // SAFETY: The kernel copies `address.len()` bytes, at any alignment.
     checked(unsafe { libc::connect(socket.as_raw_fd(), address.as_ptr().cast(), address.len() as u32) }).map(drop)
 }
 
-pub(super) fn listen(socket: &OwnedFd, backlog: libc::c_int) -> io::Result<()> {
-    // SAFETY: The call takes only integers.
-    checked(unsafe { libc::listen(socket.as_raw_fd(), backlog) }).map(drop)
+/// Returns a number that identifies the network namespace of a socket. It needs Linux 5.14.
+pub(super) fn network_of(socket: &OwnedFd) -> io::Result<u64> {
+    const SO_NETNS_COOKIE: libc::c_int = 71;
+    let mut cookie = 0_u64;
+    let mut length = size_of::<u64>() as libc::socklen_t;
+    let value = (&raw mut cookie).cast();
+    // SAFETY: The kernel writes at most `length` bytes to `cookie`.
+    checked(unsafe {
+        libc::getsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, SO_NETNS_COOKIE, value, &raw mut length)
+    })?;
+    Ok(cookie)
 }
 
-const SENT_DESCRIPTORS_MAX: usize = 4;
-
-/// An `SCM_RIGHTS` control message, in the kernel's layout.
-#[repr(C)]
-struct Rights {
-    length: usize,
-    level: libc::c_int,
-    kind: libc::c_int,
-    descriptors: [RawFd; SENT_DESCRIPTORS_MAX],
-}
-
-impl Rights {
-    const fn with_room_for(count: usize) -> Self {
-        let length = mem::offset_of!(Self, descriptors) + count * size_of::<RawFd>();
-        Self { length, level: libc::SOL_SOCKET, kind: libc::SCM_RIGHTS, descriptors: [-1; SENT_DESCRIPTORS_MAX] }
-    }
-
-    fn header(&mut self) -> libc::msghdr {
-        // SAFETY: Zeros make an empty message.
-        let mut header: libc::msghdr = unsafe { mem::zeroed() };
-        header.msg_controllen = self.length.min(size_of::<Self>()) as _;
-        header.msg_control = ptr::from_mut(self).cast();
-        header
-    }
-}
-
-/// Sends up to [`SENT_DESCRIPTORS_MAX`] descriptors.
-pub(super) fn send_descriptors(socket: &UnixDatagram, descriptors: &[BorrowedFd<'_>]) -> io::Result<()> {
-    let mut rights = Rights::with_room_for(descriptors.len());
-    for (slot, descriptor) in rights.descriptors.iter_mut().zip(descriptors) {
-        *slot = descriptor.as_raw_fd();
-    }
-    // SAFETY: The header points only to `rights`, which outlives the call.
-    checked(unsafe { libc::sendmsg(socket.as_raw_fd(), &rights.header(), 0) }).map(drop)
-}
-
-/// Takes the descriptors of a message that has already been sent.
-pub(super) fn receive_descriptors(socket: &UnixDatagram) -> io::Result<Vec<OwnedFd>> {
-    let mut rights = Rights::with_room_for(SENT_DESCRIPTORS_MAX);
-    // SAFETY: The header points only to `rights`. If the kernel writes a descriptor there, it is a new one.
+/// Blocks SIGCHLD, and returns a descriptor that is readable while that signal is pending.
+pub(super) fn watch_children() -> io::Result<OwnedFd> {
+    let signals = mask_sigchld(libc::SIG_BLOCK)?;
+    // SAFETY: The kernel only reads the set, and the result is a new descriptor.
     unsafe {
-        checked(libc::recvmsg(socket.as_raw_fd(), &mut rights.header(), libc::MSG_CMSG_CLOEXEC | libc::MSG_DONTWAIT))?;
-        Ok(rights.descriptors.into_iter().filter(|it| *it >= 0).map(|it| OwnedFd::from_raw_fd(it)).collect())
+        let number = checked(libc::signalfd(-1, &raw const signals, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK))?;
+        Ok(OwnedFd::from_raw_fd(number))
+    }
+}
+
+/// Undoes [`watch_children`] in a child, because a blocked signal stays blocked after `exec`.
+pub(super) fn unblock_sigchld() -> io::Result<()> {
+    mask_sigchld(libc::SIG_UNBLOCK).map(drop)
+}
+
+fn mask_sigchld(how: libc::c_int) -> io::Result<libc::sigset_t> {
+    // SAFETY: Zeros make an empty set, and the calls use only that.
+    unsafe {
+        let mut signals: libc::sigset_t = mem::zeroed();
+        libc::sigaddset(&raw mut signals, libc::SIGCHLD);
+        checked(libc::sigprocmask(how, &raw const signals, ptr::null_mut()))?;
+        Ok(signals)
     }
 }
 
 /// Takes the listener that a filtered process has already sent.
 pub(super) fn receive_listener(socket: &UnixDatagram) -> io::Result<Listener> {
-    Ok(Listener(receive_descriptors(socket)?.pop().ok_or(io::ErrorKind::InvalidData)?))
+    descriptors::receive_one(socket).map(Listener)
 }

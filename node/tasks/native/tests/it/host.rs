@@ -12,6 +12,7 @@ use std::time::Duration;
 use mesh30k_ledger::types::Hash;
 use mesh30k_native::{Archive, Confinement, InputTree, Logs, NativeExecution, NativeRun, Runner, RunnerSettings};
 use mesh30k_types::blob::{BlobRef, Tree, TreeEntry};
+use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::job::Mount;
 use mesh30k_types::native::{Capacity, NativeJob, Outputs, ResourceRequest};
@@ -154,11 +155,14 @@ impl Host {
             resources: ResourceRequest { time_ms: Some(120_000), ..ResourceRequest::default() },
             needs_network: false,
             checkpoint: None,
+            connectivity: Connectivity::default(),
         };
         let number = self.runs.fetch_add(1, Ordering::Relaxed);
         NativeRun {
             task: Hash::of(b"task"),
             job,
+            part: 0,
+            portal: mesh30k_native::Portal::default(),
             stdin: self.write(&format!("opt/node/stdin-{number}"), b"input"),
             trees: Arc::new(|_| Err(Failure::internal("no such tree"))),
             environment: None,

@@ -48,6 +48,8 @@ pub struct Patience {
     pub is_urgent: bool,
     /// True if a second run does no harm.
     pub is_repeatable: bool,
+    /// True if other ranks hold their resources while they wait for this run.
+    pub is_awaited: bool,
 }
 
 /// What becomes of a run whose host is silent.
@@ -85,7 +87,9 @@ impl Plan {
         let spec = &submission.spec;
         let options = &spec.options;
         let is_patient = funds.is_none() && submission.is_patient(kind);
+        let is_awaited = spec.program.connectivity().ranks.is_some();
         let on_silence = match (is_patient, options.is_group(), options.timeout_ms) {
+            _ if is_awaited => OnSilence::GiveUp,
             (true, false, _) => OnSilence::Wait,
             (true, true, Some(_)) => OnSilence::WaitIfAccepted,
             // A part of a group cannot move, so without a timeout a dead host would hold up the task for ever.
@@ -114,7 +118,13 @@ impl Plan {
         Self {
             funds,
             order_bytes: work.order_bytes(),
-            patience: Patience { base_ms, on_silence, is_urgent, is_repeatable: spec.program.is_idempotent() },
+            patience: Patience {
+                base_ms,
+                on_silence,
+                is_urgent,
+                is_repeatable: spec.program.is_idempotent(),
+                is_awaited,
+            },
             pace,
             suspended_with: agent.filter(|_| !matches!(work, Work::Call(_))),
         }
@@ -128,6 +138,10 @@ impl Patience {
     pub fn ms(self, running_ms: u64, is_isolated: bool) -> u64 {
         if self.base_ms == 0 {
             return 0;
+        }
+        // The ranks do not need their requester, so its own outage must not end them.
+        if self.is_awaited {
+            return if is_isolated { AGED_PATIENCE_MS_MAX } else { self.base_ms };
         }
         let aged_ms = self.base_ms.max((running_ms / AGE_DIVISOR).min(AGED_PATIENCE_MS_MAX));
         let suspects_itself = is_isolated && self.on_silence == OnSilence::Wait && !self.is_repeatable;

@@ -1,0 +1,222 @@
+//! Port forwarding: `mesh30k task forward` and `mesh30k run --port`.
+//!
+//! The command listens on loopback, and opens one tunnel for each connection. So a forwarded port outlives a restart of
+//! the node, a gap in the network and a move of the job. Only the connections that were open are reset.
+
+use std::io::{self, ErrorKind};
+use std::net::{Ipv4Addr, Ipv6Addr, TcpListener};
+use std::num::NonZeroU16;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, bail};
+use clap::Args;
+use mesh30k_client::ApiClient;
+use mesh30k_ledger::types::{Hash, TimeMs};
+use mesh30k_platform::process::own_uid;
+use mesh30k_platform::sockets::{client_uid, tcp_tables};
+use mesh30k_runtime::clock::monotonic;
+use mesh30k_runtime::open_files;
+use mesh30k_tasks::tunnels::frames;
+use mesh30k_types::connectivity::Target;
+use parking_lot::Mutex;
+use tokio::net::TcpStream;
+use tokio::task::spawn_blocking;
+
+use super::RunningPart;
+use super::reconnect::{is_outage, retrying};
+use crate::output::{note, sentence};
+use crate::render::Output;
+use crate::session::Session;
+
+/// How long a new connection waits for a job that is starting, for the node, or for the network.
+const OUTAGE_WAIT_MS: u64 = 15_000;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// A browser retries all the time, so the same warning appears at most this often.
+const WARNING_INTERVAL_MS: u64 = 30_000;
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Arguments of `task forward`.
+#[derive(Args)]
+pub(crate) struct Forward {
+    #[command(flatten)]
+    part: RunningPart,
+    /// The job's port, and before it the local one if that differs; 0 selects a free one.
+    #[arg(required = true, value_name = "[LOCAL:]PORT")]
+    ports: Vec<PortMapping>,
+}
+
+/// A local port, and the job's port to which it leads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PortMapping {
+    /// With 0, the system chooses a free port.
+    local: u16,
+    job: NonZeroU16,
+}
+
+/// Local ports that are taken, but do not lead anywhere yet.
+#[derive(Default)]
+pub(super) struct Listeners(Vec<(TcpListener, PortMapping)>);
+
+/// What all connections to one part share.
+struct Forwarder {
+    client: ApiClient,
+    task: Hash,
+    part: u32,
+    last_warning: Mutex<Option<(String, TimeMs)>>,
+}
+
+impl FromStr for PortMapping {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let (local, job) = text.split_once(':').unwrap_or((text, text));
+        let (Ok(local), Ok(job)) = (local.parse(), job.parse()) else {
+            return Err("use PORT or LOCAL:PORT, with ports from 1 to 65535");
+        };
+        Ok(Self { local, job })
+    }
+}
+
+impl Forward {
+    pub(super) fn run(self, session: &Session) -> Result<Output> {
+        let (client, task) = self.part.find(session)?;
+        Listeners::bind(&self.ports)?.forward(&client, task.id, self.part.part)?;
+        while !retrying(|| client.task(&task.id))?.state.has_ended() {
+            thread::sleep(STATUS_INTERVAL);
+        }
+        note(format_args!("Task {} has ended.", task.id.short()));
+        Ok(Output::empty())
+    }
+}
+
+impl Listeners {
+    pub(super) fn bind(ports: &[PortMapping]) -> Result<Self> {
+        let mut listeners = Vec::new();
+        for &PortMapping { local, job } in ports {
+            let refusal = |error| anyhow!("cannot listen on local port {local} ({error}); use LOCAL:{job} for another");
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, local)).map_err(refusal)?;
+            let ports = PortMapping { local: listener.local_addr()?.port(), job };
+            listeners.push((listener, ports));
+            // Browsers try this address first, so another user who listened there would get their requests.
+            match TcpListener::bind((Ipv6Addr::LOCALHOST, ports.local)) {
+                Ok(listener) => listeners.push((listener, ports)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse => return Err(refusal(error)),
+                // The machine has no IPv6.
+                Err(_) => {}
+            }
+        }
+        Ok(Self(listeners))
+    }
+
+    /// Forwards the connections in the background, until this process ends.
+    pub(super) fn forward(self, client: &ApiClient, task: Hash, part: u32) -> Result<()> {
+        if self.0.is_empty() {
+            return Ok(());
+        }
+        if let Err(error) = tcp_tables() {
+            note(format_args!("warning: every user of this machine can connect to the job ({error})"));
+        }
+        open_files::raise_limit();
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let forwarder = Arc::new(Forwarder { client: client.clone(), task, part, last_warning: Mutex::default() });
+        for (listener, PortMapping { local, job }) in self.0 {
+            if listener.local_addr()?.is_ipv4() {
+                note(format_args!("Forwarding localhost:{local} to port {job} of task {}.", task.short()));
+            }
+            listener.set_nonblocking(true)?;
+            let _entered = runtime.enter();
+            runtime.spawn(Arc::clone(&forwarder).accept(tokio::net::TcpListener::from_std(listener)?, job.get()));
+        }
+        thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+        Ok(())
+    }
+}
+
+/// Returns the command that forwards `ports` later.
+pub(super) fn command(task: Hash, ports: &[PortMapping]) -> String {
+    let word = |PortMapping { local, job }: &PortMapping| {
+        if *local == job.get() { format!(" {job}") } else { format!(" {local}:{job}") }
+    };
+    format!("mesh30k task forward {}{}", task.short(), ports.iter().map(word).collect::<String>())
+}
+
+impl Forwarder {
+    async fn accept(self: Arc<Self>, listener: tokio::net::TcpListener, port: u16) {
+        loop {
+            match listener.accept().await {
+                Ok((socket, _)) => drop(tokio::spawn(Arc::clone(&self).carry(socket, port))),
+                Err(error) => {
+                    self.warn(format!("cannot accept a connection: {error}"));
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    async fn carry(self: Arc<Self>, socket: TcpStream, port: u16) {
+        match Arc::clone(&self).open(&socket, port).await {
+            // Clients reset their connections all the time, and a lost tunnel resets the client's.
+            Ok(tunnel) => drop(frames::carry_socket(socket, tunnel, || {}).await),
+            Err(error) => {
+                self.warn(format!("refused a connection: {}", sentence(&error)));
+                drop(socket.set_zero_linger());
+            }
+        }
+    }
+
+    async fn open(self: Arc<Self>, socket: &TcpStream, port: u16) -> Result<TcpStream> {
+        let client = socket.peer_addr()?;
+        let server = socket.local_addr()?;
+        let opened = spawn_blocking(move || {
+            check_user(client_uid(client, server))?;
+            let deadline = monotonic().plus_ms(OUTAGE_WAIT_MS);
+            loop {
+                let opened = self.client.open_tunnel(self.task, self.part, &Target::Port(port));
+                if !is_outage(&opened) || monotonic() >= deadline {
+                    return anyhow::Ok(opened?);
+                }
+                thread::sleep(RETRY_PAUSE);
+            }
+        });
+        let tunnel = opened.await??;
+        tunnel.set_nonblocking(true)?;
+        Ok(TcpStream::from_std(tunnel)?)
+    }
+
+    fn warn(&self, warning: String) {
+        let now = monotonic();
+        let mut last = self.last_warning.lock();
+        if last.as_ref().is_none_or(|(text, at)| *text != warning || now.since_ms(*at) >= WARNING_INTERVAL_MS) {
+            note(format_args!("mesh30k: {warning}"));
+            *last = Some((warning, now));
+        }
+    }
+}
+
+/// Fails unless a connection comes from this process's own user. TCP has no peer credentials.
+fn check_user(client_uid: io::Result<Option<u32>>) -> Result<()> {
+    match client_uid {
+        Ok(Some(uid)) if uid == own_uid() => Ok(()),
+        Ok(Some(uid)) => bail!("it comes from user {uid}, but the port belongs to user {}", own_uid()),
+        Ok(None) => bail!("its client had already closed it, so its user is unknown"),
+        Err(error) if error.kind() == ErrorKind::Unsupported => Ok(()),
+        Err(error) => Err(error).context("cannot find its user"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mapping_round_trips_through_the_hint() {
+        let ports = ["8888", "9000:80"].map(|text| text.parse().unwrap());
+        assert_eq!(command(Hash::ZERO, &ports), "mesh30k task forward 00000000 8888 9000:80");
+        for wrong in ["", "0", "80:0", "65536", "host:80", "1:2:3"] {
+            assert!(wrong.parse::<PortMapping>().is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Upgrades a client's connection to a [tunnel](mesh30k_tasks::tunnels) into one of its own running jobs.
+
+use std::io;
+
+use axum::extract::{FromRequestParts, State};
+use axum::http::request::Parts;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
+use mesh30k_ledger::types::NodeId;
+use mesh30k_runtime::supervise;
+use mesh30k_tasks::Task;
+use mesh30k_types::connectivity::{Target, UPGRADE_PROTOCOL};
+use mesh30k_types::failure::{Failure, FailureCode};
+use serde::Deserialize;
+
+use super::find;
+use crate::bearer::Caller;
+use crate::extract::{Body, Params, Segments};
+use crate::problem::ApiError;
+use crate::state::ApiState;
+
+/// Query parameters of [`open`].
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct TunnelParams {
+    /// The member that keeps the task for this node's owner. The task's id must then be complete.
+    via: Option<u64>,
+}
+
+/// Extractor for a connection that its client wants to upgrade.
+pub(super) struct Upgrade(OnUpgrade);
+
+impl FromRequestParts<ApiState> for Upgrade {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, _: &ApiState) -> Result<Self, ApiError> {
+        let is_wanted = parts.headers.get(header::UPGRADE).is_some_and(|protocol| protocol == UPGRADE_PROTOCOL);
+        let upgrade = parts.extensions.remove().filter(|_| is_wanted).map(Self);
+        upgrade.ok_or_else(|| ApiError::bad_request(format!("send the header `Upgrade: {UPGRADE_PROTOCOL}`")))
+    }
+}
+
+pub(super) async fn open(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments((id, part)): Segments<(String, u32)>,
+    Params(TunnelParams { via }): Params<TunnelParams>,
+    Upgrade(upgrade): Upgrade,
+    Body(target): Body<Target>,
+) -> Result<Response, ApiError> {
+    let tunnels = state.member()?.tasks.tunnels();
+    let (opened, task) = match (via, caller) {
+        (None, _) => {
+            let task = own_task(&state, caller, &id)?;
+            (Box::pin(tunnels.open(&task, part, target)).await, Some(task))
+        }
+        (Some(member), Caller::Owner) => {
+            let id = id.parse().map_err(|_| ApiError::bad_request("with `via`, give the task's complete id"))?;
+            (Box::pin(tunnels.open_via(NodeId(member), id, part, target)).await, None)
+        }
+        (Some(_), _) => return Err(ApiError::unauthorized("only the node's owner can do this")),
+    };
+    let tunnel = opened.map_err(problem)?;
+    let relayed = async move {
+        let client = TokioIo::new(upgrade.await.map_err(io::Error::other)?);
+        tunnel.splice(client, || task.as_ref().is_none_or(Task::has_valid_submitter)).await
+    };
+    supervise::spawn("job-tunnel", async move {
+        if let Err(error) = relayed.await {
+            tracing::debug!(%error, "a client's tunnel ended");
+        }
+    });
+    let headers = [(header::CONNECTION, "upgrade"), (header::UPGRADE, UPGRADE_PROTOCOL)];
+    Ok((StatusCode::SWITCHING_PROTOCOLS, headers).into_response())
+}
+
+/// The node's owner sees every task, but another person's job has that person's secrets.
+fn own_task(state: &ApiState, caller: Caller, id: &str) -> Result<Task, ApiError> {
+    let task = find(state, caller, id)?;
+    if task.token() != caller.token() {
+        return Err(ApiError::refused("only the person who submitted a task can connect to its jobs"));
+    }
+    Ok(task)
+}
+
+fn problem(Failure { code, detail, .. }: Failure) -> ApiError {
+    let may_pass = matches!(code, FailureCode::Busy | FailureCode::Unavailable);
+    let problem = if may_pass { ApiError::unavailable(detail) } else { ApiError::conflict(detail) };
+    problem.with_code(code)
+}
