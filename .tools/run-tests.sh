@@ -13,16 +13,16 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 # Each entry has a requirement, a command that probes it, and regular expressions for the tests that need it.
 # They match lines of the form "BINARY_ID TEST_NAME". Soak tests are never skipped, so they need no entry.
 requirements() {
-    local native_jobs='^mesh30k-native::it (escapes|files|holds|lifecycle|limits|programs)::'
+    local native_jobs='^mesh30k-native::it (escapes|files|holds|images|lifecycle|limits|programs)::'
     requires 'root' '((EUID == 0))' '::as_root$' pool::people::other_users_ worker_closes_inherited_descriptors \
         tunnels::only_the_submitter_
     requires 'root, for network namespaces with iproute2 and nftables' 'unshare --net sh -c "ip link && nft list tables"' \
-        '^mesh30k-tests::it nat::' private::nat:: pool::shared_home::machines_ jepsen::short_schedule_
+        '^mesh30k-tests::it nat::' private::nat:: native::images:: pool::shared_home::machines_ jepsen::short_schedule_
     requires 'root, to mount a small disk' 'unshare --mount mount -t tmpfs probe /tmp' \
         chaos::full_disk::full_disk_ pool::storage::full_disk_ pool::queue::task_waits_for_a_full_disk jepsen::short_schedule_
     requires 'root, to simulate GPUs' 'unshare --mount mount -t tmpfs probe /sys/class' serving::simulated_cards_
     requires 'bubblewrap, with permission to create user namespaces' 'bwrap --unshare-all --ro-bind / / true' "$native_jobs" \
-        ' native::'{tunnels,ranks}::
+        ' native::'{images,ranks,tunnels}::
     requires 'bubblewrap 0.8' 'bwrap --unshare-user --disable-userns --ro-bind / / true' lifecycle::blocked_user_namespaces_
     requires 'permission to mount in a user namespace' 'unshare -rm true' limits::full_disk_is_the_failure_of_the_host
     requires 'Linux 6.2 with Landlock' has_landlock "$native_jobs" landlock_alone_ server_with_a_memory_limit_ \
@@ -32,6 +32,8 @@ requirements() {
     requires 'hledger' 'command -v hledger' sequence::hledger::
     requires 'tmux' 'command -v tmux' terminal::watch_
     requires 'OpenSSH' 'command -v ssh-agent' signing::keys_in_ssh_agent_
+    requires 'umoci' 'command -v umoci' images::oracle::
+    requires 'skopeo and docker-registry' 'command -v skopeo && command -v docker-registry' native::images::
     requires 'nginx' 'command -v nginx /usr/sbin/nginx' console_works_behind_nginx container_reaches_
     # Native jobs do not inherit the PATH.
     requires 'ffmpeg' 'env -i sh -c "command -v ffmpeg"' programs::ffmpeg_works

@@ -79,6 +79,8 @@ if [ "${SOAK:-}" = 1 ]; then
     has socat || lacks "socat (as Open MPI's remote shell)" socat
     has qemu-aarch64 || lacks "qemu-aarch64 (to run the ARM64 binary)" qemu-user
     has miniupnpd || lacks "miniupnpd (to test port mapping)" miniupnpd-nftables miniupnpd
+    { has skopeo && has umoci && has docker-registry; } ||
+        lacks "skopeo, umoci and docker-registry (to test container images)" skopeo umoci docker-registry
     has ffmpeg || lacks "ffmpeg (to run as a native job)" ffmpeg
     has npm || lacks "npm (to install model clients and Playwright)" npm
     has chromium chromium-browser google-chrome || lacks "Chromium (to call a model from a page)" chromium

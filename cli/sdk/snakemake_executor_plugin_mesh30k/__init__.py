@@ -2,6 +2,7 @@
 
 Each job runs as a native job, with the workflow's sources and its declared inputs. Its declared outputs, logs and
 benchmarks come back. The host evaluates the Snakefile again, and the job fails if that gives another job.
+A rule with `container:` runs only its shell command, in that image.
 """
 
 import json
@@ -20,7 +21,7 @@ from typing import Any, Optional
 from snakemake_interface_common.exceptions import WorkflowError
 from snakemake_interface_executor_plugins.executors.base import SubmittedJobInfo
 from snakemake_interface_executor_plugins.executors.remote import RemoteExecutor
-from snakemake_interface_executor_plugins.settings import CommonSettings, ExecutorSettingsBase
+from snakemake_interface_executor_plugins.settings import CommonSettings, DeploymentMethod, ExecutorSettingsBase
 
 from mesh30k import HostMismatch, JobFailed, Refused
 from mesh30k._client import Client, Json
@@ -31,6 +32,7 @@ from mesh30k._output import CHUNK_BYTES, Output
 from mesh30k._state import fingerprint, nested_code, summarize
 from mesh30k._view import View, explain, inherited_variables
 
+from ._container import WORK_DIR, Images, check_supported, command_line
 from ._files import store_result
 from ._job import describe, key
 from ._listing import list_workflow
@@ -90,6 +92,14 @@ class Executor(RemoteExecutor):
         except (OSError, Refused, ValueError) as error:
             raise WorkflowError(f"mesh30k: {error}") from error
         self._dispatcher = Dispatcher(self._client, hosts, DECLINED_HINT, self.envvars())
+        self._images = Images(self._client)
+        # After a checkpoint, Snakemake would pull every image with Apptainer, which this machine need not have.
+        self.dag.pull_container_imgs = self._pull_for_local_jobs
+
+    def _pull_for_local_jobs(self, quiet: bool = False) -> None:
+        for job in self.dag.needrun_jobs():
+            if job.is_local and not job.is_norun and job.container_img:
+                job.container_img.pull()
 
     def get_python_executable(self) -> str:
         return "python3 ../code/checked.py"
@@ -130,6 +140,8 @@ class Executor(RemoteExecutor):
 
     def _submit(self, job: Any) -> Future[Any]:
         members = list(job.jobs) if job.is_group() else [job]
+        if any(member.container_img for member in members):
+            return self._submit_in_container(job)
         benchmarks = [member.benchmark for member in members if member.benchmark]
         outputs = relative_paths([*benchmarks, *(file for member in members for file in member.output)])
         logs = relative_paths(file for member in members for file in member.log)
@@ -155,6 +167,52 @@ class Executor(RemoteExecutor):
         program = {**self._program, "resources": resource_request(job)}
         store = partial(self._finish, root, outputs, logs)
         return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
+
+    def _submit_in_container(self, job: Any) -> Future[Any]:
+        check_supported(job, DeploymentMethod.CONDA in self.workflow.deployment_settings.deployment_method)
+        image = self._images.get(job.container_img_url)
+        root = Path.cwd()
+        outputs = relative_paths(job.output)
+        logs = relative_paths(job.log)
+        # Snakemake creates the directories of these files before a job starts.
+        entries = {os.path.dirname(path): root for path in outputs + logs if os.path.dirname(path)}
+        for name in relative_paths(job.input):
+            entries.update(walk(name, Path(name), includes_hidden=True))
+        executable, *args = command_line(job)
+        variables = {name: value for name, value in image["env"].items() if name not in self.envvars()}
+        program = {
+            "args": [executable],
+            "env": {**variables, **self._program["env"]},
+            "mounts": [{**self._sources, "path": f"/{WORK_DIR}"}],
+            "outputs": "project",
+            "environment": image["environment"],
+            "needs_network": self._program["needs_network"],
+            "resources": resource_request(job),
+        }
+        part = {
+            "name": job.name,
+            "stdin": self._client.upload(b""),
+            "args": args,
+            "mounts": [self._uploader.mount(f"/{WORK_DIR}", entries)],
+        }
+        store = partial(self._finish_in_container, root, outputs, logs)
+        return self._dispatcher.submit(f"snakemake {job.name}", program, part, store)
+
+    def _finish_in_container(self, root: Path, outputs: list[str], logs: list[str], output: Output) -> None:
+        def is_declared(name: str) -> bool:
+            return any(Path(name).is_relative_to(Path(WORK_DIR, path)) for path in outputs + logs)
+
+        print_section(output.stdout, sys.stdout)
+        if links := [name.removeprefix(f"{WORK_DIR}/") for name in output.links if is_declared(name)]:
+            store_result(root, [], logs, output)
+            raise JobFailed(f"{output.origin} cannot return the links {links!r}; write copies")
+        store_result(root, outputs, logs, output)
+        # Programs report their progress there, and no Snakemake on the host adds its own.
+        print_section(output.stderr, sys.stderr)
+        lost = [name.removeprefix(f"{WORK_DIR}/") for name in output.files if not is_declared(name)]
+        if lost:
+            warnings = [f"its change to {name} is lost; declare it as an output" for name in lost]
+            self.logger.warning(f"mesh30k: {explain(output.origin, warnings)}")
 
     def _finish(self, root: Path, outputs: list[str], logs: list[str], output: Output) -> None:
         print_section(output.stdout, sys.stdout)

@@ -13,6 +13,7 @@ from mesh30k_worker._job import describe, key
 from mesh30k_worker._state import matches, nested_code, shorten, summarize
 from mesh30k_worker._trace import Trace
 from snakemake.cli import main
+from snakemake.dag import DAG
 from snakemake.executors import local
 from snakemake_interface_common.exceptions import WorkflowError
 
@@ -77,6 +78,8 @@ if __name__ == "__main__":
     os.listdir = lambda path=".": sorted(listdir(path), key=lambda name: position(path, name))
     local.Executor.run_single_job = run_checked
     local.Executor.get_python_executable = lambda _: shlex.join([sys.executable, str(ROOT / "code/checked.py")])
+    # After a checkpoint, Snakemake would pull the images of other jobs. A job with an image never runs this program.
+    DAG.pull_container_imgs = lambda *_, **__: None
     # The command line starts with `-m snakemake`.
     del sys.argv[1:3]
     try:

@@ -38,7 +38,9 @@ def unpack(output: Output, staged: dict[Path, Path]) -> None:
 
     # A job that was killed has no list.
     listing = output.files.get("directories.json")
-    for name in json.loads(listing.read()) if listing else []:
+    # A job in a container writes none either, but the archive names its empty directories.
+    empty = [name.removeprefix("files/") for name in output.directories if name.startswith("files/")]
+    for name in json.loads(listing.read()) if listing else empty:
         if target := destination(name):
             target.mkdir(parents=True, exist_ok=True)
     for name, section in output.files.items():

@@ -28,6 +28,7 @@ mod forward;
 mod group;
 mod hazards;
 mod host_paths;
+mod image;
 mod input;
 mod job_args;
 mod labels;
@@ -135,6 +136,11 @@ pub(crate) enum Task {
     #[command(after_help = "Examples:\n  mesh30k task retry --failed 5f0c9a1e --memory 16GiB\n  \
                             mesh30k task retry 5f0c9a1e --max-cost 25")]
     Retry(Retry),
+    /// Pull a container image into this node, and print its name with its digest.
+    ///
+    /// `run --image` does this by itself. With that name, it does not ask the registry again.
+    #[command(after_help = "Example: mesh30k task pull python:3.13")]
+    Pull(image::Pull),
     /// Ask the hosts for quotes, and list their rates, load, bonds and carbon intensity.
     #[command(after_help = "Example: mesh30k task quote")]
     Quote,
@@ -205,6 +211,7 @@ impl Task {
         }
         match self {
             Self::Escrow(command) => command.run(session),
+            Self::Pull(pull) => pull.run(session),
             Self::Quote => quote::run(session),
             Self::List(list) => list.run(session),
             Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),

@@ -262,7 +262,11 @@ impl ApiClient {
         Ok(())
     }
 
-    fn missing_blobs(&self, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, ClientError> {
+    /// Returns the `blobs` that the node lacks. It keeps the others like new uploads.
+    ///
+    /// # Errors
+    /// Fails if the node is unreachable, or has no room for the missing ones.
+    pub fn missing_blobs(&self, blobs: Vec<BlobRef>) -> Result<Vec<BlobRef>, ClientError> {
         Ok(self.post_without_timeout::<_, BlobRefs>("/v1/blob-uploads", &BlobRefs { blobs })?.blobs)
     }
 

@@ -184,7 +184,7 @@ impl Inputs {
     /// Returns the inputs if the store has checked all of them already. Does not block, and reads no listing.
     fn if_verified(blobs: &Blobs, work: &Work, owner: NodeId) -> Option<Self> {
         let files = work.files().iter().map(|blob| blobs.get_if_verified(owner, blob)).collect::<Option<_>>()?;
-        let trees = work.mounts().iter().map(|mount| blobs.shared_tree(owner, &mount.tree)).collect::<Option<_>>()?;
+        let trees = work.trees().map(|tree| blobs.shared_tree(owner, &tree)).collect::<Option<_>>()?;
         Some(Self { requester: owner, files, trees, listings: None })
     }
 
@@ -193,10 +193,10 @@ impl Inputs {
         self.files.iter().chain(self.trees.iter().flat_map(|tree| tree.leases()))
     }
 
-    /// Returns the blobs of `stdin` and of the mounts after the first `shared_mounts`. They differ between parts.
-    pub(crate) fn of_part(&self, stdin: BlobRef, shared_mounts: usize) -> impl Iterator<Item = &Lease> {
+    /// Returns the blobs of `stdin` and of the directories after the first `shared_trees`. They differ between parts.
+    pub(crate) fn of_part(&self, stdin: BlobRef, shared_trees: usize) -> impl Iterator<Item = &Lease> {
         let stdin = self.files.iter().find(move |lease| lease.blob() == stdin);
-        stdin.into_iter().chain(self.trees.iter().skip(shared_mounts).flat_map(|tree| tree.leases()))
+        stdin.into_iter().chain(self.trees.iter().skip(shared_trees).flat_map(|tree| tree.leases()))
     }
 
     fn paths(&self) -> BTreeMap<Hash, PathBuf> {
@@ -260,8 +260,7 @@ impl Executor {
         let holders = [ticket.owner];
         let listings = budget.acquire(ticket.owner, work.mounts()).await.map(Arc::new);
         let files = try_join_all(work.files().into_iter().map(|blob| blobs.fetch(ticket, blob, &holders)));
-        let trees =
-            try_join_all(work.mounts().iter().map(|mount| blobs.fetch_shared_tree(ticket, mount.tree, &holders)));
+        let trees = try_join_all(work.trees().map(|tree| blobs.fetch_shared_tree(ticket, tree, &holders)));
         let (files, trees) = tokio::try_join!(files, trees)?;
         Ok(Inputs { requester: ticket.owner, files, trees, listings })
     }
@@ -273,8 +272,8 @@ impl Executor {
             return Ok(inputs);
         }
         let mut trees = Vec::new();
-        for mount in work.mounts() {
-            trees.push(Box::pin(self.listings.share_tree(blobs, owner, mount.tree)).await?);
+        for tree in work.trees() {
+            trees.push(Box::pin(self.listings.share_tree(blobs, owner, tree)).await?);
         }
         let mut files = Vec::new();
         for blob in work.files() {

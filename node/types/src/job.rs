@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::blob::{BlobRef, check_path};
 use crate::host_dir::HostDirError;
-use crate::native::ENVIRONMENT_BYTES_MAX;
+use crate::native::{ENVIRONMENT_BYTES_MAX, LAYERS_MAX};
 
 /// Version of the sandbox's behaviour. Increase it with any change that can alter a job's output or fuel, such as a new
 /// wasmtime release series. Nodes run and verify only jobs of their own version.
@@ -108,6 +108,8 @@ pub enum JobError {
     LockTooLarge(u64),
     #[error("the name of the environment's platform is too long; use a name such as linux-64")]
     Platform,
+    #[error("the image has more than {LAYERS_MAX} layers; merge some of them")]
+    Layers,
 }
 
 /// Omits the values of the variables, which may be secrets.

@@ -19,6 +19,10 @@ use crate::job::{JobError, Mount, check_invocation};
 
 /// Maximum size of an environment file, and of the lock file that it resolves to, in bytes.
 pub const ENVIRONMENT_BYTES_MAX: u64 = 4 << 20;
+/// Maximum number of layers in a container image. Docker allows 127.
+pub const LAYERS_MAX: usize = 256;
+/// Maximum size of the listing of an image's layers, in bytes. It is so small that no memory budget counts it.
+const LAYER_LISTING_BYTES_MAX: u64 = 64 * LAYERS_MAX as u64;
 /// The directory for output files in a job's working directory, unless the job runs a project.
 pub const OUT_DIR: &str = "out";
 /// Maximum length of a platform's name, in bytes.
@@ -96,18 +100,19 @@ pub struct GpuMemory {
     pub used_bytes: u64,
 }
 
-/// A resolved set of packages. Every host builds it from the same lock file.
+/// A resolved set of packages, or a container image. Every host builds it from the same lock file.
 #[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Environment {
     pub kind: EnvironmentKind,
     /// The platform for which it was resolved, as conda names it, such as `linux-64`.
     pub platform: String,
-    /// The lock file, with the exact version of each package.
+    /// The lock file, with the exact version of each package. For an image, it is a directory of layers: tar files,
+    /// optionally compressed with gzip, which apply in the order of their names.
     pub lock: BlobRef,
 }
 
-/// The format of an environment file.
+/// What an environment is made from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum EnvironmentKind {
@@ -115,6 +120,22 @@ pub enum EnvironmentKind {
     Conda,
     /// A Python `requirements.txt`.
     Python,
+    /// A container image, which replaces the host's system directories. Its client pulls it, and stores its layers.
+    Image,
+}
+
+impl Environment {
+    /// Returns the directory of layers, if this is an image.
+    #[must_use]
+    pub fn layers(&self) -> Option<BlobRef> {
+        (self.kind == EnvironmentKind::Image).then_some(self.lock)
+    }
+
+    /// Returns the lock file, unless this is an image.
+    #[must_use]
+    pub fn lock_file(&self) -> Option<BlobRef> {
+        (self.kind != EnvironmentKind::Image).then_some(self.lock)
+    }
 }
 
 /// What a host must have in order to run the parts of a native task.
@@ -160,8 +181,14 @@ impl NativeJob {
     /// Returns the files that the job needs outside its mounts: stdin and the lock file.
     #[must_use]
     pub fn files(&self) -> Vec<BlobRef> {
-        let lock = self.environment.as_ref().map(|environment| environment.lock);
+        let lock = self.environment.as_ref().and_then(Environment::lock_file);
         [self.stdin].into_iter().chain(lock).collect()
+    }
+
+    /// Returns the directory of layers, if the job runs in a container image.
+    #[must_use]
+    pub fn layers(&self) -> Option<BlobRef> {
+        self.environment.as_ref().and_then(Environment::layers)
     }
 
     /// Returns what a host must have in order to run this job.
@@ -213,6 +240,9 @@ impl Requirements {
             return Err(JobError::SharedGpus(self.resources.gpus));
         }
         match &self.environment {
+            Some(Environment { kind: EnvironmentKind::Image, lock, .. }) if lock.size > LAYER_LISTING_BYTES_MAX => {
+                Err(JobError::Layers)
+            }
             Some(Environment { lock, .. }) if lock.size > ENVIRONMENT_BYTES_MAX => {
                 Err(JobError::LockTooLarge(lock.size))
             }

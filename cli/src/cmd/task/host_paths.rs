@@ -28,6 +28,10 @@ pub(super) fn check(client: &ApiClient, spec: &mut TaskSpec) -> Result<()> {
             note(format_args!("warning: {link} is a link, which {walker} may not follow; write {link}/. instead"));
         }
     }
+    // An image is the same on every host, and hides the host's paths.
+    if spec.program.layers().is_some() {
+        return Ok(());
+    }
     // Hosts check the command themselves.
     let paths = absolute_paths(args().skip(1).chain(program.env.values()).map(String::as_str));
     if paths.is_empty() {

@@ -14,6 +14,7 @@ use mesh30k_types::job::Limits;
 use mesh30k_types::native::{Outputs, ResourceRequest};
 
 use super::forward::PortMapping;
+use super::image::ImageArgs;
 use super::limits::LimitArgs;
 use super::source::{Kind, Restriction};
 use super::template::{Placeholder, Template};
@@ -62,6 +63,8 @@ pub(super) struct JobArgs {
     /// --project, the default is the project's own file, and `none` selects the host's packages.
     #[arg(long, value_name = "FILE", help_heading = "Environment")]
     environment: Option<String>,
+    #[command(flatten)]
+    image: ImageArgs,
     /// Let a native job use the network; it then runs only on hosts that allow this.
     #[arg(long, help_heading = "Environment")]
     allow_network: bool,
@@ -108,7 +111,7 @@ pub(super) struct JobArgs {
 }
 
 impl JobArgs {
-    pub(super) fn restrictions(&self) -> [Restriction; 19] {
+    pub(super) fn restrictions(&self) -> [Restriction; 20] {
         [
             ("--project", self.project, &[Kind::Native]),
             ("--mount", !self.mount.is_empty(), Kind::JOBS),
@@ -117,6 +120,7 @@ impl JobArgs {
             ("--max-output", self.limits.max_output.is_some(), Kind::JOBS),
             ("--fuel", self.fuel.is_some(), &[Kind::Wasm]),
             ("--environment", self.environment.is_some(), &[Kind::Native]),
+            ("--image", self.image.image.is_some(), &[Kind::Native]),
             ("--data", !self.data.is_empty(), &[Kind::Native]),
             ("--cache", !self.cache.is_empty(), &[Kind::Native]),
             ("--allow-network", self.allow_network, &[Kind::Native]),
@@ -162,7 +166,12 @@ impl JobArgs {
                 program.checkpoint = self.checkpoint_policy();
                 program.is_idempotent = self.idempotent;
                 program.mounts = mounts.store(client, Kind::Native)?;
-                environment::apply(client, self.environment.as_deref(), self.project, program)?;
+                if self.image.image.is_some() {
+                    let variables = self.variables();
+                    self.image.apply(client, program, |name| variables.contains_key(name))?;
+                } else {
+                    environment::apply(client, self.environment.as_deref(), self.project, program)?;
+                }
             }
         }
         Ok(())

@@ -217,6 +217,12 @@ impl Work {
         }
     }
 
+    /// Returns the directories that the work needs: the layers of its image, and then its mounts.
+    pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
+        let layers = if let Self::Native(job) = self { job.layers() } else { None };
+        layers.into_iter().chain(self.mounts().iter().map(|mount| mount.tree))
+    }
+
     /// Returns how a native job saves its state, if it does.
     #[must_use]
     pub const fn checkpoint_policy(&self) -> Option<&CheckpointPolicy> {

@@ -96,7 +96,7 @@ pub struct NativeProgram {
     /// Writable directories that each host keeps for the person's later tasks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caches: Vec<HostDir>,
-    /// The packages that the command needs. Without it, the command is one of the host's programs.
+    /// The packages or the image that the command needs. Without it, the command is one of the host's programs.
     #[serde(default)]
     pub environment: Option<Environment>,
     #[serde(default)]
@@ -498,6 +498,18 @@ impl Program {
             Self::Native(program) => Some(&mut program.mounts),
             Self::Agent(_) => None,
         }
+    }
+
+    /// Returns the directory of layers, if the program runs in a container image.
+    #[must_use]
+    pub fn layers(&self) -> Option<BlobRef> {
+        let Self::Native(program) = self else { return None };
+        program.environment.as_ref().and_then(Environment::layers)
+    }
+
+    /// Returns the directories that all parts need: the layers of the image, and then the mounts.
+    pub fn trees(&self) -> impl Iterator<Item = BlobRef> {
+        self.layers().into_iter().chain(self.mounts().iter().map(|mount| mount.tree))
     }
 
     /// Returns whether it is safe to hedge a part and to cache its result.

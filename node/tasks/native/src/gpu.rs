@@ -100,7 +100,7 @@ pub(crate) async fn output_of(command: &mut Command) -> Option<String> {
     match timeout(READ_TIMEOUT, Box::pin(command.output())).await {
         Ok(Ok(output)) if output.status.success() => Some(String::from_utf8_lossy(&output.stdout).into_owned()),
         outcome => {
-            tracing::debug!(?outcome, "nvidia-smi gave no reading");
+            tracing::debug!(?outcome, "a command of the GPU driver has failed");
             None
         }
     }

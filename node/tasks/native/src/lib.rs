@@ -20,6 +20,7 @@
 //!   [`Failure`](mesh30k_types::failure::Failure), and the part can run elsewhere.
 //!
 //! [`Environments`] builds conda and Python environments, with package managers that run in the same confinement.
+//! It also unpacks container images there, and a job with an image gets it as its root directory.
 //! [`Caches`] keeps writable directories between tasks. A job reaches those, and data sets, through a [`HostLink`].
 //! A [`Portal`] opens connections and shells in a running sandbox, and receives the job's own connections.
 //! [`confine_server`] applies Landlock and seccomp to a program that the caller starts and supervises itself.

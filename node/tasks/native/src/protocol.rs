@@ -172,6 +172,8 @@ pub(crate) struct Launch {
     pub(crate) logs: HostPath,
     /// Tells an environment from one that was deleted and built again at the same path.
     pub(crate) environment_inode: Option<u64>,
+    /// Needs bubblewrap.
+    pub(crate) image: Option<ImageUse>,
     /// Their targets are also in `access`.
     pub(crate) links: Vec<HostLink>,
     /// The working directory, if it is not the one in `dir`.
@@ -193,6 +195,27 @@ pub(crate) struct Launch {
     pub(crate) is_foreign: bool,
     /// True if `args` contains the launcher's prefix, so that the program waits for [`Request::StartAt`].
     pub(crate) is_held: bool,
+}
+
+/// What a sandbox does with a container image.
+#[derive(Clone, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub(crate) enum ImageUse {
+    /// The program has the image as its root directory, read-only.
+    Run {
+        root: HostPath,
+        /// The files of the host's GPU driver, by the paths at which the program finds them.
+        drivers: BTreeMap<String, String>,
+    },
+    /// Instead of a program, the unpacker adds a layer to `root`. Its stdout is a `Result<u64, UnpackError>`, with the
+    /// disk space that it has used.
+    Unpack { root: HostPath, layer: HostPath, bytes_max: u64 },
+}
+
+/// Why a layer was not unpacked.
+#[derive(Debug, BorshSerialize, BorshDeserialize)]
+pub(crate) enum UnpackError {
+    TooLarge,
+    Other(Failure),
 }
 
 /// The helper's share of a [`Checkpointing`](crate::Checkpointing).
@@ -230,6 +253,7 @@ impl Launch {
             && self.outputs == first.outputs
             && self.access == first.access
             && self.links == first.links
+            && self.image == first.image
             && self.environment_inode == first.environment_inode
             && self.limits.cpus == first.limits.cpus
             && self.limits.memory_bytes == first.limits.memory_bytes

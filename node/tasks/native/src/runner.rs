@@ -1,6 +1,8 @@
 //! The runner: turns a job into a launch, and gives it to a helper process.
 #![expect(clippy::disallowed_methods, reason = "a panic reaches the caller as a failure, or only delays a cleanup")]
 
+mod image;
+
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, DirBuilder, File};
@@ -94,7 +96,7 @@ pub struct NativeRun {
     pub stdin: PathBuf,
     /// Provides the directories of the job's mounts. It is called only for those that the sandbox lacks.
     pub trees: TreeSource,
-    /// The prefix of the job's environment.
+    /// The prefix of the job's environment, or the root directory of its image.
     pub environment: Option<PathBuf>,
     /// The job's data sets and caches.
     pub links: Vec<HostLink>,
@@ -352,6 +354,11 @@ impl Runner {
         self.check_tunnels(run.job.connectivity).await?;
         let gpus = self.0.gpus.select(&run.gpus);
         let mut launch = self.launch(machine, run.job.needs_network)?;
+        let has_image = run.job.layers().is_some();
+        if has_image {
+            self.check_namespaces("--image").await?;
+            launch.env.insert("PATH".to_owned(), image::DEFAULT_PATH.to_owned());
+        }
         launch.task = Some(run.task);
         launch.mounts = run.job.mounts;
         launch.outputs = run.job.outputs;
@@ -370,8 +377,12 @@ impl Runner {
         if let Some(prefix) = run.environment {
             let prefix = path::absolute(prefix)?;
             launch.environment_inode = Some(prefix.metadata()?.ino());
-            activate(&prefix, &machine.search_path, &mut launch);
-            launch.access.readable.push(HostPath(prefix));
+            if has_image {
+                Box::pin(image::select(prefix, &gpus, &mut launch)).await?;
+            } else {
+                activate(&prefix, &machine.search_path, &mut launch);
+                launch.access.readable.push(HostPath(prefix));
+            }
         }
         launch.access.devices = host_paths(gpus.devices().cloned())?;
         launch.stdin = (run.job.stdin.size > 0).then_some(HostPath(run.stdin));
@@ -442,6 +453,7 @@ impl Runner {
             task: None,
             has_broker: machine.features.can_broker_connections,
             environment_inode: None,
+            image: None,
             links: Vec::new(),
             logs: HostPath(dir.clone()),
             confinement: machine.confinement,

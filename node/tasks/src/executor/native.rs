@@ -17,7 +17,7 @@ use mesh30k_tasks_core::queue::{Claim, GpuState};
 use mesh30k_types::agent_name::AgentName;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::host_dir::HostDir;
-use mesh30k_types::native::{Capacity, NativeJob, Requirements, ResourceRequest};
+use mesh30k_types::native::{Capacity, Environment, EnvironmentKind, NativeJob, Requirements, ResourceRequest};
 use mesh30k_types::output::Exit;
 use tokio::sync::watch;
 
@@ -64,7 +64,11 @@ impl Executor {
         self.kill_switch.check_module(native_module())?;
         self.data_sets.links(&wanted.data).await?;
         let needs = self.needs(&wanted.resources, is_foreign)?;
-        let fingerprint = services.native.check(&wanted.command, wanted.environment.is_some()).await?;
+        let fingerprint = match &wanted.environment {
+            // Even an absolute path names a program of the image.
+            Some(Environment { kind: EnvironmentKind::Image, .. }) => None,
+            packages => services.native.check(&wanted.command, packages.is_some()).await?,
+        };
         if let Some(option) = wanted.connectivity.option().filter(|_| !services.kind().is_membership_closed()) {
             return Err(Failure::declined(format!("{option} works only in a private mesh")));
         }
@@ -137,6 +141,9 @@ impl Executor {
         options.gate.thawed().await;
         // Building an environment can take minutes, during which the job must not hold cores.
         let prefix = match &job.environment {
+            Some(image @ Environment { kind: EnvironmentKind::Image, .. }) => {
+                Some(services.environments.unpack(image, self.tree_source(inputs)).await?)
+            }
             Some(wanted) => Some(services.environments.prepare(wanted, &inputs.path(&wanted.lock.hash)?).await?),
             None => None,
         };

@@ -84,7 +84,7 @@ impl Context {
 
     /// Lets another node fetch the files of `work`.
     pub(super) fn ticket(&self, grantee: NodeId, work: &Work, valid: Duration) -> Ticket {
-        let trees: Vec<_> = work.mounts().iter().map(|mount| mount.tree).collect();
+        let trees: Vec<_> = work.trees().collect();
         self.services.blobs.ticket(grantee, &work.files(), &trees, valid)
     }
 

@@ -156,10 +156,10 @@ impl Attempt {
 
     /// Reads as many of the part's own inputs as fit into its order.
     async fn small_inputs(&self, inputs: &Inputs) -> Result<Vec<Vec<u8>>, Failure> {
-        let shared_mounts = self.funding.task.submission().spec.program.mounts().len();
+        let shared_trees = self.funding.task.submission().spec.program.trees().count();
         let mut small = Vec::new();
         let mut bytes_left = INLINE_BYTES_MAX;
-        for lease in inputs.of_part(self.spec.work.stdin(), shared_mounts).take(INLINE_INPUTS_MAX) {
+        for lease in inputs.of_part(self.spec.work.stdin(), shared_trees).take(INLINE_INPUTS_MAX) {
             if let Some(left) = bytes_left.checked_sub(lease.blob().size) {
                 bytes_left = left;
                 small.push(lease.clone());

@@ -167,8 +167,8 @@ impl Surveyor<'_> {
             Program::Agent(_) => (OfferFor::Agent(agent.clone()?), 0),
         };
         let started = monotonic();
-        let mounts = submission.spec.program.mounts().iter().map(|mount| mount.tree).collect();
-        let offer = self.context.offer(host, program, mounts, submission.token_name).await?;
+        let trees = submission.spec.program.trees().collect();
+        let offer = self.context.offer(host, program, trees, submission.token_name).await?;
         let rate = match &attached {
             Some(record) => Uftns(record.price_uftns),
             None if submission.is_native() => Uftns::ZERO,

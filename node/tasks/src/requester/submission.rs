@@ -21,6 +21,7 @@ use mesh30k_tasks_core::record::Submission;
 use mesh30k_tasks_core::spec::{AgentQuery, MAX_COST_DEFAULT, Prefer, Program, TaskSpec, Verify};
 use mesh30k_tasks_core::sybil::median_price;
 use mesh30k_types::blob::BlobRef;
+use mesh30k_types::native::Environment;
 
 use super::context::Context;
 use super::error::TaskError;
@@ -241,15 +242,15 @@ pub(super) async fn lease_remaining_inputs(context: &Context, submission: &Submi
 pub(super) fn inputs_of(spec: &TaskSpec) -> (Option<BlobRef>, BTreeSet<BlobRef>, BTreeSet<BlobRef>) {
     let mut files: BTreeSet<_> = spec.parts.iter().map(|part| part.stdin).collect();
     if let Program::Native(program) = &spec.program {
-        files.extend(program.environment.as_ref().map(|environment| environment.lock));
+        files.extend(program.environment.as_ref().and_then(Environment::lock_file));
     }
     let module = if let Program::Wasm(program) = &spec.program { Some(program.module) } else { None };
     (module, files, trees_of(spec))
 }
 
 fn trees_of(spec: &TaskSpec) -> BTreeSet<BlobRef> {
-    let mounts = spec.parts.iter().flat_map(|part| &part.mounts).chain(spec.program.mounts());
-    mounts.map(|mount| mount.tree).collect()
+    let mounts = spec.parts.iter().flat_map(|part| &part.mounts);
+    mounts.map(|mount| mount.tree).chain(spec.program.trees()).collect()
 }
 
 fn lease_inputs_now(

@@ -4,13 +4,14 @@
   files=1000     files with one small output each, against GNU parallel on this machine
   numpy=1000     small NumPy calls through Executor.map, against Dask
   inputs=10000   the start of a further part with so many cached input files, against cp -r
+  image=30       whole commands with a cached container image, against the same commands without it
   sleep=200      parts of one second, against the ideal time
   tunnel=1000    so many MiB through a forwarded port, against ssh -L
   large=100000   the nodes' peak memory and the time of `task show`, for one task with so many parts
 
 Both sides use all cores, and are warmed up first. The results of both are checked. Only mesh30k confines its jobs.
 The machine must be idle, because a host gives the jobs of other members the lowest priority.
-The first run installs HyperQueue and Dask with pip. GNU parallel and OpenSSH must be installed. Needs Linux.
+The first run installs HyperQueue and Dask with pip. GNU parallel, OpenSSH, skopeo and docker-registry must be on PATH. Needs Linux.
 """
 
 import argparse
@@ -22,6 +23,7 @@ import os
 import re
 import shutil
 import socket
+import statistics
 import subprocess
 import sys
 import time
@@ -265,6 +267,28 @@ class Bench:
         require(self.command("sh", "-c", checksum("copy-0")) == expected, "cp made a wrong copy")
         return "at most 0.2", {"mesh30k": ours, "cp -r": copies[COPIES // 2]}
 
+    def image(self, count):
+        from lab import free_port
+        from registry import Registry, layer, programs
+
+        registry = Registry(self.folder / "registry", free_port())
+        # A sandbox mounts each entry of /etc, of which a distribution has about a hundred.
+        files = programs("cat") | {f"etc/{number}": b"" for number in range(100)}
+        registry.add_image("bench", [layer(files), layer({"etc/os-release": b"image"})])
+        tag = f"{registry.address}/bench"
+        with registry.serving():
+            pinned = self.mesh30k("task", "pull", tag).strip()
+            options = {"digest": ["--image", pinned], "tag": ["--image", tag], "plain": []}
+            seconds = {side: [] for side in options}
+            for _ in range(1 + count):
+                for side, words in options.items():
+                    stdout, run = measure(lambda: self.run(*words, "--", "cat", "/etc/os-release"), 1, dict)
+                    require((stdout == "image") == bool(words), f"the job for {side} saw the wrong files")
+                    seconds[side].append(run["seconds"])
+        medians = {side: statistics.median(times[1:]) for side, times in seconds.items()}
+        ours = {"seconds": medians["digest"], "with a tag, which skopeo resolves, ms": medians["tag"] * 1000}
+        return "at most 2", {"mesh30k with an image": ours, "mesh30k without": {"seconds": medians["plain"]}}
+
     def sleep(self, count):
         _, ours = self.measure_run(count, f"--array=1-{count}", "--", "sleep", "1")
         return "at most 1.05", {"mesh30k": ours, "ideal": {"seconds": math.ceil(count / CORES)}}
@@ -346,8 +370,9 @@ def main():
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     enter_venv((cache / "mesh30k/native-baselines").resolve())
     os.environ["MESH30K"] = str(options.program.resolve())
-    # `mesh30k-bench` puts lab.py beside this script.
-    sys.path += [str(options.sdk.resolve()), str(HERE / "../../../../tests/tests/it/serving")]
+    # `mesh30k-bench` puts lab.py and registry.py beside this script.
+    tests = HERE / "../../../../tests/tests/it"
+    sys.path += [str(options.sdk.resolve()), str(tests / "serving"), str(tests / "native")]
     from lab import Lab
 
     report = {}

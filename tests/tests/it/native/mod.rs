@@ -4,6 +4,7 @@ mod batch;
 mod checkpoints;
 mod failures;
 mod host_data;
+mod images;
 mod inputs;
 pub(crate) mod lan;
 mod outputs;

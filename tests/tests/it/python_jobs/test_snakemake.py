@@ -16,6 +16,9 @@ from mesh30k._output import Output
 from snakemake_executor_plugin_mesh30k import ExecutorSettings
 from snakemake_executor_plugin_mesh30k._files import store_result
 
+sys.path.append(str(Path(__file__).parents[1] / "native"))
+from registry import Registry, layer, programs
+
 SNAKEMAKE = [sys.executable, "-m", "snakemake"]
 ON_MESH = ["--executor", "mesh30k", "--jobs", "4", *(["--mesh30k-hosts", ",".join(HOSTS)] if HOSTS else [])]
 
@@ -85,6 +88,26 @@ def test_job_that_differs_on_the_host_fails(views):
     remote = views(*messages, *ON_MESH)
     assert remote.returncode == 1 and not list(Path().glob("*.bad")), remote.stderr
     assert [message for message in messages.values() if message not in remote.stderr] == [], remote.stderr
+
+
+def test_rules_run_in_their_containers(tmp_path):
+    registry = Registry(tmp_path / "registry", 5000)
+    base = layer(programs("bash", "cat", "mkdir", "ln"))
+    for name in ("one", "two"):
+        registry.add_image(name, [base, layer({"name": name.encode()})], Env=["COLOUR=red"], Entrypoint=["/missing"])
+    work = tmp_path / "work"
+    work.mkdir()
+    (work / "the input.txt").write_text("rain ")
+    shutil.copy(Path(__file__).with_name("containers.smk"), work / "Snakefile")
+    command = [*SNAKEMAKE, *ON_MESH, "--sdm", "apptainer", "--keep-going", "--config", f"registry={registry.address}"]
+    with registry.serving():
+        good = subprocess.run(command, cwd=work, capture_output=True, text=True)
+        bad = subprocess.run([*command, "--", "fails", "links", "times"], cwd=work, capture_output=True, text=True)
+    assert good.returncode == 0 and "its change to undeclared is lost" in good.stderr, good.stderr
+    assert (work / "summary.txt").read_text() == "RAIN ONE RED TWO\n"
+    assert (work / "parts/split/empty").is_dir()
+    assert (work / "logs/fails.log").read_text() == "why\n" and not list(work.glob("*.bad"))
+    assert "cannot return the links ['links.bad']" in bad.stderr and "with `benchmark:`" in bad.stderr, bad.stderr
 
 
 def test_failed_job_returns_only_its_log(tmp_path):

@@ -7,9 +7,9 @@
 mod writable;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -268,16 +268,31 @@ fn seal(dir: &Path) -> Result<u64, Failure> {
         }
     }
     let mut bytes = 0_u64;
+    let mut linked_inodes = BTreeSet::new();
+    let mut opened = Vec::new();
     let mut unvisited = vec![prefix];
     while let Some(path) = unvisited.pop() {
         let metadata = path.symlink_metadata()?;
-        bytes = bytes.saturating_add(metadata.blocks().saturating_mul(512).max(BLOCK_BYTES));
+        // An image may have hundreds of hard links to one file.
+        let is_counted = metadata.is_file() && metadata.nlink() > 1 && !linked_inodes.insert(metadata.ino());
+        let content_bytes = if is_counted { 0 } else { metadata.blocks().saturating_mul(512) };
+        bytes = bytes.saturating_add(content_bytes.max(BLOCK_BYTES));
+        if is_counted || !(metadata.is_dir() || metadata.is_file()) {
+            continue;
+        }
+        // It may also have entries that not even their owner can read.
+        let needed_mode = if metadata.is_dir() { 0o500 } else { 0o400 };
+        if metadata.mode() & needed_mode != needed_mode {
+            fs::set_permissions(&path, Permissions::from_mode(metadata.mode() | needed_mode))?;
+            opened.push((path.clone(), metadata.permissions()));
+        }
         if metadata.is_dir() {
             fs::read_dir(&path)?.try_for_each(|entry| entry.map(|entry| unvisited.push(entry.path())))?;
         }
-        if metadata.is_dir() || metadata.is_file() {
-            File::open(&path)?.sync_all()?;
-        }
+        File::open(&path)?.sync_all()?;
+    }
+    for (path, permissions) in opened.into_iter().rev() {
+        fs::set_permissions(path, permissions)?;
     }
     Ok(bytes)
 }

@@ -38,6 +38,9 @@ enum Section {
 
 impl Manifest {
     pub(super) fn parse(kind: EnvironmentKind, text: &str) -> Result<Self, Failure> {
+        if kind == EnvironmentKind::Image {
+            return Err(Failure::invalid("a node does not pull images; use `mesh30k task pull`"));
+        }
         if text.len() as u64 > ENVIRONMENT_BYTES_MAX {
             return Err(Failure::invalid(format!(
                 "the environment file has {} bytes, but the limit is {ENVIRONMENT_BYTES_MAX}; use fewer packages",
@@ -48,9 +51,10 @@ impl Manifest {
         let mut manifest = Self::default();
         let mut section = Section::None;
         for line in joined.lines().map(without_comment).filter(|line| !matches!(*line, "" | "---")) {
-            let added = match kind {
-                EnvironmentKind::Python => manifest.add(Section::Pip { indent: 0 }, line),
-                EnvironmentKind::Conda => manifest.add_yaml(&mut section, line),
+            let added = if kind == EnvironmentKind::Conda {
+                manifest.add_yaml(&mut section, line)
+            } else {
+                manifest.add(Section::Pip { indent: 0 }, line)
             };
             added.map_err(|error| {
                 Failure::invalid(format!("cannot use `{:.200}` in the environment file: {error}", line.trim()))

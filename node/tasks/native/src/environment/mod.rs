@@ -2,6 +2,7 @@
 //!
 //! The requester resolves an environment file once, to a lock file with the version and the hash of every package. Each
 //! host builds that lock file once, and all parts that name it share the result read-only.
+//! A container image shares that cache, and `image` unpacks it.
 //!
 //! # Invariants
 //! A lock file comes from a peer, and its packages may be hostile.
@@ -14,6 +15,7 @@
 
 mod build;
 mod cache;
+mod image;
 mod lock;
 mod manifest;
 mod owner;
@@ -85,8 +87,13 @@ impl Environments {
     /// Checks that this host has the environment, or can try to build it.
     ///
     /// # Errors
-    /// Returns `Declined` for another platform or a missing tool.
+    /// Returns `Declined` for another platform, a missing tool, or an image on a host without namespaces.
     pub async fn check(&self, environment: &Environment) -> Result<(), Failure> {
+        let manager = match environment.kind {
+            EnvironmentKind::Conda => Manager::Micromamba,
+            EnvironmentKind::Python => Manager::Uv,
+            EnvironmentKind::Image => return self.check_image(environment).await,
+        };
         let platform = platform();
         if environment.platform != platform {
             return Err(Failure::declined(format!(
@@ -97,10 +104,6 @@ impl Environments {
         if self.cache.contains(environment.lock.hash) {
             return Ok(());
         }
-        let manager = match environment.kind {
-            EnvironmentKind::Conda => Manager::Micromamba,
-            EnvironmentKind::Python => Manager::Uv,
-        };
         self.owner.find(manager).await.map(drop)
     }
 

@@ -20,9 +20,9 @@ use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, move_into_link
 
 use super::exposure::{Exposure, Rule};
 use super::user::UserSwitch;
-use super::{interface, processes, sys};
+use super::{image, interface, processes, sys};
 use crate::part_dir::PartDir;
-use crate::protocol::Launch;
+use crate::protocol::{ImageUse, Launch};
 use crate::view::{self, STANDARD_PATH, SYSTEM_DIRS};
 
 pub(super) const WORK_DIR: &str = "/job";
@@ -71,7 +71,7 @@ impl Options {
         } else {
             format!("{}:{}", getuid().as_raw(), getgid().as_raw())
         };
-        let shell = if Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
+        let shell = if launch.image.is_none() && Path::new("/bin/bash").exists() { "/bin/bash" } else { "/bin/sh" };
         self.prepend("/etc/passwd", &format!("mesh30k:*:{ids}::{TEMP_DIR}:{shell}\n"))
     }
 
@@ -116,6 +116,14 @@ impl Options {
                 }
                 Rule::Hide => self.add("--ro-bind", &[&"/dev/null", path]),
             }
+        }
+        match &launch.image {
+            Some(ImageUse::Run { root, .. }) => {
+                self.add("--ro-bind", &[&source(root), &image::SOURCE_DIR]);
+                self.add("--dir", &[&image::NEW_ROOT_DIR]);
+            }
+            Some(ImageUse::Unpack { root, .. }) => self.add("--bind", &[&source(root), &image::SOURCE_DIR]),
+            None => {}
         }
         self.add("--proc", &[&"/proc"]);
         self.add("--bind", &[&dir.work(), &WORK_DIR]);
@@ -189,6 +197,9 @@ impl Bubblewrap {
             sys::exit(0);
         }
         mount_kernel_files(!launch.access.devices.is_empty())?;
+        if let Some(ImageUse::Run { drivers, .. }) = &launch.image {
+            image::change_root(launch, drivers)?;
+        }
         sys::drop_bounding_set()?;
         disable_capabilities()
     }

@@ -33,10 +33,10 @@ use super::bubblewrap::{self, Bubblewrap};
 use super::exposure::Exposure;
 use super::seccomp::Filter;
 use super::sys::{self, Children, Words};
-use super::{channel, cpu, landlock, processes, shell};
+use super::{channel, cpu, image, landlock, processes, shell};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
-use crate::protocol::{HostPath, Launch, frame};
+use crate::protocol::{HostPath, ImageUse, Launch, frame};
 use crate::{descriptors, portal};
 
 /// The stack of a program's process until `exec`. Only the pages that it touches use memory.
@@ -335,6 +335,9 @@ impl Server<'_> {
 
     /// Returns the new process, and whether it has executed the program. If not, its stderr says why.
     fn spawn(&mut self, command: &Command, files: Vec<OwnedFd>, session: Session) -> io::Result<(i32, bool)> {
+        if let Some(ImageUse::Unpack { bytes_max, .. }) = self.launch.image {
+            return Ok((image::start_unpacker(self.launch, bytes_max, files)?, true));
+        }
         let name = String::from_utf8_lossy(command.args.first().ok_or(ErrorKind::InvalidInput)?).into_owned();
         let path = CString::new(command.path.as_os_str().as_bytes())?;
         let args = Words::new(command.args.clone())?;

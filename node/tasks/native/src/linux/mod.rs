@@ -3,7 +3,7 @@
 //! A sandbox consists of a [`workspace`] and an [`init`] process, which the helper controls through [`spawn`]. The
 //! [`supervisor`] watches a running part, and [`archive`] collects its output. [`exposure`] decides which paths it
 //! sees, and [`bubblewrap`] or [`landlock`] enforces that. [`seccomp`] denies system calls, or passes them to the
-//! [`broker`] if the decision depends on a path or an address.
+//! [`broker`] if the decision depends on a path or an address. [`image`] unpacks container images, and runs jobs in them.
 //!
 //! For a job's tunnels, [`interface`] sets up its addresses, the [`router`] decides where its connections go, init
 //! starts a [`shell`], and [`idle`] ends a job that nobody uses.
@@ -23,6 +23,7 @@ mod disk;
 mod exposure;
 mod hold;
 mod idle;
+mod image;
 mod init;
 mod inputs;
 mod interface;

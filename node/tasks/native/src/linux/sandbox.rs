@@ -26,8 +26,8 @@ use super::log::Log;
 use super::spawn::{Init, NotFound};
 use super::supervisor::{self, Ending, Files};
 use super::workspace::Workspace;
-use super::{archive, caches, cpu, hold, processes, user};
-use crate::protocol::{self, Launch, NativeExecution};
+use super::{archive, caches, cpu, hold, image, processes, user};
+use crate::protocol::{self, ImageUse, Launch, NativeExecution};
 
 /// A shell exits with this code if it cannot find a command.
 const NOT_FOUND: u8 = 127;
@@ -104,8 +104,11 @@ impl Sandbox {
                 ending?
             }
             Err(NotFound(name)) => {
-                let advice = "install it on the host, add it to --environment, or send it with --mount and give its \
-                              relative path";
+                let remedy = match launch.image {
+                    Some(_) => "add it to the image",
+                    None => "install it on the host, add it to --environment",
+                };
+                let advice = format!("{remedy}, or send it with --mount and give its relative path");
                 let [_, stderr] = &mut logs;
                 stderr.append(format!("mesh30k: {}: command not found; {advice}\n", name.escape_debug()).as_bytes())?;
                 Ending { exit: Exit::Code(NOT_FOUND), wall_us: 0, totals: Totals::default() }
@@ -149,6 +152,9 @@ fn start_init(launch: &Launch, workspace: &mut Workspace, host: &mut Host) -> Re
             // Another job may be running in a cache, so root must not walk it. Only jobs have written there.
             if launch.is_linked(path) { lchown(path, Some(id), Some(id)) } else { user::hand_over(path, id) }?;
         }
+    }
+    if let Some(ImageUse::Unpack { root, .. }) = &launch.image {
+        image::create_root(root, workspace.owner)?;
     }
     workspace.remove_mount_points()?;
     let init = Init::start(launch, &workspace.dir, &exposure, host.descriptors)?;

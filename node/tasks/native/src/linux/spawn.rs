@@ -29,10 +29,10 @@ use super::memory::Memfds;
 use super::processes::{self, Process};
 use super::router::Router;
 use super::seccomp::Filter;
-use super::{channel, landlock, sys};
+use super::{channel, image, landlock, sys};
 use crate::enforcement::Confinement;
 use crate::part_dir::PartDir;
-use crate::protocol::{HostPath, Launch, frame};
+use crate::protocol::{HostPath, ImageUse, Launch, frame};
 use crate::{descriptors, view};
 
 /// A part may have this many processes and threads per core, within [`TASKS_MIN`] and [`TASKS_MAX`].
@@ -202,7 +202,12 @@ impl Init {
             _ = rustix::thread::sched_setaffinity(Some(self.pid), &set);
             self.affinity = Some(set);
         }
-        let stdin = if launch.stdin.is_some() { File::open(dir.stdin())? } else { File::open("/dev/null")? };
+        let stdin = match &launch.image {
+            // The unpacker is our own code, so it needs no copy of the blob.
+            Some(ImageUse::Unpack { layer, .. }) => File::open(&**layer)?,
+            _ if launch.stdin.is_some() => File::open(dir.stdin())?,
+            _ => File::open("/dev/null")?,
+        };
         let launcher = launch.is_held.then(UnixStream::pair).transpose()?;
         let mut files = vec![stdin.as_fd()];
         files.extend(logs.iter().map(Log::writer));
@@ -307,6 +312,13 @@ impl Commands {
         } else {
             std::env::split_paths(search_path).map(|dir| Path::new(".").join(dir).join(name)).collect()
         };
+        match &launch.image {
+            Some(ImageUse::Run { root, drivers }) => {
+                return image::View { launch, dir, root, drivers }.find(candidates).ok_or(NotFound(name));
+            }
+            Some(ImageUse::Unpack { .. }) => return Ok(PathBuf::new()),
+            None => {}
+        }
         let is_visible = |path: &&PathBuf| view::resolve(launch.confinement, &access, &work_dir.join(path)).is_some();
         let executable = candidates.iter().filter(|path| view::is_executable(&work_dir.join(path))).find(is_visible);
         let path = executable.or_else(|| candidates.iter().find(is_visible)).ok_or(NotFound(name))?;

@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd as _, FromRawFd as _, OwnedFd, RawFd};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::path::Path;
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
 use std::{fs, io, iter, mem, ptr};
@@ -221,6 +222,26 @@ pub(super) fn mount(source: &str, target: &str, kind: &CStr, flags: libc::c_ulon
     // SAFETY: The strings end with NUL.
     checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), kind.as_ptr(), flags, options.as_ptr().cast()) })
         .map(drop)
+}
+
+/// Mounts `source`, with all mounts below it, at `target` too. They keep their flags.
+pub(super) fn bind(source: &Path, target: &Path) -> io::Result<()> {
+    let source = CString::new(source.as_os_str().as_encoded_bytes())?;
+    let target = CString::new(target.as_os_str().as_encoded_bytes())?;
+    let flags = libc::MS_BIND | libc::MS_REC;
+    // SAFETY: The strings end with NUL, and a bind mount has neither a type nor options.
+    checked(unsafe { libc::mount(source.as_ptr(), target.as_ptr(), std::ptr::null(), flags, std::ptr::null()) })
+        .map(drop)
+}
+
+/// Makes the mount at `dir` the root of this mount namespace, and detaches the old root.
+pub(super) fn pivot_root(dir: &Path) -> io::Result<()> {
+    rustix::process::chdir(dir)?;
+    // This puts the old root on top of the new one; see `man 2 pivot_root`.
+    rustix::process::pivot_root(".", ".")?;
+    // SAFETY: The string ends with NUL.
+    checked(unsafe { libc::umount2(c".".as_ptr(), libc::MNT_DETACH) })?;
+    Ok(rustix::process::chdir("/")?)
 }
 
 /// Empties the bounding set, so that not even user 0 keeps a capability across `exec`.

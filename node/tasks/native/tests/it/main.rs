@@ -8,6 +8,7 @@ mod files;
 mod holds;
 mod host;
 mod host_dirs;
+mod images;
 mod lifecycle;
 mod limits;
 mod programs;

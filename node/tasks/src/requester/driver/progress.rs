@@ -51,6 +51,10 @@ impl DriverLoop<'_> {
             }
             Progress::Queued(_) if spec.options.together => None,
             Progress::Compiling => Some("compiling the module; each host does this only once".to_owned()),
+            Progress::Queued(hosts) if program.layers().is_some() => Some(format!(
+                "waiting for {} to start it; each host fetches and unpacks the image once, which can take minutes",
+                names(hosts)
+            )),
             Progress::Queued(hosts) if has_environment => Some(format!(
                 "waiting for {} to start it; each host builds the environment once, which can take minutes",
                 names(hosts)

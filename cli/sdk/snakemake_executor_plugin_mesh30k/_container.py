@@ -1,0 +1,70 @@
+# Rules with `container:`. Most images have no Python, so the job runs only the rule's shell command, without Snakemake.
+
+import json
+import os
+import subprocess
+from typing import Any
+
+from snakemake.shell import shell
+
+from mesh30k._client import Client, Json
+
+# The job's directory has the name below which `store_result` looks for files.
+WORK_DIR = "files"
+
+
+class Images:
+    """Pulls images with the command line, which has the user's registry logins. A workflow resolves each tag once."""
+
+    def __init__(self, client: Client) -> None:
+        self._client = client
+        self._pulled: dict[str, Json] = {}
+
+    def get(self, url: str) -> Json:
+        """Returns the output of `mesh30k task pull`, for an image that the node has now."""
+        image = self._pulled.get(url)
+        if image is None:
+            image = pull(url)
+        elif self._client.post("/v1/blob-uploads", {"blobs": [image["environment"]["lock"], *image["layers"]]})["blobs"]:
+            image = pull(image["pinned"])
+        self._pulled[url] = image
+        return image
+
+
+def pull(url: str) -> Json:
+    if url.endswith((".sif", ".simg")):
+        raise ValueError(f"cannot run the Apptainer image {url}; use docker://NAME, or a .tar file from `docker save`")
+    try:
+        done = subprocess.run(["mesh30k", "task", "pull", "--json", "--", url], capture_output=True, text=True)
+    except FileNotFoundError as error:
+        raise ValueError("a rule with `container:` needs the command mesh30k on your PATH") from error
+    if done.returncode != 0:
+        raise ValueError(done.stderr.strip() or done.stdout.strip())
+    image: Json = json.loads(done.stdout)
+    return image
+
+
+def check_supported(job: Any, uses_conda: bool) -> None:
+    """Refuses what only Snakemake itself could do on the host."""
+    if job.is_group():
+        raise ValueError(f"the group {job.name} has a rule with `container:`; take that rule out of the group")
+    files = [*job.input, *job.output, *job.log]
+    features = {
+        "a directive other than `shell:`": not job.is_shell,
+        "`conda:`": uses_conda and job.conda_env_spec,
+        "`benchmark:`": job.benchmark,
+        "a storage plugin": any(file.is_storage for file in files),
+        "`update()`": any(file.flags.get("update") for file in job.output),
+        "an absolute input": any(map(os.path.isabs, job.input)),
+    }
+    for feature, is_used in features.items():
+        if is_used:
+            raise ValueError(f"rule {job.name} cannot use `container:` with {feature}; change it, or make it a local rule")
+
+
+def command_line(job: Any) -> list[str]:
+    """Returns the shell and its arguments. As with Apptainer, the shell is the image's, and no entrypoint runs."""
+    executable = job.resources.get("shell_exec") or shell.get_executable() or "sh"
+    prefix = shell._get_process_prefix(executable)
+    script = f"cd {WORK_DIR} || exit\n{prefix} {job.shellcmd} {shell._process_suffix}"
+    return [os.path.basename(executable), "-c", script]
