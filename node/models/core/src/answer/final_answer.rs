@@ -108,6 +108,7 @@ fn shown(term: &Token) -> String {
 fn are_same_terms(left: &[Token], right: &[Token]) -> bool {
     let is_same = |pair: (&Token, &Token)| match pair {
         (Token::Number { unit: Some(left), .. }, Token::Number { unit: Some(right), .. }) if left != right => false,
+        (Token::Number { per: Some(left), .. }, Token::Number { per: Some(right), .. }) if left != right => false,
         (Token::Symbol(left), Token::Symbol(right)) => left == right,
         (left, right) => left.key() == right.key(),
     };

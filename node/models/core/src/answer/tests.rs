@@ -25,6 +25,8 @@ const CLASSES: &[(&str, &[&[&str]])] = &[
         ],
     ),
     ("How far is it?", &[&["5 km", "It is 5 kilometres."], &["5 miles"], &["1/2 km", "0.50 km", "\\frac{1}{2} km"]]),
+    ("How fast is it?", &[&["60 km/h", "It goes 60 kilometres per hour."], &["60 km/s"], &["60 m/s"]]),
+    ("How much does she earn?", &[&["$20 per hour", "$20/hr"], &["$20 per day"]]),
     ("What is 2 to the power of 70?", &[&["1180591620717411303424"], &["1,180,591,620,717,411,303,425"]]),
     ("Solve x + y = 5 and y - x = 1.", &[&["x = 2 and y = 3", "So x = 2, y = 3."], &["x = 4 and y = 3"]]),
     (

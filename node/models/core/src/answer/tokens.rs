@@ -88,6 +88,8 @@ pub(super) enum Token {
         /// As the reply has it.
         text: String,
         unit: Option<&'static str>,
+        /// The second unit of a rate, such as the hour in `km/h`.
+        per: Option<&'static str>,
     },
     /// With the hours from 0 to 23, as `9:05`.
     Time(String),
@@ -131,7 +133,7 @@ impl Token {
     }
 
     fn number(value: String, text: &str) -> Self {
-        Self::Number { value, text: text.to_owned(), unit: None }
+        Self::Number { value, text: text.to_owned(), unit: None, per: None }
     }
 
     /// Reads a word. `one` stays a word, because it is usually a pronoun.
@@ -241,6 +243,8 @@ fn join_numbers(sentence: Vec<Token>) -> Vec<Token> {
         let key = if token == Token::Symbol('%') { Some("percent") } else { token.key() };
         let exponent = SCALES.iter().find(|(scale, _)| Some(*scale) == key).map(|(_, exponent)| exponent);
         let named_unit = key.filter(|_| !token.is_number()).and_then(unit_named);
+        // Elsewhere, this letter is too often no unit.
+        let is_second = key == Some("s");
         match (joined.as_mut_slice(), &mut token) {
             ([.., Token::Number { value, text, .. }], _) if exponent.is_some() => {
                 if let Some(Ok(scaled)) = exponent.map(|exponent| format!("{value}e{exponent}").parse::<f64>()) {
@@ -258,6 +262,11 @@ fn join_numbers(sentence: Vec<Token>) -> Vec<Token> {
                 if named_unit.is_some() && degrees.is_any_of("degree degrees") =>
             {
                 *unit = named_unit;
+            }
+            ([.., Token::Number { per, .. }, _, divider] | [.., Token::Number { per, .. }, divider], _)
+                if *divider == Token::Symbol('/') || divider.is_any_of("per") =>
+            {
+                *per = named_unit.or(is_second.then_some("second"));
             }
             ([.., Token::Symbol('$')], Token::Number { unit, .. }) => *unit = Some("dollar"),
             ([.., Token::Symbol('€')], Token::Number { unit, .. }) => *unit = Some("euro"),
