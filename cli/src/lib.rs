@@ -30,6 +30,7 @@ mod node_dir;
 mod output;
 mod parameter_values;
 mod payments;
+mod progress;
 mod published;
 mod render;
 mod say;

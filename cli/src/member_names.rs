@@ -1,24 +1,50 @@
 //! Replaces node IDs and account addresses with member names, in text that the node wrote.
 
-use mesh30k_ledger::types::NodeId;
+use mesh30k_ledger::types::{AccountId, NodeId};
 
 use crate::session::Session;
 
-/// Returns the name of the member that runs `node`, or else the node's ID.
-pub(crate) fn node_name(session: &Session, node: NodeId) -> String {
-    let member = session.members().iter().find(|member| member.node == node);
-    match member {
-        Some(member) => member.name.to_string(),
-        None => node.to_string(),
+/// The node, the account and the name of each member. A public network has none.
+#[derive(Default)]
+pub(crate) struct MemberNames(Vec<(NodeId, AccountId, String)>);
+
+impl MemberNames {
+    pub(crate) fn of(session: &Session) -> Self {
+        session.members().iter().map(|member| (member.node, member.account, member.name.to_string())).collect()
+    }
+
+    /// Returns the name of the member that runs `node`, or else the node's ID.
+    pub(crate) fn of_node(&self, node: NodeId) -> String {
+        match self.0.iter().find(|(own, ..)| *own == node) {
+            Some((.., name)) => name.clone(),
+            None => node.to_string(),
+        }
+    }
+
+    /// Replaces each member's address and `node N` with its name.
+    pub(crate) fn replace_in(&self, text: &str) -> String {
+        let mut text = text.to_owned();
+        for (node, account, name) in &self.0 {
+            text = replace_node(&text, *node, name).replace(&account.to_string(), name);
+        }
+        text
     }
 }
 
-/// Replaces each member's address and `node N` with its name. On a public network, the text is unchanged.
+impl FromIterator<(NodeId, AccountId, String)> for MemberNames {
+    fn from_iter<I: IntoIterator<Item = (NodeId, AccountId, String)>>(members: I) -> Self {
+        Self(members.into_iter().collect())
+    }
+}
+
+/// Calls [`MemberNames::of_node`] for the session's members.
+pub(crate) fn node_name(session: &Session, node: NodeId) -> String {
+    MemberNames::of(session).of_node(node)
+}
+
+/// Calls [`MemberNames::replace_in`] for the session's members.
 pub(crate) fn with_names(session: &Session, text: &str) -> String {
-    session.members().iter().fold(text.to_owned(), |text, member| {
-        let name = member.name.as_str();
-        replace_node(&text, member.node, name).replace(&member.account.to_string(), name)
-    })
+    MemberNames::of(session).replace_in(text)
 }
 
 fn replace_node(text: &str, node: NodeId, name: &str) -> String {

@@ -11,7 +11,6 @@ mod env;
 mod hub;
 mod inspect;
 mod list;
-mod progress;
 mod remove;
 mod serve;
 mod set;
@@ -81,7 +80,7 @@ pub(crate) enum Model {
     /// Print the shell settings that connect a coding agent or an SDK to the mesh's models.
     #[command(after_help = ENV_HELP)]
     Env(env::EnvArgs),
-    /// List the mesh's models, with their servers, context size, speed and scores.
+    /// List the mesh's models, the best first, with their servers, context size, speed and scores.
     #[command(visible_alias = "search")]
     #[command(after_help = "Examples:\n  mesh30k model list\n  mesh30k model list qwen apache")]
     List {

@@ -24,6 +24,8 @@ mod escrow;
 mod failures;
 mod file_names;
 mod files;
+#[cfg(test)]
+mod fixtures;
 mod forward;
 mod group;
 mod hazards;
@@ -49,6 +51,7 @@ pub(crate) mod report;
 pub(crate) mod request;
 pub(crate) mod run;
 mod shell;
+mod show;
 pub(crate) mod source;
 mod stdin;
 mod streams;
@@ -81,9 +84,9 @@ pub(crate) enum Task {
     /// List this node's tasks and model calls, and your tasks on other members, newest first.
     #[command(after_help = "Examples:\n  mesh30k task list\n  mesh30k task list --state queued --name sweep")]
     List(list::List),
-    /// Show a task's state, usage, parts and timeline.
+    /// Show a task's progress, its parts, and why it waits or has failed.
     #[command(after_help = "Example: mesh30k task show 5f0c9a1e")]
-    Show(TaskId),
+    Show(show::Show),
     /// Print the stdout and stderr of a task's finished, running and stopped parts.
     #[command(after_help = "Examples:\n  mesh30k task logs 5f0c9a1e --part 3\n  mesh30k task logs --follow 5f0c9a1e")]
     Logs {
@@ -214,7 +217,7 @@ impl Task {
             Self::Pull(pull) => pull.run(session),
             Self::Quote => quote::run(session),
             Self::List(list) => list.run(session),
-            Self::Show(task) => task.find(session).map(|(client, task)| report::show(session, client, task)),
+            Self::Show(show) => show.run(session),
             Self::Logs { task, follow, part } => logs(session, &task, part, follow),
             Self::Files(files) => files.run(session),
             Self::Shell(shell) => like_program(|| shell.run(session)),

@@ -20,6 +20,13 @@ fn transcript(out: Output, format: Format) -> Vec<String> {
     writes
 }
 
+impl Output {
+    /// Returns all that the text format prints, for a snapshot.
+    pub(crate) fn text_transcript(self) -> String {
+        transcript(self, Format::Text).join("\n")
+    }
+}
+
 #[test]
 fn formats_share_only_notes_and_the_first_failure() {
     let out = || {

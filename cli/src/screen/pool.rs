@@ -1,6 +1,6 @@
 //! Renders the pool: its totals, its machines, and the people who use it.
 
-use mesh30k_api::pool::{HostCondition, JobCounts, MachineRow, PersonRow, PoolUsage};
+use mesh30k_api::pool::{HostCondition, JobCounts, MachineRow, MeasuredUse, PersonRow, PoolUsage};
 use mesh30k_client::ClientError;
 use mesh30k_terminal::{Line, Tone, count, grouped, table};
 use mesh30k_types::native::Capacity;
@@ -53,7 +53,7 @@ pub(super) fn trouble(answer: Option<&PoolAnswer>) -> Option<String> {
     phrases.reduce(|all, next| format!("{all}, {next}"))
 }
 
-/// Describes the cores and the jobs, for example `3 of 8 cores used, 4 free; 2 jobs running, 10 queued`.
+/// Describes the cores and the jobs, for example `3 of 8 cores reserved, 4 free; 2 jobs running, 10 queued`.
 pub(crate) fn load(pool: &PoolUsage) -> String {
     let JobCounts { running, paused, queued } = pool.load.jobs;
     let cores = count(pool.total.cpus as usize, "core");
@@ -61,26 +61,48 @@ pub(crate) fn load(pool: &PoolUsage) -> String {
     let paused = if paused > 0 { format!(", {} paused", grouped(paused.into())) } else { String::new() };
     let queued = grouped(queued.into());
     format!(
-        "{} of {cores} used, {} free; {running} running{paused}, {queued} queued",
-        pool.load.used.cpus, pool.free.cpus
+        "{} of {cores} reserved, {} free; {running} running{paused}, {queued} queued",
+        pool.load.reserved.cpus, pool.free.cpus
     )
 }
 
-/// Renders the used and free resources of some of the pool's machines.
+/// Renders what jobs have reserved on some of the pool's machines, and what those machines really use.
 pub(crate) fn machine_table<'a>(pool: &PoolUsage, machines: impl Iterator<Item = &'a MachineRow>) -> Vec<String> {
     let resources = resources(pool);
     let row = |machine: &MachineRow| {
-        let cell = |(_, amount): &Resource| match &machine.usage {
-            Some(usage) => format!("{} / {}", amount(usage.load.used), amount(usage.free)),
-            None => "-".to_owned(),
-        };
-        [machine.name.clone()].into_iter().chain(resources.iter().map(cell)).chain([state(machine)]).collect()
+        let mut cells = vec![machine.name.clone()];
+        match &machine.usage {
+            Some(usage) => {
+                let reserved =
+                    |(_, amount): &Resource| format!("{} of {}", amount(usage.load.reserved), amount(usage.total));
+                cells.extend(resources.iter().map(reserved));
+                cells.push(measured(usage.used));
+                let free = resources.iter().map(|(name, amount)| format!("{} {name}", amount(usage.free)));
+                cells.push(free.collect::<Vec<_>>().join(", "));
+            }
+            None => cells.resize(resources.len() + 3, "-".to_owned()),
+        }
+        cells.push(state(machine));
+        cells
     };
-    let names: Vec<String> = resources.iter().map(|(name, _)| format!("{name} used/free")).collect();
-    let headings: Vec<&str> =
-        ["machine"].into_iter().chain(names.iter().map(String::as_str)).chain(["state"]).collect();
-    let right: Vec<usize> = (1..=resources.len()).collect();
+    let reserved = reserved_headings(&resources);
+    let mut headings = vec!["machine"];
+    headings.extend(reserved.iter().map(String::as_str));
+    headings.extend(["used by all programs", "free for others", "state"]);
+    let right: Vec<usize> = (1..headings.len() - 1).collect();
     table(&headings, &right, machines.map(row).collect())
+}
+
+fn measured(used: MeasuredUse) -> String {
+    let memory = format!("{} GiB", gib(used.memory_bytes));
+    match used.millicores {
+        Some(millicores) => format!("{:.1} cores, {memory}", f64::from(millicores) / 1e3),
+        None => memory,
+    }
+}
+
+fn gib(bytes: u64) -> String {
+    format!("{:.1}", bytes as f64 / f64::from(1 << 30))
 }
 
 fn people_table(pool: &PoolUsage) -> Vec<String> {
@@ -90,10 +112,15 @@ fn people_table(pool: &PoolUsage) -> Vec<String> {
     let resources = resources(pool);
     let row = |PersonRow { name, load, .. }: &PersonRow| {
         let jobs = [load.jobs.running, load.jobs.paused, load.jobs.queued].map(|jobs| grouped(jobs.into()));
-        [name.clone()].into_iter().chain(jobs).chain(resources.iter().map(|(_, amount)| amount(load.used))).collect()
+        [name.clone()]
+            .into_iter()
+            .chain(jobs)
+            .chain(resources.iter().map(|(_, amount)| amount(load.reserved)))
+            .collect()
     };
+    let reserved = reserved_headings(&resources);
     let mut headings = vec!["person", "running", "paused", "queued"];
-    headings.extend(resources.iter().map(|(name, _)| *name));
+    headings.extend(reserved.iter().map(String::as_str));
     let right: Vec<usize> = (1..headings.len()).collect();
     table(&headings, &right, pool.people.iter().take(ROWS_MAX).map(row).collect())
 }
@@ -102,14 +129,16 @@ fn people_table(pool: &PoolUsage) -> Vec<String> {
 type Resource = (&'static str, fn(Capacity) -> String);
 
 fn resources(pool: &PoolUsage) -> Vec<Resource> {
-    let mut resources: Vec<Resource> = vec![
-        ("cores", |amount| amount.cpus.to_string()),
-        ("GiB", |amount| format!("{:.1}", amount.memory_bytes as f64 / f64::from(1 << 30))),
-    ];
+    let mut resources: Vec<Resource> =
+        vec![("cores", |amount| amount.cpus.to_string()), ("GiB", |amount| gib(amount.memory_bytes))];
     if pool.total.gpus > 0 {
         resources.push(("GPUs", |amount| amount.gpus.to_string()));
     }
     resources
+}
+
+fn reserved_headings(resources: &[Resource]) -> Vec<String> {
+    resources.iter().map(|(name, _)| format!("{name} reserved")).collect()
 }
 
 fn machine_count(pool: &PoolUsage) -> String {
@@ -135,8 +164,14 @@ mod tests {
     fn silent_machine_is_listed_but_not_counted() {
         let cores = |cpus| Capacity { cpus, memory_bytes: u64::from(cpus) << 30, gpus: 0 };
         let load = JobLoad::running(cores(3)).saturating_add(JobLoad::queued(10_000));
-        let usage =
-            MachineUsage { total: cores(8), free: cores(4), load, conditions: [HostCondition::BackingOff].into() };
+        let used = MeasuredUse { millicores: Some(140), memory_bytes: 1_300 << 20 };
+        let usage = MachineUsage {
+            total: cores(8),
+            free: cores(4),
+            load,
+            used,
+            conditions: [HostCondition::BackingOff].into(),
+        };
         let full = MachineUsage { conditions: [HostCondition::DiskFull].into(), ..usage };
         let full = MachineRow { node: NodeId(2), name: "cleo".into(), usage: Some(full), error: None };
         assert_eq!(trouble(Some(&Ok(PoolUsage::new(vec![full], Vec::new())))).unwrap(), "1 machine with a full disk");
@@ -146,13 +181,6 @@ mod tests {
         ];
         let people = vec![PersonRow { person: NodeId(0).into(), name: "ana".into(), load }];
         let lines: Vec<_> = lines(&Ok(PoolUsage::new(machines, people)), 80).iter().map(Line::to_string).collect();
-        let text = lines.iter().flat_map(|line| line.split_whitespace()).collect::<Vec<_>>().join(" ");
-        for words in [
-            "1 of 2 machines answered, 3 of 8 cores used, 4 free; 1 job running, 10,000 queued",
-            "ana 3 / 4 3.0 / 4.0 backing off ben - - no answer",
-            "ana 1 0 10,000 3 3.0",
-        ] {
-            assert!(text.contains(words), "{text}");
-        }
+        insta::assert_snapshot!(lines.join("\n"));
     }
 }

@@ -127,6 +127,13 @@ impl Summary<'_> {
             ChangeKind::Breaker => format!("breaker of {subject} {state}"),
             _ => format!("{} {state}", subject.replace(':', " ")),
         };
+        // This reason counts the nodes' built-in workers as agents.
+        if *kind == ChangeKind::Mode
+            && *state == Mode::Full.to_string()
+            && self.state.status.kind.is_membership_closed()
+        {
+            return format!("{}: {what}", self.when(*at));
+        }
         format!("{}: {what} ({reason})", self.when(*at))
     }
 
@@ -192,8 +199,14 @@ impl Summary<'_> {
         };
         let free_gib = status.disk.free_bytes as f64 / f64::from(1 << 30);
         let role = if status.role == "ordinary" { "ordinary node" } else { status.role.as_str() };
+        // Most agents of a private mesh are its nodes' built-in workers, which nobody has attached.
+        let agents = if status.kind.is_membership_closed() {
+            String::new()
+        } else {
+            count(status.hosted_agents, "agent") + ", "
+        };
         let mut sentences = vec![
-            format!("{role} with {}, {}, {reached}", count(status.hosted_agents, "agent"), count(status.peers, "peer")),
+            format!("{role} with {agents}{}, {reached}", count(status.peers, "peer")),
             format!(
                 "version {} on protocol {}, {free_gib:.1} GiB free, {clock}",
                 status.version, status.protocol.version
@@ -204,7 +217,8 @@ impl Summary<'_> {
         if !status.kind.is_membership_closed()
             && let Some(Ok(own)) = self.pool
         {
-            sentences.push(pool::load(own));
+            sentences.push(format!("this node alone: {}", pool::load(own)));
+            sentences.push("for everyone's work, run `mesh30k market carbon report --by account`".to_owned());
         }
         let hubs: Vec<String> = status.hubs.iter().map(|hub| self.node_name(*hub)).collect();
         if !hubs.is_empty() {

@@ -2,7 +2,7 @@
 
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::person::Person;
-pub use mesh30k_tasks_core::pool::{HostCondition, JobCounts, JobLoad, MachineUsage};
+pub use mesh30k_tasks_core::pool::{HostCondition, JobCounts, JobLoad, MachineUsage, MeasuredUse};
 use mesh30k_types::native::Capacity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

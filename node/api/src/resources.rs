@@ -22,6 +22,10 @@ pub struct Readings {
     pub machine_cores: u32,
     /// CPU use of other programs on the whole machine, in thousandths of a core. Niced processes do not count.
     pub load_millicores: Option<u32>,
+    /// CPU use of all programs on the whole machine, including the node and its jobs.
+    pub used_millicores: Option<u32>,
+    /// Memory use of all programs on the whole machine.
+    pub used_memory_mib: u64,
     /// The memory that the node may use, within its cgroup limit.
     pub memory_mib: u64,
     pub available_memory_mib: u64,

@@ -6,10 +6,12 @@
 //! | `GET /v1/tasks?state=S&name=GLOB&token=NAME&own=BOOL&before=ID&limit=N` | | [`TaskPage`] |
 //! | `POST /v1/tasks/cancel` | [`CancelRequest`] | [`CancelAnswer`], once the cancellations are on disk |
 //! | `GET /v1/tasks/{id}?after=VERSION&wait_ms=MS` | | [`TaskStatus`], once its version exceeds `after` |
-//! | `GET /v1/tasks/{id}/parts?from=N&limit=N` | | a page of [`PartRow`]s, by index |
+//! | `GET /v1/tasks/{id}/parts?from=N&limit=N&status=S` | | a page of [`PartRow`]s, by index |
 //! | `GET /v1/tasks/{id}/results?after=N&wait_ms=MS&inline=BOOL` | | a page of [`PartRow`]s, in the order in which they ended |
 //! | `GET /v1/tasks/{id}/running` | | the [`PartRow`]s of the parts that are on a host now |
 //! | `GET /v1/tasks/{id}/overview` | | [`PartsOverview`] |
+//! | `GET /v1/tasks/{id}/usage` | | a [`PartUsage`] for each of up to 256 running parts |
+//! | `GET /v1/tasks/{id}/parts/{part}/tails` | | [`PartTails`] |
 //! | `GET /v1/tasks/{id}/parts/{part}/output?wait_ms=MS&keep=BOOL` | | the output archive, or 204 if there is none yet |
 //! | `GET /v1/tasks/{id}/parts/{part}/log?stream=stdout&offset=N` | | [`LogChunk`] |
 //! | `POST /v1/tasks/{id}/acknowledge` | [`AcknowledgeRequest`] | [`TaskStatus`] |
@@ -25,7 +27,7 @@
 //!
 //! A model call or a damaged task has only a status. Its parts and its timeline are empty, and the other routes answer 409.
 
-use std::collections::BTreeSet;
+mod overview;
 
 use mesh30k_ledger::features::carbon::{Intensity, Location};
 use mesh30k_ledger::features::escrow::Mandate;
@@ -39,14 +41,15 @@ pub use mesh30k_tasks_core::spec::{
     TaskSpec, Verify, WasmProgram, check_name,
 };
 pub use mesh30k_tasks_core::status::{
-    Bill, ModelCallStatus, PartResult, PartRun, Stage, TaskState, TaskStatus, TimelineEntry,
+    Bill, ModelCallStatus, PartResult, PartRun, PartStatus, PartTime, Stage, TaskProgress, TaskState, TaskStatus,
+    TimelineEntry,
 };
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::FileList;
-use mesh30k_types::output::Exit;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::overview::{HostParts, PartSpan, PartsOverview};
 use crate::calls::Content;
 
 /// Maximum and default number of tasks in a [`TaskPage`].
@@ -55,8 +58,6 @@ pub const TASKS_PAGE_MAX: usize = 1_000;
 pub const PARTS_PAGE_MAX: usize = 10_000;
 /// Maximum number of rows in a response to `GET /v1/tasks/{id}/results` or `GET /v1/tasks/{id}/running`.
 pub const RESULTS_PAGE_MAX: usize = 1_000;
-/// Maximum number of rows in [`PartsOverview::notable`].
-const NOTABLE_PARTS_MAX: usize = 20;
 
 /// Response to `GET /v1/tasks`: the tasks and model calls that match a [`TaskFilter`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
@@ -99,11 +100,16 @@ pub struct PartRow {
     /// The part's index, from 0.
     pub part: u32,
     pub name: String,
+    pub status: PartStatus,
+    /// Why the part has failed or was stopped, as text that continues a sentence about the part.
+    pub cause: Option<String>,
+    /// `None` unless the program is known to have started. A result from the cache has none.
+    pub time: Option<PartTime>,
     /// With the exit `stopped`, the part is unfinished, and its output is incomplete.
     pub result: Option<PartResult>,
     /// Why the part has ended without a result.
     pub failure: Option<Failure>,
-    /// The node on which the part was placed last.
+    /// The node that has run the part or runs it now, or else the one on which it was placed last.
     pub host: Option<NodeId>,
     /// For a task with `together`: the start that the host has reported.
     pub start: Option<PartStart>,
@@ -114,16 +120,35 @@ pub struct PartRow {
 }
 
 impl PartRow {
+    /// Returns a part without a name that has not been placed.
+    #[must_use]
+    pub const fn queued(part: u32) -> Self {
+        let name = String::new();
+        let status = PartStatus::Queued;
+        Self {
+            part,
+            name,
+            status,
+            cause: None,
+            time: None,
+            result: None,
+            failure: None,
+            host: None,
+            start: None,
+            archive: None,
+        }
+    }
+
     /// Returns whether the part has ended with a non-zero exit code or without a result. A stopped part has not failed.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.failure.is_some() || self.finished_result().is_some_and(|result| result.exit.code() != 0)
+        self.status == PartStatus::Failed
     }
 
     /// Returns whether the part was stopped, so that its result has only what the program had written by then.
     #[must_use]
     pub fn is_stopped(&self) -> bool {
-        self.result.as_ref().is_some_and(|result| result.exit == Exit::Stopped)
+        self.status == PartStatus::Stopped
     }
 
     /// Returns the result, unless the part was stopped.
@@ -139,32 +164,22 @@ impl PartRow {
     }
 }
 
-/// Response to `GET /v1/tasks/{id}/overview`. Its size does not grow with the number of parts.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct PartsOverview {
-    /// The nodes that produced a result.
-    pub hosts: BTreeSet<NodeId>,
-    /// The CPU time of all results, in microseconds, as the hosts reported it.
+/// One row of `GET /v1/tasks/{id}/usage`: what a running part has used so far, as its host reports it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PartUsage {
+    pub part: u32,
+    /// The run time at the moment of the measurement, in microseconds.
+    pub wall_us: u64,
     pub cpu_us: u64,
-    /// The highest peak memory of one part, as the hosts reported it.
     pub peak_memory_bytes: u64,
-    /// Up to 20 parts: first the failed ones, then the stopped and the other unfinished ones, then the others.
-    pub notable: Vec<PartRow>,
 }
 
-impl PartsOverview {
-    /// Counts a part.
-    pub fn add(&mut self, row: PartRow) {
-        if let Some(run) = row.run() {
-            self.hosts.insert(run.host);
-            self.cpu_us = self.cpu_us.saturating_add(run.cpu_us);
-            self.peak_memory_bytes = self.peak_memory_bytes.max(run.peak_memory_bytes);
-        }
-        let rank = |row: &PartRow| (!row.has_failed(), !row.is_stopped(), row.result.is_some(), row.part);
-        let place = self.notable.partition_point(|other| rank(other) < rank(&row));
-        self.notable.insert(place, row);
-        self.notable.truncate(NOTABLE_PARTS_MAX);
-    }
+/// Response to `GET /v1/tasks/{id}/parts/{part}/tails`: the last 16 KiB of each stream. Only a native job has output
+/// before it ends.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+pub struct PartTails {
+    pub stdout: StreamTail,
+    pub stderr: StreamTail,
 }
 
 /// Response to `GET /v1/tasks/{id}/parts/{part}/log`: a piece of a part's stdout or stderr.
@@ -228,7 +243,7 @@ pub struct StoppedLog {
 }
 
 /// The end of a stream.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct StreamTail {
     /// Number of earlier bytes, which were discarded.
     pub offset: u64,

@@ -24,9 +24,9 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec, PartsOverview, Program,
-    ProofRow, QuotesAnswer, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter, TaskOptions, TaskPage,
-    TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
+    AcknowledgeRequest, AgentQuery, CancelAnswer, CancelRequest, LogChunk, PartRow, PartSpec, PartTails, PartUsage,
+    PartsOverview, Program, ProofRow, QuotesAnswer, RESULTS_PAGE_MAX, RetryRequest, TASKS_PAGE_MAX, TaskFilter,
+    TaskOptions, TaskPage, TaskSpec, TaskState, TaskStatus, TimelineEntry, WasmProgram,
 };
 use mesh30k_ledger::types::Hash;
 use mesh30k_types::blob::BlobRef;
@@ -163,6 +163,16 @@ impl ApiClient {
     /// Returns the totals of a task's parts, and the parts that need attention.
     pub fn parts_overview(&self, id: &Hash) -> Result<PartsOverview, ClientError> {
         self.get(&format!("/v1/tasks/{id}/overview"))
+    }
+
+    /// Returns what the running parts have used so far.
+    pub fn parts_usage(&self, id: &Hash) -> Result<Vec<PartUsage>, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/usage"))
+    }
+
+    /// Returns the ends of a part's streams.
+    pub fn part_tails(&self, id: &Hash, part: u32) -> Result<PartTails, ClientError> {
+        self.get(&format!("/v1/tasks/{id}/parts/{part}/tails"))
     }
 
     /// Reads a piece of a running or finished part's stream, from the byte `offset`.

@@ -23,6 +23,7 @@ pub(crate) struct Sensors {
     data_dir: PathBuf,
     thermometers: Vec<Component>,
     cpu_times: Option<CpuTimes>,
+    cpu_read: TimeMs,
     slow_read: TimeMs,
     readings: Readings,
 }
@@ -44,7 +45,8 @@ impl Sensors {
         let allocation = Allocation::read(|name| std::env::var(name).ok());
         let cores = cores.min(allocation.cores.unwrap_or(u32::MAX));
         let readings = Readings { cores, machine_cores, accelerators, ..Readings::default() };
-        let mut sensors = Self { files, allocation, data_dir, thermometers, cpu_times, slow_read: now, readings };
+        let mut sensors =
+            Self { files, allocation, data_dir, thermometers, cpu_times, cpu_read: now, slow_read: now, readings };
         sensors.read_slow();
         sensors
     }
@@ -57,6 +59,11 @@ impl Sensors {
     pub(crate) fn refresh(&mut self, now: TimeMs) {
         let before = std::mem::replace(&mut self.cpu_times, CpuTimes::read().ok());
         self.readings.load_millicores = self.cpu_times.zip(before).and_then(|(it, before)| it.load_millicores(&before));
+        let elapsed_ms = now.since_ms(std::mem::replace(&mut self.cpu_read, now));
+        let busy_us = self.cpu_times.zip(before).map(|(it, before)| it.busy_us().saturating_sub(before.busy_us()));
+        let all_millicores = self.readings.machine_cores.saturating_mul(1_000);
+        let used_millicores = busy_us.and_then(|busy_us| u32::try_from(busy_us.checked_div(elapsed_ms)?).ok());
+        self.readings.used_millicores = used_millicores.map(|used| used.min(all_millicores));
         if now.since_ms(self.slow_read) >= SLOW_INTERVAL_MS {
             self.slow_read = now;
             self.read_slow();
@@ -72,6 +79,7 @@ impl Sensors {
             limit_bytes.into_iter().chain(self.allocation.memory_bytes).fold(system.total_memory(), u64::min);
         readings.memory_mib = memory_bytes >> 20;
         readings.available_memory_mib = system.available_memory().min(memory_bytes) >> 20;
+        readings.used_memory_mib = system.total_memory().saturating_sub(system.available_memory()) >> 20;
         // The data directory may not exist yet.
         let disk = self.data_dir.ancestors().chain([Path::new(".")]).find_map(|dir| rustix::fs::statvfs(dir).ok());
         readings.disk_free_mib = disk.map(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >> 20);

@@ -45,7 +45,8 @@ use crate::verifier::Verifier;
 use crate::wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
     FilesRequest, HoldingsRequest, KeyRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    RanksRequest, Request, Reservation, RunOrder, TaskCall, UnreserveRequest, UsageRequest,
+    RanksRequest, Request, Reservation, RunOrder, RunUsageRequest, TaskCall, USAGE_RUNS_MAX, UnreserveRequest,
+    UsageRequest,
 };
 
 /// Maximum number of concurrent requests from other nodes. Further requests are refused as busy.
@@ -393,6 +394,10 @@ impl TaskHandle {
             }
             TaskCall::LogTails(request) => {
                 accept::<LogTailsRequest>(self.executor.log_tails((from.id, request.0)).await?)
+            }
+            TaskCall::RunUsage(request) => {
+                let runs = request.0.into_iter().take(USAGE_RUNS_MAX);
+                accept::<RunUsageRequest>(runs.map(|run| self.executor.usage_of((from.id, run))).collect())
             }
             TaskCall::Checkpoint(request) => {
                 accept::<CheckpointRequest>(self.host.offer_checkpoint(from.id, request.0)?)

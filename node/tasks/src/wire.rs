@@ -33,6 +33,8 @@ pub const MESSAGE_BYTES_MAX: usize = lanes::TASK.max_body_bytes();
 pub(crate) const INLINE_INPUTS_MAX: usize = 16;
 /// Maximum size of the answer to a [`LogRequest`], in bytes.
 pub(crate) const LOG_BYTES_MAX: usize = 64 << 10;
+/// Maximum number of runs in a [`RunUsageRequest`].
+pub const USAGE_RUNS_MAX: usize = 256;
 
 /// A request with the type of its answer.
 pub trait Request: Into<TaskCall> {
@@ -112,6 +114,8 @@ requests! {
     Files(FilesRequest) -> Option<FileAnswer>;
     /// Asks a requester where the ranks of a task run. Only the host of one of them gets an answer.
     Ranks(RanksRequest) -> Vec<RankRun>;
+    /// Asks what each of these native runs has used so far.
+    RunUsage(RunUsageRequest) -> Vec<Option<RunUsage>>;
 }
 
 /// The program and the shared mounts of the parts that an offer is for.
@@ -148,6 +152,10 @@ pub struct LogRequest {
 /// See [`TaskCall::LogTails`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
 pub struct LogTailsRequest(pub RunId);
+
+/// See [`TaskCall::RunUsage`]. The answer covers the first [`USAGE_RUNS_MAX`] runs.
+#[derive(Clone, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RunUsageRequest(pub Vec<RunId>);
 
 /// See [`TaskCall::Checkpoint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
@@ -298,6 +306,14 @@ pub struct ContextNews {
     pub missed: Vec<SignedEvent>,
     /// The contexts of the answering host's agents with the same names.
     pub current: Vec<(AgentName, Option<Hash>)>,
+}
+
+/// What a native run has used so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RunUsage {
+    pub wall_us: u64,
+    pub cpu_us: u64,
+    pub peak_memory_bytes: u64,
 }
 
 /// The ends of both streams of a run.

@@ -22,10 +22,11 @@ use serde_json::{Value, json};
 
 use super::show;
 use crate::cmd::questions::file::{self, Line};
-use crate::cmd::questions::{Pool, Progress, failure_code};
+use crate::cmd::questions::{Pool, failure_code};
 use crate::exit::RefusedError;
 use crate::files::cache_folder;
 use crate::output::note;
+use crate::progress::Progress;
 use crate::render::{Output, emit};
 use crate::session::Session;
 
@@ -140,14 +141,16 @@ impl<'a> Batch<'a> {
     pub(super) fn run(mut self, pool: &Pool, model: &str, parallel: usize) -> Result<Output> {
         self.print_ready()?;
         let requests = std::mem::take(&mut self.requests);
-        let mut progress = Progress::new(model, requests.len());
+        let mut progress = Progress::of_questions(model, requests.len());
+        let mut answered = 0;
         let mut stop = None;
         pool.ask_all(&requests, parallel, |index, result| {
             progress.hide();
             if let Err(error) = self.accept(index, model, result).and_then(|()| self.print_ready()) {
                 stop.get_or_insert(error);
             }
-            progress.advance();
+            answered += 1;
+            progress.show(answered);
             if stop.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         drop(progress);

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use clap::Args;
-use mesh30k_api::scores::{Marks, QUESTIONS_MAX, Score, ScoreRequest, ScoreRow};
+use mesh30k_api::scores::{QUESTIONS_MAX, Score, ScoreRequest, ScoreRow};
 use mesh30k_api::sources::{Duty, EMPTY_ANSWER, Outcome, Source, SourceState};
 use mesh30k_client::ClientError;
 use mesh30k_client::models::ChatAnswer;
@@ -20,9 +20,10 @@ use mesh30k_types::failure::FailureCode;
 use serde_json::Value;
 
 use crate::cmd::questions::file::{self, Line};
-use crate::cmd::questions::{ParallelArgs, Pool, Progress, RequestArgs, failure_code};
+use crate::cmd::questions::{ParallelArgs, Pool, RequestArgs, failure_code};
 use crate::exit::UsageError;
 use crate::output::note;
+use crate::progress::Progress;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::{carbon, price};
@@ -155,11 +156,13 @@ impl CheckArgs {
         let requests: Vec<_> =
             exercises.iter().map(|it| self.request.apply(greedy(&it.request), model, Value::Null)).collect();
         let mut tally = Tally { marks: vec![false; exercises.len()], ..Tally::default() };
-        let mut progress = Progress::new(model, exercises.len());
+        let mut progress = Progress::of_questions(model, exercises.len());
+        let mut answered = 0;
         let mut stop = None;
         let mut refusal = None;
         pool.ask_all(&requests, pool.parallel(&self.parallel, model), |index, result| {
-            progress.advance();
+            answered += 1;
+            progress.show(answered);
             match result {
                 Ok(answer) => match missing_model(&answer) {
                     Some(error) => _ = stop.get_or_insert(error),
@@ -262,11 +265,6 @@ fn digest(exercises: &[Exercise], max_tokens: u32) -> Hash {
     })
 }
 
-/// Formats a share of right answers.
-pub(super) fn accuracy(marks: &Marks) -> String {
-    percent(marks.right() as u64, marks.questions() as u64)
-}
-
 fn report(rows: &[ScoreRow]) -> Output {
     let mut out = Output::new(&rows);
     let scores = || rows.iter().map(|row| &row.score);
@@ -276,7 +274,7 @@ fn report(rows: &[ScoreRow]) -> Output {
         vec![
             score.model.clone(),
             format!("{} of {count}", score.marks.right()),
-            accuracy(&score.marks),
+            percent(score.marks.right() as u64, count),
             format!("{low:.1} to {high:.1} %"),
             millis(score.wall_ms.saturating_mul(1_000) / count),
             grouped(score.tokens),

@@ -17,10 +17,10 @@ use mesh30k_runtime::disk::DiskReading;
 use sha2::{Digest as _, Sha256};
 
 use super::hub::{Hub, HubFile};
-use super::progress::Progress;
 use crate::exit::RefusedError;
 use crate::files::cache_folder;
 use crate::output::note;
+use crate::progress::Progress;
 use crate::units::size;
 
 /// Maximum number of consecutive requests that deliver nothing.
@@ -89,7 +89,7 @@ impl Download {
     }
 
     fn receive(&mut self, hub: &Hub, file: &HubFile) -> Result<()> {
-        let mut progress = Progress::new(self.done_bytes, file.bytes);
+        let mut progress = Progress::of_bytes(self.done_bytes, file.bytes);
         let mut failures = 0;
         while self.done_bytes < file.bytes {
             let before = self.done_bytes;

@@ -12,9 +12,9 @@ use mesh30k_ledger::types::{AccountId, Hash, NetworkKind};
 use mesh30k_models::files::{FileSet, LISTING_BYTES_MAX, ModelListing, check_quota};
 use mesh30k_types::blob::BlobRef;
 
-use super::progress::Progress;
 use crate::exit::{RefusedError, UsageError};
 use crate::output::note;
+use crate::progress::Progress;
 use crate::session::{NODE_KEY, Session};
 
 /// Interval between two looks at the progress of a fetch.
@@ -81,7 +81,7 @@ pub(super) fn files(node: &ApiClient, model: &ModelListing) -> Result<FileSet<Bl
 /// Runs `fetch`, and shows how much of the blob `hash` has arrived meanwhile.
 pub(super) fn with_progress<T>(node: &ApiClient, hash: Hash, size_bytes: u64, fetch: impl FnOnce() -> T) -> T {
     let path = format!("/v1/blobs/{hash}/fetch");
-    let mut progress = Progress::new(0, size_bytes);
+    let mut progress = Progress::of_bytes(0, size_bytes);
     thread::scope(|scope| {
         let (_fetching, ended) = sync_channel::<()>(0);
         scope.spawn(move || {

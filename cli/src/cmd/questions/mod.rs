@@ -2,7 +2,6 @@
 
 pub(crate) mod file;
 
-use std::io::{self, IsTerminal as _};
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
@@ -20,14 +19,12 @@ use mesh30k_ledger::types::{Purpose, Uftns};
 use mesh30k_models::RequestBody;
 use mesh30k_tasks_core::models::{ModelAddress, Owners, is_virtual, virtual_model};
 use mesh30k_tasks_core::spec::Prefer;
-use mesh30k_terminal::{erase_line, prompt};
 use mesh30k_types::failure::FailureCode;
 use serde_json::{Value, json};
 
 use crate::cmd::task::payer::note_unattested;
 use crate::cmd::task::request::prefer_parser;
 use crate::exit::UsageError;
-use crate::output::note;
 use crate::session::Session;
 
 /// A token can have only so many requests in progress, and each needs a thread.
@@ -196,42 +193,5 @@ pub(crate) const fn failure_code(error: &ClientError) -> Option<FailureCode> {
     match error {
         ClientError::Refused(Problem { failure_code, .. }) => *failure_code,
         _ => None,
-    }
-}
-
-/// Shows on stderr how many questions are done: on one line of a terminal, and otherwise after each tenth.
-pub(crate) struct Progress<'a> {
-    label: &'a str,
-    done: usize,
-    total: usize,
-}
-
-impl<'a> Progress<'a> {
-    pub(crate) const fn new(label: &'a str, total: usize) -> Self {
-        Self { label, done: 0, total }
-    }
-
-    pub(crate) fn advance(&mut self) {
-        self.done += 1;
-        let line = format!("{}: {} of {} questions", self.label, self.done, self.total);
-        if io::stderr().is_terminal() {
-            self.hide();
-            prompt(&line);
-        } else if self.done.is_multiple_of((self.total / 10).max(10)) {
-            note(line);
-        }
-    }
-
-    /// Erases the line on a terminal, so that other text can be printed.
-    pub(crate) fn hide(&self) {
-        if self.done > 0 && io::stderr().is_terminal() {
-            erase_line();
-        }
-    }
-}
-
-impl Drop for Progress<'_> {
-    fn drop(&mut self) {
-        self.hide();
     }
 }

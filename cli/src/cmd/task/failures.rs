@@ -59,7 +59,7 @@ impl Tail {
     }
 
     /// Returns the last lines that are not blank.
-    fn lines(&self, lines_max: usize) -> Vec<String> {
+    pub(super) fn lines(&self, lines_max: usize) -> Vec<String> {
         let text = Escapes::Removed.apply(&self.0).replace('\t', " ");
         let lines = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty()).map(str::to_owned);
         let mut lines: Vec<String> = lines.collect();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::tasks::{NamePattern, TaskFilter, TaskPage, TaskState, TaskStatus};
+use mesh30k_api::tasks::{NamePattern, PartStatus, TaskFilter, TaskPage, TaskState, TaskStatus};
 use mesh30k_client::in_parallel;
 use mesh30k_client::via::TASKS_MAX;
 use mesh30k_ledger::types::{Hash, TimeMs};
@@ -16,8 +16,9 @@ use mesh30k_types::agent_name::AgentName;
 use super::report::{program, state};
 use super::request::one_of;
 use super::via;
-use crate::member_names::with_names;
+use crate::member_names::MemberNames;
 use crate::output::{from_now, note, or_dash};
+use crate::progress::time_left;
 use crate::render::Output;
 use crate::session::Session;
 
@@ -48,12 +49,14 @@ pub(crate) struct List {
 impl List {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let filter = TaskFilter { state: self.state, name: self.name, token: self.person, own: self.mine };
-        let Listing { page, keepers, gaps } = Listing::fetch(session, &filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
-        warn_of(&gaps);
+        let listing = Listing::fetch(session, &filter, self.limit.unwrap_or(ROWS_DEFAULT))?;
+        let page = &listing.page;
+        warn_of(&listing.gaps);
         // A script would not notice that rows are missing.
         let mut out = if page.older > 0 && self.limit.is_none() {
             let filter = filter.clone();
             let session = session.clone();
+            let gaps = listing.gaps.clone();
             Output::lazy(move || {
                 let all = Listing::fetch(&session, &filter, usize::MAX)?;
                 warn_of(&(&all.gaps - &gaps));
@@ -63,7 +66,8 @@ impl List {
             Output::new(&page.tasks)
         };
         if !page.tasks.is_empty() {
-            show_table(&mut out, session, &page.tasks, &keepers);
+            let user = |token| session.token_label(token);
+            write_table(&mut out, &listing, &MemberNames::of(session), user, TimeMs(wall_ms()));
         }
         match (page.tasks.len(), page.older) {
             (0, 0) if filter == TaskFilter::default() => {
@@ -71,7 +75,7 @@ impl List {
             }
             (0, 0) => out.hint("No task matches; see all tasks with `mesh30k task list`."),
             (_, 0) => {}
-            _ => out.hint(hidden_rows(&page, &filter)),
+            _ => out.hint(hidden_rows(page, &filter)),
         }
         Ok(out)
     }
@@ -133,20 +137,27 @@ fn hidden_rows(page: &TaskPage, filter: &TaskFilter) -> String {
     format!("{hidden} not shown, of {} {scope}; add --limit {total} to list all.", grouped(total as u64))
 }
 
-fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus], keepers: &BTreeMap<Hash, String>) {
-    let now = TimeMs(wall_ms());
+/// Adds the table. `user` names the token that has submitted a task.
+fn write_table(
+    out: &mut Output,
+    listing: &Listing,
+    names: &MemberNames,
+    user: impl Fn(AgentName) -> String,
+    now: TimeMs,
+) {
+    let Listing { page: TaskPage { tasks, .. }, keepers, .. } = listing;
     let row = |task: &TaskStatus| {
         vec![
             task.id.short(),
-            with_names(session, &program(task)),
+            names.replace_in(&program(task)),
             state(task),
-            or_dash((task.parts > 0).then(|| format!("{}/{}", task.parts_done, task.parts))),
+            or_dash((task.parts > 0).then(|| format!("{}/{}", task.progress.finished(), task.parts))),
             or_dash(task.exit_code),
             or_dash((task.state != TaskState::Damaged).then_some(task.bill.cost_uftns)),
             from_now(now, task.created),
         ]
     };
-    let mut headings = vec!["task", "program", "state", "parts", "exit", "cost", "created"];
+    let mut headings = vec!["task", "program", "state", "parts", "exit", "cost", "submitted"];
     let mut rows: Vec<_> = tasks.iter().map(row).collect();
     let mut add_unless_empty = |heading, cell: &dyn Fn(&TaskStatus) -> Option<String>| {
         if tasks.iter().any(|task| cell(task).is_some()) {
@@ -157,16 +168,49 @@ fn show_table(out: &mut Output, session: &Session, tasks: &[TaskStatus], keepers
         }
     };
     add_unless_empty("name", &|task| task.name.clone());
-    add_unless_empty("person", &|task| task.token.map(|token| session.token_label(token)));
+    add_unless_empty("person", &|task| task.token.map(&user));
     add_unless_empty("via", &|task| keepers.get(&task.id).cloned());
-    add_unless_empty("reason", &|task| {
-        if let Some(reason) = &task.reason
-            && !task.state.has_ended()
-        {
-            return Some(with_names(session, reason));
-        }
-        // The node gives no reason for a task that is new or has just left the backlog, so that `run` stays quiet.
-        (task.state == TaskState::Queued).then(|| "waiting to start".to_owned())
-    });
+    add_unless_empty("progress", &|task| progress(task).map(|text| names.replace_in(&text)));
     out.table(&headings, &[3, 4, 5], rows);
+}
+
+/// Says how an open task is doing, and how many parts of any task have failed.
+fn progress(task: &TaskStatus) -> Option<String> {
+    let counted = |status| {
+        let parts = task.progress.count(status);
+        (parts > 0 && task.parts > 1).then(|| format!("{} {status}", grouped(parts.into())))
+    };
+    let reason = match (&task.reason, task.state) {
+        (_, state) if state.has_ended() => None,
+        (Some(reason), _) => Some(reason.clone()),
+        // The node gives no reason for a task that is new or has just left the backlog, so that `run` stays quiet.
+        (None, TaskState::Queued) => Some("waiting to start".to_owned()),
+        (None, _) => None,
+    };
+    let estimate = task.progress.remaining_ms.map(time_left);
+    let items = [counted(PartStatus::Failed), counted(PartStatus::Running), estimate, reason];
+    items.into_iter().flatten().reduce(|all, next| format!("{all}, {next}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cmd::task::fixtures::{self, NOW};
+
+    #[test]
+    fn tasks_in_every_state() {
+        let ended = |id, state, exit_code, parts| TaskStatus { exit_code, ..fixtures::task(id, state, parts) };
+        let tasks = vec![
+            fixtures::waiting(),
+            fixtures::sweep(),
+            ended(1, TaskState::Done, Some(0), &[(PartStatus::Done, 1)]),
+            ended(2, TaskState::Done, Some(3), &[(PartStatus::Done, 8), (PartStatus::Failed, 2)]),
+            ended(3, TaskState::Cancelled, None, &[(PartStatus::Stopped, 1), (PartStatus::Unfinished, 4)]),
+        ];
+        let page = TaskPage { tasks, ..TaskPage::default() };
+        let listing = Listing { page, keepers: BTreeMap::new(), gaps: BTreeSet::new() };
+        let mut out = Output::empty();
+        write_table(&mut out, &listing, &fixtures::names(), |token| token.to_string(), NOW);
+        insta::assert_snapshot!(out.text_transcript());
+    }
 }

@@ -1,12 +1,13 @@
-//! The progress line on stderr. It shares the terminal with the program's output and never overwrites it.
+//! A task's progress as text, and as a line on stderr. That line shares the terminal with the program's output and never overwrites it.
 
 use std::io::{self, IsTerminal as _};
 
 use mesh30k_api::tasks::TaskStatus;
-use mesh30k_terminal::{count, end_line, erase_line, is_mid_line, prompt};
+use mesh30k_terminal::{end_line, erase_line, grouped, is_mid_line};
 
 use crate::member_names::with_names;
 use crate::output::note;
+use crate::progress::{self, bar, time_left};
 use crate::session::Session;
 
 /// Shows a task's progress on a terminal, and prints the reason why it is waiting on any stderr.
@@ -14,6 +15,26 @@ use crate::session::Session;
 pub(super) struct Progress {
     is_drawn: bool,
     reason: Option<String>,
+}
+
+/// Counts a task's parts by status: `7 done, 1 failed, 4 running, 28 queued`.
+pub(super) fn counts(task: &TaskStatus) -> String {
+    let counts = task.progress.parts.iter().map(|(status, parts)| format!("{} {status}", grouped((*parts).into())));
+    counts.collect::<Vec<_>>().join(", ")
+}
+
+/// Draws the share of a task's parts that have finished.
+pub(super) fn bar_of(task: &TaskStatus) -> String {
+    bar(task.progress.finished().into(), task.parts.into())
+}
+
+/// The estimate comes before the counts, because a narrow terminal cuts the end.
+fn line(task: &TaskStatus) -> String {
+    match (task.parts, task.progress.remaining_ms) {
+        (1, _) => format!("task {} is {}", task.id.short(), task.state),
+        (_, Some(remaining_ms)) => format!("{} {}; {}", bar_of(task), time_left(remaining_ms), counts(task)),
+        (_, None) => format!("{} {}", bar_of(task), counts(task)),
+    }
 }
 
 impl Progress {
@@ -30,10 +51,7 @@ impl Progress {
     /// Redraws the line.
     pub(super) fn draw(&mut self, task: &TaskStatus) {
         if !is_mid_line() && io::stderr().is_terminal() {
-            let parts = count(task.parts as usize, "part");
-            let failed = if task.parts_failed > 0 { format!(", {} failed", task.parts_failed) } else { String::new() };
-            erase_line();
-            prompt(&format!("task {}: {} of {parts} finished{failed} ", task.id.short(), task.parts_done));
+            progress::draw(&format!("{} ", line(task)));
             self.is_drawn = true;
         }
     }

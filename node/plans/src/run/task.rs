@@ -12,7 +12,7 @@ use mesh30k_plans_core::action::Action;
 use mesh30k_plans_core::interpreter::Call;
 use mesh30k_plans_core::record::{Demand, Intent};
 use mesh30k_tasks::{NewTask, Task, TaskError};
-use mesh30k_tasks_core::spec::{PARTS_MAX, Program, TaskSpec};
+use mesh30k_tasks_core::spec::{Program, TaskSpec};
 use mesh30k_tasks_core::status::{PartResult, TaskStatus};
 use mesh30k_types::failure::{Failure, FailureCode};
 use tokio::time::sleep;
@@ -231,7 +231,7 @@ impl Worker {
         let may_withdraw = is_running && task.is_sandboxed() && !trusts_results;
         let mut results = Vec::new();
         let mut unconfirmed = BTreeMap::new();
-        let finished = task.parts(0, PARTS_MAX).into_iter().filter(|row| !row.is_stopped());
+        let finished = task.parts(0, None).filter(|row| !row.is_stopped());
         for (part, result) in finished.filter_map(|row| Some((row.part, row.result?))) {
             let Some(call) = followed.calls.get(&part) else { continue };
             if may_withdraw && result.run.is_some() && !is_confirmed(&result, me) {
@@ -295,7 +295,7 @@ fn unfinished(task: &Task, followed: Followed, failure: &Failure, is_frozen: boo
     // One doubtful part ends the whole task, which is not the fault of the parts that were never sent.
     let is_interrupted = is_frozen || followed.is_restored || followed.calls.iter().any(is_doubtful);
     let verdicts = followed.calls.into_iter().map(|(part, call)| {
-        let own_failure = task.parts(part, 1).pop().and_then(|row| row.failure);
+        let own_failure = task.part(part).and_then(|row| row.failure);
         let failure = own_failure.unwrap_or_else(|| failure.clone());
         let verdict = match is_doubtful((&part, &call)) {
             true if followed.is_restored => Verdict::Unknown("the node restarted".to_owned()),

@@ -27,9 +27,9 @@ impl ResourceMetrics {
             other_load_millicores: gauge("mesh30k_resources_other_load_millicores", "CPU use of other programs.")?,
             temperature_c: gauge("mesh30k_resources_temperature_celsius", "CPU temperature; 0 if it is unknown.")?,
             on_battery: gauge("mesh30k_resources_on_battery", "1 while the machine runs on battery.")?,
-            pool_cores: by_state("mesh30k_pool_cores", "This machine's cores: used, free or withheld.")?,
-            pool_memory_bytes: by_state("mesh30k_pool_memory_bytes", "Memory for jobs: used, free or withheld.")?,
-            pool_gpus: by_state("mesh30k_pool_gpus", "This machine's GPUs: used, free or withheld.")?,
+            pool_cores: by_state("mesh30k_pool_cores", "This machine's cores: reserved, free or withheld.")?,
+            pool_memory_bytes: by_state("mesh30k_pool_memory_bytes", "Memory for jobs: reserved, free or withheld.")?,
+            pool_gpus: by_state("mesh30k_pool_gpus", "This machine's GPUs: reserved, free or withheld.")?,
             pool_jobs: by_state("mesh30k_pool_jobs", "Jobs that are running, paused or queued on this node.")?,
             pool_condition: by_state("mesh30k_pool_condition", "1 while this state restricts new jobs.")?,
         })

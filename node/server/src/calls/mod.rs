@@ -94,7 +94,7 @@ async fn call(
             submitted.or_else(|error| earlier(id).ok_or(error))?
         }
     };
-    if task.parts(0, 1).iter().any(|part| part.name != part_name) {
+    if task.part(0).is_some_and(|part| part.name != part_name) {
         return Err(ApiError::conflict("this request id belongs to another request; use a new one"));
     }
     result::wait(&task, Duration::ZERO).await.map(Json)

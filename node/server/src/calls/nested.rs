@@ -32,8 +32,7 @@ pub(super) fn inherit(options: &mut TaskOptions, parent: &ParentCall) -> Result<
 /// failed or was cancelled with the earlier attempt.
 pub(super) fn task_id(id: Hash, key: Hash, find: impl Fn(Hash) -> Option<Task>) -> Hash {
     let is_spent = |task: Task| {
-        let has_succeeded =
-            task.parts(0, 1).iter().any(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
+        let has_succeeded = task.part(0).is_some_and(|part| part.result.as_ref().is_some_and(|it| it.exit.code() == 0));
         task.status().state.has_ended() && !has_succeeded
     };
     let mut id = id;

@@ -42,7 +42,7 @@ pub(crate) async fn call_pinned(state: &ApiState, call: AgentCall) -> Result<Age
             CallState::Done(result) => break result,
         }
     };
-    let run = task.parts(0, 1).into_iter().find_map(|part| part.result?.run).ok_or_else(ApiError::broken)?;
+    let run = task.part(0).and_then(|part| part.result?.run).ok_or_else(ApiError::broken)?;
     Ok(AgentReply { output: result.output, host: run.host, cost_uftns: result.bill.cost_uftns })
 }
 

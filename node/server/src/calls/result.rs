@@ -37,7 +37,7 @@ pub(super) async fn wait(task: &Task, wait: Duration) -> Result<CallRow, ApiErro
         _ if !status.is_settled && !is_overdue => CallState::Working,
         TaskState::Done => answer(task, &status).await?,
         // A result that arrived just before the cancellation was paid for.
-        _ if task.parts(0, 1).iter().any(|part| part.finished_result().is_some()) => answer(task, &status).await?,
+        _ if task.part(0).is_some_and(|part| part.finished_result().is_some()) => answer(task, &status).await?,
         TaskState::Failed | TaskState::Damaged => {
             let code = status.failure.as_ref().map_or(FailureCode::Failed, |failure| failure.code);
             failed(&status, code, status.reason.as_deref().unwrap_or("no agent finished it"))
@@ -54,7 +54,7 @@ async fn answer(task: &Task, status: &TaskStatus) -> Result<CallState, ApiError>
     let archive = blocking(move || File::open(lease.path()).and_then(read_archive)).await?;
     let (exit, contents, files) = archive.map_err(|error| ApiError::internal(&error))?;
     // A result from the cache has no run.
-    let run = task.parts(0, 1).into_iter().find_map(|part| part.result?.run);
+    let run = task.part(0).and_then(|part| part.result?.run);
     let bill = CallBill {
         agent: run.and_then(|run| run.agent),
         cost_uftns: Uftns(status.bill.cost_uftns.0.saturating_add(status.bill.fees_uftns.0)),

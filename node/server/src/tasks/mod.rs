@@ -16,7 +16,8 @@ use axum::extract::State;
 use futures::FutureExt as _;
 use mesh30k_api::resources::Resources;
 use mesh30k_api::tasks::{
-    AgentQuery, CancelRequest, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus, TimelineEntry,
+    AgentQuery, CancelRequest, NewLimits, Program, ProofRow, QuotesAnswer, RetryRequest, TaskSpec, TaskStatus,
+    TimelineEntry,
 };
 use mesh30k_ledger::types::Skill;
 use mesh30k_runtime::supervise;
@@ -65,7 +66,9 @@ pub(super) fn routes() -> Routes {
         .get("/v1/tasks/{id}/parts", parts::list, "List a task's parts and their results")
         .get("/v1/tasks/{id}/results", parts::ended, "List a task's parts in the order in which they ended")
         .get("/v1/tasks/{id}/running", parts::running, "List the parts that are running or queued on a host")
-        .get("/v1/tasks/{id}/overview", parts::overview, "Get the totals of a task's parts, and its first failures")
+        .get("/v1/tasks/{id}/overview", parts::overview, "Summarise a task's parts, and when and where they ran")
+        .get("/v1/tasks/{id}/usage", parts::usage, "Ask the hosts what the running parts have used so far")
+        .get("/v1/tasks/{id}/parts/{part}/tails", parts::tails, "Read the end of a part's stdout and stderr")
         .get("/v1/tasks/{id}/parts/{part}/output", parts::output, "Download a part's output archive")
         .get("/v1/tasks/{id}/stopped-logs", parts::stopped_logs, "Read the last output of attempts without a result")
         .get("/v1/tasks/{id}/parts/{part}/log", parts::log, "Read the stdout or stderr of a running or finished part")
@@ -173,12 +176,17 @@ async fn retry(
 ) -> Answer<TaskStatus> {
     let task = find(&state, caller, &id)?;
     // A retry keeps the rights of the task's submitter. The task may be a step of a plan that the owner has revoked.
-    let needs_owner = task.is_at_most_once() || task.is_native() || !(task.is_sandboxed() || task.is_delegated());
-    if matches!(caller, Caller::Login) && needs_owner {
-        return Err(ApiError::refused(
-            "a dashboard login cannot repeat a native job, a call that has effects, or the owner's call to an agent; \
-             retry it with the CLI",
-        ));
+    let is_harmless = if task.is_native() {
+        task.is_offline_command() && request.limits == NewLimits::default()
+    } else {
+        task.is_sandboxed() || task.is_delegated()
+    };
+    if matches!(caller, Caller::Login) && (task.is_at_most_once() || !is_harmless) {
+        return Err(ApiError::refused(format!(
+            "a dashboard login cannot repeat a task that may have effects outside the mesh, or change its limits; run \
+             `mesh30k task retry --failed {}`",
+            task.status().id.short()
+        )));
     }
     // The CLI reads the variables that the task names, so another person could otherwise obtain the owner's.
     // A login could set variables such as `BASH_ENV` in the owner's job.

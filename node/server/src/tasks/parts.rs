@@ -6,8 +6,8 @@ use axum::extract::State;
 use axum::response::Response;
 use mesh30k_api::calls::Content;
 use mesh30k_api::tasks::{
-    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow, PartsOverview,
-    RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
+    AcknowledgeRequest, FileSource, LogChunk, PARTS_PAGE_MAX, PartFileChunk, PartFiles, PartRow, PartStatus, PartTails,
+    PartUsage, PartsOverview, RESULTS_PAGE_MAX, StoppedLogs, TaskStatus,
 };
 use mesh30k_tasks::{Task, TaskError, gate};
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
@@ -40,6 +40,8 @@ pub(super) struct PartsParams {
     from: u32,
     /// Maximum number of parts. The default and the cap are 10,000.
     limit: Option<usize>,
+    /// List only the parts with this status.
+    status: Option<PartStatus>,
 }
 
 /// Query parameters of [`files`].
@@ -116,10 +118,10 @@ pub(super) async fn list(
     State(state): State<ApiState>,
     caller: Caller,
     Segment(id): Segment<String>,
-    Params(PartsParams { from, limit }): Params<PartsParams>,
+    Params(PartsParams { from, limit, status }): Params<PartsParams>,
 ) -> Result<UseApi<Response, Json<Vec<PartRow>>>, ApiError> {
     let limit = limit.unwrap_or(PARTS_PAGE_MAX).min(PARTS_PAGE_MAX);
-    let rows = history(&state, caller)?.parts(&id, from, limit)?;
+    let rows = history(&state, caller)?.parts(&id, from, status)?.take(limit);
     Ok(json_array(rows).into())
 }
 
@@ -153,16 +155,23 @@ pub(super) async fn overview(
     caller: Caller,
     Segment(id): Segment<String>,
 ) -> Answer<PartsOverview> {
-    let task = find(&state, caller, &id)?;
-    let mut overview = PartsOverview::default();
-    // Small pages let the task's driver take its lock in between.
-    for from in (0..task.status().parts).step_by(RESULTS_PAGE_MAX) {
-        for row in task.parts(from, RESULTS_PAGE_MAX) {
-            overview.add(row);
-        }
-        tokio::task::yield_now().await;
-    }
-    Ok(Json(overview))
+    Ok(Json(find(&state, caller, &id)?.overview().await))
+}
+
+pub(super) async fn usage(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segment(id): Segment<String>,
+) -> Answer<Vec<PartUsage>> {
+    Ok(Json(find(&state, caller, &id)?.usage().await))
+}
+
+pub(super) async fn tails(
+    State(state): State<ApiState>,
+    caller: Caller,
+    Segments(PartPath { id, part }): Segments<PartPath>,
+) -> Answer<PartTails> {
+    Ok(Json(find(&state, caller, &id)?.tails(part).await?))
 }
 
 pub(super) async fn output(

@@ -37,8 +37,19 @@ pub struct JobCounts {
 )]
 pub struct JobLoad {
     pub jobs: JobCounts,
-    /// What the jobs were granted. They may consume less.
-    pub used: Capacity,
+    /// What the jobs hold. They may use much less.
+    pub reserved: Capacity,
+}
+
+/// What all programs on a machine use, as its operating system measures it.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, BorshSerialize, BorshDeserialize, Serialize, Deserialize, JsonSchema,
+)]
+pub struct MeasuredUse {
+    /// In thousandths of a core, over the last seconds. Absent if the system does not report it.
+    pub millicores: Option<u32>,
+    /// Without the caches that the system can reclaim.
+    pub memory_bytes: u64,
 }
 
 /// A reason why a host takes fewer jobs than it has room for.
@@ -78,6 +89,7 @@ pub struct MachineUsage {
     pub free: Capacity,
     #[serde(flatten)]
     pub load: JobLoad,
+    pub used: MeasuredUse,
     pub conditions: BTreeSet<HostCondition>,
 }
 
@@ -92,19 +104,19 @@ impl JobLoad {
     /// Returns the load of one running job.
     #[must_use]
     pub fn running(needs: Capacity) -> Self {
-        Self { jobs: JobCounts { running: 1, ..JobCounts::default() }, used: needs }
+        Self { jobs: JobCounts { running: 1, ..JobCounts::default() }, reserved: needs }
     }
 
     /// Returns the load of one paused job.
     #[must_use]
     pub fn paused(needs: Capacity) -> Self {
-        Self { jobs: JobCounts { paused: 1, ..JobCounts::default() }, used: Capacity { cpus: 0, ..needs } }
+        Self { jobs: JobCounts { paused: 1, ..JobCounts::default() }, reserved: Capacity { cpus: 0, ..needs } }
     }
 
     /// Returns the load of jobs that have not started.
     #[must_use]
     pub fn queued(queued: u32) -> Self {
-        Self { jobs: JobCounts { queued, ..JobCounts::default() }, used: Capacity::default() }
+        Self { jobs: JobCounts { queued, ..JobCounts::default() }, reserved: Capacity::default() }
     }
 
     /// Adds each count and each resource.
@@ -115,7 +127,7 @@ impl JobLoad {
             paused: self.jobs.paused.saturating_add(other.jobs.paused),
             queued: self.jobs.queued.saturating_add(other.jobs.queued),
         };
-        Self { jobs, used: self.used.saturating_add(other.used) }
+        Self { jobs, reserved: self.reserved.saturating_add(other.reserved) }
     }
 }
 
@@ -156,6 +168,7 @@ impl fmt::Display for HostCondition {
 
 impl UsageReport {
     /// Sums a node's jobs. `offer_left` is the part of the owner's offer that other nodes' jobs do not hold.
+    /// The caller adds the measured use.
     #[must_use]
     pub fn new(
         total: Capacity,
@@ -164,10 +177,11 @@ impl UsageReport {
         jobs: &[(Person, JobLoad)],
     ) -> Self {
         let load: JobLoad = jobs.iter().map(|(_, load)| *load).sum();
-        let idle = total.saturating_sub(load.used);
+        let idle = total.saturating_sub(load.reserved);
         let is_closed = conditions.iter().any(|condition| condition.refuses_all_jobs());
         let withheld = if is_closed { idle } else { idle.saturating_sub(offer_left) };
-        let machine = MachineUsage { total, free: idle.saturating_sub(withheld), load, conditions };
+        let machine =
+            MachineUsage { total, free: idle.saturating_sub(withheld), load, used: MeasuredUse::default(), conditions };
         Self { machine, people: by_person(jobs.iter().copied()) }
     }
 
@@ -178,9 +192,9 @@ impl UsageReport {
         let of_people: JobLoad = self.people.iter().map(|(_, load)| *load).sum();
         self.people.len() <= PEOPLE_MAX
             && MACHINE_MAX.contains(total)
-            && MACHINE_MAX.contains(load.used)
-            && total.saturating_sub(load.used).contains(free)
-            && load.used.contains(of_people.used)
+            && MACHINE_MAX.contains(load.reserved)
+            && total.saturating_sub(load.reserved).contains(free)
+            && load.reserved.contains(of_people.reserved)
     }
 }
 
@@ -192,7 +206,7 @@ pub fn by_person(loads: impl IntoIterator<Item = (Person, JobLoad)>) -> Vec<(Per
         *sum = sum.saturating_add(load);
     }
     let mut people: Vec<_> = sums.into_iter().filter(|(_, load)| load.jobs != JobCounts::default()).collect();
-    people.sort_by_key(|(_, load)| Reverse((load.used.cpus, load.jobs.running, load.jobs.queued)));
+    people.sort_by_key(|(_, load)| Reverse((load.reserved.cpus, load.jobs.running, load.jobs.queued)));
     people.truncate(PEOPLE_MAX);
     people
 }

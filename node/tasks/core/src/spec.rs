@@ -298,6 +298,18 @@ impl TaskOptions {
 }
 
 impl TaskSpec {
+    /// Returns the program and the arguments of the first part. A call to an agent has none.
+    pub fn first_command(&self) -> impl Iterator<Item = &str> {
+        let shared = match &self.program {
+            Program::Native(program) => Some(&program.args),
+            Program::Wasm(program) => Some(&program.args),
+            Program::Agent(_) => None,
+        };
+        let words =
+            shared.zip(self.parts.first()).into_iter().flat_map(|(shared, part)| shared.iter().chain(&part.args));
+        words.map(String::as_str)
+    }
+
     /// Returns whether the task is native or has several parts, and no agent waits for it.
     #[must_use]
     pub const fn is_batch(&self) -> bool {

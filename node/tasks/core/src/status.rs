@@ -1,5 +1,6 @@
 //! The state of a task, as clients see it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use mesh30k_ledger::features::carbon::{Footprint, IntensitySource, carbon_ug};
@@ -41,6 +42,7 @@ pub struct TaskStatus {
     pub parts_done: u32,
     /// Number of parts that have a non-zero exit code, or have ended without a result.
     pub parts_failed: u32,
+    pub progress: TaskProgress,
     /// Set only for a task with `all` or `together`.
     pub group: Option<GroupStatus>,
     /// The first non-zero exit code among the parts, or 0 if there is none or a group has met its minimum.
@@ -69,7 +71,7 @@ pub struct TaskStatus {
     pub secret_names: Vec<String>,
     /// True once the task has ended and all its unspent money is back with the payer.
     pub is_settled: bool,
-    /// Increases with every change. Pass it as `after` to wait for the next change.
+    /// Increases with every change, except those of `progress` alone. Pass it as `after` to wait for the next change.
     pub version: u64,
 }
 
@@ -100,6 +102,49 @@ pub enum TaskState {
     Cancelled,
     /// The task's journal cannot be read, so its outcome and its cost are unknown.
     Damaged,
+}
+
+/// How far a task has got.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TaskProgress {
+    /// The number of parts with each status. They add up to the task's parts, and none is zero.
+    pub parts: BTreeMap<PartStatus, u32>,
+    /// The estimated time until the task ends, in milliseconds, if it keeps its pace. `None` until a part has
+    /// succeeded, while the task is held up, and while its last parts take longer than all before.
+    pub remaining_ms: Option<u64>,
+}
+
+/// The status of a part, as the task's node has last observed it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum PartStatus {
+    /// The program has exited with code 0.
+    Done,
+    /// The program has exited with another code, or the mesh could not run it.
+    Failed,
+    /// The program was stopped, so its output is incomplete.
+    Stopped,
+    /// The program has ended, and the node fetches, verifies or pays for its result.
+    Finishing,
+    Running,
+    /// A freeze holds up the task.
+    Paused,
+    /// The part's host does not answer, so the program may or may not be running.
+    Unreachable,
+    /// The part waits for a host, or on its host.
+    Queued,
+    /// The task has ended without a result for this part.
+    Unfinished,
+}
+
+/// When a part's program ran.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PartTime {
+    /// By the clock of the task's node, usually within a second. If that node was offline for the whole run, this is the
+    /// latest possible start.
+    pub started: TimeMs,
+    /// The run time so far, in milliseconds. Until the part ends, it includes earlier suspensions.
+    pub ran_ms: u64,
 }
 
 /// What a task has cost and emitted so far. The emissions include extra runs, but not cached parts.
@@ -240,6 +285,28 @@ impl TaskState {
     }
 }
 
+impl PartStatus {
+    /// Returns whether a part with this status can change only through a retry.
+    #[must_use]
+    pub const fn has_ended(self) -> bool {
+        matches!(self, Self::Done | Self::Failed | Self::Stopped | Self::Unfinished)
+    }
+}
+
+impl TaskProgress {
+    /// Returns the number of parts with a status.
+    #[must_use]
+    pub fn count(&self, status: PartStatus) -> u32 {
+        self.parts.get(&status).copied().unwrap_or(0)
+    }
+
+    /// Returns the number of parts that are done or have failed.
+    #[must_use]
+    pub fn finished(&self) -> u32 {
+        self.count(PartStatus::Done).saturating_add(self.count(PartStatus::Failed))
+    }
+}
+
 impl TaskStatus {
     /// Returns the state for a person, to whom "done" would mean that the required parts have succeeded.
     #[must_use]
@@ -265,6 +332,7 @@ impl TaskStatus {
             parts: 0,
             parts_done: 0,
             parts_failed: 0,
+            progress: TaskProgress::default(),
             group: None,
             warnings: Vec::new(),
             exit_code: None,
@@ -330,6 +398,12 @@ impl Bill {
 }
 
 impl fmt::Display for TaskState {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.pad(&format!("{self:?}").to_lowercase())
+    }
+}
+
+impl fmt::Display for PartStatus {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.pad(&format!("{self:?}").to_lowercase())
     }

@@ -57,7 +57,7 @@ pub use logs::{Logs, TAIL_BYTES_MAX, Tail, Tails};
 pub use part_dir::remove_tree;
 pub use portal::{Dial, Portal, RunningShell};
 pub use protocol::{
-    ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, STOP_GRACE, TreeSource,
+    ARCHIVE_IN_MEMORY_BYTES_MAX, Archive, HostLink, InputTree, NativeExecution, RunUsage, STOP_GRACE, TreeSource,
 };
 pub use runner::{NativeRun, Runner, RunnerSettings};
 pub use snapshot::{Checkpointing, Snapshot, SnapshotEntry, SnapshotNews, Staging};

@@ -29,7 +29,7 @@ use crate::live_files::{FileQueries, Responder};
 use crate::part_dir::{PartDir, log_path};
 use crate::portal::Portal;
 use crate::protocol::{
-    Features, HostPath, Launch, NativeExecution, Reply, Request, SentTree, TreeSource, frame, receive,
+    Features, HostPath, Launch, NativeExecution, Reply, Request, RunUsage, SentTree, TreeSource, frame, receive,
 };
 use crate::snapshot::SnapshotNews;
 use crate::{DELEGATED_VARIABLE, descriptors};
@@ -56,6 +56,7 @@ pub(crate) struct Controls {
     pub(crate) progress: watch::Sender<Progress>,
     pub(crate) trees: TreeSource,
     pub(crate) snapshots: watch::Sender<SnapshotNews>,
+    pub(crate) usage: watch::Sender<Option<RunUsage>>,
     pub(crate) file_queries: FileQueries,
     pub(crate) portal: Portal,
 }
@@ -67,6 +68,7 @@ impl Default for Controls {
             stop: watch::channel(false).1,
             progress: watch::Sender::default(),
             snapshots: watch::Sender::default(),
+            usage: watch::Sender::default(),
             file_queries: FileQueries::default(),
             portal: Portal::default(),
             trees: Arc::new(|_| Err(Failure::internal("this program has no mounts"))),
@@ -217,6 +219,10 @@ impl Helper {
                     }
                     Reply::Snapshots(news) => {
                         controls.snapshots.send_replace(news);
+                        continue;
+                    }
+                    Reply::Usage(usage) => {
+                        controls.usage.send_replace(Some(usage));
                         continue;
                     }
                     Reply::Files(answer) => {

@@ -96,6 +96,14 @@ pub struct NativeExecution {
     pub archive: Archive,
 }
 
+/// What a running program has used so far. The fields mean the same as in [`NativeExecution`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, BorshSerialize, BorshDeserialize)]
+pub struct RunUsage {
+    pub wall_us: u64,
+    pub cpu_us: u64,
+    pub peak_memory_bytes: u64,
+}
+
 #[derive(BorshSerialize, BorshDeserialize)]
 pub(crate) enum Request {
     /// Asks for [`Reply::Features`].
@@ -143,6 +151,7 @@ pub(crate) enum Reply {
     /// The archive is too large for a reply.
     NeedsOutput,
     Snapshots(SnapshotNews),
+    Usage(RunUsage),
     Files(Result<FileAnswer, Failure>),
     /// Unless it is a refusal, the helper has sent the [portal's](crate::Portal) socket back on its stdin.
     Portal(Result<(), Failure>),

@@ -35,8 +35,8 @@ use crate::part_dir::PartDir;
 use crate::pool::{Controls, HelperPool};
 use crate::portal::Portal;
 use crate::protocol::{
-    self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits, NativeExecution, Server,
-    TreeSource,
+    self, Access, Archive, CheckpointPlan, Features, HostLink, HostPath, Launch, Limits, NativeExecution, RunUsage,
+    Server, TreeSource,
 };
 use crate::snapshot::{Checkpointing, Staging};
 use crate::view;
@@ -108,6 +108,8 @@ pub struct NativeRun {
     /// The file that is created for the output archive, unless that is small enough to stay in memory.
     pub output: PathBuf,
     pub logs: Logs,
+    /// Gets the part's usage from time to time, once it has run for a second.
+    pub usage: watch::Sender<Option<RunUsage>>,
     pub file_queries: FileQueries,
     pub portal: Portal,
     /// Required if the job has a checkpoint policy.
@@ -403,6 +405,7 @@ impl Runner {
         }
         let controls = Controls {
             snapshots: run.checkpointing.map(|checkpointing| checkpointing.news).unwrap_or_default(),
+            usage: run.usage,
             file_queries: run.file_queries,
             portal: run.portal,
             suspended: run.suspended,

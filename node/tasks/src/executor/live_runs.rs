@@ -11,11 +11,11 @@ use mesh30k_types::connectivity::Connectivity;
 use mesh30k_types::failure::Failure;
 use mesh30k_types::live_files::{FileAnswer, FileQuery};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, watch};
 
 use super::Executor;
 use crate::services::blocking;
-use crate::wire::{LogTail, LogTails, RankRun, RunKey};
+use crate::wire::{LogTail, LogTails, RankRun, RunKey, RunUsage};
 
 /// Maximum number of stopped runs whose tails are kept. They take at most 16 MiB.
 const STOPPED_MAX: usize = 512;
@@ -37,6 +37,7 @@ struct Runs {
 
 pub(crate) struct LiveRun {
     pub(super) logs: Logs,
+    pub(super) usage: watch::Sender<Option<mesh30k_native::RunUsage>>,
     pub(crate) portal: Portal,
     /// Where the ranks of its task run, once the requester has said that.
     pub(crate) ranks: OnceCell<Vec<RankRun>>,
@@ -96,7 +97,14 @@ impl Executor {
         answer.map_err(|_| Failure::busy("the host is busy with the job's files; try again later"))?
     }
 
-    /// Returns the ends of the streams of a native run that its requester has given up, if this host has them.
+    /// Returns what a native run has used so far, if it is in progress and has reported that.
+    pub(crate) fn usage_of(&self, key: RunKey) -> Option<RunUsage> {
+        let run = self.live.get(&key)?;
+        let mesh30k_native::RunUsage { wall_us, cpu_us, peak_memory_bytes } = (*run.usage.borrow())?;
+        Some(RunUsage { wall_us, cpu_us, peak_memory_bytes })
+    }
+
+    /// Returns the ends of the streams of a native run that is in progress or was given up, if this host has them.
     pub(crate) async fn log_tails(&self, key: RunKey) -> Result<Option<LogTails>, Failure> {
         // The cancellation may still be on its way.
         let live = match self.live.get(&key) {
@@ -114,6 +122,7 @@ impl LiveRuns {
         let (files, queries) = LiveFiles::channel();
         let run = Arc::new(LiveRun {
             logs: Logs::default(),
+            usage: watch::Sender::default(),
             portal: Portal::default(),
             ranks: OnceCell::new(),
             tunnels: Arc::new(Semaphore::new(TUNNELS_MAX)),

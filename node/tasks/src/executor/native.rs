@@ -185,6 +185,7 @@ impl Executor {
             scratch_bytes: self.scratch_bytes(),
             output: output.path().to_owned(),
             logs: live.logs.clone(),
+            usage: live.usage.clone(),
             file_queries,
             portal: live.portal.clone(),
             checkpointing,

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use mesh30k_api::tasks::{CancelRequest, PartRow, TaskFilter, TaskPage};
+use mesh30k_api::tasks::{CancelRequest, PartRow, PartStatus, TaskFilter, TaskPage};
 use mesh30k_ledger::types::{Hash, TimeMs};
 use mesh30k_tasks_core::models::CallRecord;
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
@@ -89,8 +89,7 @@ impl History {
         Ok(())
     }
 
-    /// Returns up to `limit` parts of a task, from the index `from`. Other entries have none. Each row is copied only
-    /// when the iterator reaches it.
+    /// Returns the [parts](Task::parts) of a task. Other entries have none.
     ///
     /// # Errors
     /// As for [`Self::status`].
@@ -98,13 +97,13 @@ impl History {
         &self,
         prefix: &str,
         from: u32,
-        limit: usize,
+        only: Option<PartStatus>,
     ) -> Result<impl Iterator<Item = PartRow> + Send + use<>, TaskError> {
         let task = match self.find(prefix)? {
             Entry::Task(task) => Some(task),
             Entry::Damaged(_) | Entry::ModelCall(_) => None,
         };
-        Ok((from..=u32::MAX).take(limit).map_while(move |part| task.as_ref()?.parts(part, 1).pop()))
+        Ok(task.map(|task| task.parts(from, only)).into_iter().flatten())
     }
 
     /// Returns the timeline of a task. That of other entries is empty.

@@ -54,6 +54,7 @@ pub(super) async fn drive(funding: Funding, mut admission: Admission, mut turn: 
         let secrets = funding.task.secrets().await;
         let submission = funding.task.submission();
         let (state, failure) = DriverLoop::new(&funding, &submission, secrets, turn.as_mut()).run().await;
+        funding.task.attempts.clear();
         turn = turn.and_then(HeldTurn::keep_if_paid);
         tracing::info!(%state, reason = failure.as_ref().map(tracing::field::display), "task ended");
         funding.task.log(Event::Ended { state, failure });

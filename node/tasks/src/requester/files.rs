@@ -72,7 +72,7 @@ impl Task {
 
     fn without_files(&self, part: u32) -> TaskError {
         let id = self.0.task.id().short();
-        TaskError::Conflict(if self.parts(part, 1).pop().is_some_and(|row| row.result.is_some()) {
+        TaskError::Conflict(if self.part(part).is_some_and(|row| row.result.is_some()) {
             format!("part {part} has ended; get its files with `mesh30k task result {id}`")
         } else {
             format!("part {part} is not running; see `mesh30k task show {id}`")

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mesh30k_api::calls::Content;
-use mesh30k_api::tasks::{LogChunk, LogSource, PartRow, StoppedLog, StoppedLogs, StreamTail};
+use mesh30k_api::tasks::{LogChunk, LogSource, PartTails, StoppedLog, StoppedLogs, StreamTail};
 use mesh30k_ledger::types::NodeId;
 use mesh30k_native::TAIL_BYTES_MAX;
 use mesh30k_tasks_core::order::RunId;
@@ -53,19 +53,6 @@ impl Queues {
 }
 
 impl Task {
-    /// Lists up to `limit` parts that are running or queued on a host.
-    #[must_use]
-    pub fn running_parts(&self, limit: usize) -> Vec<PartRow> {
-        let record = self.0.task.record();
-        if record.state() != TaskState::Running {
-            return Vec::new();
-        }
-        let placed = record.waiting().iter().copied().filter(|part| !record.runs_of(*part).is_empty());
-        let placed: Vec<u32> = placed.take(limit).collect();
-        drop(record);
-        placed.into_iter().flat_map(|part| self.parts(part, 1)).collect()
-    }
-
     /// Reads a piece of a part's stream, from the byte `offset`. It does not wait for new output.
     ///
     /// # Errors
@@ -75,8 +62,7 @@ impl Task {
             let record = self.0.task.record();
             (record.state() == TaskState::Running, record.runs_of(part).last().copied())
         };
-        let row =
-            self.parts(part, 1).pop().ok_or_else(|| TaskError::NotFound(format!("part {part} does not exist")))?;
+        let row = self.part(part).ok_or_else(|| no_such_part(part))?;
         if row.result.is_some() {
             let lease = self.peek_output(part).await?;
             let bytes = blocking(move || read_stream(File::open(lease.path())?, stream, offset)).await;
@@ -91,6 +77,30 @@ impl Task {
         let bytes = bytes.map_err(|failure| TaskError::Unavailable(failure.to_string()))?;
         let source = LogSource { host: on.host, attempt: run.attempt };
         Ok(LogChunk { source: Some(source), has_ended, data: Content::new(bytes) })
+    }
+
+    /// Returns the ends of a part's streams: from its result, or else from the host of its latest run.
+    ///
+    /// # Errors
+    /// Fails like [`Self::log`].
+    pub async fn tails(&self, part: u32) -> Result<PartTails, TaskError> {
+        let row = self.part(part).ok_or_else(|| no_such_part(part))?;
+        if row.result.is_some() {
+            let lease = self.peek_output(part).await?;
+            let tails = blocking(move || read_tails(File::open(lease.path())?)).await;
+            return tails.map_err(|error| TaskError::Unavailable(format!("cannot read the output: {error}")));
+        }
+        let run = {
+            let record = self.0.task.record();
+            let shown = record.runs_of(part).iter().rfind(|run| Some(run.on.host) == row.host);
+            shown.or_else(|| record.latest_run(part)).copied()
+        };
+        let Some(run) = run.filter(|_| self.is_native()) else { return Ok(PartTails::default()) };
+        match self.tails_on(run.on.host, run.id).await {
+            Ok(Some(StoppedLog { stdout, stderr, .. })) => Ok(PartTails { stdout, stderr }),
+            Ok(None) => Ok(PartTails::default()),
+            Err(failure) => Err(TaskError::Unavailable(failure.to_string())),
+        }
     }
 
     /// Asks the hosts for the logs of the attempts that ended without a result, of one part or of all.
@@ -128,7 +138,7 @@ impl Task {
                 let reason = format!("node {host} needs more than {TAILS_TIMEOUT:?} for all logs; select one part");
                 return (logs, Some(Failure::unavailable(reason)));
             }
-            for answer in join_all(batch.iter().map(|run| self.stopped_log(host, *run))).await {
+            for answer in join_all(batch.iter().map(|run| self.tails_on(host, *run))).await {
                 match answer {
                     Ok(log) => logs.extend(log),
                     Err(failure) => return (logs, Some(failure)),
@@ -138,7 +148,7 @@ impl Task {
         (logs, None)
     }
 
-    async fn stopped_log(&self, host: NodeId, run: RunId) -> Result<Option<StoppedLog>, Failure> {
+    async fn tails_on(&self, host: NodeId, run: RunId) -> Result<Option<StoppedLog>, Failure> {
         let context = &self.0.context;
         let is_bounded = |tails: &LogTails| tails.stdout.bytes.len().max(tails.stderr.bytes.len()) <= TAIL_BYTES_MAX;
         let tails = if host == context.services.me() {
@@ -172,6 +182,10 @@ impl Task {
     }
 }
 
+fn no_such_part(part: u32) -> TaskError {
+    TaskError::NotFound(format!("part {part} does not exist"))
+}
+
 fn too_long(host: NodeId) -> Failure {
     Failure::declined(format!("node {host} has sent more of a log than it may"))
 }
@@ -180,6 +194,18 @@ fn too_long(host: NodeId) -> Failure {
 async fn in_turn<T>(is_delegated: bool, read: impl Future<Output = T>) -> T {
     let _permit = STOPPED_READS.of(is_delegated).acquire().await.ok();
     read.await
+}
+
+fn read_tails(mut archive: impl Read + Seek) -> io::Result<PartTails> {
+    let index = OutputIndex::read(&mut archive)?;
+    let mut read = |stream, length: u64| {
+        let offset = length.saturating_sub(TAIL_BYTES_MAX as u64);
+        archive.rewind()?;
+        read_stream(&mut archive, stream, offset).map(|bytes| StreamTail { offset, data: Content::new(bytes) })
+    };
+    let stdout = read(LogStream::Stdout, index.stdout_bytes)?;
+    let stderr = read(LogStream::Stderr, index.stderr_bytes)?;
+    Ok(PartTails { stdout, stderr })
 }
 
 fn read_stream(mut archive: impl Read + Seek, stream: LogStream, offset: u64) -> io::Result<Vec<u8>> {

@@ -33,6 +33,7 @@ mod memory;
 mod new_task;
 mod offers;
 mod outlook;
+mod parts;
 mod payment;
 mod pool;
 mod proof;

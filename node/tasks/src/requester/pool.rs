@@ -13,7 +13,7 @@ use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::NodeId;
 use mesh30k_tasks_core::person::Person;
-use mesh30k_tasks_core::pool::{HostCondition, JobLoad, MachineUsage, UsageReport, by_person};
+use mesh30k_tasks_core::pool::{HostCondition, JobLoad, MachineUsage, MeasuredUse, UsageReport, by_person};
 use mesh30k_tasks_core::queue::GpuState;
 use mesh30k_tasks_core::run::CallError;
 use mesh30k_types::failure::{Failure, FailureCode};
@@ -159,10 +159,10 @@ impl PoolView {
     pub(crate) async fn update_metrics(&self) {
         let services = &self.tasks.context().services;
         let metrics = &services.metrics.resources;
-        let MachineUsage { total, free, load: JobLoad { jobs, used }, conditions } =
+        let MachineUsage { total, free, load: JobLoad { jobs, reserved }, conditions, .. } =
             self.report(services.me()).await.machine;
-        let withheld = total.saturating_sub(used).saturating_sub(free);
-        for (state, amount) in [("used", used), ("free", free), ("withheld", withheld)] {
+        let withheld = total.saturating_sub(reserved).saturating_sub(free);
+        for (state, amount) in [("reserved", reserved), ("free", free), ("withheld", withheld)] {
             let memory_bytes = i64::try_from(amount.memory_bytes).unwrap_or(i64::MAX);
             metrics.pool_cores.with_label_values(&[state]).set(amount.cpus.into());
             metrics.pool_memory_bytes.with_label_values(&[state]).set(memory_bytes);
@@ -219,14 +219,17 @@ impl PoolView {
         // The queue keeps its last offer while the host takes nothing, so that accepted jobs finish.
         let is_offering = services.resources.latest().offer.slots > 0;
         let offered = if is_offering { pool.capacity(true) } else { Capacity::default() };
-        let offer_left = offered.saturating_sub(foreign.used);
+        let offer_left = offered.saturating_sub(foreign.reserved);
         let mut report = UsageReport::new(pool.capacity(false), offer_left, self.conditions(asker), &jobs);
         // The jobs' needs do not show the cards that models share, or those that other programs use.
         let gpus = pool.gpus();
         let count = |is_counted: fn(&GpuState) -> bool| gpus.iter().map(|gpu| u32::from(is_counted(gpu))).sum::<u32>();
         let MachineUsage { free, load, .. } = &mut report.machine;
         free.gpus = free.gpus.min(count(GpuState::is_free));
-        load.used.gpus = load.used.gpus.max(count(GpuState::is_held));
+        load.reserved.gpus = load.reserved.gpus.max(count(GpuState::is_held));
+        let readings = services.resources.latest().readings;
+        report.machine.used =
+            MeasuredUse { millicores: readings.used_millicores, memory_bytes: readings.used_memory_mib << 20 };
         report
     }
 

@@ -20,6 +20,7 @@ use mesh30k_types::failure::Failure;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
+use super::attempt_state::AttemptStates;
 use super::dependencies::Dependency;
 use super::error::TaskError;
 use super::journal::TaskJournal;
@@ -43,6 +44,7 @@ pub(super) struct StoredTask {
     pub(super) dependencies: Mutex<Vec<Arc<Dependency>>>,
     /// Alive while other tasks wait for this one.
     pub(super) awaited: Mutex<Weak<Dependency>>,
+    pub(super) attempts: AttemptStates,
     record: Mutex<TaskRecord>,
     /// How much of the emissions of extra runs the ledger has been told, in micrograms. A restart takes all for told, so
     /// that none counts twice.
@@ -110,6 +112,7 @@ impl StoredTask {
             funding: tokio::sync::Mutex::default(),
             dependencies: Mutex::default(),
             awaited: Mutex::default(),
+            attempts: AttemptStates::default(),
             stated_extra_ug: AtomicU64::new(record.bill().extra_carbon_ug),
             record: Mutex::new(record),
             queue_state: Mutex::default(),
@@ -218,7 +221,11 @@ impl StoredTask {
 
     pub(super) fn status(&self) -> TaskStatus {
         let version = *self.version.borrow();
-        let mut status = self.record().status(&self.submission(), version);
+        let live = self.attempts.live_runs();
+        let mut status = {
+            let record = self.record();
+            TaskStatus { progress: record.progress(&live, now()), ..record.status(&self.submission(), version) }
+        };
         status.state = self.shown(status.state);
         if status.state == TaskState::Queued {
             status.reason = self.backlog_reason().or(status.reason);

@@ -1,21 +1,18 @@
 //! A client's handle to one task.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mesh30k_api::calls::Content;
-use mesh30k_api::tasks::{PartRow, ProofRow, RetryRequest};
-use mesh30k_blobs::{Blobs, Lease};
-use mesh30k_ledger::types::{NodeId, TimeMs};
+use mesh30k_api::tasks::{ProofRow, RetryRequest};
+use mesh30k_blobs::Lease;
+use mesh30k_ledger::types::TimeMs;
 use mesh30k_runtime::supervise::spawn;
 use mesh30k_tasks_core::backlog::TaskKind;
-use mesh30k_tasks_core::record::{Event, PartState, Submission, TaskRecord};
+use mesh30k_tasks_core::record::{Event, PartState, Submission};
 use mesh30k_tasks_core::secrets::Secrets;
 use mesh30k_tasks_core::spec::{NewLimits, Program, check_mandate};
 use mesh30k_tasks_core::status::{TaskState, TaskStatus, TimelineEntry};
 use mesh30k_tokens::TokenId;
-use mesh30k_types::blob::BlobRef;
 use mesh30k_types::native::{Requirements, ResourceRequest};
 use tracing::Instrument as _;
 
@@ -35,9 +32,6 @@ use crate::services::blocking;
 
 /// How long a retry waits for the refund of the earlier run. It is shorter than the client's default timeout.
 const REFUND_WAIT: Duration = Duration::from_secs(20);
-/// Maximum size of an archive that travels in its part's row, and of all such archives in one page.
-const INLINE_ARCHIVE_BYTES_MAX: u64 = 64 << 10;
-const INLINE_PAGE_BYTES_MAX: u64 = 2 << 20;
 
 /// A task that this node runs for a client. Clones refer to the same task, and dropping them does not affect it.
 #[derive(Clone)]
@@ -89,52 +83,20 @@ impl Task {
         matches!(self.0.task.submission().spec.program, Program::Wasm(_))
     }
 
+    /// Returns whether the node's owner has submitted the task with the CLI, and its jobs cannot reach the network.
+    #[must_use]
+    pub fn is_offline_command(&self) -> bool {
+        let spec = &self.submission().spec;
+        let has_directory = spec.options.work_dir.is_some() || spec.options.output_dir.is_some();
+        has_directory
+            && !self.is_delegated()
+            && matches!(&spec.program, Program::Native(program) if !program.needs_network)
+    }
+
     /// Returns whether the task runs a native program.
     #[must_use]
     pub fn is_native(&self) -> bool {
         matches!(self.0.task.submission().spec.program, Program::Native(_))
-    }
-
-    /// Returns up to `limit` parts, from the index `from`.
-    #[must_use]
-    pub fn parts(&self, from: u32, limit: usize) -> Vec<PartRow> {
-        let record = self.0.task.record();
-        (from..=u32::MAX).take(limit).map_while(|part| self.row(&record, part)).collect()
-    }
-
-    /// Returns up to `limit` parts in the order in which they ended, without the first `after`. Waits for one, unless
-    /// the task has ended.
-    pub async fn ended_parts(&self, after: usize, limit: usize) -> Vec<PartRow> {
-        let rows = self.0.task.wait_for(|record| {
-            let rows: Vec<_> =
-                record.ended_parts(after).take(limit).filter_map(|part| self.row(record, part)).collect();
-            (!rows.is_empty() || record.state() != TaskState::Running).then_some(rows)
-        });
-        rows.await
-    }
-
-    /// Adds the small archives to their rows, without acknowledging them. Drops the rows after the page is full.
-    pub async fn with_archives(&self, rows: Vec<PartRow>) -> Vec<PartRow> {
-        if rows.is_empty() {
-            return rows;
-        }
-        let blobs = self.0.context.services.blobs.clone();
-        let me = self.0.context.services.me();
-        blocking(move || inline_archives(rows, |output| read_archive(&blobs, me, output))).await
-    }
-
-    fn row(&self, record: &TaskRecord, part: u32) -> Option<PartRow> {
-        let name = self.0.task.submission().spec.parts.get(part as usize)?.name.clone();
-        let state = record.parts().get(part as usize)?;
-        Some(PartRow {
-            part,
-            name,
-            result: state.result().cloned(),
-            failure: state.failure().cloned(),
-            host: self.0.task.host_of(record, part),
-            start: record.start_of(part),
-            archive: None,
-        })
     }
 
     #[must_use]
@@ -394,51 +356,4 @@ fn changed_resources(program: &Program, limits: NewLimits) -> Result<Option<Reso
     let requirements = Requirements { resources: limits.applied_to(program.resources), ..program.requirements() };
     requirements.check().map_err(|error| TaskError::Invalid(error.to_string()))?;
     Ok(Some(requirements.resources))
-}
-
-fn inline_archives(rows: Vec<PartRow>, read: impl Fn(&BlobRef) -> Option<Vec<u8>>) -> Vec<PartRow> {
-    // Parts that print nothing all have the same archive.
-    let mut archives = BTreeMap::new();
-    let mut page = Vec::new();
-    let mut page_bytes = 0;
-    for mut row in rows {
-        let output = row.result.as_ref().map(|result| result.output);
-        if let Some(output) = output.filter(|output| output.size <= INLINE_ARCHIVE_BYTES_MAX) {
-            page_bytes += output.size;
-            if page_bytes > INLINE_PAGE_BYTES_MAX {
-                break;
-            }
-            row.archive.clone_from(archives.entry(output).or_insert_with(|| read(&output).map(Content::new)));
-        }
-        page.push(row);
-    }
-    page
-}
-
-/// Returns `None` if the archive cannot be read. The client then requests it separately, and learns the reason.
-fn read_archive(blobs: &Blobs, me: NodeId, output: &BlobRef) -> Option<Vec<u8>> {
-    std::fs::read(blobs.get(me, output)?.path()).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use mesh30k_api::tasks::PartResult;
-    use mesh30k_types::output::Exit;
-
-    use super::*;
-
-    fn row(size: u64) -> PartRow {
-        let result = PartResult { output: BlobRef { size, ..BlobRef::of(b"") }, exit: Exit::Code(0), run: None };
-        let name = String::new();
-        PartRow { part: 0, name, result: Some(result), failure: None, host: None, start: None, archive: None }
-    }
-
-    #[test]
-    fn page_has_only_small_archives_and_ends_when_it_is_full() {
-        let mut rows = vec![row(INLINE_ARCHIVE_BYTES_MAX + 1)];
-        rows.resize(100, row(INLINE_ARCHIVE_BYTES_MAX));
-        let page = inline_archives(rows, |_| Some(b"archive".to_vec()));
-        assert_eq!(page.len() as u64, 1 + INLINE_PAGE_BYTES_MAX / INLINE_ARCHIVE_BYTES_MAX);
-        assert!(page[0].archive.is_none() && page[1..].iter().all(|row| row.archive.is_some()));
-    }
 }

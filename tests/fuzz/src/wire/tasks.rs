@@ -23,7 +23,7 @@ pub use sandbox_error::SandboxError;
 use wire::{
     AttestRequest, CheckpointRequest, ContextListRequest, ContextTicketRequest, ContextsRequest, DataRequest,
     FilesRequest, HoldingsRequest, LogRequest, LogTailsRequest, MESSAGE_BYTES_MAX, OfferFor, OfferRequest,
-    OrderPayment, RanksRequest, Request, Reservation, ReservationId, RunOrder, TaskCall, UsageRequest,
+    OrderPayment, RanksRequest, Request, Reservation, ReservationId, RunOrder, RunUsageRequest, TaskCall, UsageRequest,
 };
 
 use super::blobs::Ticket;
@@ -155,6 +155,7 @@ pub(crate) fn messages() -> Vec<Message> {
         Message::borsh::<Answer<CheckpointRequest>>("task-checkpoint"),
         Message::borsh::<Answer<FilesRequest>>("task-files"),
         Message::borsh::<Answer<RanksRequest>>("task-ranks"),
+        Message::borsh::<Answer<RunUsageRequest>>("task-run-usage"),
         Message::borsh::<Frame>("job-frame"),
         Message::borsh::<Answer<Reservation>>("task-reservation"),
         Message::borsh::<Answer<HoldingsRequest>>("task-holdings"),

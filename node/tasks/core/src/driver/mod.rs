@@ -32,6 +32,9 @@ use crate::schedule::{CandidateId, Placement};
 use crate::secrets::Secrets;
 use crate::status::{PartResult, Stage};
 
+/// The start of a run is stored once it has run for this long. That of a shorter one follows from its delivery.
+const LONG_RUN_MS: u64 = 1_000;
+
 /// Runs one task.
 pub struct Driver<'a, E: Effects> {
     pub effects: E,
@@ -132,10 +135,15 @@ impl<'a, E: Effects> Driver<'a, E> {
             let Observation { phase, running_ms, .. } = self.effects.observe((part, on));
             self.dispatcher.on_phase(part, on, phase, now);
             // A run that continues from a checkpoint is as valuable as one that has done that work itself.
-            let resumed_ms = self.effects.record().run_on(part, on).map_or(0, |run| run.resumed_ms);
+            let run = self.effects.record().run_on(part, on).copied();
+            let resumed_ms = run.map_or(0, |run| run.resumed_ms);
             self.dispatcher.on_running_time(part, on, resumed_ms.saturating_add(running_ms));
             if let Some(placed) = attempt.unlogged.take_if(|_| phase.has_started()) {
                 self.effects.log(placed);
+            }
+            let is_long = phase == Phase::Running && running_ms >= LONG_RUN_MS;
+            if is_long && run.is_some_and(|run| run.started.is_none()) {
+                self.effects.log(Event::Running { part, on, running_ms });
             }
         }
         if self.is_working() && self.is_gathering() {

@@ -218,6 +218,12 @@ pub enum Event {
         /// Empty for a repeated placement, which the timeline omits.
         detail: String,
     },
+    /// A part's run on a candidate has been running for this long. A short run has no such event.
+    Running {
+        part: u32,
+        on: CandidateId,
+        running_ms: u64,
+    },
     /// The current runs of a gang's waiting parts start at this time, and no other run ever does. It is on disk before
     /// any host hears of it.
     Scheduled {

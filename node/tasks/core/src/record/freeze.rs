@@ -47,6 +47,7 @@ impl TaskRecord {
     pub(super) fn on_thawed(&mut self, at: TimeMs) {
         let Some(since) = self.frozen_since.take() else { return };
         self.started = self.started.plus_ms(at.since_ms(since.max(self.started)));
+        self.pace.resume(at);
         self.note(at, None, Stage::Resumed, String::new());
     }
 }

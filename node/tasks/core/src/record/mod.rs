@@ -21,6 +21,7 @@ mod event;
 mod freeze;
 mod group;
 mod parts;
+mod progress;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -34,10 +35,12 @@ pub use self::event::{Accepted, Event, Inherited, Settlement, Submission};
 use self::group::Group;
 use self::parts::PartHistory;
 pub use self::parts::{FreeOrder, PartState, PlacedRun};
+pub use self::progress::LiveRuns;
+use self::progress::Pace;
 use crate::funds::Funds;
 use crate::order::{KEEP_MS, RunId};
 use crate::schedule::CandidateId;
-use crate::status::{Bill, PartResult, Stage, TaskState, TaskStatus, TimelineEntry};
+use crate::status::{Bill, PartResult, PartStatus, Stage, TaskProgress, TaskState, TaskStatus, TimelineEntry};
 
 /// Maximum number of timeline entries, except for refutations and the end of the task. Failed attempts may add as many
 /// again.
@@ -65,6 +68,9 @@ pub struct TaskRecord {
     group: Option<Box<Group>>,
     waiting: BTreeSet<u32>,
     parts_done: u32,
+    /// The number of parts with each [`PartState::status`].
+    counts: BTreeMap<PartStatus, u32>,
+    pace: Pace,
     histories: Vec<PartHistory>,
     /// The latest runs that were given up, with their hosts, oldest first.
     given_up: VecDeque<(NodeId, RunId)>,
@@ -116,6 +122,8 @@ impl TaskRecord {
             parts: vec![PartState::Waiting { runs: Vec::new() }; spec.parts.len()],
             waiting: (0..).take(spec.parts.len()).collect(),
             parts_done: 0,
+            counts: [(PartStatus::Queued, u32::try_from(spec.parts.len()).unwrap_or(u32::MAX))].into(),
+            pace: Pace::default(),
             histories: vec![PartHistory::default(); spec.parts.len()],
             given_up: VecDeque::new(),
             checkpoints: BTreeMap::new(),
@@ -158,7 +166,10 @@ impl TaskRecord {
             Event::Placed { part, on, work, attempt, free, detail } => {
                 let id = RunId { task: self.id, part, work, attempt };
                 let resumed_ms = self.checkpoint(part).map_or(0, |checkpoint| checkpoint.progress_ms);
-                self.on_placed(PlacedRun { on, id, at, free, resumed_ms }, detail);
+                self.on_placed(PlacedRun { on, id, at, free, resumed_ms, started: None }, detail);
+            }
+            Event::Running { part, on, running_ms } => {
+                self.on_running(part, on, TimeMs(at.0.saturating_sub(running_ms)))
             }
             Event::Abandoned { part, on } => self.give_up_runs(part, |run| run.on == on),
             Event::Checkpointed { part, checkpoint } => self.on_checkpointed(part, checkpoint),
@@ -192,7 +203,7 @@ impl TaskRecord {
             Event::FeePaid(fee) => add(&mut self.bill.fees_uftns.0, fee.0),
             Event::Accepted { part, execution } if self.waiting.contains(&part) => {
                 self.funds.on_promised(&execution.slot);
-                self.keep_winner(part, execution.receipt.report.host, None);
+                self.keep_winner(at, part, execution.receipt.report.host, None);
                 self.set(part, PartState::Accepted { execution, releases: Vec::new() });
             }
             Event::Accepted { .. } => {}
@@ -222,7 +233,8 @@ impl TaskRecord {
         }
     }
 
-    /// Returns the summary for clients. `submission` must be the one that created this record.
+    /// Returns the summary for clients. `submission` must be the one that created this record. The caller adds the
+    /// [progress](Self::progress).
     #[must_use]
     pub fn status(&self, submission: &Submission, version: u64) -> TaskStatus {
         let first_failure = || Some(self.parts.get(*self.failed.first()? as usize)?.result()?.exit.code());
@@ -240,6 +252,7 @@ impl TaskRecord {
             parts: self.parts_done.saturating_add(self.parts_left()),
             parts_done: self.parts_done,
             parts_failed: self.parts_failed(),
+            progress: TaskProgress::default(),
             group: self.group_status(),
             warnings: self.warnings(),
             exit_code: (self.state == TaskState::Done)
@@ -477,7 +490,8 @@ impl TaskRecord {
             None => self.note(at, Some(part), Stage::Cached, "the same job has run before".to_owned()),
         }
         if let Some(run) = result.run {
-            self.keep_winner(part, run.host, run.agent);
+            self.pace.add(at, run.wall_us / 1_000, &result.exit);
+            self.keep_winner(at, part, run.host, run.agent);
         }
         if result.exit.code() == 0 {
             self.checkpoints.remove(&part);
@@ -508,6 +522,7 @@ impl TaskRecord {
 
     fn on_retried(&mut self, at: TimeMs, max_cost: Option<Uftns>, mandate: Option<Mandate>, failed: bool) {
         self.reopen_parts(at, failed);
+        self.pace.resume(at);
         if let Some(group) = &mut self.group {
             group.delivered.retain(|part| !self.waiting.contains(part));
         }
@@ -528,6 +543,8 @@ impl TaskRecord {
     fn on_ended(&mut self, at: TimeMs, state: TaskState, failure: Option<Failure>) {
         let stage = match state {
             TaskState::Queued | TaskState::Running => return,
+            // To a person, a task has failed if a required part has.
+            TaskState::Done if self.parts_failed() > 0 && !self.has_met_minimum() => Stage::Failed,
             TaskState::Done => Stage::Done,
             TaskState::Failed | TaskState::Damaged => Stage::Failed,
             TaskState::Cancelled => Stage::Cancelled,

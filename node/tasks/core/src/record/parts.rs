@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::{Accepted, Event, Settlement, TaskRecord};
 use crate::order::RunId;
 use crate::schedule::CandidateId;
-use crate::status::{PartResult, Stage, TaskState};
+use crate::status::{PartResult, PartStatus, Stage, TaskState};
 
 /// Maximum number of placements of one part that the journal stores.
 pub(super) const STORED_PLACEMENTS_MAX: u16 = 1_000;
@@ -62,6 +62,8 @@ pub struct PlacedRun {
     pub free: Option<FreeOrder>,
     /// The progress of the checkpoint from which it continues, or 0.
     pub resumed_ms: u64,
+    /// When its host began to run it, if it was seen to run for long enough.
+    pub started: Option<TimeMs>,
 }
 
 /// What a part keeps across its states.
@@ -71,6 +73,8 @@ pub(super) struct PartHistory {
     next_attempt: u32,
     /// The run that has given the result, or else the one that was placed last.
     latest: Option<Box<PlacedRun>>,
+    /// When this node got the output of the part's result.
+    pub(super) delivered: Option<TimeMs>,
     /// Number of placements since the task was submitted or retried.
     placements: u16,
     is_in_end_order: bool,
@@ -224,8 +228,14 @@ impl TaskRecord {
         }
     }
 
-    /// Gives up all runs of a part but the one on `host` that has given the result.
-    pub(super) fn keep_winner(&mut self, part: u32, host: NodeId, agent: Option<AgentId>) {
+    /// Gives up all runs of a part but the one on `host` that has delivered the result at `at`.
+    pub(super) fn keep_winner(&mut self, at: TimeMs, part: u32, host: NodeId, agent: Option<AgentId>) {
+        // A paid part is delivered before its payment, and finishes after it.
+        if self.waiting.contains(&part)
+            && let Some(history) = self.histories.get_mut(part as usize)
+        {
+            history.delivered = Some(at);
+        }
         let is_winner = |run: &PlacedRun| run.on.host == host && run.on.agent.zip(agent).is_none_or(|(a, b)| a == b);
         self.give_up_runs(part, |run| !is_winner(run));
         if let Some(&winner) = self.runs_of(part).first()
@@ -263,7 +273,7 @@ impl TaskRecord {
         let placements = |part: u32| self.histories.get(part as usize).map_or(0, |history| history.placements);
         match *event {
             Event::Placed { part, .. } => self.can_store_placement(part),
-            Event::Abandoned { part, .. } => placements(part) <= STORED_PLACEMENTS_MAX,
+            Event::Running { part, .. } | Event::Abandoned { part, .. } => placements(part) <= STORED_PLACEMENTS_MAX,
             // Hosts can fail runs without end. A restart forgets the emissions of those beyond this limit.
             Event::ExtraRun { .. } => {
                 (self.bill.extra_runs as usize) < self.parts.len().saturating_mul(STORED_PLACEMENTS_MAX.into())
@@ -293,6 +303,13 @@ impl TaskRecord {
         }
         if !detail.is_empty() {
             self.note(placed.at, Some(part), Stage::Placed, detail);
+        }
+    }
+
+    pub(super) fn on_running(&mut self, part: u32, on: CandidateId, started: TimeMs) {
+        let Some(PartState::Waiting { runs }) = self.parts.get_mut(part as usize) else { return };
+        for run in runs.iter_mut().filter(|run| run.on == on) {
+            run.started = Some(started);
         }
     }
 
@@ -363,15 +380,18 @@ impl TaskRecord {
         let Some(old) = self.parts.get_mut(part as usize) else { return };
         let Some(history) = self.histories.get_mut(part as usize) else { return };
         let recount = |count: &mut u32, is_counted: &dyn Fn(&PartResult) -> bool| {
-            let weight = |state: &PartState| u32::from(state.result().is_some_and(is_counted));
+            let weight = |state: &PartState| u32::from(!state.is_stopped() && state.result().is_some_and(is_counted));
             *count = count.saturating_add(weight(&state)).saturating_sub(weight(old));
         };
-        recount(&mut self.parts_done, &|result| result.exit != Exit::Stopped);
+        recount(&mut self.parts_done, &|_| true);
         recount(&mut self.bill.cached_parts, &|result| result.run.is_none());
         recount(&mut self.bill.local_parts, &|result| result.run.is_some_and(|run| run.host == self.requester));
-        let is_waiting = matches!(state, PartState::Waiting { .. });
-        let has_failed =
-            state.has_ended() && !state.is_stopped() && state.result().is_none_or(|result| result.exit.code() != 0);
+        for (status, change) in [(old.status(), -1), (state.status(), 1)] {
+            let count = self.counts.entry(status).or_default();
+            *count = count.saturating_add_signed(change);
+        }
+        let is_waiting = state.status() == PartStatus::Queued;
+        let has_failed = state.status() == PartStatus::Failed;
         for (index, is_member) in [(&mut self.waiting, is_waiting), (&mut self.failed, has_failed)] {
             if is_member {
                 index.insert(part);

@@ -17,7 +17,7 @@ use crate::status::PartRun;
 
 const AT: TimeMs = TimeMs(1);
 const ESCROW: Hash = Hash([9; 32]);
-const HOST: NodeId = NodeId(2);
+pub(super) const HOST: NodeId = NodeId(2);
 
 pub(crate) fn submission() -> Submission {
     let part = PartSpec { name: String::new(), stdin: BlobRef::of(b""), args: Vec::new(), mounts: Vec::new() };
@@ -248,6 +248,13 @@ fn cancelled_task_shows_why_its_refund_waits_until_it_is_settled() {
     assert_eq!(record.status(&submission, 0).reason.as_deref(), Some("waiting"));
     record.apply(AT, Event::Settled);
     assert_eq!(record.status(&submission, 0).reason, None);
+}
+
+/// Returns the result of a run on [`HOST`].
+pub(super) fn ran(part: u32, exit: Exit, wall_ms: u64) -> Event {
+    let [.., Event::Finished { result, .. }] = paid_part(part, false) else { panic!("the last event is the result") };
+    let run = result.run.map(|run| PartRun { wall_us: wall_ms * 1_000, ..run });
+    Event::Finished { part, result: PartResult { exit, run, ..result } }
 }
 
 fn exited(part: u32, code: u8) -> Event {

@@ -26,7 +26,7 @@ use super::processes::{self, Process, Worker};
 use super::spawn::{self, Init, Program};
 use super::workspace::{DiskMeter, Workspace};
 use super::{changes, cpu, sys};
-use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, STOP_GRACE};
+use crate::protocol::{self, CHECKPOINT_GRACE, Launch, Reply, RunUsage, STOP_GRACE};
 
 const TICK: Duration = Duration::from_millis(50);
 /// The processes that a program leaves behind get this long to finish.
@@ -47,6 +47,10 @@ const INCOMPLETE_WALKS_MAX: u32 = 10;
 /// When the disk runs short, a smaller part waits [`SMALL_PART_TICKS`] for the others to be measured.
 const LARGE_PART_BYTES: u64 = 4 << 20;
 const SMALL_PART_TICKS: u32 = 20;
+/// A part reports its usage after this long, and then whenever its run time has grown by this much and by a fiftieth.
+/// The reports of a whole year thus fit into the pipe, so a node that is suspended cannot block its helper.
+const USAGE_PAUSE_MIN: Duration = Duration::from_secs(1);
+const USAGE_PAUSE_DIVISOR: u32 = 50;
 
 /// How a part has ended. None of its processes is left.
 pub(super) struct Ending {
@@ -183,6 +187,8 @@ struct State {
     reaped_cpu_us: u64,
     sampled_cpu_us: u64,
     peak_memory_bytes: u64,
+    /// The run time at the last report of the usage.
+    reported: Duration,
     excess_samples: u32,
     /// By how much RSS exceeded PSS when we last measured both.
     double_counted_bytes: u64,
@@ -538,7 +544,24 @@ impl Supervisor<'_> {
         if self.exceeds_output(self.state.files) {
             return Ok(Some(Exit::OutputLimit));
         }
-        Ok(self.measure_memory(&processes))
+        let exit = self.measure_memory(&processes);
+        self.report_usage()?;
+        Ok(exit)
+    }
+
+    fn report_usage(&mut self) -> io::Result<()> {
+        let state = &mut self.state;
+        let wall = state.active.saturating_sub(state.held);
+        let pause = USAGE_PAUSE_MIN.max(state.reported / USAGE_PAUSE_DIVISOR);
+        if self.hold.is_some() || wall < state.reported + pause {
+            return Ok(());
+        }
+        state.reported = wall;
+        self.channel.send(&Reply::Usage(RunUsage {
+            wall_us: wall.as_micros() as u64,
+            cpu_us: state.sampled_cpu_us,
+            peak_memory_bytes: state.peak_memory_bytes,
+        }))
     }
 
     /// Warns an interactive job that nobody uses, and later stops it.

@@ -172,6 +172,7 @@ impl Host {
             scratch_bytes: Some(256 << 20),
             output: self.write(&format!("opt/node/output-{number}"), b""),
             logs: Logs::default(),
+            usage: watch::Sender::default(),
             is_foreign: false,
             suspended: watch::channel(false).1,
             stop: watch::channel(false).1,

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::ops::{Deref, DerefMut};
-use std::sync::Arc;
 
 use futures::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures::stream::{FuturesUnordered, StreamExt as _};
@@ -18,7 +17,6 @@ use mesh30k_types::failure::Failure;
 use mesh30k_types::time::MeshTimeUs;
 
 use crate::requester::attempt::{Attempt, FreeRun, Obtained, UnpaidRun};
-use crate::requester::attempt_state::AttemptState;
 use crate::requester::backlog::HeldReservation;
 use crate::requester::funding::Funding;
 use crate::requester::payment::Payment;
@@ -39,7 +37,7 @@ pub(super) struct NodeEffects<'a> {
     funding: &'a Funding,
     /// The resources that a host holds for the first attempt.
     grant: Option<HeldReservation>,
-    attempts: BTreeMap<AttemptId, (Arc<AttemptState>, AbortHandle)>,
+    aborts: BTreeMap<AttemptId, AbortHandle>,
     unsynced: UnsyncedResults,
     is_syncing: bool,
 }
@@ -50,20 +48,16 @@ impl<'a> NodeEffects<'a> {
             steps: FuturesUnordered::new(),
             funding,
             grant,
-            attempts: BTreeMap::new(),
+            aborts: BTreeMap::new(),
             unsynced: UnsyncedResults::default(),
             is_syncing: false,
         }
     }
 
-    /// Returns the states of the attempts.
-    pub(super) fn states(&self) -> impl Iterator<Item = &AttemptState> {
-        self.attempts.values().map(|(state, _)| &**state)
-    }
-
     /// Forgets an attempt whose outcome the driver has handled.
     pub(super) fn forget(&mut self, attempt: AttemptId) {
-        self.attempts.remove(&attempt);
+        self.aborts.remove(&attempt);
+        self.funding.task.attempts.remove(attempt);
     }
 
     /// Starts to sync the new results, unless a sync is in progress.
@@ -142,21 +136,23 @@ impl Effects for NodeEffects<'_> {
     fn start(&mut self, spec: AttemptSpec) {
         let on = spec.target.candidate.id;
         let id = (spec.id.part, on);
-        let state = Arc::<AttemptState>::default();
+        let state = self.funding.task.attempts.add(id);
         let grant = self.grant.take().filter(|grant| grant.on == on);
-        let attempt = Attempt { funding: self.funding.clone(), spec, grant, state: Arc::clone(&state) };
+        let attempt = Attempt { funding: self.funding.clone(), spec, grant, state };
         let (attempt, abort) = abortable(attempt.run());
         let step = attempt.map(move |outcome| Step::Attempted(id, outcome.unwrap_or(Err(AttemptError::Aborted))));
         self.steps.push(step.boxed());
-        self.attempts.insert(id, (state, abort));
+        self.aborts.insert(id, abort);
     }
 
     fn observe(&self, attempt: AttemptId) -> Observation {
-        self.attempts.get(&attempt).map(|(state, _)| state.observe()).unwrap_or_default()
+        self.funding.task.attempts.get(attempt).map(|state| state.observe()).unwrap_or_default()
     }
 
     fn interrupt(&mut self, attempt: AttemptId, how: Interruption) {
-        let Some((state, abort)) = self.attempts.get(&attempt) else { return };
+        let Some((state, abort)) = self.funding.task.attempts.get(attempt).zip(self.aborts.get(&attempt)) else {
+            return;
+        };
         match how {
             Interruption::Withdraw => state.withdrawal.notify_one(),
             Interruption::Stop => state.stop.cancel(),
@@ -165,8 +161,8 @@ impl Effects for NodeEffects<'_> {
     }
 
     fn count_lost(&mut self, (part, on): AttemptId) {
-        if let Some((state, _)) = self.attempts.get(&(part, on)) {
-            self.funding.count_lost_attempt(on.host, state);
+        if let Some(state) = self.funding.task.attempts.get((part, on)) {
+            self.funding.count_lost_attempt(on.host, &state);
         }
     }
 

@@ -8,7 +8,6 @@ use mesh30k_tasks_core::spec::Program;
 use mesh30k_types::failure::Failure;
 
 use super::DriverLoop;
-use crate::requester::attempt_state::AttemptState;
 use crate::requester::stored_task::QUIET_MS;
 use crate::services::now;
 
@@ -62,7 +61,7 @@ impl DriverLoop<'_> {
             Progress::Queued(hosts) => Some(format!("waiting for {} to start it", names(hosts))),
             Progress::Silent(hosts) => Some(format!("waiting for {} to answer again", names(hosts))),
             Progress::Working => {
-                let obstacle = self.driver.effects.states().find_map(AttemptState::obstacle);
+                let obstacle = self.task.attempts.obstacle();
                 obstacle.map(|obstacle| format!("waiting to collect a result: {obstacle}"))
             }
         };

@@ -61,7 +61,7 @@ impl DriverLoop<'_> {
 
     /// Tells clients and the backlog once the task has started, and the backlog once its parts are placed.
     pub(super) fn report_start(&mut self, has_result: bool) {
-        let has_started = has_result || self.driver.effects.states().any(|state| state.observe().phase.has_started());
+        let has_started = has_result || self.task.attempts.has_started();
         let is_gathering = self.task.record().is_gathering();
         let is_news = has_started && !is_gathering && self.task.mark_started();
         let Some(turn) = &mut self.turn else { return };

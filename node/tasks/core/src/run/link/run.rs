@@ -6,6 +6,7 @@ use mesh30k_types::failure::Failure;
 use super::plan::{OnSilence, Plan};
 use super::{CallError, Surroundings};
 use crate::run::protocol::{Report, Started, Status};
+use crate::status::PartStatus;
 
 /// A host gets this long to stop a run. It covers the grace period after SIGTERM, and packing large files.
 const STOP_MS: u64 = 900_000;
@@ -108,6 +109,17 @@ impl Phase {
     #[must_use]
     pub const fn has_started(self) -> bool {
         matches!(self, Self::Running | Self::Ready | Self::Collecting | Self::Verifying)
+    }
+
+    /// Returns what clients see of a part whose run is in this phase.
+    #[must_use]
+    pub const fn status(self) -> PartStatus {
+        match self {
+            Self::Sent | Self::Queued | Self::Ready => PartStatus::Queued,
+            Self::Running => PartStatus::Running,
+            Self::Unanswered | Self::Silent => PartStatus::Unreachable,
+            Self::Collecting | Self::Verifying => PartStatus::Finishing,
+        }
     }
 
     /// Returns whether the host has said that it has the run.
