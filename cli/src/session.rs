@@ -447,6 +447,10 @@ impl Names {
         self.0.get(account).cloned().unwrap_or_else(|| account.to_string())
     }
 
+    pub(crate) fn into_map(self) -> BTreeMap<AccountId, String> {
+        self.0
+    }
+
     /// Returns the display names of several accounts, separated by commas.
     pub(crate) fn of_all<'a>(&self, accounts: impl IntoIterator<Item = &'a AccountId>) -> String {
         accounts.into_iter().map(|account| self.of(account)).collect::<Vec<_>>().join(", ")

@@ -174,11 +174,17 @@ fn balance(session: &Session, account: &str) -> Result<Output> {
     let row = session.client()?.account(&account)?;
     let mut out = Output::new(&row);
     out.line(format!("{}  {}  (final, block {})", row.account, row.balance_uftns, row.height));
+    if !row.staked_uftns.is_zero() {
+        out.line(format!("and {} staked", row.staked_uftns));
+    }
     if !row.grant_uftns.is_zero() {
         out.line(format!("and a starter grant of {}, for fees only", row.grant_uftns));
     }
     if !row.locked_earnings_uftns.is_zero() {
-        out.line(format!("and earnings of {}, which the ledger locks for about an hour", row.locked_earnings_uftns));
+        out.line(format!(
+            "and {} of locked earnings, which become available after about an hour",
+            row.locked_earnings_uftns
+        ));
     }
     Ok(out)
 }

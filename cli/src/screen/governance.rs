@@ -2,7 +2,7 @@
 //!
 //! These are not alerts, because they describe the network and not this node's health.
 
-use mesh30k_api::proposals::{ProposalPage, ProposalRow, VoterRow};
+use mesh30k_api::proposals::{ProposalPage, ProposalRow, VoterRow, status_word};
 use mesh30k_api::roles::RoleHolderRow;
 use mesh30k_api::validators::ValidatorRow;
 use mesh30k_ledger::features::governance::ProposalStatus;
@@ -28,8 +28,8 @@ pub(super) fn proposal_sentence(row: &ProposalRow, now: TimeMs) -> String {
             let bound = if row.is_tally_complete { "" } else { "at least " };
             format!("{bound}{yes} yes, {no} no, ends {}", from_now(now, row.voting_ends))
         }
-        (ProposalStatus::Queued, Some(time)) => format!("{status}, executes {}", from_now(now, time)),
-        _ => status.to_string(),
+        (ProposalStatus::Queued, Some(time)) => format!("{}, executes {}", status_word(*status), from_now(now, time)),
+        _ => status_word(*status).to_owned(),
     };
     format!("{proposal} “{title}”: {state}")
 }

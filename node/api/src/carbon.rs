@@ -5,7 +5,7 @@ use mesh30k_ledger::features::carbon::{CreditTotals, Location};
 use mesh30k_ledger::genesis::GenesisPools;
 use mesh30k_ledger::query::{ClimateAwards, Use, UseRow};
 use mesh30k_ledger::records::Totals;
-use mesh30k_ledger::types::{AccountId, Hardware, Height, NodeId, Purpose, Region, TimeMs};
+use mesh30k_ledger::types::{AccountId, Hardware, Height, NodeId, Purpose, Region, TimeMs, Uftns};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,19 +34,85 @@ pub struct CarbonPage {
     pub totals: Totals,
 }
 
-/// Response of `GET /v1/carbon/recent`: totals of the whole mesh for the current hour and the previous 23.
+/// The period that a summary covers. It ends now, and is extended to start at a whole hour.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Period {
+    /// The last 24 hours.
+    #[default]
+    #[serde(rename = "24h")]
+    Day,
+    /// The last seven days.
+    #[serde(rename = "7d")]
+    Week,
+    /// The time since the genesis.
+    #[serde(rename = "all")]
+    All,
+}
+
+/// Query of `GET /v1/carbon/summary`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SummaryQuery {
+    pub period: Period,
+    /// Up to 8 accounts, separated by commas. The response lists them first.
+    pub accounts: Option<String>,
+}
+
+/// Response of `GET /v1/carbon/summary`: what the work of the whole mesh cost and emitted in a period.
 ///
 /// Energy and emissions are estimated from fuel, tokens and hosts' reports of native jobs; uncertain by a factor of
 /// 1.5 to 10.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-pub struct RecentCarbon {
-    /// Start of the window, in block time. The window is shorter if the node lacks older blocks.
-    pub since: TimeMs,
+pub struct CarbonSummary {
+    /// Time of the last final block.
+    pub time: TimeMs,
+    /// Start of the period, in block time. Absent if it starts at the genesis.
+    pub since: Option<TimeMs>,
     /// False while the node is still scanning blocks. Repeat the request to continue the scan.
     pub is_complete: bool,
+    /// Number of blocks since the genesis that are missing on this node. The totals exclude their work.
+    pub missing_blocks: u64,
+    /// True if there were too many countries, grids or accounts. Their rows then lack some of the work in `total`.
+    pub is_truncated: bool,
     pub total: Use,
-    /// Hours with work, oldest first.
+    /// Hours with work, oldest first. They go back at most seven days.
     pub hours: Vec<CarbonHour>,
+    /// Totals by the requester's country, largest footprint first. An unknown country is `ZZ`.
+    pub countries: Vec<CarbonGroup>,
+    /// Totals by the task's declared purpose, largest footprint first.
+    pub purposes: Vec<CarbonGroup>,
+    /// Totals by the host's grid zone, largest footprint first.
+    pub grids: Vec<CarbonGroup>,
+    /// The accounts that the request names, and then the period's requesters and the accounts of all nodes, those with
+    /// the most parts first. At most 100.
+    pub accounts: Vec<AccountSummary>,
+    /// Number of requesters and nodes that `accounts` omits.
+    pub more_accounts: u64,
+}
+
+/// The totals of one country, purpose or grid zone.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CarbonGroup {
+    pub name: String,
+    pub total: Use,
+}
+
+/// An account's current funds, and its work in a period.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct AccountSummary {
+    pub account: AccountId,
+    /// The account's node, if it has one.
+    pub node: Option<NodeId>,
+    /// Spendable balance.
+    pub balance_uftns: Uftns,
+    /// Earnings that the ledger still holds.
+    pub locked_earnings_uftns: Uftns,
+    /// Total stake, including stake that is unbonding.
+    pub staked_uftns: Uftns,
+    /// The parts of the account's tasks. It spent their `total_uftns`.
+    pub requested: Use,
+    /// The parts that ran on the account's node. It earned their `base_uftns`.
+    pub hosted: Use,
 }
 
 /// Totals of the whole mesh in one hour.

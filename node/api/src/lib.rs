@@ -14,6 +14,7 @@
 
 pub mod accounts;
 pub mod agents;
+pub mod ask;
 pub mod blobs;
 pub mod blocks;
 pub mod calls;
@@ -39,6 +40,8 @@ pub mod live;
 pub mod market;
 pub mod members;
 pub mod mesh;
+pub mod model_list;
+pub mod model_listing;
 pub mod models;
 pub mod nodes;
 pub mod parameters;

@@ -28,6 +28,22 @@ pub const fn threshold(track: Track) -> &'static str {
     }
 }
 
+/// Returns the word for a status that the CLI and the dashboard show.
+#[must_use]
+pub const fn status_word(status: ProposalStatus) -> &'static str {
+    match status {
+        ProposalStatus::Active => "open",
+        ProposalStatus::Queued => "passed",
+        ProposalStatus::Canary => "on trial",
+        ProposalStatus::Executed => "in effect",
+        ProposalStatus::Defeated => "rejected",
+        ProposalStatus::Withdrawn => "withdrawn",
+        ProposalStatus::Canceled => "cancelled",
+        ProposalStatus::Failed => "failed",
+        ProposalStatus::RolledBack => "rolled back",
+    }
+}
+
 /// Formats accounts as the value of a `voters` parameter.
 #[must_use]
 pub fn voter_list(accounts: &[AccountId]) -> String {

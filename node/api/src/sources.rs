@@ -2,6 +2,7 @@
 
 use mesh30k_ledger::types::{MemberName, Uftns};
 pub use mesh30k_models_core::council::{Duty, Outcome};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::models::ModelBill;
@@ -15,7 +16,8 @@ pub const REPLY_EVENT: &str = "reply";
 pub const EMPTY_ANSWER: &str = "empty_answer";
 
 /// How a council came to its answer. The reply's bill is the sum of the bills of `calls`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CouncilSources")]
 pub struct Sources {
     pub outcome: Outcome,
     /// The model whose reply is the answer. Absent for a tie.
@@ -32,7 +34,8 @@ pub struct Sources {
 }
 
 /// An answer, and the calls that gave it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CouncilVote")]
 pub struct Vote {
     pub answer: String,
     /// Indexes into [`Sources::calls`].
@@ -40,7 +43,8 @@ pub struct Vote {
 }
 
 /// One call of a council.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "CouncilCall")]
 pub struct Source {
     pub model: String,
     pub duty: Duty,
@@ -55,7 +59,7 @@ pub struct Source {
 }
 
 /// What has become of a call.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub enum SourceState {
     Running,

@@ -1,5 +1,6 @@
 //! Client for the gateway's chat completions.
 
+use mesh30k_api::model_list::ModelList;
 use mesh30k_api::models::ModelBill;
 use mesh30k_api::problem::Problem;
 use mesh30k_api::sources::{PROGRESS_EVENT, REPLY_EVENT, Source, Sources};
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::event_stream::read_events;
+use super::urls::percent_encode;
 use super::{ApiClient, BODY_BYTES_MAX, ClientError, clock};
 
 const PATH: &str = "/openai/v1/chat/completions";
@@ -31,6 +33,14 @@ pub struct ChatAnswer {
 }
 
 impl ApiClient {
+    /// Lists the models that match all `words`, the best chat model first.
+    ///
+    /// # Errors
+    /// Same as [`Self::get`].
+    pub fn model_list(&self, words: &str) -> Result<ModelList, ClientError> {
+        self.get(&format!("/v1/model-list?words={}", percent_encode(words)))
+    }
+
     /// Sends the body of a chat completion, and waits for the answer without a timeout. If the request asks a council
     /// for progress, `on_progress` gets each call when it starts and when it ends.
     ///

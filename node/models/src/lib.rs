@@ -21,6 +21,7 @@ pub mod calls;
 pub mod conversation;
 mod council;
 pub mod files;
+mod list;
 mod openai;
 pub mod scores;
 mod selection;

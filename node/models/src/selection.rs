@@ -78,6 +78,11 @@ impl Selection {
         Ok(Self { model: model.to_owned(), order, owners, scores })
     }
 
+    /// Returns the selection of a plain `auto` that trusts `owners`, or all accounts.
+    pub(crate) fn best(owners: Option<Vec<AccountId>>, scores: Arc<[ScoreRow]>) -> Self {
+        Self { model: AUTO.to_owned(), order: Order::Best, owners, scores }
+    }
+
     /// Returns the models that the user has named, if any.
     pub(crate) fn names(&self) -> &[AgentName] {
         match &self.order {

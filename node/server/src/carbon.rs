@@ -1,5 +1,8 @@
 //! Carbon routes: usage reports, declarations and credits.
 
+mod history;
+mod summary;
+
 use axum::Json;
 use axum::extract::State;
 use mesh30k_api::carbon::{CarbonAccount, CarbonPage, CreditRow, CreditsAnswer, HostDeclarations, PurposeRow};
@@ -13,6 +16,7 @@ use mesh30k_ledger::types::{AccountId, Height, Purpose, Region};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+pub(super) use self::summary::{SummaryCache, summary};
 use super::extract::{Params, Segment};
 use super::ledger::blocking;
 use super::problem::ApiError;

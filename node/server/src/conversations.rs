@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use aide::generate::GenContext;
-use aide::openapi::{self, MediaType, Operation};
+use aide::openapi::Operation;
 use aide::{OperationOutput, UseApi};
 use axum::Json;
 use axum::extract::State;
@@ -23,7 +23,7 @@ use super::bearer::Caller;
 use super::calls::call_pinned;
 use super::extract::{Body, Segment};
 use super::problem::ApiError;
-use super::routes::{Answers, Routes};
+use super::routes::{Answers, Routes, event_stream};
 use super::state::ApiState;
 
 type Answer<T> = Result<Json<T>, ApiError>;
@@ -124,21 +124,14 @@ async fn turn(
     Ok(([("x-accel-buffering", "no")], events).into_response().into())
 }
 
-/// OpenAPI output type of a turn. OpenAPI 3.1 cannot describe stream items, so this uses the `x-message` extension.
+/// OpenAPI output type of a turn.
 struct TurnStream;
 
 impl OperationOutput for TurnStream {
     type Inner = TurnEvent;
 
     fn inferred_responses(context: &mut GenContext, _: &mut Operation) -> Answers {
-        let message = context.schema.subschema_for::<TurnEvent>().to_value();
-        let stream = MediaType { extensions: [("x-message".to_owned(), message)].into(), ..MediaType::default() };
-        let response = openapi::Response {
-            description: "Server-sent events, up to the kind `done`. See `TurnEvent`.".to_owned(),
-            content: [("text/event-stream".to_owned(), stream)].into(),
-            ..openapi::Response::default()
-        };
-        vec![(Some(openapi::StatusCode::Code(200)), response)]
+        event_stream::<TurnEvent>(context, "Server-sent events, up to the kind `done`. See `TurnEvent`.")
     }
 }
 

@@ -17,6 +17,8 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
 use mesh30k_api::json::{count_values, error_text, parsed_bytes};
+use mesh30k_api::proposals::VOTERS_MAX;
+use mesh30k_ledger::types::AccountId;
 use mesh30k_tasks_core::models::REQUEST_BYTES_MAX;
 use schemars::{JsonSchema, json_schema};
 use serde::Deserialize;
@@ -244,6 +246,17 @@ impl<T: JsonSchema> OperationInput for Segment<T> {
 /// Decodes the hexadecimal value of the request field `field`.
 pub(super) fn unhex(field: &str, text: &str) -> Result<Vec<u8>, ApiError> {
     hex::decode(text).map_err(|error| ApiError::bad_request(format!("`{field}` is not hexadecimal: {error}")))
+}
+
+/// Parses the comma-separated accounts of the query parameter `field`.
+pub(super) fn account_list(field: &str, list: Option<&str>) -> Result<Vec<AccountId>, ApiError> {
+    let addresses: Vec<&str> = list.unwrap_or_default().split_terminator(',').collect();
+    if addresses.len() > VOTERS_MAX {
+        let found = addresses.len();
+        return Err(ApiError::bad_request(format!("`{field}` has {found} accounts, the limit is {VOTERS_MAX}")));
+    }
+    let accounts = addresses.into_iter().map(str::parse::<AccountId>).collect::<Result<_, _>>();
+    accounts.map_err(|error| ApiError::bad_request(format!("invalid account in `{field}`: {error}")))
 }
 
 #[cfg(test)]

@@ -202,6 +202,7 @@ pub(super) fn account_row(state: &ApiState, id: &AccountId) -> Result<AccountRow
         balance_uftns: account.balance,
         grant_uftns,
         locked_earnings_uftns,
+        staked_uftns: account.stake,
         next_nonce: account.nonce,
         pending_nonce: state.ledger().transactions().pending_nonce(id, account.nonce),
         height: tip.height,

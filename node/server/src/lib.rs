@@ -28,6 +28,7 @@
 
 mod agents;
 mod alerts;
+mod ask;
 mod auth;
 mod bearer;
 mod blobs;
@@ -60,6 +61,7 @@ mod live;
 mod market;
 mod members;
 mod mesh;
+mod model_list;
 mod offenders;
 mod one_party;
 mod openai;

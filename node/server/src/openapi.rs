@@ -1,7 +1,7 @@
 //! OpenAPI 3.1 description, generated from the handlers' request and response types.
 
 use aide::generate::{self, GenContext};
-use aide::openapi::{MediaType, Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, Response, StatusCode};
+use aide::openapi::{Operation, Parameter, ParameterSchemaOrContent, ReferenceOr, StatusCode};
 use aide::{OperationOutput, UseApi};
 use axum::Json;
 use axum::http::header;
@@ -18,7 +18,7 @@ use super::auth;
 use super::bearer::SCHEMES;
 use super::ledger::blocking;
 use super::problem::{self, ApiError, PROBLEM_JSON};
-use super::routes::{Answers, Route, Routes};
+use super::routes::{Answers, Route, Routes, event_stream};
 use super::server::routes;
 
 const ABOUT: &str = "The local HTTP API of a mesh30k node. Amounts are integers in uFTNS (millionths of an FTNS), \
@@ -127,22 +127,17 @@ fn components(context: &mut GenContext) -> Value {
     })
 }
 
-/// OpenAPI output type of the live stream. OpenAPI 3.1 cannot describe stream items, so this uses the `x-message`
-/// extension.
+/// OpenAPI output type of the live stream.
 pub(super) struct EventStream;
 
 impl OperationOutput for EventStream {
     type Inner = LiveMessage;
 
     fn inferred_responses(context: &mut GenContext, _: &mut Operation) -> Answers {
-        let message = context.schema.subschema_for::<LiveMessage>().to_value();
-        let stream = MediaType { extensions: [("x-message".to_owned(), message)].into(), ..MediaType::default() };
-        let response = Response {
-            description: "An endless stream of server-sent events, each a full snapshot. See `LiveMessage`.".to_owned(),
-            content: [("text/event-stream".to_owned(), stream)].into(),
-            ..Response::default()
-        };
-        vec![(Some(StatusCode::Code(200)), response)]
+        event_stream::<LiveMessage>(
+            context,
+            "An endless stream of server-sent events, each a full snapshot. See `LiveMessage`.",
+        )
     }
 }
 

@@ -1,7 +1,7 @@
 //! The route table. Both the router and the OpenAPI description are built from it.
 
 use aide::generate::GenContext;
-use aide::openapi::{self, Operation};
+use aide::openapi::{self, MediaType, Operation};
 use aide::operation::OperationHandler;
 use aide::{OperationInput, OperationOutput};
 use axum::handler::Handler;
@@ -79,6 +79,19 @@ impl Routes {
         self.list.push(route);
         self
     }
+}
+
+/// Describes a response of server-sent events whose data is a `T`. OpenAPI 3.1 cannot describe stream items, so this
+/// uses the `x-message` extension.
+pub(super) fn event_stream<T: JsonSchema>(context: &mut GenContext, description: &str) -> Answers {
+    let message = context.schema.subschema_for::<T>().to_value();
+    let stream = MediaType { extensions: [("x-message".to_owned(), message)].into(), ..MediaType::default() };
+    let response = openapi::Response {
+        description: description.to_owned(),
+        content: [("text/event-stream".to_owned(), stream)].into(),
+        ..openapi::Response::default()
+    };
+    vec![(Some(openapi::StatusCode::Code(200)), response)]
 }
 
 /// A 202 response: the operation continues asynchronously.

@@ -138,7 +138,7 @@ fn ledger_routes() -> Routes {
         .get("/v1/carbon/report", carbon::report, "Get energy and carbon totals over a block range")
         .get("/v1/carbon/intensity", feeds::intensity, "Get the effective carbon intensities")
         .get("/v1/carbon/credits", carbon::credits, "List carbon credits")
-        .get("/v1/carbon/recent", live::recent_carbon, "Get the mesh's hourly carbon totals for the last 24 hours")
+        .get("/v1/carbon/summary", carbon::summary, "Get a period's emissions and payments, and account balances")
         .get("/v1/carbon/accounts/{account}", carbon::account, "Get an account's declarations and carbon credits")
         .get("/v1/carbon/emergencies", feeds::emergencies, "List emergencies and their signals")
 }
@@ -157,6 +157,8 @@ fn attached_routes() -> Routes {
         .merge(tokens::routes())
         .merge(work::routes())
         .merge(calls::routes())
+        .merge(super::ask::routes())
+        .merge(super::model_list::routes())
         .merge(super::scores::routes())
         .merge(super::served_models::routes())
 }

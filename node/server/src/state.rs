@@ -27,6 +27,7 @@ use mesh30k_tasks::attached::{AttachService, Attached, SavedAgents};
 use mesh30k_tokens::Tokens;
 use parking_lot::{Mutex, MutexGuard};
 
+use super::carbon::SummaryCache;
 use super::gov::RankingCache;
 use super::hosts::AllowedHosts;
 use super::live::LiveHub;
@@ -103,13 +104,13 @@ pub struct ApiParts {
 
 /// Shared state of the API handlers. Clones share the same state.
 #[derive(Clone)]
-pub struct ApiState(Arc<ApiParts>, RankingCache, Arc<Mutex<UsageWindow>>);
+pub struct ApiState(Arc<ApiParts>, RankingCache, Arc<Mutex<UsageWindow>>, SummaryCache);
 
 impl ApiState {
     /// Creates the state from its parts.
     #[must_use]
     pub fn new(parts: ApiParts) -> Self {
-        Self(Arc::new(parts), RankingCache::default(), Arc::default())
+        Self(Arc::new(parts), RankingCache::default(), Arc::default(), SummaryCache::default())
     }
 
     pub(super) fn ledger(&self) -> &LedgerHandle {
@@ -122,6 +123,10 @@ impl ApiState {
 
     pub(super) fn usage(&self) -> MutexGuard<'_, UsageWindow> {
         self.2.lock()
+    }
+
+    pub(super) const fn summary(&self) -> &SummaryCache {
+        &self.3
     }
 
     pub(super) fn control(&self) -> &Control {

@@ -75,8 +75,8 @@ fn guide_works_for_a_new_operator() {
     paste(&shell, "--remove operator", &[]);
     failing_proposals_cost_nothing(&shell);
     paste(&shell, "gov simulate", &["voting_ms: 10 s -> 3 d", "-> 33.4 %", "-> 100 FTNS", "range 1 s to 30 d"]);
-    paste(&shell, "gov signal cancel", &["status Canceled"]);
-    let operators = paste(&shell, "grep Executed", &["1 of 1 operators must sign"]).stdout;
+    paste(&shell, "gov signal cancel", &["status cancelled"]);
+    let operators = paste(&shell, "grep 'status *in effect'", &["1 of 1 operators must sign"]).stdout;
     assert!(operators.contains("carol"));
     assert_eq!(json(&shell, "gov show 2")["status"], "Executed");
     assert_eq!(json(&shell, "gov info constitution")["treasury_allowance_uftns"], 500_000_000);

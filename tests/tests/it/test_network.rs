@@ -192,7 +192,7 @@ fn filled_in(documented: &str, printed: &str) -> String {
 
 /// Runs the README's remaining commands on the server.
 fn operate(founder: &Shell, mut commands: Commands<'_>) {
-    // Installing the unit needs systemd, and is tested by `make try-release`.
+    // `cli/tests/it/service.rs` installs the unit with a stand-in, and `make try-release` with systemd.
     let unit = succeeds(founder, &format!("{} --print", commands.take("service install")));
     assert!(unit.contains("harbour-testnet"), "{unit}");
     let proposed = succeeds(founder, commands.take("gov propose"));

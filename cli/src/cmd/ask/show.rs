@@ -137,7 +137,7 @@ fn verdict(sources: &Sources) -> String {
             format!("The samples of {model} agree.")
         }
         Outcome::Agreed => "The models agree.".to_owned(),
-        Outcome::Escalated => format!("The voters did not agree, so this is the answer of {model}."),
+        Outcome::Escalated => format!("Too few voters agreed, so this is the answer of {model}."),
         Outcome::Merged => format!("{model} merged the drafts."),
         Outcome::Unconfirmed => {
             format!("This answer of {model} is unconfirmed: too few agree, and no stronger model answered.")

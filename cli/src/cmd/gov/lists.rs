@@ -5,11 +5,13 @@ use std::cmp::Reverse;
 use anyhow::{Context as _, Result};
 use clap::Args;
 use mesh30k_api::parameters::ParameterRow;
-use mesh30k_api::proposals::{PAGE_DEFAULT, PAGE_MAX, ProposalRow, ProposalsQuery, VOTES_MAX, voter_list};
+use mesh30k_api::proposals::{
+    PAGE_DEFAULT, PAGE_MAX, ProposalRow, ProposalsQuery, VOTES_MAX, VoterRow, status_word, voter_list,
+};
 use mesh30k_ledger::features::governance::{Choice, ProposalStatus};
 use mesh30k_ledger::features::policy::Denial;
 use mesh30k_ledger::parameters::Parameter;
-use mesh30k_ledger::types::ProposalId;
+use mesh30k_ledger::types::{AccountId, ProposalId};
 use mesh30k_terminal::{Line, grouped, percent};
 
 use crate::output::{note, or_dash};
@@ -29,8 +31,8 @@ pub(crate) struct ListArgs {
     /// List only open proposals that need your vote, best supported first.
     #[arg(long)]
     needs_vote: bool,
-    /// Account whose votes are needed; can be repeated [default: the keys `node` and `operator`]
-    #[arg(long, requires = "needs_vote")]
+    /// Account whose votes are shown; can be repeated [default: the keys `node` and `operator`]
+    #[arg(long)]
     account: Vec<String>,
     /// List only proposals with a lower ID.
     #[arg(long, value_name = "PROPOSAL")]
@@ -47,8 +49,8 @@ pub(crate) struct ListArgs {
 impl ListArgs {
     pub(super) fn run(self, session: &Session) -> Result<Output> {
         let Self { unsettled, needs_vote, account, before, offset, limit } = self;
-        let voters = if needs_vote { Some(Voters::named_or_own(session, &account)?) } else { None };
-        let voters = voters.map(|voters| voter_list(&voters.accounts()));
+        let own = Voters::named_or_own(session, &account)?;
+        let voters = Some(voter_list(&own.accounts()));
         let before = before.map(|id| id.0);
         let limit = Some(limit);
         let page =
@@ -58,8 +60,14 @@ impl ListArgs {
             out.line(if needs_vote { "No proposal needs your vote." } else { "No proposals." });
             return Ok(out);
         };
-        let headings = ["proposal", "status", "turnout", "until", "title", "changes"];
-        out.table(&headings, &[0, 2], page.proposals.iter().map(proposal_cells).collect());
+        let names = session.names();
+        let name = |account: &AccountId| own.display_name(account).map_or_else(|| names.of(account), str::to_owned);
+        let headings = ["proposal", "status", "your vote", "until", "turnout", "title", "changes"];
+        out.table(&headings, &[0, 4], page.proposals.iter().map(|row| proposal_cells(row, &name)).collect());
+        if let Some(row) = page.proposals.iter().find(|row| row.voters.iter().any(has_not_voted)) {
+            let id = row.proposal;
+            out.hint(format_args!("Proposal {id} needs your vote. To read it and vote, run: mesh30k gov show {id}"));
+        }
         if page.more > 0 {
             let next = if unsettled || needs_vote {
                 format!("--offset {}", offset + page.proposals.len())
@@ -72,7 +80,27 @@ impl ListArgs {
     }
 }
 
-fn proposal_cells(row: &ProposalRow) -> Vec<String> {
+/// Returns whether an account can still vote, and neither it nor a delegate has.
+fn has_not_voted(voter: &VoterRow) -> bool {
+    voter.choice.is_none() && voter.power.is_some_and(|power| power > 0)
+}
+
+/// States how the reader's accounts voted. It names them only if there are several.
+fn own_votes(row: &ProposalRow, name: &dyn Fn(&AccountId) -> String) -> String {
+    let mut votes = Vec::new();
+    for voter in &row.voters {
+        let vote = match (voter.choice, &voter.delegate) {
+            (Some(choice), Some(delegate)) => format!("{choice} through {}", name(delegate)),
+            (Some(choice), None) => choice.to_string(),
+            (None, _) if has_not_voted(voter) => "not voted".to_owned(),
+            (None, _) => continue,
+        };
+        votes.push(if row.voters.len() > 1 { format!("{}: {vote}", name(&voter.account)) } else { vote });
+    }
+    or_dash((!votes.is_empty()).then(|| votes.join(", ")))
+}
+
+fn proposal_cells(row: &ProposalRow, name: &dyn Fn(&AccountId) -> String) -> Vec<String> {
     let until = match row.status {
         ProposalStatus::Active => Some(row.voting_ends),
         ProposalStatus::Queued => row.executes_at,
@@ -80,7 +108,9 @@ fn proposal_cells(row: &ProposalRow) -> Vec<String> {
     };
     let turnout = percent(row.tally.turnout(), row.total_power);
     let until = or_dash(until.map(utc));
-    vec![row.proposal.to_string(), row.status.to_string(), turnout, until, row.title.clone(), row.changes.join(", ")]
+    let status = status_word(row.status).to_owned();
+    let changes = row.changes.join(", ");
+    vec![row.proposal.to_string(), status, own_votes(row, name), until, turnout, row.title.clone(), changes]
 }
 
 pub(super) fn votes(session: &Session, proposal: ProposalId, choices: &[Choice]) -> Result<Output> {

@@ -5,7 +5,7 @@ mod tests;
 
 use anyhow::Result;
 use clap::Args;
-use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, threshold};
+use mesh30k_api::proposals::{Forecast, GuardianSignals, ProposalDetail, VoterRow, status_word, threshold};
 use mesh30k_api::tuning::CanaryRow;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Track};
 use mesh30k_ledger::parameters::Parameter;
@@ -133,12 +133,13 @@ impl View<'_> {
 
     fn status(&self) -> String {
         let row = &self.detail.row;
+        let word = status_word(row.status);
         match (&row.reason, row.status) {
-            (Some(reason), status) => format!("{status}: {reason}"),
-            (None, ProposalStatus::Active) if self.now >= row.voting_ends => "Active: counting the votes".to_owned(),
-            (None, ProposalStatus::Queued) => "Queued: it passed, and waits for its execution".to_owned(),
-            (None, ProposalStatus::Canary) => "Canary: it passed, and is on trial in some sectors".to_owned(),
-            (None, status) => status.to_string(),
+            (Some(reason), _) => format!("{word}: {reason}"),
+            (None, ProposalStatus::Active) if self.now >= row.voting_ends => format!("{word}: counting the votes"),
+            (None, ProposalStatus::Queued) => format!("{word}: it waits to take effect"),
+            (None, ProposalStatus::Canary) => format!("{word}: it passed, and runs as a canary in some sectors"),
+            (None, _) => word.to_owned(),
         }
     }
 
@@ -209,7 +210,7 @@ impl View<'_> {
             return None;
         }
         Some(match &row.forecast {
-            Some(Forecast { reason: Some(reason), .. }) => format!("would be defeated if voting ended now: {reason}"),
+            Some(Forecast { reason: Some(reason), .. }) => format!("would be rejected if voting ended now: {reason}"),
             Some(_) => "would pass if voting ended now".to_owned(),
             None => "unknown until voting ends, because there are too many votes for a provisional count".to_owned(),
         })

@@ -20,7 +20,7 @@ use crate::when::{HOUR_MS, MINUTE_MS, Span};
 /// Report carbon emissions; manage credits and declarations.
 #[derive(Subcommand)]
 pub(crate) enum Carbon {
-    /// Report emissions, avoided emissions and payments, and check that the funds balance.
+    /// Report what tasks cost and emitted, by country, purpose and grid, and check that the funds balance.
     #[command(
         after_help = "Examples:\n  mesh30k market carbon report\n  mesh30k market carbon report --by day --last 4w\n  mesh30k \
                             market carbon report --task 5f0c9a1e\n  mesh30k market carbon report --account alice --csv > carbon.csv"
@@ -121,7 +121,7 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
         given => given,
     };
     let client = session.client()?;
-    let totals = match prefix.map(str::to_ascii_lowercase) {
+    let mut totals = match prefix.map(str::to_ascii_lowercase) {
         Some(prefix) => CarbonTotals::fetch_tasks(&client, |id| id.to_string().starts_with(&prefix))?,
         None => CarbonTotals::fetch(&client)?,
     };
@@ -132,11 +132,15 @@ fn load(session: &Session, args: &ReportArgs) -> Result<CarbonTotals> {
             count => bail!("`{id}` is the start of {count} task IDs; give more digits"),
         }
     }
-    Ok(CarbonTotals {
-        names: session.members().iter().map(|member| (member.account, member.name.to_string())).collect(),
-        members: session.members().iter().map(|member| (member.node, member.name.to_string())).collect(),
-        ..totals
-    })
+    // A member of a private mesh need not declare a country. Its node's country applies.
+    let members = session.members();
+    for row in totals.uses.iter_mut().filter(|row| row.key.requester_region.is_none()) {
+        let member = members.iter().find(|member| member.account == row.key.requester);
+        row.key.requester_region = member.map(|member| member.region);
+    }
+    totals.members = members.iter().map(|member| (member.node, member.name.to_string())).collect();
+    totals.names = session.names().into_map();
+    Ok(totals)
 }
 
 fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
@@ -164,11 +168,11 @@ fn report(session: &Session, args: &ReportArgs) -> Result<Output> {
         csv(&mut out, &shown)?;
         out.note(report::source_note());
     } else if let Some(by) = args.by {
-        out.lines(report::table_by(&shown, by, usize::MAX));
+        out.lines(report::table_by(&shown, by));
         let explanation = format!("{} {}", report::source_note(), report::TABLE_NOTE);
         out.lines(mesh30k_terminal::wrap(&explanation, "", mesh30k_terminal::columns()));
     } else if is_part {
-        out.lines(report::part_lines(&shown));
+        out.lines(report::part_lines(&shown, from));
     } else {
         out.lines(report::lines(&shown));
     }

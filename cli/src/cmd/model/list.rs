@@ -1,57 +1,49 @@
-//! `mesh30k model list`: stored files and running servers, by the model's name.
-
-use std::collections::BTreeMap;
+//! `mesh30k model list`: which model to use, and each model's servers, scores and files.
+//!
+//! The dashboard's Models page shows the same list in the same words.
 
 use anyhow::Result;
+use mesh30k_api::model_list::{ModelEntry, ScoreSummary};
 use mesh30k_api::models::{ModelRow, ModelState};
-use mesh30k_api::scores::{Score, ScoreRow};
 use mesh30k_ledger::types::Uftns;
 use mesh30k_models::files::ModelListing;
-use mesh30k_terminal::grouped;
-use serde::Serialize;
+use mesh30k_terminal::{count, grouped, percent};
 
-use super::check::accuracy;
 use super::stored;
 use crate::output::or_dash;
 use crate::render::Output;
 use crate::session::Session;
 use crate::units::{price, size};
 
-/// Maximum number of hosts that one cell names.
+/// Maximum number of hosts that are named for one state.
 const NAMED_HOSTS_MAX: usize = 3;
-
-/// The files and servers with one name. Only on a public network can a name have several files.
-#[derive(Default, Serialize)]
-struct Entry {
-    name: String,
-    files: Vec<ModelListing>,
-    servers: Vec<ModelRow>,
-    /// The results of `model check` under this name, also those of a file that it no longer stands for.
-    scores: Vec<Score>,
-}
+/// The words that precede the hosts in each state, in the order in which they appear.
+const STATES: [(ModelState, &str); 7] = [
+    (ModelState::Loaded, "loaded on"),
+    (ModelState::Lending, "with parts on"),
+    (ModelState::Loading, "loading on"),
+    (ModelState::Waiting, "waiting for memory on"),
+    (ModelState::Unknown, "available on"),
+    (ModelState::Unloaded, "not loaded on"),
+    (ModelState::Failing, "failing on"),
+];
 
 pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
     let node = session.client()?;
     let words = words.join(" ").to_lowercase();
-    let mut entries = BTreeMap::<String, Entry>::new();
-    for file in stored::search(&node, &words, None)? {
-        entries.entry(file.name.clone()).or_default().files.push(file);
+    let list = node.model_list(&words)?;
+    let mut out = Output::new(&list.models);
+    if list.omitted_files > 0 {
+        out.note(format_args!("The list omits {}; add words to narrow it.", count(list.omitted_files, "model file")));
     }
-    for server in node.get::<Vec<ModelRow>>("/v1/model-servers?all=true")? {
-        let name = &server.model.id;
-        if entries.contains_key(name) || words.split_whitespace().all(|word| name.to_lowercase().contains(word)) {
-            entries.entry(name.clone()).or_default().servers.push(server);
+    let status = node.status()?;
+    if !status.freezes.is_empty() {
+        out.note("A freeze is in force. Frozen models are not listed until the thaw.");
+        if list.models.is_empty() {
+            return Ok(out);
         }
     }
-    for ScoreRow { score, .. } in node.get::<Vec<ScoreRow>>("/v1/model-scores")? {
-        let name = score.model.rsplit_once('@').map_or(score.model.as_str(), |(name, _)| name).to_owned();
-        if let Some(entry) = entries.get_mut(&name) {
-            entry.scores.push(score);
-        }
-    }
-    let entries: Vec<_> = entries.into_iter().map(|(name, entry)| Entry { name, ..entry }).collect();
-    let mut out = Output::new(&entries);
-    if node.status()?.kind.is_membership_closed() {
+    if status.kind.is_membership_closed() {
         for ModelListing { name, size_bytes, .. } in stored::orphans(&node, &words)? {
             out.hint(format_args!(
                 "{name} is not served, because the member that added it has left. To delete its files ({}), an operator \
@@ -60,108 +52,132 @@ pub(super) fn run(session: &Session, words: &[String]) -> Result<Output> {
             ));
         }
     }
-    if entries.is_empty() {
-        let found = if words.is_empty() { "The mesh has no models" } else { "No model matches" };
-        out.hint(format_args!(
-            "{found}. Add one with `mesh30k model add`, or attach one with `mesh30k agent attach --model`."
-        ));
+    if list.models.is_empty() && !words.is_empty() {
+        out.hint("No model matches. To see all models, run `mesh30k model list`.");
         return Ok(out);
     }
-    let headings = [
-        "name",
-        "servers",
-        "loaded on",
-        "context",
-        "kind",
-        "tokens/s",
-        "per 1,000 tokens",
-        "listing",
-        "size",
-        "licence",
-        "source",
-    ];
-    out.table(&headings, &[1, 3, 5, 8], entries.iter().flat_map(|entry| entry.rows(session)).collect());
-    let scores: Vec<Vec<String>> = entries.iter().flat_map(Entry::score_rows).collect();
+    if list.models.is_empty() {
+        out.hint("The mesh has no models.");
+        out.hint("If Ollama, llama.cpp or vLLM runs on a machine, attach it there:");
+        out.hint("  mesh30k agent attach --model NAME");
+        out.hint("Or add a model file, and let each machine that has llama.cpp serve it:");
+        out.hint("  mesh30k model add hf:Qwen/Qwen3-8B-GGUF:Q4_K_M --name qwen3-8b");
+        out.hint("  mesh30k model serve");
+        return Ok(out);
+    }
+
+    // The advice for a search would ignore the models that do not match.
+    if let Some(advice) = list.advice.as_ref().filter(|_| words.is_empty()) {
+        out.line(&advice.headline);
+        out.lines(&advice.reasons);
+        out.line("");
+    }
+    let headings = ["model", "kind", "state", "context", "parameters", "score", "tokens/s", "per 1,000 tokens"];
+    out.table(&headings, &[3, 4, 6], list.models.iter().map(|entry| model_row(session, entry)).collect());
+    for entry in &list.models {
+        add_warnings(&mut out, session, entry);
+    }
+
+    let virtual_scores = list.virtual_scores.iter().filter(|_| words.is_empty());
+    let scores = list.models.iter().flat_map(|entry| &entry.scores).chain(virtual_scores);
+    let scores: Vec<Vec<String>> = scores.map(score_row).collect();
     if !scores.is_empty() {
         out.line("");
-        out.table(&["checked model", "set", "score", "questions", "note"], &[2, 3], scores);
+        out.table(&["model", "set", "score", "right", "95 % interval", "note"], &[2, 3, 4], scores);
     }
-    for entry in &entries {
-        if let Some(hosts) = entry.hosts(session, ModelState::Failing) {
-            out.line(format!("{} is failing on {hosts}; for the reason, run `mesh30k agent list` there", entry.name));
-        }
-        let attached = entry.servers.iter().filter(|server| server.model.file.is_none() && !entry.files.is_empty());
-        if let Some(hosts) = named_hosts(session, attached.collect()) {
-            out.line(format!("{} also has an attached server on {hosts}, which may run other weights", entry.name));
-        }
+    let files: Vec<Vec<String>> = list.models.iter().flat_map(file_rows).collect();
+    if !files.is_empty() {
+        out.line("");
+        out.table(&["model", "file size", "listing", "licence", "source"], &[1], files);
     }
     Ok(out)
 }
 
-impl Entry {
-    /// Names the hosts on which the model is in `state`, if there are any.
-    fn hosts(&self, session: &Session, state: ModelState) -> Option<String> {
-        named_hosts(session, self.servers.iter().filter(|server| server.model.state == state).collect())
-    }
+fn model_row(session: &Session, entry: &ModelEntry) -> Vec<String> {
+    let healthy = entry.healthy_servers();
+    let file = entry.files.first();
+    let kind = entry.servers.iter().find_map(|server| server.model.kind).or(file.map(|file| file.kind));
+    let parameters = entry.servers.iter().find_map(|server| server.model.parameters);
+    let score = entry.scores.iter().find(|score| score.is_current);
+    vec![
+        entry.address.clone(),
+        kind.map_or_else(|| "chat (assumed)".to_owned(), |kind| kind.to_string()),
+        state(session, entry),
+        range(healthy.clone().filter_map(|server| server.model.context_tokens), |it| grouped(u64::from(it))),
+        or_dash(parameters.or(file.and_then(|file| file.parameters)).map(parameter_count)),
+        score.map_or_else(|| "not measured".to_owned(), |score| format!("{} on {}", right_answers(score), score.set)),
+        range(healthy.clone().filter_map(|server| server.tokens_per_s), |it| grouped(u64::from(it))),
+        range::<Uftns>(healthy.map(|server| server.price_uftns), price),
+    ]
+}
 
-    /// Returns the cells that describe the servers which are not failing.
-    fn server_cells(&self, session: &Session) -> [String; 6] {
-        let healthy = self.servers.iter().filter(|server| server.model.state != ModelState::Failing);
-        let loading = || self.hosts(session, ModelState::Loading).map(|hosts| format!("{hosts} (loading)"));
-        let waiting = || self.hosts(session, ModelState::Waiting).map(|hosts| format!("{hosts} (waiting for memory)"));
-        let lenders = self.hosts(session, ModelState::Lending).map(|hosts| format!("with parts on {hosts}"));
-        let kind =
-            self.servers.iter().find_map(|server| server.model.kind).or(self.files.first().map(|file| file.kind));
-        let places = Vec::from_iter(
-            self.hosts(session, ModelState::Loaded).or_else(loading).or_else(waiting).into_iter().chain(lenders),
-        );
-        [
-            healthy.clone().count().to_string(),
-            or_dash((!places.is_empty()).then(|| places.join(", "))),
-            range(healthy.clone().filter_map(|server| server.model.context_tokens), |it| grouped(u64::from(it))),
-            or_dash(kind),
-            range(healthy.clone().filter_map(|server| server.tokens_per_s), |it| it.to_string()),
-            range::<Uftns>(healthy.map(|server| server.price_uftns), price),
-        ]
+/// Says on which hosts a model is in which state, such as `loaded on ana, failing on ben`.
+fn state(session: &Session, entry: &ModelEntry) -> String {
+    if entry.servers.is_empty() {
+        return "not served".to_owned();
     }
-
-    fn score_rows(&self) -> impl Iterator<Item = Vec<String>> {
-        self.scores.iter().map(|score| {
-            let is_current = self.servers.is_empty() || self.servers.iter().any(|server| score.is_of(server));
-            let note = if is_current { "" } else { "of other weights; check it again" };
-            let questions = grouped(score.marks.questions() as u64);
-            vec![score.model.clone(), score.set.to_string(), accuracy(&score.marks), questions, note.to_owned()]
-        })
-    }
-
-    /// Returns one row for each distinct file. The first row also describes the servers.
-    fn rows(&self, session: &Session) -> Vec<Vec<String>> {
-        let mut served = Some(self.server_cells(session));
-        let mut files: Vec<Option<&ModelListing>> = Vec::new();
-        for file in &self.files {
-            if !files.iter().flatten().any(|other| other.blob == file.blob) {
-                files.push(Some(file));
-            }
+    let mut places = Vec::new();
+    for (state, words) in STATES {
+        if let Some(hosts) = named_hosts(session, entry, |server| server.model.state == state) {
+            places.push(format!("{words} {hosts}"));
         }
-        files.resize(files.len().max(1), None);
-        let row = |file: Option<&ModelListing>| {
-            let listing = file.map(|file| file.listing.short());
-            let stored = [
-                listing,
-                file.map(|file| size(file.size_bytes)),
-                file.and_then(|file| file.licence.clone()),
-                file.and_then(|file| file.source.clone()),
-            ];
-            let served = served.take().unwrap_or_default();
-            [self.name.clone()].into_iter().chain(served).chain(stored.map(or_dash)).collect()
-        };
-        files.into_iter().map(row).collect()
+    }
+    places.join(", ")
+}
+
+fn add_warnings(out: &mut Output, session: &Session, entry: &ModelEntry) {
+    let model = &entry.address;
+    if let Some(hosts) = named_hosts(session, entry, |server| server.model.state == ModelState::Failing) {
+        out.line(format!("{model} is failing on {hosts}; for the reason, run `mesh30k agent list` there"));
+    }
+    if let Some(hosts) = named_hosts(session, entry, |server| server.model.file.is_none() && !entry.files.is_empty()) {
+        out.line(format!("{model} also has an attached server on {hosts}, which may run other weights"));
     }
 }
 
-/// Names the hosts of `servers`, if there are any.
-fn named_hosts(session: &Session, servers: Vec<&ModelRow>) -> Option<String> {
-    let names = Vec::from_iter(servers.iter().take(NAMED_HOSTS_MAX).map(|server| session.node_label(server.host)));
+fn score_row(score: &ScoreSummary) -> Vec<String> {
+    let [low, high] = score.interval.map(|end| end * 100.0);
+    vec![
+        score.model.clone(),
+        score.set.to_string(),
+        percent(score.right as u64, score.questions as u64),
+        right_answers(score),
+        format!("{low:.1} to {high:.1} %"),
+        score.caveat.clone().unwrap_or_default(),
+    ]
+}
+
+fn right_answers(score: &ScoreSummary) -> String {
+    format!("{} of {}", grouped(score.right as u64), grouped(score.questions as u64))
+}
+
+fn file_rows(entry: &ModelEntry) -> impl Iterator<Item = Vec<String>> {
+    entry.files.iter().map(|file| {
+        vec![
+            entry.address.clone(),
+            size(file.size_bytes),
+            file.listing.short(),
+            or_dash(file.licence.as_ref()),
+            or_dash(file.source.as_ref()),
+        ]
+    })
+}
+
+/// Formats a number of parameters as model names do: `135M` or `8.2B`.
+fn parameter_count(parameters: u64) -> String {
+    match parameters {
+        0..1_000_000 => grouped(parameters),
+        1_000_000..1_000_000_000 => format!("{:.0}M", parameters as f64 / 1e6),
+        _ => format!("{:.1}B", parameters as f64 / 1e9),
+    }
+}
+
+/// Names the hosts of the servers that `is_wanted` selects, if there are any.
+fn named_hosts(session: &Session, entry: &ModelEntry, is_wanted: impl Fn(&ModelRow) -> bool) -> Option<String> {
+    let servers: Vec<&ModelRow> = entry.servers.iter().filter(|server| is_wanted(server)).collect();
+    // Only the members of a private mesh have names.
+    let label = |host| if entry.owner.is_some() { format!("node {host}") } else { session.node_label(host) };
+    let names = Vec::from_iter(servers.iter().take(NAMED_HOSTS_MAX).map(|server| label(server.host)));
     match servers.len() - names.len() {
         _ if names.is_empty() => None,
         0 => Some(names.join(", ")),

@@ -60,7 +60,7 @@ pub enum Permission {
     SubmitTasks,
     /// Prepare the uploads and environments of jobs, connect to them, and release their outputs.
     StageJobs,
-    /// Use the dashboard: approve and run stored plans, answer reviews, and send signed commands.
+    /// Use the dashboard: ask a model, approve and run stored plans, answer reviews, and send signed commands.
     Operate,
     /// Manage the node, and its tokens, agents and stored files.
     Administer,

@@ -57,7 +57,7 @@ pub(super) struct Open {
     /// The host checks the name, because agent ids are reused.
     pub(super) name: AgentName,
     pub(super) endpoint: Endpoint,
-    /// True if a token made the call, and not the owner of the requester's node.
+    /// True if a token or a login made the call, and not the owner of the requester's node.
     pub(super) is_delegated: bool,
     /// The name of that token. Each one has its own fair share of the slots.
     pub(super) token: Option<AgentName>,

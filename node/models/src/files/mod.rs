@@ -18,6 +18,7 @@ pub(crate) mod store;
 pub(crate) use catalog::{Catalog, Change};
 pub use file_set::{FileSet, LISTING_BYTES_MAX, parts_of, stem};
 pub use gguf::{GgufError, Header};
-pub use listing::{InvalidName, ModelListing, description, valid_name};
+pub use listing::description;
 pub(crate) use local::LocalFiles;
+pub use mesh30k_api::model_listing::{InvalidName, ModelListing, valid_name};
 pub use store::check_quota;

@@ -33,7 +33,7 @@ impl Gateway {
     /// Returns the request's checks, if it has any.
     pub(crate) async fn checks_of(&self, request: &Request) -> Result<Option<RequesterChecks>, OpenAiError> {
         let Some(checks) = request.option("checks")? else { return Ok(None) };
-        let compiled = self.models.attached().compile_checks(checks, request.token.is_some()).await;
+        let compiled = self.models.attached().compile_checks(checks, request.is_delegated).await;
         compiled.map(Some).map_err(|failure| OpenAiError::invalid(&format!("{MESH_FIELD}.checks"), failure.detail))
     }
 

@@ -26,6 +26,8 @@ pub struct Request {
     pub body: RequestBody,
     /// The spending token that pays, or `None` for the node's owner.
     pub token: Option<TokenId>,
+    /// See [`ModelCall::is_delegated`].
+    pub is_delegated: bool,
     /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.
     pub rate_max: Option<Uftns>,
     /// Requests with the same value stay on one server while they can. `None` derives the value from the body.
@@ -40,7 +42,8 @@ impl Request {
     /// Creates a request that `token` pays for, or else the node's owner.
     #[must_use]
     pub const fn new(endpoint: Endpoint, body: RequestBody, token: Option<TokenId>) -> Self {
-        Self { endpoint, body, token, rate_max: None, conversation: None, group: None, bill: None }
+        let is_delegated = token.is_some();
+        Self { endpoint, body, token, is_delegated, rate_max: None, conversation: None, group: None, bill: None }
     }
 
     /// Returns the `model` field.
@@ -107,6 +110,7 @@ impl Request {
             endpoint: self.endpoint,
             body: body.into(),
             token: self.token,
+            is_delegated: self.is_delegated,
             rate_max: self.rate_max,
             max_tokens: self.max_tokens().map(|most| most.saturating_mul(self.choices())),
             conversation: self.conversation.or_else(|| self.affinity()),

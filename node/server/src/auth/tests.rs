@@ -185,6 +185,8 @@ fn login_and_relay_cannot_reach_files_or_change_the_node() {
         "POST /v1/data-sets",
         "POST /v1/jobs/drain",
         "POST /mcp",
+        "POST /openai/v1/chat/completions",
+        "GET /v1/conversations",
     ];
     for route in closed {
         assert!(!login.contains(&route.to_owned()), "{route}");

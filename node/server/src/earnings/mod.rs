@@ -1,16 +1,15 @@
-//! This node's earnings and the mesh's carbon totals in the last 24 hours. They are computed on demand from final
-//! blocks, so they need no separate storage and no background work.
+//! This node's earnings in the last 24 hours. They are computed on demand from final blocks, so they need no separate
+//! storage and no background work.
 
 mod tally;
 
 use std::sync::Arc;
 
-use mesh30k_api::carbon::CarbonHour;
 use mesh30k_api::earnings::{Earnings, PaidWork};
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::operation::{Effect, Operation, PartReleased};
 use mesh30k_ledger::outcome::Outcome;
-use mesh30k_ledger::query::{self, CarbonReport};
+use mesh30k_ledger::query;
 use mesh30k_ledger::state::StateError;
 use mesh30k_ledger::types::{AgentId, Height, NodeId};
 use mesh30k_tasks::gate;
@@ -44,11 +43,6 @@ impl EarningsCache {
     /// Returns an agent's paid work in the blocks that are scanned so far.
     pub(super) async fn of_agent(&self, agent: AgentId) -> PaidWork {
         self.0.lock().await.of_agent(agent)
-    }
-
-    /// Returns the hourly carbon totals of all nodes in the blocks that are scanned so far.
-    pub(super) async fn carbon_hours(&self) -> Vec<CarbonHour> {
-        self.0.lock().await.carbon_hours()
     }
 }
 
@@ -86,9 +80,7 @@ fn block_pay(ledger: &LedgerReader, node: NodeId, height: Height) -> Result<Opti
             work.push((agent, PaidWork { parts: 1, income_uftns: price.base.0, energy_mj, carbon_ug }));
         }
     }
-    let mut report = CarbonReport::default();
-    ledger.read(|state| report.add_block(state, &stored.block, &stored.outcomes))?;
     let time = stored.block.header.time;
     let transactions = stored.block.transactions.len();
-    Ok(Some(BlockPay { time, transactions, work, carbon: report.total() }))
+    Ok(Some(BlockPay { time, transactions, work }))
 }

@@ -4,9 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use mesh30k_api::carbon::CarbonHour;
 use mesh30k_api::earnings::{PaidHour, PaidWork};
-use mesh30k_ledger::query::Use;
 use mesh30k_ledger::types::{AgentId, Height, TimeMs};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -17,8 +15,6 @@ pub(super) struct BlockPay {
     pub(super) time: TimeMs,
     pub(super) transactions: usize,
     pub(super) work: Vec<(AgentId, PaidWork)>,
-    /// Totals of the work of all nodes.
-    pub(super) carbon: Use,
 }
 
 /// Hourly totals over a contiguous range of blocks.
@@ -32,7 +28,6 @@ pub(super) struct Tally {
     has_beginning: bool,
     hours: BTreeMap<TimeMs, PaidWork>,
     agent_hours: BTreeMap<(TimeMs, AgentId), PaidWork>,
-    carbon_hours: BTreeMap<TimeMs, Use>,
 }
 
 impl Tally {
@@ -74,7 +69,6 @@ impl Tally {
         }
         self.hours = self.hours.split_off(&horizon);
         self.agent_hours = self.agent_hours.split_off(&(horizon, AgentId(0)));
-        self.carbon_hours = self.carbon_hours.split_off(&horizon);
         self.since = self.since.max(horizon);
         Ok(self.has_beginning && self.heights.end == end)
     }
@@ -96,10 +90,6 @@ impl Tally {
         self.hours.iter().map(|(hour, work)| PaidHour { hour: *hour, work: *work }).collect()
     }
 
-    pub(super) fn carbon_hours(&self) -> Vec<CarbonHour> {
-        self.carbon_hours.iter().map(|(hour, total)| CarbonHour { hour: *hour, total: *total }).collect()
-    }
-
     /// Adds a block to the totals. Returns the amount of scan budget used.
     fn count(&mut self, block: &BlockPay) -> usize {
         let hour = hour_of(block.time);
@@ -107,9 +97,6 @@ impl Tally {
             for sum in [self.hours.entry(hour).or_default(), self.agent_hours.entry((hour, *agent)).or_default()] {
                 *sum = sum.plus(*work);
             }
-        }
-        if block.carbon.parts > 0 {
-            self.carbon_hours.entry(hour).or_default().add(&block.carbon);
         }
         block.transactions + 1
     }
@@ -132,8 +119,7 @@ mod tests {
         let work = PaidWork { parts: 1, ..PaidWork::default() };
         let read = |Height(height)| {
             let work = vec![(AgentId(height % 2), work)];
-            let block =
-                BlockPay { time: time(height), transactions: 1, work, carbon: Use { parts: 2, ..Use::default() } };
+            let block = BlockPay { time: time(height), transactions: 1, work };
             Ok::<_, Infallible>((height >= kept).then_some(block))
         };
         (tally.advance(Height(tip), time(tip), budget, read).unwrap(), tally.total().parts)
@@ -155,7 +141,6 @@ mod tests {
         for hours in [30, 31, 1_000] {
             assert_eq!(advance(&mut tally, 1, hours * 60 - 1, 3_000), (true, 24 * 60));
             assert_eq!(tally.of_agent(AgentId(1)).parts, 12 * 60);
-            assert_eq!(tally.carbon_hours().iter().map(|hour| hour.total.parts).collect::<Vec<_>>(), [120; 24]);
             assert_eq!((tally.hours().len(), tally.since()), (24, TimeMs((76 + hours) * HOUR_MS)));
         }
     }

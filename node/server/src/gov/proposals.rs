@@ -5,7 +5,7 @@ use axum::extract::State;
 use mesh30k_api::delegations::{DELEGATORS_MAX, DelegationRow, Delegations};
 use mesh30k_api::proposals::{
     BallotRow, PAGE_DEFAULT, PAGE_MAX, ProposalDetail, ProposalEffects, ProposalPage, ProposalQuery,
-    ProposalSimulation, ProposalsQuery, SimulateProposal, VOTERS_MAX, VOTES_MAX,
+    ProposalSimulation, ProposalsQuery, SimulateProposal, VOTES_MAX,
 };
 use mesh30k_chain::LedgerReader;
 use mesh30k_ledger::features::governance::{ProposalKind, ProposalStatus, Rules, Topic};
@@ -15,7 +15,7 @@ use mesh30k_ledger::types::{AccountId, ProposalId};
 
 use super::pages::{self, Order, Selection};
 use super::ranking::Ranking;
-use crate::extract::{Body, Params, Segment};
+use crate::extract::{Body, Params, Segment, account_list};
 use crate::ledger::blocking;
 use crate::problem::ApiError;
 use crate::state::ApiState;
@@ -37,7 +37,7 @@ pub(super) async fn list(
         before: query.before.map(ProposalId),
         offset: query.offset,
         limit: query.limit.unwrap_or(PAGE_DEFAULT).clamp(1, PAGE_MAX),
-        voters: voters(query.voters.as_deref())?,
+        voters: account_list("voters", query.voters.as_deref())?,
     };
     with_ranking(&state, move |ledger, ranking| pages::page(ledger, ranking, &selection)).await.map(Json)
 }
@@ -53,7 +53,7 @@ pub(super) async fn show(
     Segment(id): Segment<ProposalId>,
     Params(query): Params<ProposalQuery>,
 ) -> Result<Json<ProposalDetail>, ApiError> {
-    detail(&state, id, voters(query.voters.as_deref())?).await.map(Json)
+    detail(&state, id, account_list("voters", query.voters.as_deref())?).await.map(Json)
 }
 
 /// Returns everything about a proposal, including how the power of `voters` votes.
@@ -140,16 +140,6 @@ async fn with_ranking<T: Send + 'static>(
 }
 
 /// Parses the `voters` parameter.
-fn voters(list: Option<&str>) -> Result<Vec<AccountId>, ApiError> {
-    let addresses: Vec<&str> = list.unwrap_or_default().split_terminator(',').collect();
-    if addresses.len() > VOTERS_MAX {
-        let found = addresses.len();
-        return Err(ApiError::bad_request(format!("`voters` has {found} accounts, the limit is {VOTERS_MAX}")));
-    }
-    let accounts = addresses.into_iter().map(str::parse::<AccountId>).collect::<Result<_, _>>();
-    accounts.map_err(|error| ApiError::bad_request(format!("invalid account in `voters`: {error}")))
-}
-
 fn unknown(id: ProposalId) -> ApiError {
     ApiError::not_found(format!("there is no proposal {id}; see `mesh30k gov list`"))
 }

@@ -17,10 +17,8 @@ use axum::http::HeaderMap;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::{StreamExt as _, stream};
-use mesh30k_api::carbon::RecentCarbon;
 use mesh30k_api::earnings::{AgentEarnings, Earnings};
 use mesh30k_api::live::LiveState;
-use mesh30k_ledger::query::Use;
 use mesh30k_ledger::types::AgentId;
 use mesh30k_types::time::TimeUs;
 use serde::Serialize;
@@ -164,17 +162,6 @@ pub(super) async fn earnings(State(state): State<ApiState>) -> Result<Json<Earni
 pub(super) async fn agent_earnings(state: &ApiState, agent: AgentId) -> Result<AgentEarnings, ApiError> {
     let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
     Ok(AgentEarnings { since, is_complete, total: state.live().0.earnings.of_agent(agent).await })
-}
-
-/// Returns the carbon totals of the whole mesh, which the scan for earnings also collects.
-pub(super) async fn recent_carbon(State(state): State<ApiState>) -> Result<Json<RecentCarbon>, ApiError> {
-    let Json(Earnings { since, is_complete, .. }) = earnings(State(state.clone())).await?;
-    let hours = state.live().0.earnings.carbon_hours().await;
-    let mut total = Use::default();
-    for hour in &hours {
-        total.add(&hour.total);
-    }
-    Ok(Json(RecentCarbon { since, is_complete, total, hours }))
 }
 
 /// Returns a single `state` message without streaming.

@@ -47,6 +47,12 @@ async fn listings(State(state): State<ApiState>, Params(params): Params<Listings
     Ok(Json(blocking(move || search.run(state.ledger().reader(), &agents)).await??))
 }
 
+/// Returns the best rated listings of model files whose title or description contains all `words`.
+pub(super) async fn model_listings(state: ApiState, words: String) -> Result<Page<ListingRow>, ApiError> {
+    let search = Search::new(ListingsQuery { words, kind: Some("model".to_owned()), ..ListingsQuery::default() })?;
+    blocking(move || search.run(state.ledger().reader(), &AgentPrices::new())).await?
+}
+
 async fn listing(
     State(state): State<ApiState>,
     Segment(prefix): Segment<String>,

@@ -5,7 +5,7 @@ mod roles;
 
 use std::fs;
 
-use mesh30k_api::carbon::RecentCarbon;
+use mesh30k_api::carbon::CarbonSummary;
 use mesh30k_api::tasks::TaskStatus;
 use mesh30k_client::ApiClient;
 use mesh30k_client::carbon_totals::CarbonTotals;
@@ -74,8 +74,8 @@ fn carbon_guide_runs_and_reports_match_bills() {
     }
     assert_eq!(report(&shell, "--last 1h"), total);
     let api = ApiClient::new(&mesh.node(1).api_url());
-    let recent: RecentCarbon = api.get("/v1/carbon/recent").unwrap();
-    assert_eq!((recent.is_complete, recent.total), (true, total));
+    let summary: CarbonSummary = api.get("/v1/carbon/summary").unwrap();
+    assert_eq!((summary.is_complete, summary.total), (true, total));
     let mut changed = CarbonTotals::fetch(&api).unwrap();
     changed.uses[0].figures.carbon_uftns += 1;
     assert!(changed.failures().iter().any(|failure| failure.contains("carbon pool")), "1 uFTNS must be noticed");

@@ -32,7 +32,7 @@ fn one_download_serves_the_mesh_and_auto_falls_back() {
     assert!(Path::new(&file).starts_with(ben.dir()), "the server reads a second copy, {file}");
     ends(model(&ben, "add hf:lab/tiny/Tiny-Q8_0.gguf --name tiny"), 0, "Added tiny");
     assert_eq!(hub.downloads(), 2, "only the damaged and the first good file come from the hub");
-    ana.prints("model list", "tiny 1");
+    ana.prints("model list", "tiny chat loaded on ben");
     listing_does_not_open_a_private_blob(&ana, &ben, &hub);
     auto_falls_back(&ana);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use mesh30k_api::carbon::CarbonSummary;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::types::{Height, NodeId};
 use mesh30k_tests::wait::{OUTCOME_TIMEOUT, wait_until};
@@ -15,9 +16,12 @@ const OLD_GROUP_STOPS_WITHIN: Duration = Duration::from_secs(6);
 fn new_member_joins_a_pruned_mesh() {
     let ana = started("ana", "init", MESH);
     assert_eq!(ana.api().status().unwrap().retention_ms, Some(1_000), "`status` must show ledger.retention_s");
-    prune_a_block_after(&ana, Height(0));
+    let summary = || ana.api().get::<CarbonSummary>("/v1/carbon/summary").unwrap();
+    assert!(summary().is_complete);
+    // The summary has not read this block before it is pruned.
+    prune_a_block_after(&ana, height(&ana));
     let totals = CarbonTotals::fetch(&ana.api()).unwrap();
-    assert_eq!(totals.missing_blocks, 0);
+    assert_eq!((totals.missing_blocks, summary().missing_blocks), (0, 0));
     let ben = started("ben", "join", &ana.invite(""));
     ben.run_remote_task("joined");
 }

@@ -64,7 +64,7 @@ fn model_is_loaded_on_demand_and_survives_crashes() {
     let listed: Value = serde_json::from_str(&ana.shell.run_ok("model list --json")).unwrap();
     assert_eq!(listed[0]["servers"][0]["model"]["state"], json!(ModelState::Loaded), "{listed}");
     wait_for_reservations(&ana, &["one"]);
-    ana.prints("model list", "one 1 ana 1,048,576");
+    ana.prints("model list", "one chat loaded on ana 1,048,576");
 
     kill_process(llama_server(&ana).0, Signal::KILL).unwrap();
     ask(&ana, "one", "Hello").unwrap();

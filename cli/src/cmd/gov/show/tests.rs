@@ -37,7 +37,7 @@ fn shown_to(key: &str, change: impl FnOnce(&mut ProposalDetail)) -> String {
 fn active_proposal_shows_quorum_deadline_and_forecast() {
     let expected = "\
 proposal 7  pay bob
-  status       Active
+  status       open
   proposer     alice, 1 min ago
   description  > For the audit.
                > See the forum.
@@ -49,7 +49,7 @@ proposal 7  pay bob
   quorum       20 % (20.000000 FTNS): 5.000000 FTNS short
   deadline     2027-01-15 08:01:00 UTC (in 1 min)
   execution    2027-01-15 08:01:30 UTC (in 1 min 30 s) at the earliest, if it passes
-  outcome      would be defeated if voting ended now: turnout was below the quorum
+  outcome      would be rejected if voting ended now: turnout was below the quorum
   your vote    alice counts as yes, by delegate bob (10.000000 FTNS)
   next         mesh30k gov vote 7 yes|no|abstain --key alice
 ";

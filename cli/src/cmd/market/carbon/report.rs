@@ -3,7 +3,6 @@
 use clap::ValueEnum;
 use mesh30k_client::carbon_totals::CarbonTotals;
 use mesh30k_ledger::features::carbon::ESTIMATE_METHOD;
-use mesh30k_ledger::features::escrow::EnergyMethod;
 use mesh30k_ledger::query::{CarbonReport, FundCheck, Use, UseKey};
 use mesh30k_ledger::types::{Region, TimeMs, Uftns};
 use mesh30k_terminal::{bar, columns, grouped, percent, table, wrap};
@@ -15,22 +14,23 @@ use crate::units::{carbon, energy, hour, intensity, utc};
 const BAR_COLUMNS: usize = 30;
 /// Number of most recent hours in the chart.
 const HOURS: usize = 24;
-/// Number of accounts and agents listed without `--by`.
+/// Number of accounts listed without `--by`.
 const TOP: usize = 8;
 /// The tables of the report, each with its title and its maximum number of rows.
-const SECTIONS: [(&str, Grouping, usize); 5] = [
+const SECTIONS: [(&str, Grouping, usize); 4] = [
     ("By requester's country", Grouping::Country, usize::MAX),
-    ("Accounts", Grouping::Account, TOP),
     ("By purpose", Grouping::Purpose, usize::MAX),
-    ("By grid", Grouping::Grid, usize::MAX),
-    ("Agents", Grouping::Agent, TOP),
+    ("By host's grid", Grouping::Grid, usize::MAX),
+    ("By account", Grouping::Account, TOP),
 ];
-/// The columns of a table after the first. The last three are about money and credits.
-const COLUMNS: [&str; 9] =
-    ["parts", "energy", "CO2e", "avoided", "renewable", "live", "credits", "access hosts", "paid"];
+/// The columns of a table after the first. Those about money are left out if all work was free.
+const COLUMNS: [&str; 5] = ["parts", "emitted", "saved", "cost", "waived"];
+/// The further columns of a table that `--by` asks for. The last two are left out if all work was free.
+const DETAIL_COLUMNS: [&str; 5] = ["energy", "renewable", "live", "credits", "access hosts"];
 /// Explains the columns.
-pub(super) const TABLE_NOTE: &str = "Renewable and live are shares of the energy: attested renewables, and live grid \
-    intensity. Access hosts are the FTNS that went to hosts in access-list regions.";
+pub(super) const TABLE_NOTE: &str = "Emissions are in CO2e, and amounts in FTNS. Saved is the baseline minus the \
+    emissions. Renewable and live are shares of the energy: attested renewables, and live grid intensity. Access hosts \
+    are the FTNS that went to hosts in vulnerable countries.";
 const BASELINE: &str =
     "the same energy at the annual average intensity of the requester's country, or else of all countries";
 
@@ -103,39 +103,82 @@ pub(super) fn source_note() -> String {
 
 fn region(region: Option<Region>) -> String {
     match region {
-        Some(region) => region.to_string(),
-        None => "unknown".to_owned(),
+        Some(region) if region != Region::UNKNOWN => region.to_string(),
+        _ => "unknown".to_owned(),
     }
 }
 
-/// Renders a table of totals by `grouping`, with at most `limit` rows. Times are sorted chronologically. Other
-/// groupings are sorted by carbon footprint, largest first.
-pub(super) fn table_by(accounting: &CarbonTotals, grouping: Grouping, limit: usize) -> Vec<String> {
+/// Renders the full table of totals by `grouping`.
+pub(super) fn table_by(accounting: &CarbonTotals, grouping: Grouping) -> Vec<String> {
+    let is_free = is_free(accounting);
+    let headings = [&COLUMNS[..shown_columns(is_free)], &DETAIL_COLUMNS[..shown_columns(is_free)]].concat();
+    grouped_table(accounting, grouping, usize::MAX, &headings, |sum| {
+        [cells(sum, is_free), detail_cells(sum, is_free)].concat()
+    })
+}
+
+/// Renders at most `limit` rows. Times are sorted chronologically. Other groupings are sorted by emissions, largest
+/// first.
+fn grouped_table(
+    accounting: &CarbonTotals,
+    grouping: Grouping,
+    limit: usize,
+    headings: &[&str],
+    cells: impl Fn(&Use) -> Vec<String>,
+) -> Vec<String> {
     let mut sums: Vec<(String, Use)> =
         accounting.report().by(|key| grouping.label(accounting, key)).into_iter().collect();
     if !matches!(grouping, Grouping::Hour | Grouping::Day) {
         sums.sort_by(|(a, one), (b, two)| two.carbon_ug.cmp(&one.carbon_ug).then(a.cmp(b)));
     }
     let all = sums.len();
-    let width = if sums.iter().all(|(_, sum)| sum.base_uftns == 0 && sum.total_uftns == 0) { 7 } else { 10 };
-    let rows = sums.into_iter().take(limit).map(|(label, sum)| row(label, &sum)[..width].to_vec()).collect();
+    let rows = sums.into_iter().take(limit).map(|(label, sum)| [vec![label], cells(&sum)].concat()).collect();
     let name = format!("{grouping:?}").to_lowercase();
-    let headings: Vec<&str> = [name.as_str()].into_iter().chain(COLUMNS).take(width).collect();
-    let mut lines = table(&headings, &(1..width).collect::<Vec<_>>(), rows);
+    let numbers: Vec<usize> = (1..=headings.len()).collect();
+    let mut lines = table(&[&[name.as_str()], headings].concat(), &numbers, rows);
     if all > limit {
         lines.push(format!(" and {} more; see --by {name}", all - limit));
     }
     lines
 }
 
-fn row(label: String, sum: &Use) -> Vec<String> {
+/// Returns whether the report is about a private mesh in which no work was paid.
+fn is_free(accounting: &CarbonTotals) -> bool {
+    !accounting.members.is_empty() && accounting.uses.iter().all(|row| row.figures.total_uftns == 0)
+}
+
+const fn shown_columns(is_free: bool) -> usize {
+    if is_free { 3 } else { 5 }
+}
+
+fn amount(uftns: u64) -> String {
+    Uftns(uftns).to_string().replace(" FTNS", "")
+}
+
+/// Returns the values of [`COLUMNS`].
+fn cells(sum: &Use, is_free: bool) -> Vec<String> {
     let unmetered =
         if sum.unmetered_parts > 0 { format!(" ({} unmetered)", grouped(sum.unmetered_parts)) } else { String::new() };
-    let estimates = [energy(sum.energy_mj), carbon(sum.carbon_ug), avoided(sum)].map(|text| estimate(sum, text));
-    let shares = [sum.renewable_mj, sum.live_mj].map(|mj| percent(mj, sum.energy_mj));
-    let amounts = [sum.access_hosts_uftns, sum.total_uftns];
-    let amounts = amounts.map(|uftns| Uftns(uftns).to_string().replace(" FTNS", ""));
-    [&[label, grouped(sum.parts) + &unmetered][..], &estimates, &shares, &[carbon(sum.credits_ug)], &amounts].concat()
+    let cells = [
+        grouped(sum.parts) + &unmetered,
+        estimate(sum, carbon(sum.carbon_ug)),
+        estimate(sum, saved(sum)),
+        amount(sum.total_uftns),
+        amount(sum.waived_premium_uftns),
+    ];
+    cells[..shown_columns(is_free)].to_vec()
+}
+
+/// Returns the values of [`DETAIL_COLUMNS`].
+fn detail_cells(sum: &Use, is_free: bool) -> Vec<String> {
+    let cells = [
+        estimate(sum, energy(sum.energy_mj)),
+        percent(sum.renewable_mj, sum.energy_mj),
+        percent(sum.live_mj, sum.energy_mj),
+        carbon(sum.credits_ug),
+        amount(sum.access_hosts_uftns),
+    ];
+    cells[..shown_columns(is_free)].to_vec()
 }
 
 /// Returns `text`, unless no part was metered. A zero would then claim that the work emitted nothing.
@@ -143,13 +186,13 @@ fn estimate(sum: &Use, text: String) -> String {
     if sum.unmetered_parts == sum.parts { "unknown".to_owned() } else { text }
 }
 
-fn avoided(sum: &Use) -> String {
+fn saved(sum: &Use) -> String {
     format!("{}{}", if sum.avoided_ug() < 0 { "-" } else { "" }, carbon(sum.baseline_ug.abs_diff(sum.carbon_ug)))
 }
 
 /// Renders the full report, including the balance of the carbon pool.
 pub(super) fn lines(accounting: &CarbonTotals) -> Vec<String> {
-    let mut lines = part_lines(accounting);
+    let mut lines = part_lines(accounting, None);
     let failures = accounting.failures();
     // A private mesh does not use the funds.
     if failures.is_empty() && !accounting.members.is_empty() {
@@ -168,82 +211,46 @@ fn counted(count: u64, what: &str) -> String {
     format!("{} {what}{}", grouped(count), if count == 1 { "" } else { "s" })
 }
 
-/// Renders the report without the fund balances, which cannot be filtered. A report on one task has no tables.
-pub(super) fn part_lines(accounting: &CarbonTotals) -> Vec<String> {
+/// Renders the report without the fund balances, which cannot be filtered. The totals come first, and their sources
+/// last. A report on one task has no tables. `since` is the start of the period, unless that is the genesis.
+pub(super) fn part_lines(accounting: &CarbonTotals, since: Option<TimeMs>) -> Vec<String> {
     let report = accounting.report();
     let total = report.total();
-    let agents = report.by(|key| key.agent).len();
-    let requesters = report.by(|key| key.requester).len();
-    let has_members = !accounting.members.is_empty();
-    let is_free = has_members && total.total_uftns == 0;
-    let paid = if is_free { String::new() } else { format!(", paid {}", Uftns(total.total_uftns)) };
-    let height = accounting.height;
-    let time = utc(accounting.time);
-    let [parts, agents, accounts] = [(total.parts, "part"), (agents as u64, "agent"), (requesters as u64, "account")]
-        .map(|(count, what)| counted(count, what));
-    let head = format!("Up to block {height} ({time}): {parts} of tasks by {agents} for {accounts}{paid}.");
+    let is_free = is_free(accounting);
+    let parts = counted(total.parts, "part");
+    let accounts = counted(report.by(|key| key.requester).len() as u64, "account");
+    let since = since.map_or_else(|| "the genesis".to_owned(), utc);
+    let head =
+        format!("{parts} for {accounts}, from {since} to {} (block {}).", utc(accounting.time), accounting.height);
     let mut lines = wrap(&head, "", columns());
     if report.is_empty() {
-        lines.push(format!("No {}tasks found; run one with `mesh30k run`.", if has_members { "" } else { "paid " }));
+        lines.push(format!("No {}tasks found; run one with `mesh30k run`.", if is_free { "" } else { "paid " }));
         return lines;
     }
-    summary(&mut lines, &report, is_free);
-    if report.rows().any(|row| row.key.task.is_some()) {
-        return lines;
-    }
-    section(&mut lines, "By hour (estimated): footprint, avoided emissions, mean grid intensity", hours(accounting));
-    for (title, grouping, limit) in SECTIONS {
-        if !has_members || matches!(grouping, Grouping::Account | Grouping::Grid | Grouping::Agent) {
-            section(&mut lines, title, table_by(accounting, grouping, limit));
+    lines.extend(facts(totals(&total, is_free)));
+    if report.rows().all(|row| row.key.task.is_none()) {
+        let headings = &COLUMNS[..shown_columns(is_free)];
+        for (title, grouping, limit) in SECTIONS {
+            section(&mut lines, title, grouped_table(accounting, grouping, limit, headings, |sum| cells(sum, is_free)));
         }
+        section(&mut lines, "By hour (UTC): emitted, saved, mean grid intensity", hours(accounting));
     }
-    lines.push(String::new());
-    lines.extend(wrap(TABLE_NOTE, "", columns()));
+    section(&mut lines, "Sources and uncertainty", facts(details(&report, is_free)));
     lines
 }
 
-/// Appends the totals, in sections that say where each figure comes from.
-fn summary(lines: &mut Vec<String>, report: &CarbonReport, is_free: bool) {
-    let sum = &report.total();
-    section(lines, "Estimated by the ledger", facts(estimates(sum)));
-    let describe =
-        |(method, part): (EnergyMethod, Use)| ("energy", format!("{} {}", energy(part.reported_mj), method.describe()));
-    let reported = report.by(|key| key.method).into_iter().map(describe).collect();
-    section(lines, "Energy that hosts reported; it is unverified and moves no money", facts(reported));
-    if !is_free {
-        let payments = Uftns(sum.access_hosts_uftns);
-        let waived = Uftns(sum.waived_premium_uftns);
-        let recorded = vec![
-            (
-                "credits",
-                format!("{} issued, {} offset by retired credits", carbon(sum.credits_ug), carbon(sum.offset_ug)),
-            ),
-            ("access list", format!("{payments} paid to its hosts")),
-            ("waived", format!("{waived} of premiums for requesters on the access list, at the current rate")),
-        ];
-        section(lines, "Recorded on the ledger", facts(recorded));
-    }
-}
-
-fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
-    let share = |mj| percent(mj, sum.energy_mj);
+/// Returns what the work cost and emitted.
+fn totals(sum: &Use, is_free: bool) -> Vec<(&'static str, String)> {
     let mut rows = Vec::new();
-    if let Some(sci_ug) = sum.sci_ug_per_part() {
-        let annual_mj = sum.energy_mj.saturating_sub(sum.live_mj).saturating_sub(sum.fallback_mj);
-        let [live, annual, fallback] = [sum.live_mj, annual_mj, sum.fallback_mj].map(share);
-        let embodied =
-            if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
-        rows = vec![
-            ("footprint", footprint(sum)),
-            ("source", source()),
-            ("omitted", "runs that ended after their task's last result; `mesh30k task show` counts them".to_owned()),
-            ("baseline", format!("{} CO2e: {BASELINE}", carbon(sum.baseline_ug))),
-            ("avoided", format!("{} CO2e: the baseline minus the footprint", avoided(sum))),
-            ("renewable", format!("{} of the energy is attested as on-site or contracted", share(sum.renewable_mj))),
-            ("intensity", format!("{live} live, {annual} annual average, {fallback} fallback")),
-            ("location", format!("{} of the energy was used in an attested location", share(sum.attested_mj))),
-            ("SCI", format!("{} CO2e per part (Software Carbon Intensity); {embodied}", carbon(sci_ug))),
-        ];
+    if !is_free {
+        rows.push(("cost", format!("{}, without transaction fees", Uftns(sum.total_uftns))));
+    }
+    if sum.unmetered_parts < sum.parts {
+        rows.push(("emitted", emitted(sum)));
+        rows.push(("saved", format!("{} CO2e by clean placement", saved(sum))));
+    }
+    if !is_free {
+        rows.push(("waived", format!("{} for vulnerable countries", Uftns(sum.waived_premium_uftns))));
     }
     if sum.unmetered_parts > 0 {
         let parts = counted(sum.unmetered_parts, "part");
@@ -255,17 +262,49 @@ fn estimates(sum: &Use) -> Vec<(&'static str, String)> {
     rows
 }
 
-fn footprint(sum: &Use) -> String {
-    let total = carbon(sum.carbon_ug);
-    let energy = energy(sum.energy_mj);
+fn emitted(sum: &Use) -> String {
+    let total = format!("an estimated {} CO2e", carbon(sum.carbon_ug));
     if sum.extra_carbon_ug == 0 {
-        return format!("{total} CO2e from {energy}");
+        return total;
     }
-    let results = carbon(sum.carbon_ug.saturating_sub(sum.extra_carbon_ug));
-    format!(
-        "{total} CO2e: {results} from {energy}, and {} to verify, retry or hedge parts",
-        carbon(sum.extra_carbon_ug)
-    )
+    format!("{total}, of which {} to verify, retry or hedge parts", carbon(sum.extra_carbon_ug))
+}
+
+/// Says where the figures come from.
+fn details(report: &CarbonReport, is_free: bool) -> Vec<(&'static str, String)> {
+    let sum = &report.total();
+    let share = |mj| percent(mj, sum.energy_mj);
+    let mut rows = Vec::new();
+    if let Some(sci_ug) = sum.sci_ug_per_part() {
+        let annual_mj = sum.energy_mj.saturating_sub(sum.live_mj).saturating_sub(sum.fallback_mj);
+        let [live, annual, fallback] = [sum.live_mj, annual_mj, sum.fallback_mj].map(share);
+        let embodied =
+            if sum.embodied_ug > 0 { "includes declared hardware" } else { "no host has declared its hardware" };
+        rows = vec![
+            ("energy", format!("{}, {}", energy(sum.energy_mj), source())),
+            (
+                "baseline",
+                format!("{} CO2e: {BASELINE}; saved is the baseline minus the emissions", carbon(sum.baseline_ug)),
+            ),
+            ("omitted", "runs that ended after their task's last result; `mesh30k task show` counts them".to_owned()),
+            ("intensity", format!("{live} live, {annual} annual average, {fallback} fallback")),
+            ("renewable", format!("{} of the energy is attested as on-site or contracted", share(sum.renewable_mj))),
+            ("location", format!("{} of the energy was used in an attested location", share(sum.attested_mj))),
+            ("SCI", format!("{} CO2e per part (Software Carbon Intensity); {embodied}", carbon(sci_ug))),
+        ];
+    }
+    for (method, part) in report.by(|key| key.method) {
+        rows.push(("by hosts", format!("{} {}; unverified", energy(part.reported_mj), method.describe())));
+    }
+    if !is_free {
+        let credits = format!("{} issued, {} offset by retired credits", carbon(sum.credits_ug), carbon(sum.offset_ug));
+        let vulnerable = format!(
+            "the countries on the access list; the waived premiums use the current rate, and their hosts earned {}",
+            Uftns(sum.access_hosts_uftns)
+        );
+        rows.extend([("credits", credits), ("vulnerable", vulnerable)]);
+    }
+    rows
 }
 
 /// Renders names and values. Long values wrap below the value.
@@ -294,7 +333,7 @@ fn hours(accounting: &CarbonTotals) -> Vec<String> {
             hour(*time),
             bar(sum.carbon_ug, most, BAR_COLUMNS),
             estimate(sum, carbon(sum.carbon_ug)),
-            estimate(sum, avoided(sum)),
+            estimate(sum, saved(sum)),
             or_dash(sum.mean_mg_per_kwh().map(intensity)),
             width = BAR_COLUMNS
         )
@@ -334,8 +373,9 @@ mod tests {
     #[test]
     fn unmetered_work_is_unknown_not_zero() {
         let sum = Use { parts: 2, unmetered_parts: 2, reported_mj: 900, ..Use::default() };
-        assert_eq!(row("a".into(), &sum)[1..7], ["2 (2 unmetered)", "unknown", "unknown", "unknown", "-", "-"]);
-        assert_eq!(estimates(&sum).iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["unmetered"]);
+        assert_eq!(cells(&sum, true), ["2 (2 unmetered)", "unknown", "unknown"]);
+        assert_eq!(detail_cells(&sum, true), ["unknown", "-", "-"]);
+        assert_eq!(totals(&sum, true).iter().map(|(name, _)| *name).collect::<Vec<_>>(), ["unmetered"]);
     }
 
     #[test]
@@ -348,9 +388,9 @@ mod tests {
             baseline_ug: 2_500,
             ..Use::default()
         };
-        let rows = std::collections::BTreeMap::from_iter(estimates(&sum));
-        assert_eq!(rows["footprint"], "4.5 mg CO2e: 2.0 mg from 8.0 J, and 2.5 mg to verify, retry or hedge parts");
-        assert_eq!(rows["avoided"], "-2.0 mg CO2e: the baseline minus the footprint");
+        let rows = std::collections::BTreeMap::from_iter(totals(&sum, true));
+        assert_eq!(rows["emitted"], "an estimated 4.5 mg CO2e, of which 2.5 mg to verify, retry or hedge parts");
+        assert_eq!(rows["saved"], "-2.0 mg CO2e by clean placement");
     }
 
     #[test]
@@ -362,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn dirtier_grid_avoids_a_negative_amount() {
+    fn dirtier_grid_saves_a_negative_amount() {
         let sum = Use {
             parts: 1,
             energy_mj: 8_000,
@@ -371,6 +411,7 @@ mod tests {
             baseline_ug: 500,
             ..Use::default()
         };
-        assert_eq!(row("a".into(), &sum)[2..6], ["8.0 J", "3.0 mg", "-2.5 mg", "25.0 %"]);
+        assert_eq!(cells(&sum, true)[1..], ["3.0 mg", "-2.5 mg"]);
+        assert_eq!(detail_cells(&sum, true)[..2], ["8.0 J", "25.0 %"]);
     }
 }

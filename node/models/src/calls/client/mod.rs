@@ -62,6 +62,8 @@ pub struct ModelCall {
     pub body: Bytes,
     /// The spending token that pays. `None` stands for the node's owner.
     pub token: Option<TokenId>,
+    /// True if a token or a dashboard login makes the call. A server with `--allow owner` refuses it.
+    pub is_delegated: bool,
     /// The request's limit on generated tokens, over all its choices. Their price is reserved before the call starts.
     pub max_tokens: Option<u32>,
     /// The highest price per 1,000 tokens that the caller accepts. `None` accepts any.

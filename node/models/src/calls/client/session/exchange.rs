@@ -36,7 +36,7 @@ impl Attempt<'_> {
             terms: self.server.terms,
             name: self.server.name,
             endpoint: call.endpoint,
-            is_delegated: call.token.is_some(),
+            is_delegated: call.is_delegated,
             token: call.token.and_then(|token| services.tokens.row(token)).map(|row| row.name),
             purpose: self.session.purpose(),
             listed: shares_names.then(|| listed_file(&shared.catalog, self.server.name)).transpose()?,

@@ -1,0 +1,300 @@
+//! The model list: joins each model's files, servers and scores, ranks the chat models, and says how good the evidence is.
+//!
+//! The ranking is that of `auto` and `council`. On a public network, it has only this account's models and those that
+//! this node has measured, because the names and sizes of the others are only claims.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use mesh30k_api::model_list::{ModelAdvice, ModelEntry, ModelList, ScoreSummary};
+use mesh30k_api::models::ModelRow;
+use mesh30k_api::scores::{Score, ScoreRow};
+use mesh30k_ledger::types::AccountId;
+use mesh30k_tasks_core::models::{RequestNeeds, is_virtual};
+
+use crate::Gateway;
+use crate::files::ModelListing;
+use crate::selection::Selection;
+
+/// With fewer questions, a score's 95 % interval can be wider than 17 points to each side.
+const FEW_QUESTIONS: usize = 30;
+/// The advice quotes at most this many sets.
+const QUOTED_SETS_MAX: usize = 3;
+const HOW_TO_MEASURE: &str = "To measure the models on your own questions, run `mesh30k model check FILE`.";
+
+/// Everything that this node knows about the models.
+struct Facts {
+    files: Vec<ModelListing>,
+    servers: Vec<ModelRow>,
+    scores: Arc<[ScoreRow]>,
+    /// `None` in a private mesh.
+    own_if_public: Option<AccountId>,
+}
+
+impl Gateway {
+    /// Lists the models of `files`, and the served models whose name contains all `words`. It asks the hosts now.
+    pub async fn model_list(&self, files: Vec<ModelListing>, words: &str) -> ModelList {
+        let words = words.to_lowercase();
+        let mut servers = self.models().list_with_failing().await;
+        servers.retain(|server| {
+            let name = &server.model.id;
+            files.iter().any(|file| file.name == *name)
+                || words.split_whitespace().all(|word| name.to_lowercase().contains(word))
+        });
+        let own_if_public = self.models().own_account_if_public();
+        Facts { files, servers, scores: self.scores().rows(), own_if_public }.list()
+    }
+}
+
+impl Facts {
+    fn list(&self) -> ModelList {
+        let mut models = self.entries();
+        let ranking = self.ranking(&models);
+        models.sort_by_cached_key(|entry| {
+            let place = ranking.iter().position(|address| *address == entry.address);
+            let is_unavailable = entry.healthy_servers().next().is_none();
+            (place.unwrap_or(usize::MAX), is_unavailable, entry.address.clone())
+        });
+        let advice = (!models.is_empty()).then(|| self.advice(&models, ranking.len()));
+        let virtual_rows = self.scores.iter().filter(|row| is_virtual(&row.score.model));
+        ModelList {
+            models,
+            advice,
+            virtual_scores: virtual_rows.map(|row| summary(row, true)).collect(),
+            omitted_files: 0,
+        }
+    }
+
+    fn entries(&self) -> Vec<ModelEntry> {
+        let mut entries = Vec::new();
+        for server in &self.servers {
+            self.entry(&mut entries, &server.model.id, server.owner).servers.push(server.clone());
+        }
+        for file in &self.files {
+            // On a public network, an account can serve the file of another.
+            let is_served =
+                |server: &&ModelRow| server.model.id == file.name && server.model.file == Some(file.blob.hash);
+            let mut owners: Vec<AccountId> = self.servers.iter().filter(is_served).map(|server| server.owner).collect();
+            if owners.is_empty() {
+                owners.push(file.seller);
+            }
+            for owner in owners {
+                let files = &mut self.entry(&mut entries, &file.name, owner).files;
+                if !files.contains(file) {
+                    files.push(file.clone());
+                }
+            }
+        }
+        for entry in &mut entries {
+            let mut scores: Vec<ScoreSummary> =
+                self.scores_of(entry).map(|row| summary(row, is_current(&row.score, entry))).collect();
+            scores.sort_by_key(|score| (!score.is_current, Reverse(score.questions), score.set));
+            entry.scores = scores;
+        }
+        entries
+    }
+
+    /// Finds or adds the entry of a model.
+    fn entry<'a>(&self, entries: &'a mut Vec<ModelEntry>, name: &str, owner: AccountId) -> &'a mut ModelEntry {
+        let owner = self.own_if_public.map(|_| owner);
+        let found = entries.iter().position(|entry| entry.name == name && entry.owner == owner);
+        let index = found.unwrap_or(entries.len());
+        if found.is_none() {
+            entries.push(ModelEntry {
+                name: name.to_owned(),
+                owner,
+                address: owner.map_or_else(|| name.to_owned(), |owner| format!("{name}@{owner}")),
+                files: Vec::new(),
+                servers: Vec::new(),
+                scores: Vec::new(),
+            });
+        }
+        &mut entries[index]
+    }
+
+    /// Returns the scores under a model's name, also those of weights that it no longer has.
+    fn scores_of<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a ScoreRow> {
+        self.scores.iter().filter(move |row| {
+            let model = &row.score.model;
+            let name = model.rsplit_once('@').map_or(model.as_str(), |(name, _)| name);
+            *model == entry.address || (entry.owner.is_none() && name == entry.name)
+        })
+    }
+
+    fn current_scores<'a>(&'a self, entry: &'a ModelEntry) -> impl Iterator<Item = &'a Score> {
+        self.scores_of(entry).map(|row| &row.score).filter(move |score| is_current(score, entry))
+    }
+
+    /// Returns the addresses of the available chat models that have a rank, the best first.
+    fn ranking(&self, entries: &[ModelEntry]) -> Vec<String> {
+        let mut servers = Vec::new();
+        for entry in entries {
+            if entry.owner == self.own_if_public || self.current_scores(entry).next().is_some() {
+                servers.extend(entry.healthy_servers().filter(|server| server.model.may_chat()).cloned());
+            }
+        }
+        let owners = self.own_if_public.map(|_| servers.iter().map(|server| server.owner).collect());
+        let selection = Selection::best(owners, Arc::clone(&self.scores));
+        let mut addresses = Vec::new();
+        for server in selection.ranked(&servers, RequestNeeds::default()) {
+            let address = selection.address(server);
+            if !addresses.contains(&address) {
+                addresses.push(address);
+            }
+        }
+        addresses
+    }
+
+    /// Recommends the first of `models`, of which the first `ranked_count` have a rank.
+    fn advice(&self, models: &[ModelEntry], ranked_count: usize) -> ModelAdvice {
+        let (ranked, others) = models.split_at(ranked_count.min(models.len()));
+        let has_unranked = others.iter().flat_map(ModelEntry::healthy_servers).any(|server| server.model.may_chat());
+        let mut advice = match ranked {
+            [] if has_unranked => advice("No model can be recommended yet.".to_owned(), &[]),
+            [] => advice("No chat model is available.".to_owned(), &["To serve one, run `mesh30k model serve`."]),
+            [only] if has_unranked => advice(format!("Try {} first.", only.address), &[]),
+            [only] => advice(format!("Use {}.", only.address), &["It is the only chat model that is available."]),
+            [first, rivals @ ..] => self.comparison(first, rivals),
+        };
+        if has_unranked {
+            advice.reasons.push(
+                "The models of other accounts have no rank until you measure them, because anyone can claim any name \
+                 and size. Run `mesh30k model check FILE --model NAME@ACCOUNT`."
+                    .to_owned(),
+            );
+        }
+        advice
+    }
+
+    /// Compares the first model with its best rival on each set. It says "use" only if that shows a significant lead.
+    fn comparison(&self, first: &ModelEntry, rivals: &[ModelEntry]) -> ModelAdvice {
+        let rival_scores: Vec<&Score> = rivals.iter().flat_map(|rival| self.current_scores(rival)).collect();
+        let mut pairs = Vec::new();
+        for own in self.current_scores(first) {
+            let on_set = rival_scores.iter().filter(|score| score.set == own.set);
+            pairs.extend(on_set.min_by_key(|score| Reverse(score.marks.right())).map(|rival| (own, *rival)));
+        }
+        let tentative = format!("Try {} first.", first.address);
+        if pairs.is_empty() {
+            let basis = if first.healthy_servers().any(|server| server.model.parameters.is_some()) {
+                "No model reports more parameters, but no score compares it with the others."
+            } else {
+                "It is only the first by name: no model reports its size, and no score compares it with the others."
+            };
+            return advice(tentative, &[basis, HOW_TO_MEASURE]);
+        }
+
+        pairs.sort_by_key(|(own, _)| Reverse(own.marks.questions()));
+        let mut reasons = Vec::new();
+        let mut has_lead = false;
+        let mut has_loss = false;
+        for (own, rival) in pairs {
+            let change = own.marks.change_from(&rival.marks);
+            has_loss |= change.is_regression();
+            has_lead |= change.is_significant() && !change.is_regression();
+            let verdict = if change.is_significant() { "is significant" } else { "is not significant" };
+            reasons.push(format!(
+                "On the set {}, it got {} of {} right, and {} got {}. The difference {verdict}.",
+                own.set,
+                own.marks.right(),
+                own.marks.questions(),
+                rival.model,
+                rival.marks.right()
+            ));
+        }
+        reasons.truncate(QUOTED_SETS_MAX);
+        let unmeasured = rivals.iter().filter(|rival| self.current_scores(rival).next().is_none()).count();
+        match unmeasured {
+            0 => {}
+            1 => reasons.push("One other chat model has no score.".to_owned()),
+            _ => reasons.push(format!("{unmeasured} other chat models have no score.")),
+        }
+        let headline = if has_lead && !has_loss { format!("Use {}.", first.address) } else { tentative };
+        ModelAdvice { headline, reasons }
+    }
+}
+
+fn advice(headline: String, reasons: &[&str]) -> ModelAdvice {
+    ModelAdvice { headline, reasons: reasons.iter().map(|reason| (*reason).to_owned()).collect() }
+}
+
+/// Returns whether a score is of the weights that a model has now, as far as its servers or its files say.
+fn is_current(score: &Score, entry: &ModelEntry) -> bool {
+    if entry.servers.is_empty() {
+        return entry.files.iter().any(|file| score.file == Some(file.blob.hash));
+    }
+    entry.servers.iter().any(|server| score.is_of(server))
+}
+
+fn summary(row: &ScoreRow, is_current: bool) -> ScoreSummary {
+    let marks = &row.score.marks;
+    let caveat = if !is_current {
+        Some("of other weights; check it again")
+    } else if row.regression().is_some() {
+        Some("significantly worse than before")
+    } else {
+        (marks.questions() < FEW_QUESTIONS).then_some("few questions")
+    };
+    ScoreSummary {
+        model: row.score.model.clone(),
+        set: row.score.set,
+        right: marks.right(),
+        questions: marks.questions(),
+        interval: marks.interval(),
+        is_current,
+        caveat: caveat.map(str::to_owned),
+        checked: row.checked,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh30k_api::models::ModelState;
+    use mesh30k_ledger::types::{Hash, TimeMs};
+
+    use super::*;
+    use crate::scores::tests::score;
+    use crate::selection::tests::{OTHER, OWN, row};
+
+    /// Returns the models' order, and then the headline.
+    fn listed(servers: &[ModelRow], scores: &[Score], own_if_public: Option<AccountId>) -> String {
+        let stored =
+            |score: &Score| ScoreRow { baseline: score.marks.clone(), score: score.clone(), checked: TimeMs(0) };
+        let scores = scores.iter().map(stored).collect();
+        let list = Facts { files: Vec::new(), servers: servers.to_vec(), scores, own_if_public }.list();
+        let order: Vec<&str> = list.models.iter().map(|entry| entry.address.as_str()).collect();
+        let text = format!("{}: {}", order.join(" "), list.advice.unwrap().headline);
+        text.replace(&OWN.to_string(), "own").replace(&OTHER.to_string(), "other")
+    }
+
+    #[test]
+    fn advice_is_firm_only_with_a_significant_lead() {
+        let servers = [row("l", Some(2), OWN), row("s", Some(1), OWN)];
+        let scores = |right| [score("sums", "l", 50), score("sums", "s", right)];
+        assert_eq!(listed(&servers, &[], None), "l s: Try l first.");
+        assert_eq!(listed(&servers, &scores(52), None), "s l: Try s first.");
+        assert_eq!(listed(&servers, &scores(90), None), "s l: Use s.");
+        let mixed = [scores(90), [score("names", "l", 60), score("names", "s", 40)]].concat();
+        assert_eq!(listed(&servers, &mixed, None), "s l: Try s first.");
+    }
+
+    #[test]
+    fn replaced_or_failing_model_loses_its_lead() {
+        let scores = [score("sums", "l", 50), score("sums", "a", 90)];
+        let mut servers = [row("l", Some(2), OWN), row("a", Some(1), OWN)];
+        servers[1].model.file = Some(Hash::of(b"replaced"));
+        assert_eq!(listed(&servers, &scores, None), "l a: Try l first.");
+        servers[1].model.file = None;
+        servers[1].model.state = ModelState::Failing;
+        assert_eq!(listed(&servers, &scores, None), "l a: Use l.");
+    }
+
+    #[test]
+    fn public_model_of_another_account_ranks_only_by_its_score() {
+        let servers = [row("m", Some(1), OWN), row("m", Some(u64::MAX), OTHER)];
+        assert_eq!(listed(&servers, &[], Some(OWN)), "m@own m@other: Try m@own first.");
+        assert_eq!(listed(&servers[1..], &[], Some(OWN)), "m@other: No model can be recommended yet.");
+        let scores = [score("sums", &format!("m@{OWN}"), 50), score("sums", &format!("m@{OTHER}"), 90)];
+        assert_eq!(listed(&servers, &scores, Some(OWN)), "m@other m@own: Use m@other.");
+    }
+}
