@@ -54,6 +54,10 @@ export async function eventually(attempt, ms = WAIT_MS) {
 
 export const shows = (page, selector, words) => eventually(async () => assert.match(await page.textContent(selector), words));
 
+/** Returns a table's visible cells, with one space between the lines of each. */
+export const tableRows = (page, selector) => page.$$eval(`${selector} tbody tr`, (lines) => lines.map((line) =>
+  [...line.cells].filter((cell) => cell.checkVisibility()).map((cell) => cell.innerText.replace(/\s+/g, ' ').trim())));
+
 /** Asserts that axe finds no accessibility violations in the light or dark theme. */
 export async function isAccessible(page) {
   if (await page.evaluate(() => !window.axe)) await page.evaluate(tool('axe-core').source);
@@ -65,4 +69,12 @@ export async function isAccessible(page) {
       assert.deepEqual(found.flatMap(({ id, nodes }) => nodes.map((node) => `${colorScheme} ${id} ${node.html}: ${node.failureSummary}`)), []);
     }, 10000);
   }
+}
+
+/** Like `isAccessible`, and also asserts that the page does not scroll sideways on a phone. */
+export async function isAccessibleAndFitsPhone(page) {
+  await isAccessible(page);
+  await page.setViewportSize({ width: 360, height: 740 });
+  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, page.url()), 5000);
+  await page.setViewportSize({ width: 1440, height: 900 });
 }

@@ -31,7 +31,7 @@ export async function call(page, name, text) {
 /** Calls a program, answers a review, and cancels a task. */
 export async function work(page, word) {
   await call(page, 'shout', `<b>${word}</b>\nline 2`);
-  await shows(page, '#result .block', new RegExp(`^<B>${word.toUpperCase()}</B>\nLINE 2$`));
+  await shows(page, '#result-body .block', new RegExp(`^<B>${word.toUpperCase()}</B>\nLINE 2$`));
   await shows(page, '#task-facts', /Costfree/);
   await page.reload();
   await shows(page, '#timeline', /^[\d:]+queuedsubmitted by ana.*on ana.*done/);
@@ -47,7 +47,7 @@ export async function work(page, word) {
   await click(page, 'Send answer');
   await page.locator('#reviews').waitFor({ state: 'hidden' });
   await page.goBack();
-  await shows(page, '#result .block', /^Yes, ship it/);
+  await shows(page, '#result-body .block', /^Yes, ship it/);
 
   await call(page, 'judge', 'Never mind');
   await click(page, 'Cancel task');

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { after, test } from 'node:test';
-import { ROOT, eventually, isAccessible, newWindow, shows } from './browser.js';
+import { ROOT, eventually, isAccessible, isAccessibleAndFitsPhone, newWindow, shows } from './browser.js';
 import { call, click, start, visit, work } from './console.js';
 
 const [browser, ana] = await start(process.argv[2]);
@@ -20,6 +20,7 @@ test('tasks are submitted, read, reviewed and cancelled', async () => {
   await visit(page, 'Overview');
   await shows(page, '#overview-sum', /^Private mesh/);
   await shows(page, '#nodes-tile', /1 of 1ana must stay online/);
+  assert.deepEqual(await page.locator('.summary a:visible > span').allTextContents(), ['Tasks', 'Models', 'Nodes', 'Carbon, last 24 h', 'Proposals']);
   await work(page, 'direct');
   assert.deepEqual(direct.complaints, []);
 });
@@ -62,13 +63,6 @@ async function propose(plan) {
   const headers = { 'content-type': 'application/json', authorization: `Bearer ${await assistant}` };
   const answer = await (await fetch(`${ana.api}/v1/plans`, { method: 'POST', headers, body: JSON.stringify(plan) })).json();
   return answer.plan?.hash ?? assert.fail(answer.detail);
-}
-
-async function isAccessibleAndFitsPhone(page) {
-  await isAccessible(page);
-  await page.setViewportSize({ width: 360, height: 740 });
-  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, page.url()), 5000);
-  await page.setViewportSize({ width: 1440, height: 900 });
 }
 
 test('a proposed plan is reviewed, approved, run and answered, and its text stays inert', async () => {
@@ -165,7 +159,7 @@ test('every page is accessible and fits a phone', async () => {
   const views = [
     ['#/', '#recent', /judge/], ['#/nodes', '#meters', /Memory/], ['#/nodes/1', '#node-agents', /shout/], ['#/agents', '#agent-list', /judge/],
     ['#/agents/shout', '#log', /\w/], ['#/tasks', '#reviews', /One more/], [task, '#result', /stdout/], ['#/events', '#event-body', /\w/],
-    ['#/governance', '#validator-facts', /ana/],
+    ['#/governance', '#validator-facts', /ana/], ['#/map', '#legend', /up/],
   ];
   for (const [hash, selector, words] of views) {
     await page.goto(`${ana.api}/${hash}`);

@@ -14,7 +14,7 @@ export async function openCrowd({ context, open }, url) {
   const sectors = times(SECTORS, (sector) => ({ sector, clusters: times(CLUSTERS, (index) => cluster(sector, index)) }));
   await context.route('**/v1/mesh/layout', (route) => route.fulfill({ json: { version: 'crowd', sectors } }));
   await context.addInitScript(feign, messages());
-  const page = await open(url);
+  const page = await open(`${url}/#/map`);
   await page.getByText(/of 30.000 agents/).first().waitFor();
   return page;
 }

@@ -87,7 +87,7 @@ test('voting works and HTML in the title is escaped', async () => {
   await page.getByLabel('Reason').fill('Too short');
   await shows(page, '#order-said', /hold_margin_ms.*40.*Key alice votes no.*The fee is/);
   await page.click('#order-go');
-  await shows(page, '#votes', /\d+ % no.*would be rejected now.*alice: no/);
+  await shows(page, '#votes', /\d+ % no.*would be rejected now.*alice: no(?!t)/);
   const { yes, no } = (await net.get('/v1/proposals/1')).tally;
   assert.ok(no > 0 && yes === 0);
   assert.equal((await net.get('/v1/proposals/1/votes'))[0].reason, 'Too short');
@@ -174,10 +174,10 @@ test('council answers and earnings of an attached agent are shown', async () => 
   // Retry, because an answer can miss T on a stalled machine.
   await eventually(async () => {
     const question = `Is ${Math.round(performance.now()) * 2} prime?`;
-    await page.getByRole('button', { name: 'Ask a council…' }).click();
+    await page.getByRole('button', { name: 'Hold a timed council…' }).click();
     await page.getByLabel('When').selectOption('in 3 seconds');
     await page.getByLabel('Agents to ask').fill('ada');
-    await page.getByLabel('Question', { exact: true }).fill(question);
+    await page.locator('#order').getByLabel('Question', { exact: true }).fill(question);
     await shows(page, '#order-said', /The council has 1 member\./);
     await page.click('#order-go');
     await shows(page, '#council', new RegExp(`revealed at.*${question}`, 's'));
@@ -194,7 +194,8 @@ test('council answers and earnings of an attached agent are shown', async () => 
   assert.deepEqual([total.energy_mj, total.carbon_ug], [used.energy_mj, used.carbon_ug]);
   assert.ok(total.income_uftns > 0 && total.income_uftns <= used.base_uftns, JSON.stringify([total, used]));
   // This agent reports neither fuel nor tokens.
-  await shows(page, '#footprint', /Estimated footprint– unmetered.*Unmetered1 part with unknown emissions/s);
+  await visit('Ledger');
+  await shows(page, '#ledger-body', /Emitted \(estimate\)– unmetered.*Unmetered1 part with unknown emissions/s);
   await shows(page, '.countries', /United States this node\d+ g/);
 });
 
@@ -213,7 +214,7 @@ test('a plan is approved and run through the relay', async () => {
 
 test('layout fits a phone screen', async () => {
   await page.setViewportSize({ width: 360, height: 740 });
-  for (const name of ['Events', 'Overview', 'Nodes']) {
+  for (const name of ['Events', 'Overview', 'Map', 'Nodes']) {
     await visit(name);
     await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360, name));
   }

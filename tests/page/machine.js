@@ -22,8 +22,14 @@ export async function machine(program, name, words, settings = {}) {
   const home = mkdtempSync(`${tmpdir()}/mesh30k-${name}-`);
   const env = { PATH: process.env.PATH, HOME: home, ...settings };
   const children = [];
-  const start = (...args) => children[children.push(spawn(program, args, { env, stdio: ['pipe', 'pipe', 'pipe'] })) - 1];
-  const run = async (...args) => (await promisify(execFile)(program, args, { env })).stdout.trim();
+  const start = (...args) => children[children.push(spawn(program, args, { env, cwd: home, stdio: ['pipe', 'pipe', 'pipe'] })) - 1];
+  const run = (...args) => runWith({}, ...args);
+  async function runWith(variables, ...args) {
+    const running = promisify(execFile)(program, args, { env: { ...env, ...variables }, cwd: home });
+    // `mesh30k run` reads its stdin to the end.
+    running.child.stdin.end();
+    return (await running).stdout.trim();
+  }
   function end() {
     children.forEach((child) => child.kill('SIGKILL'));
     rmSync(home, { recursive: true, force: true, maxRetries: 5 });
@@ -35,5 +41,5 @@ export async function machine(program, name, words, settings = {}) {
   let said = '';
   for (const stream of [node.stdout, node.stderr]) stream.on('data', (text) => { said += text; });
   await eventually(() => assert.match(said, /Ctrl-C stops the node/));
-  return { api: `http://${api}`, home, start, run, end, login: async (...flags) => JSON.parse(await run('--json', 'dashboard', ...flags)).url };
+  return { api: `http://${api}`, home, start, run, runWith, end, login: async (...flags) => JSON.parse(await run('--json', 'dashboard', ...flags)).url };
 }

@@ -3,7 +3,7 @@
 import { read, world } from './client.js';
 import { state, status } from './directory.js';
 import { poll } from './poll.js';
-import { at, count, draw, element, plural, say, shape } from './text.js';
+import { at, count, country, draw, element, plural, say, shape } from './text.js';
 
 /** Polling interval. Oracles report hourly, and nodes rarely join from a new country. */
 const ASK_MS = 60000;
@@ -11,12 +11,11 @@ const ASK_MS = 60000;
 const STEPS_G = [100, 300, 500, 700];
 /** Maximum number of countries in the list. The map shows all of them. */
 const LISTED = 8;
-const NAMES = new Intl.DisplayNames('en', { type: 'region' });
 
 /** @type {World | undefined} */
 let map;
 
-poll(['nodes'], () => ASK_MS, async () => {
+poll(['ledger'], () => ASK_MS, async () => {
   map ??= await world();
   const [answer] = await Promise.all([read('/v1/carbon/intensity'), status()]);
   render(map, answer, state?.earnings?.zone.slice(0, 2));
@@ -35,7 +34,7 @@ function render({ width, height, countries }, answer, mine) {
   const grams = new Map(regions.map((row) => [row.zone, row.mg_per_kwh / 1000]));
   const live = regions.filter((row) => row.source === 'oracles').map((row) => row.zone);
   const intensity = (code) => `${count(grams.get(code))} g${live.includes(code) ? ' live' : ''}`;
-  const title = (code) => shape('title', {}, `${NAMES.of(code)}: ${grams.has(code) ? intensity(code) : 'no data'}`);
+  const title = (code) => shape('title', {}, `${country(code)}: ${grams.has(code) ? intensity(code) : 'no data'}`);
   const land = ([code, { dots }]) =>
     shape('path', { 'data-grade': grade(grams.get(code)), d: dots.map((dot) => `M${dot % width} ${Math.floor(dot / width)}h0`).join('') }, title(code));
   const pin = (code) => {
@@ -45,7 +44,7 @@ function render({ width, height, countries }, answer, mine) {
   const cleanest = hosts.toSorted((one, other) => (grams.get(one) ?? 0) - (grams.get(other) ?? 0));
   const listed = cleanest.filter((code, place) => place < LISTED || code === mine);
   const row = (code) => element('li', { 'data-grade': grade(grams.get(code)) }, element('i'),
-    element('span', {}, NAMES.of(code), code === mine ? element('small', {}, ' this node') : null), element('b', {}, intensity(code)));
+    element('span', {}, country(code), code === mine ? element('small', {}, ' this node') : null), element('b', {}, intensity(code)));
   say(at('carbon-sum'), `nodes run in ${plural(hosts.length, 'country', 'countries')}`);
   draw(at('carbon'), [[...grams], hosts, mine, live], () => [
     shape('svg', { viewBox: `-1 -1 ${width + 1} ${height + 1}`, role: 'img', 'aria-label': 'Carbon intensity of electricity by country' },

@@ -72,6 +72,47 @@ export const read = (path, id = '', query = '', signal) => json(withId(path, id)
 export const post = (path, body, id = '') => json(withId(path, id), posted(body));
 
 /**
+ * Reads server-sent events until the stream ends.
+ * @param {(name: string, data: string) => void} onEvent
+ * @param {(text: string) => void} [onComment]
+ */
+export async function readEvents(body, onEvent, onComment) {
+  const reader = body.pipeThrough(new TextDecoderStream()).getReader();
+  let rest = '';
+  let name = '';
+  let data = [];
+  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+    const lines = (rest + chunk.value).split('\n');
+    rest = lines.pop() ?? '';
+    for (const line of lines) {
+      const value = line.slice(line.indexOf(':') + 1).replace(/^ /, '');
+      if (line.startsWith('event:')) name = value;
+      else if (line.startsWith('data:')) data.push(value);
+      else if (line.startsWith(':')) onComment?.(value);
+      else if (!line) {
+        if (data.length) onEvent(name, data.join('\n'));
+        name = '';
+        data = [];
+      }
+    }
+  }
+}
+
+/**
+ * Like `post`, for a route that answers with server-sent events.
+ * @template {keyof Paths} P
+ * @param {P} path
+ * @param {Posted<P>} body
+ * @param {AbortSignal} signal
+ * @param {(name: string, data: string) => void} onEvent
+ * @param {(text: string) => void} [onComment]
+ */
+export async function postForEvents(path, body, signal, onEvent, onComment) {
+  const answer = await request(path, { ...posted(body), signal });
+  await readEvents(answer.body, onEvent, onComment);
+}
+
+/**
  * Stores a file in the node's blob store.
  * @param {Blob} body
  * @returns {Promise<Api['BlobRef']>}

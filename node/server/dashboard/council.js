@@ -1,4 +1,4 @@
-// Council panel: shows the council that the URL names.
+// Timed council panel of the Events page: shows the commit-reveal poll that the URL names. For the model `council`, see ask.js.
 
 import { read } from './client.js';
 import { onRoute, route } from './router.js';

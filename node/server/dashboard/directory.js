@@ -1,10 +1,13 @@
 // What several pages need to know: the node's status and clock, and the names of members and agents.
 
-import { read } from './client.js';
+import { read, signer } from './client.js';
 import { span } from './text.js';
 
 /** The most that `/v1/mesh/find` returns. */
 export const NAMES_MAX = 10000;
+
+/** The most accounts that one request may name. */
+const OWN_ACCOUNTS_MAX = 8;
 
 /** @type {Api['LiveState'] | undefined} The last state message. */
 export let state;
@@ -51,6 +54,12 @@ export async function loadNames(text = '') {
 export const nodeName = (node) => members.find((member) => member.node === node)?.name ?? `node ${node}`;
 export const agentName = (agent) => named.get(agent)?.name ?? `agent ${agent}`;
 export const accountName = (account) => members.find((member) => member.account === account)?.name ?? account;
+
+/** Returns the user's accounts: those of the signer's keys, or else this node's. */
+export function ownAccounts() {
+  if (signer?.keys.length) return signer.keys.slice(0, OWN_ACCOUNTS_MAX);
+  return state?.account ? [{ account: state.account.account, name: `node ${state.status.node}` }] : [];
+}
 
 /** Replaces node numbers and accounts in the node's messages with member names. */
 export const withNames = (text) => text.replace(/\bnode (\d+)\b/g, (_, node) => nodeName(Number(node))).replace(/\bftns1\w+/g, accountName);

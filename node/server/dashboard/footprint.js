@@ -1,62 +1,107 @@
-// Footprint panel: the emissions of the whole mesh in the last 24 hours, against their baseline.
+// The carbon panels of the Ledger page: totals, an hourly chart, the tables by country, purpose and grid, and the sources.
 
-import { read } from './client.js';
-import { isWorkPaid, state } from './directory.js';
-import { poll } from './poll.js';
-import { TOTAL_METHOD, at, draw, element, energy, facts, mass, minute, percent, plural, say, shape, tiles, tokens } from './text.js';
+import { isWorkPaid } from './directory.js';
+import { empty, table } from './table.js';
+import { TOTAL_METHOD, amount, at, country, date, draw, element, energy, facts, mass, percent, plural, shape, tiles, tokens } from './text.js';
 
-const [HOURS, HOUR_MS] = [24, 3_600_000];
+const HOUR_MS = 3_600_000;
+/** The chart shows at least a day, and the node keeps the hours of a week. */
+const [HOURS_MIN, HOURS_MAX] = [25, 7 * 24 + 1];
 const CHART_HEIGHT = 60;
-const BASELINE = 'The baseline is the same energy at the annual average of the requester’s country, or else of all countries.';
 
-let isComplete = false;
+/** @param {Api['Use']} work */
+export const isUnmetered = (work) => work.parts > 0 && work.unmetered_parts === work.parts;
+/** @param {Api['Use']} work */
+const savedUg = (work) => work.baseline_ug - work.carbon_ug;
+const shortMass = (ug) => mass(ug).join(' ').replace(' CO₂e', '');
+/** @param {Api['Use']} work */
+export const emitted = (work) => (isUnmetered(work) ? 'unknown' : shortMass(work.carbon_ug));
+/** @param {Api['Use']} work */
+const saved = (work) => (isUnmetered(work) ? 'unknown' : shortMass(savedUg(work)));
 
-poll(['nodes'], () => (isComplete ? 10000 : 1000), async () => {
-  const recent = await read('/v1/carbon/recent');
-  isComplete = recent.is_complete;
-  render(recent);
-});
+/** Builds the table of one grouping. `name` returns a group's display name. */
+function groupTable(id, heading, name) {
+  return table(at(id), {
+    label: `Emissions by ${heading.toLowerCase()}`,
+    size: 8,
+    columns: [[heading], ['Emitted', 'number'], ['Saved', 'number'], ['Cost (FTNS)', 'number money'], ['Waived (FTNS)', 'number money extra']],
+    key: (/** @type {Api['CarbonGroup']} */ group) => group.name,
+    cells: (group) => {
+      const work = group.total;
+      const note = `${plural(work.parts, 'part')}${work.unmetered_parts ? `, ${work.unmetered_parts} unmetered` : ''}`;
+      return [{ text: name(group.name), note }, emitted(work), saved(work), amount(work.total_uftns), amount(work.waived_premium_uftns)];
+    },
+  });
+}
 
-/** @param {Api['RecentCarbon']} recent */
-function render({ total, hours, since }) {
-  const { energy_mj: estimated, live_mj: live, fallback_mj: fallback, reported_mj: reported, measured_mj: measured } = total;
-  const ago = (time) => Math.floor((state?.status.final_time ?? Date.now()) / HOUR_MS) - Math.floor(time / HOUR_MS);
-  const [share, isPaid] = [(mj) => percent(mj, estimated), isWorkPaid() || total.total_uftns > 0];
-  const stretch = ago(since) >= HOURS - 1 ? 'in the last 24 hours' : `since ${minute(since)}`;
-  say(at('footprint-sum'), isComplete ? `${plural(total.parts, 'part')} ${stretch}` : 'still scanning blocks');
-  at('footprint').hidden = !total.parts;
-  const known = (ug) => (estimated ? mass(ug) : ['–', 'unmetered']);
-  tiles(at('footprint-tiles'), [
-    ['Estimated footprint', ...known(total.carbon_ug)],
-    ['Estimated avoided', ...known(total.baseline_ug - total.carbon_ug)],
-    ['Attested renewable', share(total.renewable_mj), 'of the energy'],
-  ]);
-  draw(at('footprint-day'), [hours, ago(0)], () => estimated > 0 && [chart(hours, ago),
-    element('p', { class: 'hint' }, `Hourly footprint (coloured) against its baseline (grey), with the current hour on the right. ${BASELINE} Avoided emissions are the difference, and can be negative.`)]);
+const showCountries = groupTable('country-list', 'Country', country);
+const showPurposes = groupTable('purpose-list', 'Purpose', (purpose) => purpose);
+// A zone's name starts with its country's code.
+const showGrids = groupTable('grid-list', 'Grid', (zone) => (zone.length > 2 ? `${country(zone.slice(0, 2))} (${zone})` : country(zone)));
+
+/** @param {Api['CarbonSummary']} summary */
+export function showFootprint(summary) {
+  const { total } = summary;
+  const known = (ug) => (isUnmetered(total) ? ['–', 'unmetered'] : mass(ug));
+  const emissions = [['Emitted (estimate)', ...known(total.carbon_ug)], ['Saved by clean placement', ...known(savedUg(total))]];
+  const cost = ['Cost', amount(total.total_uftns), 'FTNS'];
+  const waived = ['Waived for vulnerable countries', amount(total.waived_premium_uftns), 'FTNS'];
+  tiles(at('footprint-tiles'), isWorkPaid() || total.total_uftns ? [cost, ...emissions, waived] : emissions);
+  for (const part of document.querySelectorAll('#ledger-view [data-needs-work]')) part.toggleAttribute('hidden', !total.parts);
+  draw(at('footprint-day'), [summary.hours, summary.since, Math.floor(summary.time / HOUR_MS), total.parts], () => {
+    if (total.parts) return summary.hours.some((hour) => hour.total.energy_mj) && chart(summary);
+    const run = isWorkPaid() ? 'mesh30k run builtin:toolbox --remote -- spin 100' : 'mesh30k run -- hostname';
+    return empty(`The ledger has recorded no ${isWorkPaid() ? 'paid ' : ''}work in this period. To run a task:`, run);
+  });
+  showCountries(summary.countries, ['No work.']);
+  showPurposes(summary.purposes, ['No work.']);
+  showGrids(summary.grids, ['No work.']);
+  showSources(total);
+}
+
+/** @param {Api['Use']} total */
+function showSources(total) {
+  const share = (mj) => percent(mj, total.energy_mj);
+  const annualMj = total.energy_mj - total.live_mj - total.fallback_mj;
+  const estimates = [
+    ['Energy', `${energy(total.energy_mj)}, estimated ${TOTAL_METHOD}`],
+    ['Baseline', `${mass(total.baseline_ug).join(' ')}: the same energy at the annual average intensity of the requester’s country, or else of all countries. Saved is the baseline minus the emissions, and can be negative.`],
+    ['Extra runs', total.extra_carbon_ug ? `${mass(total.extra_carbon_ug).join(' ')} of the emissions, to verify, retry or hedge parts` : null],
+    ['Omitted', 'runs that ended after their task’s last result; each task’s page counts them'],
+    ['Intensity', `${share(total.live_mj)} live, ${share(annualMj)} annual average, ${share(total.fallback_mj)} fallback`],
+    ['Renewable', `${share(total.renewable_mj)} of the energy is attested as on-site or contracted`],
+    ['Location', `${share(total.attested_mj)} of the energy was used in an attested location`],
+  ];
+  const payments = [
+    ['Cost', 'the hosts’ prices, carbon charges, premiums and royalties, without transaction fees'],
+    ['Credits', `${mass(total.credits_ug).join(' ')} issued`],
+    ['Vulnerable', `the countries on the access list; the waived premiums use the current rate, and their hosts earned ${tokens(total.access_hosts_uftns)}`],
+  ];
   facts(at('footprint-facts'), [
-    ['Estimated energy', estimated ? `${energy(estimated)}, ${TOTAL_METHOD}` : null],
-    ['Not included', estimated ? 'runs that ended after their task’s last result; each task’s page counts them' : null],
-    ['Grid intensity', estimated ? `${share(live)} live, ${share(estimated - live - fallback)} annual average, ${share(fallback)} fallback` : null],
-    ['Attested location', estimated ? `${share(total.attested_mj)} of the energy` : null],
     ['Unmetered', total.unmetered_parts ? `${plural(total.unmetered_parts, 'part')} with unknown emissions` : null],
-    ['Energy reported by hosts (moves no money)', `${energy(measured)} measured, ${energy(reported - measured)} estimated`],
-    ['Credits issued', isPaid ? mass(total.credits_ug).join(' ') : null],
-    ['To access-list regions', isPaid ? `${tokens(total.access_hosts_uftns)} to hosts` : null],
-    ['Premiums waived for those regions', isPaid ? tokens(total.waived_premium_uftns) : null],
+    ...(total.energy_mj ? estimates : []),
+    ['By hosts', `${energy(total.measured_mj)} measured, ${energy(total.reported_mj - total.measured_mj)} estimated; unverified`],
+    ...(isWorkPaid() ? payments : []),
   ]);
 }
 
-/** @param {Api['CarbonHour'][]} hours */
-function chart(hours, ago) {
+/** @param {Api['CarbonSummary']} summary */
+function chart({ hours, since, time }) {
+  const now = Math.floor(time / HOUR_MS);
+  const ago = (hour) => now - hour / HOUR_MS;
+  const width = Math.min(HOURS_MAX, Math.max(HOURS_MIN, ago(since ?? hours[0].hour) + 1));
   const most = Math.max(1, ...hours.flatMap(({ total }) => [total.carbon_ug, total.baseline_ug]));
-  function bar(back, ug, kind, width) {
-    const height = Math.max(2, (CHART_HEIGHT * ug) / most);
-    return shape('rect', { class: kind, x: 10 * (HOURS - 1 - back) + (8 - width) / 2, y: CHART_HEIGHT - height, width, height });
+  function bar(back, ug, kind, thickness) {
+    const height = Math.max(1, (CHART_HEIGHT * ug) / most);
+    return shape('rect', { class: kind, x: 10 * (width - 1 - back) + (8 - thickness) / 2, y: CHART_HEIGHT - height, width: thickness, height });
   }
   /** @param {Api['CarbonHour']} row */
   const column = ({ hour, total }) => shape('g', {}, bar(ago(hour), total.baseline_ug, 'baseline', 8), bar(ago(hour), total.carbon_ug, 'bar-in', 4),
-    shape('title', {}, `From ${minute(hour)}: an estimated ${mass(total.carbon_ug).join(' ')}, ${mass(total.baseline_ug - total.carbon_ug).join(' ')} avoided, `
-      + `${percent(total.renewable_mj, total.energy_mj)} renewable, ${tokens(total.access_hosts_uftns)} to access-list regions`));
-  return shape('svg', { viewBox: `0 0 ${10 * HOURS - 2} ${CHART_HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'Hourly footprint and baseline' },
-    ...Array.from({ length: HOURS }, (_, back) => bar(back, 0, 'track', 8)), ...hours.filter(({ total }) => total.energy_mj).map(column));
+    shape('title', {}, `From ${date(hour)}: ${emitted(total)} emitted, ${saved(total)} saved`));
+  return [
+    shape('svg', { viewBox: `0 0 ${10 * width - 2} ${CHART_HEIGHT}`, preserveAspectRatio: 'none', role: 'img', 'aria-label': 'Emissions and baseline by hour' },
+      ...Array.from({ length: width }, (_, back) => bar(back, 0, 'track', 8)), ...hours.filter(({ total }) => total.energy_mj).map(column)),
+    element('p', { class: 'hint axis' }, element('span', {}, date((now - width + 1) * HOUR_MS)), element('span', {}, 'now')),
+    element('p', { class: 'hint' }, 'Emissions by hour (coloured), and the baseline (grey): the same work in the requester’s country.'),
+  ];
 }

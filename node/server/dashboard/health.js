@@ -1,6 +1,6 @@
 // Health and SLO panels: operating mode, freezes, circuit breakers, recent event log entries and SLIs.
 
-import { members, nodeName, withNames } from './directory.js';
+import { isMembershipClosed, members, nodeName, withNames } from './directory.js';
 import { at, clock, count, delay, draw, element, facts, plural, say, scopeName, some, span } from './text.js';
 
 const CHANGES = 4;
@@ -35,9 +35,11 @@ const nodes = (all) => some(all.map(nodeName));
 /** @param {Api['Change']} change */
 function change({ at: time, kind, subject, state, reason, is_warning: isWarning }) {
   const what = { failure: words(state), freeze: words(state), mode: mode(state) }[kind] ?? `${kind} ${words(state)}`;
+  // This reason counts the nodes' built-in workers as agents.
+  const isMisleading = kind === 'mode' && state === 'full' && isMembershipClosed();
   return element('li', { 'data-severity': isWarning ? 'warn' : 'none' }, element('small', {}, clock(time * 1000)),
     element('p', {}, element('b', {}, `${subject === 'global' ? 'the mesh' : withNames(scopeName(subject))}: ${what}`),
-      element('small', {}, reason)));
+      !isMisleading && element('small', {}, reason)));
 }
 
 /**

@@ -108,9 +108,9 @@ export const KINDS = {
       ['event', 'cascade', ...flag('--sector', sector(scope)), ...(lead ? ['--in', `${lead}ms`, '--at-best'] : []), ...flag('--priority', priority > 1 && priority)],
   },
   council: {
-    title: 'Ask a council',
+    title: 'Hold a timed council',
     fields: ['question', 'recipients', 'sample', 'lead'],
-    effect: () => 'Attached agents answer independently. All answers are revealed at the same time, so no agent can copy another.',
+    effect: () => 'Attached agents answer independently. All answers are revealed at the same time, so no agent can copy another. To get one answer from several models, use the Models page.',
     order: ({ question, recipients, sample, lead }) => ({ council: { question, to: names(recipients), sample: number(sample), in_us: number(lead * 1000) } }),
     words: ({ question, recipients, sample, lead }) =>
       ['event', 'council', positional(question, 'QUESTION'), ...textFlag('--to', names(recipients).join(',')), '--sample', sample, ...flag('--in', lead && `${lead}ms`)],

@@ -1,7 +1,7 @@
 // Live stream client. Each visible tab has one connection, and hidden tabs have none.
 // It reads the server-sent events with fetch, because EventSource cannot send the token.
 
-import { Refusal, request, session, signer } from './client.js';
+import { Refusal, readEvents, request, session, signer } from './client.js';
 import { isMembershipClosed } from './directory.js';
 import { sentence } from './text.js';
 
@@ -39,7 +39,7 @@ export function follow(on) {
     close();
     openIn(SILENCE_MS);
     const { signal } = (connection = new AbortController());
-    const error = await request('/v1/live', { signal }).then((answer) => messages(answer.body, deliver).catch(() => null), (error) => error);
+    const error = await request('/v1/live', { signal }).then((answer) => readEvents(answer.body, deliver).catch(() => null), (error) => error);
     if (signal.aborted) return;
     close();
     if (session.isLocked) return;
@@ -56,20 +56,6 @@ export function follow(on) {
   document.addEventListener('visibilitychange', () => (document.hidden ? close() : open()));
   addEventListener('pagehide', close);
   if (!document.hidden) open();
-}
-
-/** Calls `deliver` with the name and data of each event until the stream ends. The node sends one line of data per event. */
-async function messages(body, deliver) {
-  const [reader, decoder] = [body.getReader(), new TextDecoder()];
-  let [rest, name] = ['', ''];
-  for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
-    const lines = (rest + decoder.decode(chunk.value, { stream: true })).split('\n');
-    rest = lines.pop() ?? '';
-    for (const line of lines) {
-      if (line.startsWith('event:')) name = line.slice('event:'.length).trim();
-      else if (line.startsWith('data:')) deliver(name, line.slice('data:'.length));
-    }
-  }
 }
 
 /** Explains why the stream is down, using the node's error message if there is one. */

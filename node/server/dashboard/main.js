@@ -6,11 +6,12 @@ import './carbon.js';
 import './council.js';
 import * as directory from './directory.js';
 import * as event from './event.js';
-import './footprint.js';
 import * as health from './health.js';
+import * as ledger from './ledger.js';
 import { follow } from './live.js';
 import { isLocked } from './login.js';
 import * as mesh from './mesh.js';
+import './models.js';
 import './nodes.js';
 import { ask } from './order.js';
 import * as overview from './overview.js';
@@ -30,7 +31,7 @@ start(isLocked);
 follow({
   state(news) {
     for (const panel of [directory, bar, own, health]) panel.show(news);
-    panels.ledger(news);
+    ledger.show(news);
     event.age(news.now_us);
     overview.show();
     mesh.catchUp();

@@ -1,4 +1,4 @@
-// Mesh panel: the cell map, keyboard navigation between sectors, and details of the selection.
+// Map page: one cell for each agent, coloured by its impedance; keyboard navigation between sectors; and details of the selection.
 
 import { arrange, cellAt, clusterAt, index, levelUs, meaning, sectorAt, tally } from './cells.js';
 import { read } from './client.js';
@@ -18,8 +18,6 @@ const LEGEND = [
 ];
 /** Sectors are labelled only if there are at most this many. */
 const NAMED_SECTORS = 12;
-/** A map of fewer agents says less than their list. */
-const MAP_AGENTS_MIN = 13;
 const LABEL_PX = 20;
 /** Above this canvas size, high-DPI screens are drawn at a pixel ratio of 1 to keep painting cheap. */
 const PIXELS_MAX = 1_600_000;
@@ -84,7 +82,6 @@ export async function catchUp() {
   // On failure or a version mismatch, the next message triggers another fetch.
   if (layout?.version !== newest.layout) return;
   [mesh, live] = [{ ...index(layout), version: layout.version }, newest];
-  at('mesh').hidden = mesh.agents < MAP_AGENTS_MIN;
   [plan, paint] = [undefined, undefined];
   arrangeAgain();
   redraw();
@@ -93,8 +90,7 @@ export async function catchUp() {
 function arrangeAgain() {
   if (!mesh || !stage.clientWidth) return;
   const width = stage.clientWidth;
-  // A small mesh leaves space for the trends, and a large mesh needs the extra height.
-  const height = Math.max(260, Math.min(width, innerHeight) * (mesh.agents > 3000 ? 0.55 : 0.34));
+  const height = Math.max(260, Math.min(width, innerHeight) * 0.55);
   const dots = devicePixelRatio || 1;
   scale = width * height * dots * dots > PIXELS_MAX ? 1 : dots;
   const label = mesh.sectors.length > 1 && mesh.sectors.length <= NAMED_SECTORS ? LABEL_PX : 0;
@@ -110,7 +106,7 @@ function arrangeAgain() {
 }
 
 function redraw() {
-  if (route.view === 'overview') paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
+  if (route.view === 'map') paint?.(live.cells, (sector) => live.sources[sector] !== 'copy');
   sums = tally(live.cells);
   const others = ['offline', 'apart', 'frozen'].filter((state) => sums[state]).map((state) => `, ${count(sums[state])} ${WORDS[state]}`);
   say(at('mesh-sum'), `${count(sums.works + sums.slow)} of ${plural(mesh.agents, 'agent')} are up${others.join('')}`);
@@ -322,7 +318,7 @@ stage.addEventListener('keydown', (event) => {
   next.focus();
 });
 onRoute(() => {
-  chosen = route.view === 'overview' ? route.query.get('scope') ?? '' : '';
+  chosen = route.view === 'map' ? route.query.get('scope') ?? '' : '';
   inspect();
 });
 let knownWidth = 0;

@@ -5,15 +5,13 @@ import { isMembershipClosed, loadMembers, members, state, status } from './direc
 import { poll } from './poll.js';
 import { onRoute, route, setHeading } from './router.js';
 import { badge, table } from './table.js';
-import { TOTAL_METHOD, at, count, date, draw, emissions, energy, facts, plural, say } from './text.js';
+import { TOTAL_METHOD, at, count, country, date, draw, emissions, energy, facts, plural, say } from './text.js';
 
 /** The number of rows in a full page of `/v1/mesh/nodes`. */
 const PAGE = 16;
 /** `/v1/mesh/nodes` contacts every node that it lists, so a page is loaded once per visit. */
 const intervalMs = () => (isMembershipClosed() ? 2000 : Infinity);
-const COUNTRIES = new Intl.DisplayNames('en', { type: 'region' });
 
-const country = (code) => (/^[A-Z]{2}$/.test(code) && code !== 'ZZ' ? COUNTRIES.of(code) ?? code : 'unknown');
 const reach = (row) => (row.is_reachable ? 'direct' : 'behind NAT');
 
 /** @param {Api['MemberRow']} row */

@@ -11,7 +11,7 @@ const REACHED = { unknown: '', direct: 'direct', relayed: 'through a relay', out
 const SCOPES = { internet: 'Internet', vpn: 'VPN', lan: 'LAN', machine: 'Local' };
 
 /** @param {Api['LiveState']} news */
-export function show({ status, account, earnings }) {
+export function show({ status, earnings }) {
   const [states, total] = [statesOn(status.node), earnings?.total];
   tiles(at('node-tiles'), [
     ['Agents up', states && states.silent < status.hosted_agents ? count(states.works + states.slow) : '–', `of ${count(status.hosted_agents)}`],
@@ -24,9 +24,6 @@ export function show({ status, account, earnings }) {
   at('node-tiles').hidden = at('node-day').hidden = !isWorkPaid();
   if (earnings) day(earnings, status.final_time);
   facts(at('node-facts'), [
-    ['Balance', account && isWorkPaid() ? tokens(account.balance_uftns) : null],
-    ['Locked earnings', account?.locked_earnings_uftns ? tokens(account.locked_earnings_uftns) : null],
-    ['Grant for fees', account?.grant_uftns ? tokens(account.grant_uftns) : null],
     ['Estimated task energy', total?.energy_mj ? `${energy(total.energy_mj)}, ${TOTAL_METHOD}` : null],
     ['Connected to', !status.peers && status.leader === status.node ? null : plural(status.peers, 'node')],
     ['Reachability', REACHED[status.reachability ?? 'unknown']],

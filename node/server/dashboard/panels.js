@@ -1,8 +1,7 @@
-// The agent latency and ledger panels.
+// The agent latency panel.
 
-import { nodeName } from './directory.js';
 import { CLASSES } from './mesh.js';
-import { at, count, delay, draw, element, facts, plural, shape, span } from './text.js';
+import { at, delay, draw, element, plural, shape } from './text.js';
 
 /** The latency axis runs from one millisecond to one minute. */
 const [SHORTEST_US, LONGEST_US] = [1e3, 6e7];
@@ -24,14 +23,5 @@ export function delays({ classes: rows, sources }) {
           shape('rect', { class: 'median', x: place(p50), y: 0, width: 1.2, height: 8 })),
         element('em', {}, delay(p50))))),
     element('p', { class: 'hint' }, shown.length ? `Time to receive and process a message. The marker is the median, and the shading extends to the 95th percentile.${partly ? ' Covers only the sectors that this node tracks.' : ''}` : 'No measurements yet.'),
-  ]);
-}
-
-/** @param {Api['LiveState']} news */
-export function ledger({ status, now_us: now }) {
-  facts(at('ledger-facts'), [
-    ['Last final block', `${count(status.final_height)}, ${span(now / 1e6 - status.final_time / 1e3)} ago`],
-    ['Leader', status.leader === null ? null : nodeName(status.leader)],
-    ['Mempool', plural(status.mempool, 'transaction')],
   ]);
 }

@@ -6,8 +6,7 @@ import { HAZARDS } from './graph.js';
 import { poll } from './poll.js';
 import { route } from './router.js';
 import { table } from './table.js';
-import { cost } from './tasks.js';
-import { at, count, date, mass, plural, say, short, tokens } from './text.js';
+import { at, count, date, mass, plural, price, say, short, tokens } from './text.js';
 
 /** @param {Api['PlanRow']} plan */
 export function planState({ may_run: mayRun, approval, next_run: next, problem }) {
@@ -47,7 +46,7 @@ const showRuns = table(at('run-list'), {
   columns: [['Run'], ['State'], ['Started'], ['Calls', 'number extra'], ['Cost', 'number extra money'], ['Est. carbon', 'number extra']],
   cells: (run) => [
     { text: run.name || 'Run', href: `#/runs/${run.id}`, note: short(run.id) }, { ...runState(run), note: run.open_questions > 0 && plural(run.open_questions, 'question') },
-    ago(run.started), count(run.calls_done), cost(run.cost_uftns), carbon(run),
+    ago(run.started), count(run.calls_done), price(run.cost_uftns), carbon(run),
   ],
 });
 

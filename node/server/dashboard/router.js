@@ -2,7 +2,7 @@
 
 import { at, say } from './text.js';
 
-const PAGES = ['overview', 'nodes', 'agents', 'tasks', 'plans', 'events', 'governance'];
+const PAGES = ['overview', 'tasks', 'models', 'plans', 'nodes', 'ledger', 'governance', 'agents', 'events', 'map'];
 /** The view that shows one item of a page. An event is shown on the Events page itself. */
 const DETAILS = { nodes: 'node', agents: 'agent', tasks: 'task', plans: 'plan', runs: 'run' };
 

@@ -8,9 +8,8 @@ import * as questions from './questions.js';
 import { onRoute, route, setHeading } from './router.js';
 import { time } from './simulation.js';
 import { badge, table } from './table.js';
-import { AUTOMATIC_BYTES, output } from './task.js';
-import { cost } from './tasks.js';
-import { TOTAL_METHOD, at, clock, count, date, draw, element, facts, notice, plural, say, sentence, short, tokens } from './text.js';
+import { AUTOMATIC_BYTES, output } from './output.js';
+import { at, clock, count, date, draw, element, facts, notice, plural, price, say, sentence, short, tokens, TOTAL_METHOD } from './text.js';
 
 const WAIT_MS = 15000;
 /** The most entries in one response, and the most that the view keeps. */
@@ -81,7 +80,7 @@ function show({ run, written }) {
     ['Duration', run.ended && time(run.ended - run.started)],
     ['Calls done', count(run.calls_done)],
     ['Reused from earlier runs', run.calls_reused ? count(run.calls_reused) : null],
-    ['Cost', !isFinal() && !run.cost_uftns ? 'nothing so far' : cost(run.cost_uftns)],
+    ['Cost', !isFinal() && !run.cost_uftns ? 'nothing so far' : price(run.cost_uftns)],
     ['Budget', tokens(run.budget_uftns)],
     ['Estimated carbon', run.carbon_ug ? `${carbon(run)}, ${TOTAL_METHOD}` : carbon(run)],
   ]);

@@ -3,8 +3,7 @@
 import { carbon, hazardCell } from './plans.js';
 import { table } from './table.js';
 import { ESTIMATE_METHOD } from './task.js';
-import { cost } from './tasks.js';
-import { at, block, bytes, count, delay, draw, element, say, span, tiles } from './text.js';
+import { at, block, bytes, count, delay, draw, element, price, say, span, tiles } from './text.js';
 
 /** Further diffs are rendered when the user opens them. */
 const DIFFS_OPEN = 5;
@@ -25,13 +24,13 @@ const showEstimates = table(at('estimate-list'), {
   columns: [['Step'], ['Calls', 'number'], ['Sampled', 'number extra'], ['Time', 'number'], ['Cost', 'number extra'], ['Est. carbon', 'number extra']],
   cells: ({ step, calls, sampled, estimate }) => [
     { text: step, note: calls === null && 'The estimate is for one item.' }, calls === null ? 'unknown' : count(calls), count(sampled),
-    time(estimate.time_ms), cost(estimate.cost_uftns), carbon(estimate),
+    time(estimate.time_ms), price(estimate.cost_uftns), carbon(estimate),
   ],
 });
 
 /** @param {Api['Simulation']} simulation */
 export function show({ total, steps, effects, writes, disclosures, failures, warnings }) {
-  tiles(at('estimate'), [['Time, without waiting for people', time(total.time_ms), ''], ['Cost', cost(total.cost_uftns), ''], ['Estimated carbon', carbon(total), '']]);
+  tiles(at('estimate'), [['Time, without waiting for people', time(total.time_ms), ''], ['Cost', price(total.cost_uftns), ''], ['Estimated carbon', carbon(total), '']]);
   say(at('estimate-method'), total.carbon_ug ? `Carbon is ${ESTIMATE_METHOD}.` : '');
   const problems = [...failures.map((text) => ['Failure: ', text]), ...warnings.map((text) => ['Warning: ', text])];
   draw(at('warnings'), problems, () => problems.map(([lead, text]) => element('li', { class: 'callout', 'data-severity': 'warn' }, element('b', {}, lead), text)));

@@ -1,9 +1,10 @@
 // Paged tables that update in place. Only one page of rows is in the DOM, and a refresh replaces only the cells that changed.
 
+import { progressBar } from './progress.js';
 import { commandLine, count, draw, element, say } from './text.js';
 
 /**
- * @typedef {{ text: string, href?: string, severity?: string, note?: string | false | null, tags?: (string | false)[] }} RichCell
+ * @typedef {{ text: string, href?: string, severity?: string, note?: string | false | null, tags?: (string | false)[], progress?: Api['TaskProgress'] | false }} RichCell
  * @typedef {string | RichCell} Cell
  */
 
@@ -22,9 +23,9 @@ export function textTable(caption, heads, rows) {
 
 /** @param {Cell} cell */
 function content(cell) {
-  const { text, href, severity, note, tags = [] } = typeof cell === 'string' ? /** @type {RichCell} */ ({ text: cell }) : cell;
+  const { text, href, severity, note, tags = [], progress } = typeof cell === 'string' ? /** @type {RichCell} */ ({ text: cell }) : cell;
   const main = href ? element('a', { href }, text) : severity ? badge(text, severity) : element('span', {}, text);
-  return [main, ...tags.map((tag) => tag && element('span', { class: 'tag' }, tag)), note && element('small', {}, note)];
+  return [main, ...tags.map((tag) => tag && element('span', { class: 'tag' }, tag)), progress && progressBar(progress), note && element('small', {}, note)];
 }
 
 /**

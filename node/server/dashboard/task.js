@@ -1,20 +1,28 @@
-// Task view: state, result, parts, timeline and cost of one task.
+// Task view: whether a task runs, when it will end, why it waits or has failed, and what it has cost.
 
-import { preview, unpack } from './archive.js';
-import { post, read, request } from './client.js';
-import { agentName, isMembershipClosed, loadMembers, nodeName, withNames } from './directory.js';
+import { post, read } from './client.js';
+import { isMembershipClosed, loadMembers, nodeName, withNames } from './directory.js';
+import { clearOutput, showOutput } from './output.js';
+import { cause, loadPage, partLabel, partLink, resetTable, runTime, showMachines, showTable } from './parts.js';
 import { poll } from './poll.js';
+import { counts, estimate, progressBar } from './progress.js';
 import { onRoute, route, setHeading } from './router.js';
-import { badge, table } from './table.js';
-import { cost, duration, isOpen, stateOf, titleOf } from './tasks.js';
-import { at, block, bytes, clock, count, date, delay, draw, element, energy, facts, mass, notice, percent, plural, say, sentence, short, tokens } from './text.js';
+import { badge } from './table.js';
+import { duration, isOpen, stateOf, titleOf } from './tasks.js';
+import {
+  at, blockText, bytes, clock, count, date, draw, element, energy, facts, mass, notice, percent, plural, price, say, sentence, shellLine, short, span, tokens,
+} from './text.js';
 
-/** Larger outputs are fetched only on request. */
-export const AUTOMATIC_BYTES = 8 << 20;
-const PREVIEW_BYTES = 64 << 10;
-const FILES_SHOWN = 100;
-const TIMELINE_SHOWN = 200;
+const HISTORY_SHOWN = 50;
+/** The node visits every part for an overview, so a task gets a new one after this many milliseconds for each part. */
+const OVERVIEW_MS_PER_PART = 0.05;
 const SEVERITY = { done: 'none', failed: 'fail', refuted: 'fail', retried: 'warn' };
+/** A reason may start with a member's name, which must not be capitalised. @type {Record<Api['TaskState'], string>} */
+const REASON_STARTS = {
+  queued: 'The task is', running: 'The task is', done: 'The refund is', failed: 'The task has failed:', cancelled: 'The task was cancelled:', damaged: 'The task is damaged:',
+};
+/** Every part that succeeds may go through these stages. In a task of many parts, they would hide the rest. */
+const ROUTINE = ['placed', 'fetched', 'ran', 'verified', 'paid', 'cached'];
 // A test in node/server/src/dashboard.rs keeps these texts equal to the ledger's.
 export const ESTIMATE_METHOD = 'estimated from fuel and tokens, uncertain by a factor of about 3 for fuel and 10 for tokens; this omits compiling and starting a program, which can be most of a short job';
 const METHODS = {
@@ -29,114 +37,167 @@ const SOURCES = { oracles: 'live, from oracles', host: 'live, from the host', an
 
 /** @type {Api['TaskStatus'] | undefined} */
 let task;
-/** @type {Api['PartRow'][]} */
-let parts = [];
+/** @type {Api['PartsOverview'] | undefined} */
+let overview;
+/** @type {Api['PartUsage'][]} What the running parts have used so far. */
+let usages = [];
+/** The part whose output is shown unless the URL names one. */
+let defaultPart = 0;
+/** The version of the task that the overview shows, if that task had ended. */
+let finalVersion = 0;
 let opened = '';
 
-/** @param {Api['Exit']} exit */
-function outcome(exit) {
-  if (exit === 'stopped') return { text: 'stopped', severity: 'warn', note: 'its output is incomplete' };
-  if (typeof exit === 'string') return { text: exit.replaceAll('_', ' '), severity: 'fail' };
-  if ('signal' in exit) return { text: `killed by signal ${exit.signal}`, severity: 'fail' };
-  if ('out_of_memory' in exit) return { text: 'out of memory', severity: 'fail', note: `limit: ${bytes(exit.out_of_memory.limit_bytes)}` };
-  if ('process_limit' in exit) return { text: 'too many processes', severity: 'fail', note: `limit: ${count(exit.process_limit.limit)}` };
-  if ('invalid_output' in exit) return { text: 'invalid output', severity: 'fail', note: exit.invalid_output };
-  return 'code' in exit ? { text: exit.code ? `exit code ${exit.code}` : 'done', severity: exit.code ? 'warn' : 'none' } : { text: 'crashed', severity: 'fail', note: exit.trap };
-}
-
-const showParts = table(at('part-list'), {
-  label: 'Parts',
-  size: 10,
-  columns: [['Part'], ['State'], ['Ran on'], ['Time', 'number extra'], ['Cost', 'number extra money']],
-  key: (/** @type {Api['PartRow']} */ row) => row.part,
-  cells({ part, name, result, failure }) {
-    const title = { text: `Part ${part}`, href: `#/tasks/${route.id}?part=${part}`, note: name };
-    if (failure) return [title, { text: 'failed', severity: 'fail', note: withNames(failure.detail) }, '–', '–', '–'];
-    if (!result) return [title, { text: task && isOpen(task.state) ? 'waiting' : 'no result', severity: 'wait' }, '–', '–', '–'];
-    const { run, exit } = result;
-    if (!run) return [title, outcome(exit), 'from the cache', '–', 'free'];
-    const host = { text: nodeName(run.host), href: `#/nodes/${run.host}`, note: run.agent !== null && agentName(run.agent), tags: [run.is_verified && 'result verified'] };
-    const time = { text: delay(run.wall_us), note: run.cpu_us > 0 && `CPU ${delay(run.cpu_us)}, peak ${bytes(run.peak_memory_bytes)}` };
-    return [title, outcome(exit), host, time, cost(run.cost_uftns)];
-  },
-});
+const hasParts = () => Boolean(task?.parts);
+const whileOpen = (ms) => (task?.is_settled ? 5000 : ms);
 
 onRoute(() => {
-  if (route.view !== 'task') return;
-  if (route.id === opened) {
-    showResult();
-    return at('result').scrollIntoView({ block: 'nearest' });
+  if (route.view !== 'task') {
+    opened = '';
+    return;
   }
-  [task, parts, opened] = [undefined, [], route.id];
-  at('task-body').hidden = at('task-cancel').hidden = at('task-retry').hidden = true;
-  for (const id of ['task-badge', 'result-body']) draw(at(id), null, () => []);
+  clearOutput();
+  if (route.id === opened) return at('result').scrollIntoView({ block: 'nearest' });
+  task = undefined;
+  overview = undefined;
+  usages = [];
+  defaultPart = 0;
+  finalVersion = 0;
+  opened = route.id;
+  resetTable(refreshTable);
+  for (const id of ['task-body', 'task-cancel', 'task-retry', 'task-command', 'task-failure', 'machines']) at(id).hidden = true;
+  for (const id of ['task-badge', 'timeline']) draw(at(id), null, () => []);
   setHeading(`Task ${short(route.id)}`);
 });
 
-const refresh = poll(['task'], () => (task?.is_settled ? 5000 : 700), async (isCurrent) => {
-  const status = await read('/v1/tasks/{id}', route.id);
-  if (status.version === task?.version && isCurrent()) return setHeading(titleOf(status));
-  const [rows, timeline] = await Promise.all([read('/v1/tasks/{id}/parts', status.id), read('/v1/tasks/{id}/timeline', status.id), task ? null : loadMembers()]);
+// Each panel polls for itself, so that neither a large task nor a silent host delays the others.
+const refreshStatus = poll(['task'], () => whileOpen(700), async (isCurrent) => {
+  const [status] = await Promise.all([read('/v1/tasks/{id}', route.id), task ? null : loadMembers()]);
   if (!isCurrent()) return;
-  [task, parts] = [status, rows];
+  const isNews = status.state !== task?.state;
+  task = status;
   show(status);
-  showParts(parts, ['This task has no parts.'], status.id);
-  showTimeline(timeline);
-  showResult();
+  if (isNews) [refreshOverview, refreshTable, refreshOutput].forEach((refresh) => refresh());
+});
+
+const refreshOverview = poll(['task'], () => whileOpen(Math.max(1000, OVERVIEW_MS_PER_PART * (task?.parts ?? 0))), async (isCurrent) => {
+  const status = task;
+  if (!status?.parts || status.version === finalVersion) return;
+  const [answer, timeline] = await Promise.all([read('/v1/tasks/{id}/overview', status.id), read('/v1/tasks/{id}/timeline', status.id)]);
+  if (!isCurrent()) return;
+  const isFirst = !overview;
+  overview = answer;
+  finalVersion = isOpen(status.state) ? 0 : status.version;
+  show(task ?? status);
+  showOverview(status, answer);
+  showHistory(status, timeline);
+  if (!isFirst) return;
+  defaultPart = answer.notable[0]?.part ?? 0;
+  refreshOutput();
+});
+
+const refreshTable = poll(['task'], () => whileOpen(1000), async (isCurrent) => {
+  const status = task;
+  if (!status?.parts) return;
+  const isRunning = status.resources && status.progress.parts.running;
+  const [rows, used] = await Promise.all([loadPage(status.id), isRunning ? read('/v1/tasks/{id}/usage', status.id) : []]);
+  if (!isCurrent()) return;
+  usages = used;
+  showTable(status, rows, used);
+});
+
+const refreshOutput = poll(['task'], () => whileOpen(1000), async (isCurrent) => {
+  const status = task;
+  const wanted = route.query.get('part')?.match(/^\d{1,9}$/)?.[0];
+  if (!status || (hasParts() && !overview && !wanted)) return;
+  const [row] = await read('/v1/tasks/{id}/parts', status.id, `?from=${wanted ?? defaultPart}&limit=1`);
+  if (isCurrent()) await showOutput(status, row, isCurrent);
 });
 
 /** @param {Api['TaskStatus']} task */
 function show(task) {
-  const [{ bill, state, model_call: call }, { text, severity }] = [task, stateOf(task)];
+  const { bill, state, progress, model_call: call } = task;
+  const { text, severity } = stateOf(task);
   setHeading(titleOf(task));
   draw(at('task-badge'), text, () => badge(text, severity));
   at('task-body').hidden = false;
   at('task-cancel').hidden = !!call || !isOpen(state);
   at('task-retry').hidden = !!call || (state !== 'failed' && state !== 'cancelled' && !(state === 'done' && task.parts_failed));
+  for (const id of ['task-progress', 'parts', 'history']) at(id).hidden = !task.parts;
+
+  draw(at('task-bar'), progress.parts, () => progressBar(progress));
+  say(at('task-counts'), `${plural(task.parts, 'part')}: ${counts(progress)}`);
+  say(at('task-estimate'), isOpen(state) ? estimate(task) : `took ${duration(task)}`);
   at('task-reason').dataset.severity = task.failure ? 'fail' : 'wait';
-  say(at('task-reason'), sentence(task.reason ?? ''));
+  say(at('task-reason'), task.reason ? sentence(`${REASON_STARTS[state]} ${withNames(task.reason)}`) : '');
+  const warnings = [...task.warnings.map(withNames), ...task.liars.map((node) => `${nodeName(node)} returned a false result, which was not paid`)];
+  draw(at('task-warnings'), warnings, () => warnings.map((warning) => element('p', { class: 'callout', 'data-severity': 'warn' }, sentence(warning))));
+
   facts(at('task-facts'), [
     ['ID', short(task.id)],
     ['Program', task.name && task.label],
     ['User', task.token],
-    ['Each part asks for', task.resources && requested(task.resources)],
     ['Submitted', date(task.created)],
-    ['Duration', task.ended && duration(task)],
-    ['Parts done', task.parts ? `${count(task.parts_done)} of ${count(task.parts)}` : null],
-    ['Parts failed', task.parts_failed ? count(task.parts_failed) : null],
-    ['Parts listed', parts.length < task.parts ? `the first ${count(parts.length)}` : null],
-    ['Warnings', task.warnings.map(withNames).join('; ')],
+    ['Took', task.ended && !task.parts ? duration(task) : null],
     ['Ran on', call && call.host !== null ? nodeName(call.host) : null],
     ['Tokens', call && `${count(call.usage.prompt_tokens)} prompt, ${count(call.usage.completion_tokens)} generated`],
+    ['Reserved per part', task.resources && reserved(task.resources)],
+    ...used(),
     ['From the cache', bill.cached_parts ? plural(bill.cached_parts, 'part') : null],
-    ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns ? 'nothing so far' : cost(bill.cost_uftns)],
+    ['Cost', state === 'damaged' ? 'unknown' : isOpen(state) && !bill.cost_uftns && !isMembershipClosed() ? 'nothing so far' : price(bill.cost_uftns)],
     ['Transaction fees', bill.fees_uftns ? tokens(bill.fees_uftns) : null],
     ['Locked in escrow', bill.locked_uftns ? tokens(bill.locked_uftns) : null],
     ['Royalties', bill.royalty_uftns ? tokens(bill.royalty_uftns) : null],
     ['Premium waived', bill.waived_premium_uftns ? tokens(bill.waived_premium_uftns) : null],
-    ...footprint(bill, Boolean(task.resources)),
-    ['False receipts from', task.liars.map(nodeName).join(', ')],
+    ['Carbon', !bill.intensity_source ? null : bill.energy_mj ? `an estimated ${mass(bill.carbon_ug).join(' ')}` : 'unmetered: no fuel, tokens or CPU time'],
+    ['Credits earned', bill.credits_ug ? mass(bill.credits_ug).join(' ') : null],
   ]);
+  facts(at('carbon-sources'), carbonSources(bill, Boolean(task.resources)));
+  at('carbon-details').hidden = !at('carbon-sources').children.length;
 }
 
 /** @param {Api['ResourceRequest']} resources */
-const requested = ({ cpus, memory_bytes: memory, gpus }) => [plural(cpus, 'core'), memory && bytes(memory), gpus && plural(gpus, 'GPU')].filter(Boolean).join(', ');
+function reserved({ cpus, memory_bytes: memory, gpus, time_ms: timeMs }) {
+  const items = [plural(cpus, 'core'), memory ? bytes(memory) : 'the host’s default memory', gpus && plural(gpus, 'GPU'), timeMs && `at most ${span(timeMs / 1000)}`];
+  return items.filter(Boolean).join(', ');
+}
+
+/** Sums what the finished and the running parts have used. */
+function used() {
+  const cpuUs = usages.reduce((sum, usage) => sum + usage.cpu_us, overview?.cpu_us ?? 0);
+  const peak = Math.max(overview?.peak_memory_bytes ?? 0, ...usages.map((usage) => usage.peak_memory_bytes));
+  return [['CPU time used', cpuUs ? runTime(cpuUs) : null], ['Memory used per part', peak ? `up to ${bytes(peak)}` : null]];
+}
 
 /** @param {Api['Bill']} bill @param {boolean} isNative */
-function footprint(bill, isNative) {
+function carbonSources(bill, isNative) {
   if (!bill.intensity_source) return [];
-  const reported = ['Energy reported by hosts', bill.energy_method && `${energy(bill.reported_energy_mj)}, ${METHODS[bill.energy_method]}; moves no money`];
-  if (!bill.energy_mj) return [['Carbon', 'unmetered: no fuel, tokens or CPU time'], reported];
+  // The estimate of a native job is its host's report.
+  const reported = ['Energy reported by hosts', bill.energy_method && !isNative ? `${energy(bill.reported_energy_mj)}, ${METHODS[bill.energy_method]}; moves no money` : null];
+  if (!bill.energy_mj) return [reported];
   return [
-    ['Estimated energy', `${energy(bill.energy_mj)}, ${isNative && bill.energy_method ? METHODS[bill.energy_method] : ESTIMATE_METHOD}`],
-    ['Estimated carbon', mass(bill.carbon_ug).join(' ')],
-    ['Of that, to verify, retry or hedge', bill.extra_runs ? `${mass(bill.extra_carbon_ug).join(' ')} in ${plural(bill.extra_runs, 'run')}` : null],
-    ['Estimated avoided', `${mass(bill.baseline_ug - bill.carbon_ug).join(' ')}, against the payer’s annual grid average`],
+    ['Energy', `${energy(bill.energy_mj)}, ${isNative && bill.energy_method ? METHODS[bill.energy_method] : ESTIMATE_METHOD}`],
+    ['To verify, retry or hedge', bill.extra_runs ? `${mass(bill.extra_carbon_ug).join(' ')} in ${plural(bill.extra_runs, 'run')}` : null],
+    ['Baseline', `${mass(bill.baseline_ug).join(' ')}, in the account’s country, or else at the world average`],
     ['Attested renewable', percent(bill.renewable_mj, bill.energy_mj)],
-    ['Grid intensity', SOURCES[bill.intensity_source]],
-    ['Credits earned', bill.credits_ug ? mass(bill.credits_ug).join(' ') : null],
+    ['Grid', SOURCES[bill.intensity_source]],
     reported,
   ];
+}
+
+/** @param {Api['TaskStatus']} task @param {Api['PartsOverview']} overview */
+function showOverview(task, overview) {
+  at('task-command').hidden = !overview.command.length;
+  const line = blockText(shellLine(overview.command) + (task.parts > 1 ? '  # part 0' : ''));
+  if (at('task-command').textContent !== line) at('task-command').textContent = line;
+  showMachines(overview);
+
+  const failed = overview.notable.find((row) => row.status === 'failed');
+  at('task-failure').hidden = !failed;
+  if (!failed) return;
+  const place = typeof failed.host === 'number' ? ` on ${nodeName(failed.host)}` : '';
+  const others = task.parts_failed > 1 ? ` ${plural(task.parts_failed - 1, 'other part has', 'other parts have')} failed too.` : '';
+  say(at('task-failure').firstChild, sentence(`${task.parts > 1 ? partLabel(failed) : 'The program'}${place} ${cause(failed)}`) + others);
+  at('task-failure').lastChild.href = partLink(failed.part);
 }
 
 /** Rewords a timeline entry for a private mesh, where members have names and tasks are free by default. */
@@ -146,72 +207,29 @@ function reword(/** @type {Api['TimelineEntry']} */ entry) {
   return { ...entry, stage: entry.stage === 'paid' && Number(task?.bill.cost_uftns) === 0 ? 'recorded' : entry.stage, detail: withNames(detail) };
 }
 
-/** @param {Api['TimelineEntry'][]} timeline */
-function showTimeline(timeline) {
-  const shown = timeline.slice(0, TIMELINE_SHOWN).map(reword);
-  const list = at('timeline');
-  draw(list, task?.id, () => []);
-  shown.forEach(({ at: time, part, stage, detail }, place) => {
-    const item = list.children[place] ?? list.appendChild(element('li'));
-    item.dataset.severity = SEVERITY[stage] ?? 'wait';
-    draw(item, [time, part, stage, detail], () => [element('small', {}, clock(time * 1000)),
-      element('p', {}, element('b', {}, stage, part !== null && parts.length > 1 && `, part ${part}`), element('small', {}, detail))]);
-  });
-  say(at('timeline-more'), timeline.length > shown.length ? `${plural(timeline.length - shown.length, 'more entry', 'more entries')} not shown.` : '');
+/** @param {Api['TaskStatus']} task @param {Api['TimelineEntry'][]} timeline */
+function showHistory(task, timeline) {
+  const entries = timeline.filter(({ stage }) => task.parts === 1 || !ROUTINE.includes(stage));
+  const shown = entries.slice(-HISTORY_SHOWN).map(reword);
+  const item = ({ at: time, part, stage, detail }) => element('li', { 'data-severity': SEVERITY[stage] ?? 'wait' },
+    element('small', {}, clock(time * 1000)),
+    element('p', {}, element('b', {}, stage, part !== null && task.parts > 1 && `, part ${part}`), element('small', {}, detail)));
+  draw(at('timeline'), shown, () => shown.map(item));
+  say(at('history-sum'), entries.length > shown.length ? `the last ${shown.length} of ${count(entries.length)} entries` : '');
 }
 
-function showResult() {
-  if (!task) return;
-  const { id, state } = task;
-  const { part, result } = parts[Number(route.query.get('part'))] ?? parts[0] ?? {};
-  say(at('result-sum'), parts.length > 1 ? `part ${part}` : '');
-  draw(at('result-body'), [id, part, result?.output.hash ?? state], () => {
-    if (task?.model_call) return element('p', { class: 'hint' }, 'The history stores no prompts or answers.');
-    if (!result) return element('p', { class: 'hint' }, isOpen(state) ? 'The result appears here when it is ready.' : 'There is no result.');
-    const box = element('div', { class: 'outputs' });
-    const button = element('button', { type: 'button' }, `Load the output (${bytes(result.output.size)})`);
-    async function load() {
-      box.replaceChildren(element('p', { class: 'hint' }, 'Loading…'));
-      try {
-        const dir = task?.outputs === 'changes' || task?.outputs === 'project' ? '.' : 'out';
-        const entries = await unpack(await (await request(`/v1/tasks/${id}/parts/${part}/output?wait_ms=10000`)).blob(), dir);
-        const shown = entries.filter(({ name, content }) => name !== 'stderr' || content.size).slice(0, FILES_SHOWN);
-        const more = entries.length > FILES_SHOWN + 1 ? [element('p', { class: 'hint' }, 'Run “mesh30k task result” to get the other files.')] : [];
-        box.replaceChildren(...(await Promise.all(shown.map(output))), ...more);
-      } catch (error) {
-        box.replaceChildren(element('p', { class: 'hint' }, `Cannot load the output: ${error.message}.`), button);
-      }
-    }
-    button.addEventListener('click', load);
-    if (result.output.size > AUTOMATIC_BYTES) box.append(button);
-    else load();
-    if (result.exit !== 'stopped') return box;
-    return element('div', {}, element('p', { class: 'hint' }, 'This part was stopped before it had finished, so its output is incomplete.'), box);
-  });
-}
-
-/** Renders an output with a preview and a download button. @param {{ name: string, content: Blob }} entry */
-export async function output({ name, content }) {
-  const isFile = name.includes('/');
-  const text = isFile || !content.size ? null : await preview(content, PREVIEW_BYTES);
-  const note = !content.size ? 'empty' : `${bytes(content.size)}${isFile ? '' : text === null ? ', binary' : content.size > PREVIEW_BYTES ? `, first ${bytes(PREVIEW_BYTES)} shown` : ''}`;
-  const button = element('button', { type: 'button', 'aria-label': `Download ${name}` }, 'Download');
-  button.addEventListener('click', () => {
-    const href = URL.createObjectURL(content);
-    element('a', { href, download: name.split('/').at(-1) }).click();
-    setTimeout(() => URL.revokeObjectURL(href), 60000);
-  });
-  return element('div', {}, element('div', { class: 'file' }, element('h3', {}, name), element('small', {}, note), content.size > 0 && button), text && block(text));
-}
-
-/** @param {'/v1/tasks/{id}/cancel' | '/v1/tasks/{id}/retry'} path */
-function act(button, path) {
+/** Sends a command for the task when the button is pressed. */
+function act(button, send) {
   button.addEventListener('click', async () => {
     button.disabled = true;
-    await post(path, path.endsWith('retry') ? { failed: task?.state === 'done' } : {}, route.id).catch((error) => notice(sentence(error.message), 'fail'));
+    await send().catch((error) => notice(sentence(error.message), 'fail'));
     button.disabled = false;
-    refresh();
+    refreshStatus();
   });
 }
-act(at('task-cancel'), '/v1/tasks/{id}/cancel');
-act(at('task-retry'), '/v1/tasks/{id}/retry');
+
+act(at('task-cancel'), () => post('/v1/tasks/{id}/cancel', {}, route.id));
+act(at('task-retry'), async () => {
+  const retried = await post('/v1/tasks/{id}/retry', { failed: true }, route.id);
+  if (retried.work_dir || retried.output_dir) notice(`The task runs again. To save its files, run “mesh30k task wait ${short(retried.id)}”.`, 'none');
+});

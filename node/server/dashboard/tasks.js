@@ -1,15 +1,16 @@
 // Tasks page, and the recent tasks on the Overview page.
 
-import { isLoggedIn, read } from './client.js';
-import { ago, isWorkPaid, withNames } from './directory.js';
+import { read } from './client.js';
+import { ago, isWorkPaid, loadMembers, withNames } from './directory.js';
 import { poll } from './poll.js';
+import { counts, timeLeft } from './progress.js';
 import { onRoute, route, setQuery } from './router.js';
 import { table } from './table.js';
-import { at, count, delay, emissions, plural, say, short, span, tokens } from './text.js';
+import { at, count, delay, emissions, plural, price, say, short, span } from './text.js';
 
 const RECENT = 5;
 /** @type {[string, string]} */
-const NONE = ['No tasks yet. Select “New task…”, or run:', 'mesh30k run AGENT --text hello'];
+const NONE = ['No tasks yet. Select “New task…”, or run:', 'mesh30k run builtin:toolbox --text hello -- upper'];
 
 /** @type {Api['TaskPage'] | undefined} */
 let page;
@@ -19,36 +20,51 @@ export const isOpen = (state) => state === 'queued' || state === 'running';
 /** @param {Api['TaskStatus']} task */
 export const titleOf = ({ name, label }) => name || label || 'Task';
 
-/** @param {Api['TaskStatus']} task */
+/** To a person, a task has failed if a required part has. @param {Api['TaskStatus']} task */
 export function stateOf({ state, exit_code: code }) {
-  if (state === 'done' && code) return { text: `exit code ${code}`, severity: 'warn' };
+  if (state === 'done' && code) return { text: 'failed', severity: 'fail' };
   return { text: state, severity: { queued: 'wait', running: 'frozen', done: 'none', failed: 'fail', cancelled: 'wait', damaged: 'fail' }[state] };
 }
 
 /** @param {Api['TaskStatus']} task */
 export const duration = ({ created, ended }) => (ended === null ? '–' : ended - created < 60000 ? delay(1000 * (ended - created)) : span((ended - created) / 1000));
-export const cost = (uftns) => (uftns ? tokens(uftns) : 'free');
+
+/** Says how far a task has got, and then why it waits or when it will end. @param {Api['TaskStatus']} task */
+function progressCell(task) {
+  const { parts, progress, state, reason } = task;
+  const remaining = typeof progress.remaining_ms === 'number' && timeLeft(progress.remaining_ms);
+  const note = state !== 'done' && reason ? withNames(reason) : remaining;
+  if (parts > 1) return { text: counts(progress), progress, note };
+  return { text: task.exit_code ? `exit code ${task.exit_code}` : note || '–' };
+}
 
 /** @param {Api['TaskStatus']} task */
 function cells(task) {
-  const { id, reason, bill, parts, parts_done: done, created, state } = task;
+  const { id, bill, parts_done: done, created, state } = task;
   const spent = bill.cost_uftns + bill.fees_uftns;
   const title = { text: titleOf(task), href: `#/tasks/${id}`, note: short(id), tags: [task.model_call ? 'model call' : '', task.token ?? ''] };
-  if (state === 'damaged') return [title, stateOf(task), ago(created), '–', '–', '–', '–'];
+  if (state === 'damaged') return [title, stateOf(task), '–', ago(created), '–', '–', '–'];
   return [
-    title, { ...stateOf(task), note: isOpen(state) && withNames(reason ?? '') }, ago(created), duration(task),
-    parts ? `${count(done)} of ${count(parts)}` : '–', isOpen(state) && !spent && isWorkPaid() ? '–' : cost(spent), emissions({ ...bill, parts: task.model_call ? 1 : done - bill.cached_parts }),
+    title, stateOf(task), progressCell(task), ago(created), duration(task),
+    isOpen(state) && !spent && isWorkPaid() ? '–' : price(spent), emissions({ ...bill, parts: task.model_call ? 1 : done - bill.cached_parts }),
   ];
 }
 
-const COLUMNS = [['Task'], ['State'], ['Submitted'], ['Duration', 'number extra'], ['Parts', 'number extra'], ['Cost', 'number extra money'], ['Est. carbon', 'number extra']];
+const COLUMNS = [['Task'], ['State'], ['Progress', 'status'], ['Submitted', 'extra'], ['Took', 'number extra'], ['Cost', 'number extra money'], ['Est. carbon', 'number extra']];
 const showAll = table(at('task-list'), { label: 'Tasks', columns: COLUMNS, key: (task) => task.id, cells });
-const showRecent = table(at('recent-list'), { label: 'Recent tasks', columns: COLUMNS.slice(0, 3), key: (task) => task.id, cells: (task) => cells(task).slice(0, 3) });
+const showRecent = table(at('recent-list'), { label: 'Recent tasks', columns: COLUMNS.slice(0, 4), key: (task) => task.id, cells: (task) => cells(task).slice(0, 4) });
+
+/** Loads the tasks for the Overview. The running ones come first, so that a burst of short tasks does not hide a long one. */
+export async function loadRecent() {
+  const [newest, running] = await Promise.all([read('/v1/tasks', '', `?limit=${RECENT}`), read('/v1/tasks', '', `?limit=${RECENT}&state=running`)]);
+  const others = newest.tasks.filter((task) => !running.tasks.some(({ id }) => id === task.id));
+  showRecent([...running.tasks, ...others].slice(0, RECENT), NONE);
+  return newest;
+}
 
 function render() {
   if (!page) return;
   const { tasks, older, queued, running } = page;
-  if (route.view === 'overview') return showRecent(tasks.slice(0, RECENT), NONE);
   const [text, state] = [at('task-search').value.trim().toLowerCase(), at('task-state').value];
   const found = tasks.filter((task) => task.id.startsWith(text) || [task.name, task.label, task.token].some((word) => word?.toLowerCase().includes(text)));
   const total = tasks.length + older;
@@ -57,11 +73,9 @@ function render() {
   showAll(found, tasks.length || state ? ['No task matches this search.'] : NONE, `${text} ${state}`);
 }
 
-const refresh = poll(['tasks', 'overview'], () => (route.view === 'tasks' && (page?.tasks.length ?? 0) < 500 ? 2000 : 10000), async (isCurrent) => {
-  at('recent').hidden = !isLoggedIn();
-  if (!isLoggedIn()) return;
+const refresh = poll(['tasks'], () => ((page?.tasks.length ?? 0) < 500 ? 2000 : 10000), async (isCurrent) => {
   const state = at('task-state').value;
-  const answer = await read('/v1/tasks', '', route.view === 'overview' ? `?limit=${RECENT}` : state && `?state=${state}`);
+  const [answer] = await Promise.all([read('/v1/tasks', '', state && `?state=${state}`), page ? null : loadMembers()]);
   if (!isCurrent() || state !== at('task-state').value) return;
   page = answer;
   render();

@@ -40,10 +40,13 @@ export function draw(node, key, make) {
   node.replaceChildren(...[make()].flat().filter(Boolean));
 }
 
+/** Makes untrusted text visible, but keeps its line breaks and tabs. */
+export const blockText = (text) => text.replaceAll('\r\n', '\n').replace(/[^\n\t]+/g, visible);
+
 /** Renders untrusted text with its line breaks and tabs, in a box that scrolls. */
 export function block(text) {
   const box = element('pre', { class: 'block', tabindex: 0 });
-  box.textContent = text.replaceAll('\r\n', '\n').replace(/[^\n\t]+/g, visible);
+  box.textContent = blockText(text);
   return box;
 }
 
@@ -87,6 +90,10 @@ export const sentence = (text) => text && `${text[0].toUpperCase()}${text.slice(
 /** Abbreviates an id, as the CLI does. */
 export const short = (id) => id.slice(0, 8);
 export const scopeName = (scope) => (scope === 'global' ? 'everything' : scope.replace(':', ' '));
+
+const COUNTRIES = new Intl.DisplayNames('en', { type: 'region' });
+/** Returns the name of the country with a two-letter code. */
+export const country = (code) => (/^[A-Z]{2}$/.test(code) && code !== 'ZZ' ? COUNTRIES.of(code) ?? code : 'unknown');
 
 /** Lists the first three items and counts the rest. */
 export const some = (all) => all.slice(0, 3).join(', ') + (all.length > 3 ? ` and ${all.length - 3} more` : '');
@@ -132,6 +139,7 @@ export const minute = (ms) => TIME.format(ms).slice(0, 5);
 /** Formats uFTNS as FTNS. Small amounts are never rounded to zero. */
 export const amount = (uftns) => (uftns < 1e6 ? rough : cents)(uftns / 1e6);
 export const tokens = (uftns) => `${amount(uftns)} FTNS`;
+export const price = (uftns) => (uftns ? tokens(uftns) : 'free');
 
 /** Scales a number to the best of `units`, each of which is 1,000 times the previous one. */
 function scaled(number, units) {
@@ -147,7 +155,8 @@ export const mass = (ug) => scaled(ug, ['µg', 'mg', 'g', 'kg', 't'].map((unit) 
 export const emissions = ({ parts, energy_mj: mj, carbon_ug: ug }) => (parts && !mj ? 'unmetered' : mass(ug).join(' '));
 /** The source and the uncertainty of a total of energy or emissions. */
 export const TOTAL_METHOD = 'from fuel, tokens and hosts’ reports of native jobs; uncertain by a factor of 1.5 to 10';
-export const energy = (mj) => scaled(mj / 3.6, ['µWh', 'mWh', 'Wh', 'kWh', 'MWh']).join(' ');
+/** Formats millijoules in the units of the terminal. */
+export const energy = (mj) => (mj < 3.6e6 ? scaled(mj, ['mJ', 'J', 'kJ']) : scaled(mj / 3.6e6, ['Wh', 'kWh', 'MWh'])).join(' ');
 
 export function bytes(number) {
   const step = Math.min(4, Math.floor(Math.log2(number || 1) / 10));
@@ -161,8 +170,11 @@ export function commandLine(text) {
   return element('pre', { class: 'command', tabindex: 0 }, ...words.slice(1));
 }
 
-/** Builds a mesh30k command line, quoting each argument for POSIX shells. */
-export function command(...args) {
-  const quote = (arg) => (/^[\w@%+=:,./-]+$/.test(arg) ? arg : `'${arg.replaceAll("'", `'\\''`)}'`);
-  return ['mesh30k', ...args].map((arg) => quote(String(arg))).join(' ');
+/** Joins words to a command line, quoting each for POSIX shells. */
+export function shellLine(words) {
+  const quote = (word) => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`);
+  return words.map((word) => quote(String(word))).join(' ');
 }
+
+/** Builds a mesh30k command line. */
+export const command = (...args) => shellLine(['mesh30k', ...args]);

@@ -1,15 +1,15 @@
 // Governance page: proposals with their tallies, delegation, validators and parameters.
 
-import { read, signer } from './client.js';
-import { accountName, isMembershipClosed, isWorkPaid, loadMembers, nodeName, nowMs, state, status } from './directory.js';
+import { read } from './client.js';
+import { accountName, isMembershipClosed, isWorkPaid, loadMembers, nodeName, nowMs, ownAccounts, state, status } from './directory.js';
 import { poll } from './poll.js';
 import { route } from './router.js';
 import { badge, empty, table } from './table.js';
 import { at, block, count, date, draw, element, facts, percent, plural, say, sentence, shape, span, tokens } from './text.js';
 
 const PAGE = 10;
-/** The most proposals and voters that one request may name. */
-const [PAGE_MAX, VOTERS_MAX] = [200, 8];
+/** The most proposals that one request may ask for. */
+const PAGE_MAX = 200;
 const OUTCOMES = {
   Active: ['open', 'frozen'], Queued: ['passed', 'none'], Canary: ['on trial', 'frozen'], Executed: ['in effect', 'none'],
   Defeated: ['rejected', 'wait'], Withdrawn: ['withdrawn', 'wait'], Canceled: ['cancelled', 'warn'], Failed: ['failed', 'fail'],
@@ -18,8 +18,7 @@ const OUTCOMES = {
 const MAJORITIES = { ordinary: 'more yes than no', emergency: 'more yes than no', constitutional: 'two thirds' };
 const ASSESSMENTS = { sound: 'none', concerns: 'warn', unsafe: 'fail' };
 
-const keys = signer?.keys.slice(0, VOTERS_MAX) ?? [];
-const nameOf = (account) => (isMembershipClosed() ? null : keys.find((key) => key.account === account)?.name) ?? accountName(account);
+const nameOf = (account) => (isMembershipClosed() ? null : ownAccounts().find((key) => key.account === account)?.name) ?? accountName(account);
 
 /** @type {Api['ProposalRow'][] | undefined} The latest proposals and the best supported open ones, newest first. */
 export let proposals;
@@ -27,6 +26,8 @@ export let proposals;
 const expanded = new Map();
 /** @type {Api['ParameterRow'][]} */
 let parameters = [];
+/** @type {Set<number>} The open proposals on which one of the user's accounts can vote, and has not. */
+let needed = new Set();
 let limit = PAGE;
 
 /** @param {Api['ProposalRow']} row */
@@ -46,10 +47,32 @@ function render(shown) {
     const cast = parts.map(([name, weight]) => `${percent(weight, row.total_power)} ${name}`).join(', ');
     say(shares, cast ? `${row.is_tally_complete ? '' : 'At least '}${cast} (of total voting power)` : row.status === 'Active' ? 'No votes yet' : 'No votes');
     say(left, progress(row));
-    say(own, (row.voters ?? []).filter(({ choice }) => choice)
-      .map(({ account, choice, delegate }) => `${nameOf(account)}: ${choice}${delegate ? ` through ${nameOf(delegate)}` : ''}`).join(', '));
+    say(own, ownVotes(row));
+    node.querySelector('.needed').hidden = !needed.has(row.proposal);
     if (expanded.has(row.proposal)) showDetails(node, row);
   });
+}
+
+/**
+ * States how the user's accounts voted. It names them only if there are several.
+ * @param {Api['ProposalRow']} row
+ */
+function ownVotes({ voters = [] }) {
+  const votes = voters.filter(({ choice, power }) => choice || power).map(({ account, choice, delegate }) => {
+    const vote = `${choice ?? 'not voted'}${delegate ? ` through ${nameOf(delegate)}` : ''}`;
+    return voters.length > 1 ? `${nameOf(account)}: ${vote}` : vote;
+  });
+  return votes.length ? `Your vote: ${votes.join(', ')}` : '';
+}
+
+/**
+ * Says how many proposals need the user's vote.
+ * @param {Api['ProposalPage']} page
+ */
+function showNeeded({ proposals: rows, more }) {
+  needed = new Set(rows.map(({ proposal }) => proposal));
+  const total = rows.length + more;
+  say(at('governance-sum'), total ? `${plural(total, 'proposal needs', 'proposals need')} your vote.` : 'No proposal needs your vote.');
 }
 
 /** @param {Api['ProposalRow']} row */
@@ -57,7 +80,7 @@ function progress({ status, voting_ends: ends, executes_at: executes, forecast, 
   if (status === 'Queued') return executes && executes > nowMs() ? `Takes effect in ${span((executes - nowMs()) / 1e3)}` : 'Waiting to take effect';
   if (status !== 'Active') return sentence(reason ?? '');
   const now = !forecast ? '' : forecast.passes ? ' It would pass now.' : ` It would be rejected now: ${forecast.reason}.`;
-  return `Ends in ${span((ends - nowMs()) / 1e3)}.${now}`;
+  return `Ends in ${span((ends - nowMs()) / 1e3)}, on ${date(ends)}.${now}`;
 }
 
 /** @param {Api['ProposalRow']} row */
@@ -73,7 +96,7 @@ function article(row) {
     reload();
   });
   return element('article', { class: 'vote' },
-    element('div', {}, element('h3', {}, `${proposal}. ${title}`), badge(word, severity)),
+    element('div', {}, element('h3', {}, `${proposal}. ${title}`), element('div', { class: 'needed' }, badge('needs your vote', 'warn')), badge(word, severity)),
     ...changes.map((change) => element('p', { class: 'hint' }, change)),
     shape('svg', { viewBox: '0 0 100 6', preserveAspectRatio: 'none', 'aria-hidden': 'true' }),
     element('div', {}, element('p', {}, element('span'), element('span', { class: 'hint' }), element('span', { class: 'hint' })),
@@ -124,11 +147,15 @@ function searchParameters() {
 }
 
 const reload = poll(['governance', 'overview'], () => (route.view === 'overview' ? 5000 : 1000), async () => {
-  const voters = keys.length ? `&voters=${keys.map(({ account }) => account).join(',')}` : '';
-  const [page] = await Promise.all([read('/v1/proposals', '', `?limit=${limit}${voters}`), status()]);
-  // Many new proposals must not hide an older one that has support.
+  await status();
+  const voters = `voters=${ownAccounts().map(({ account }) => account).join(',')}`;
+  const page = await read('/v1/proposals', '', `?limit=${limit}&${voters}`);
+  const waiting = route.view === 'governance' ? await read('/v1/proposals', '', `?needs_vote=true&limit=${limit}&${voters}`) : null;
+  if (waiting) showNeeded(waiting);
+  // Many new proposals must not hide an older one that has support, or that needs the user's vote.
   const oldest = page.proposals.at(-1)?.proposal ?? 0;
-  const older = (state?.proposals ?? []).filter(({ proposal }) => proposal < oldest).sort((one, other) => other.proposal - one.proposal);
+  const others = new Map([...(state?.proposals ?? []), ...(waiting?.proposals ?? [])].map((row) => [row.proposal, row]));
+  const older = [...others.values()].filter(({ proposal }) => proposal < oldest).sort((one, other) => other.proposal - one.proposal);
   proposals = [...page.proposals, ...older];
   for (const id of route.view === 'governance' ? [...expanded.keys()] : []) {
     const detail = await read('/v1/proposals/{id}', id);
@@ -140,7 +167,7 @@ const reload = poll(['governance', 'overview'], () => (route.view === 'overview'
 poll(['governance'], () => 2000, async () => {
   at('delegation').hidden = (await status()).kind === 'private';
   if (at('delegation').hidden) return;
-  const answers = await Promise.all(keys.map(({ account }) => read('/v1/delegations/{account}', account)));
+  const answers = await Promise.all(ownAccounts().map(({ account }) => read('/v1/delegations/{account}', account)));
   facts(at('delegation-facts'), answers.map(({ account, topics }) => {
     const delegates = [...new Set(topics.flatMap(({ delegate }) => delegate ?? []))].map((to) => {
       const own = topics.filter(({ delegate }) => delegate === to).map(({ topic }) => topic);

@@ -23,7 +23,7 @@ macro_rules! embed {
     };
 }
 
-const FILES: [File; 46] = [
+const FILES: [File; 52] = [
     ("/", HTML, include_bytes!("../dashboard/index.html")),
     embed!(STYLE, "style.css"),
     embed!(STYLE, "plans.css"),
@@ -31,6 +31,7 @@ const FILES: [File; 46] = [
     embed!("application/json", "data/world.json"),
     embed!(SCRIPT, "agents.js"),
     embed!(SCRIPT, "archive.js"),
+    embed!(SCRIPT, "ask.js"),
     embed!(SCRIPT, "bar.js"),
     embed!(SCRIPT, "carbon.js"),
     embed!(SCRIPT, "cells.js"),
@@ -43,20 +44,25 @@ const FILES: [File; 46] = [
     embed!(SCRIPT, "health.js"),
     embed!(SCRIPT, "kinds.js"),
     embed!(SCRIPT, "layout.js"),
+    embed!(SCRIPT, "ledger.js"),
     embed!(SCRIPT, "live.js"),
     embed!(SCRIPT, "login.js"),
     embed!(SCRIPT, "main.js"),
     embed!(SCRIPT, "mesh.js"),
+    embed!(SCRIPT, "models.js"),
     embed!(SCRIPT, "nodes.js"),
     embed!(SCRIPT, "order.js"),
+    embed!(SCRIPT, "output.js"),
     embed!(SCRIPT, "overview.js"),
     embed!(SCRIPT, "own.js"),
     embed!(SCRIPT, "paint.js"),
     embed!(SCRIPT, "panels.js"),
+    embed!(SCRIPT, "parts.js"),
     embed!(SCRIPT, "plan.js"),
     embed!(SCRIPT, "plans.js"),
     embed!(SCRIPT, "poll.js"),
     embed!(SCRIPT, "pool.js"),
+    embed!(SCRIPT, "progress.js"),
     embed!(SCRIPT, "questions.js"),
     embed!(SCRIPT, "resources.js"),
     embed!(SCRIPT, "reviews.js"),

@@ -30,15 +30,35 @@ fn dashboard_works_and_survives_node_restart() {
 }
 
 #[test]
+fn ledger_page_agrees_with_bills_and_balances() {
+    let script = script("ledger.test.js");
+    drive(script, TestMesh::start_with_open_votes(3, 3, 12));
+}
+
+#[test]
 fn console_runs_tasks_and_reviews() {
-    let mut script = script("console.test.js");
-    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
+    run_with_own_mesh("console.test.js");
+}
+
+#[test]
+fn task_pages_agree_with_the_jobs_logs() {
+    run_with_own_mesh("work.test.js");
+}
+
+#[test]
+#[ignore = "runs 100,000 parts: `make soak ARGS=dashboard::page_of`"]
+fn page_of_a_large_task_stays_responsive() {
+    run_with_own_mesh("large-task.test.js");
+}
+
+#[test]
+fn models_page_agrees_with_the_servers_logs() {
+    run_with_own_mesh("models.test.js");
 }
 
 #[test]
 fn console_works_behind_nginx() {
-    let mut script = script("proxy.test.js");
-    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
+    run_with_own_mesh("proxy.test.js");
 }
 
 #[test]
@@ -120,6 +140,12 @@ fn script(name: &str) -> Command {
     let mut command = Command::new("node");
     command.arg("--test-reporter=spec").arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("page").join(name));
     command
+}
+
+/// Runs a script that starts a private mesh itself.
+fn run_with_own_mesh(name: &str) {
+    let mut script = script(name);
+    assert!(script.arg(program()).status().unwrap().success(), "{script:?} failed; its report is above");
 }
 
 fn drive(mut script: Command, mut mesh: TestMesh) {

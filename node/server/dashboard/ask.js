@@ -1,0 +1,267 @@
+// The Ask panel of the Models page: one question to the council or to one model, as with `mesh30k ask`.
+// A model's reply is untrusted. It is shown only as text, and only the node's own events can report votes or a bill.
+
+import { isLoggedIn, postForEvents } from './client.js';
+import { isMembershipClosed, nodeName, state, withNames } from './directory.js';
+import { table } from './table.js';
+import { amount, at, block, count, delay, draw, element, mass, plural, price, say, sentence, tiles, tokens } from './text.js';
+
+/**
+ * @typedef {Api['CouncilCall']} Call
+ * @typedef {{ number: number, call: Call, stance: import('./table.js').Cell }} CallRow
+ */
+
+const COUNCIL = 'council';
+/** The table of calls shows this much of each short answer. */
+const ANSWER_CHARS_MAX = 40;
+/** The start of the comment that has one model's bill. */
+const BILL_COMMENT = 'mesh30k ';
+const DUTIES = { vote: 'voter', sample: 'sample', escalation: 'strongest', merge: 'merger' };
+
+const form = at('ask-form');
+/** @type {AbortController | null} Stops the running question. */
+let running = null;
+
+/**
+ * Fills the choice of models, and keeps the user's choice.
+ * @param {Api['ModelEntry'][]} models The chat models that are available, the best first.
+ * @param {boolean} hasPrices Whether a question can cost anything.
+ */
+export function offerModels(models, hasPrices) {
+  const options = [...councilOptions(models), ...models.map((model) => ({ value: model.address, text: model.address }))];
+  // The user must choose another account before it gets a question.
+  if (options.length && options[0].value !== COUNCIL) options.unshift({ value: '', text: 'Choose a model' });
+  const select = form.elements.model;
+  const chosen = select.value;
+  // A model that has gone stays chosen, or the question would silently go to another one.
+  const isGone = chosen && !options.some((option) => option.value === chosen);
+  if (isGone) options.push({ value: chosen, text: `${chosen} (not available)` });
+  draw(select, options, () => options.map(({ value, text }) => element('option', { value, selected: value === chosen && '' }, text)));
+
+  at('ask').hidden = !options.length;
+  at('ask-login').hidden = isLoggedIn();
+  form.hidden = !isLoggedIn();
+  form.elements.limit.disabled = !hasPrices;
+  form.elements.limit.parentElement.hidden = !hasPrices;
+  at('ask-payer').hidden = !hasPrices;
+}
+
+/**
+ * On a public network, a council has the models of one account.
+ * @param {Api['ModelEntry'][]} models
+ */
+function councilOptions(models) {
+  if (!models.length) return [];
+  if (isMembershipClosed()) return [{ value: COUNCIL, text: 'The council (up to three models)' }];
+  const options = [];
+  for (const owner of new Set(models.map((model) => model.owner))) {
+    const owned = models.filter((model) => model.owner === owner);
+    const isOwn = owned.some((model) => model.servers.some((server) => server.host === state?.status.node));
+    if (isOwn) options.unshift({ value: COUNCIL, text: 'The council of this node’s models' });
+    else if (owned.length > 1) options.push({ value: `${COUNCIL}@${owner}`, text: `The council of ${owner}` });
+  }
+  return options;
+}
+
+function shortened(answer) {
+  const letters = [...answer];
+  return letters.length > ANSWER_CHARS_MAX ? `${letters.slice(0, ANSWER_CHARS_MAX).join('')}…` : answer;
+}
+
+/** @param {Call} call */
+function resultOf(call) {
+  if (call.state === 'failed') return { text: '(failed)', note: withNames(call.reason) };
+  if (call.state !== 'answered') return `(${call.state})`;
+  if (call.final_answer) return shortened(call.final_answer);
+  if (call.is_cut_off) return '(cut off)';
+  return `(${plural(call.text.trim().split(/\s+/).length, 'word')}, no short answer)`;
+}
+
+/**
+ * Says how a call relates to the council's answer.
+ * @param {Api['CouncilSources']} sources
+ */
+function stanceOf(sources, number) {
+  if (number === sources.winner) return { text: 'chosen', severity: 'none' };
+  const call = sources.calls[number];
+  if (sources.outcome === 'merged' && call.state === 'answered') return { text: 'draft', severity: 'wait' };
+  const vote = sources.votes.find((it) => it.calls.includes(number));
+  if (!vote) return { text: 'no vote', severity: 'wait' };
+  if (vote.calls.some((it) => it === sources.winner)) return { text: 'agrees', severity: 'none' };
+  // Two texts without a short answer can differ and still mean the same.
+  const isComparable = [call, sources.calls[sources.winner ?? number]].every((it) => it.state === 'answered' && it.final_answer);
+  return isComparable ? { text: 'disagrees', severity: 'warn' } : { text: 'not compared', severity: 'wait' };
+}
+
+const showCalls = table(at('ask-calls'), {
+  label: 'Calls of the council',
+  columns: [['Model'], ['Answer'], ['Vote'], ['Time', 'number extra'], ['Tokens', 'number extra'], ['Cost', 'number price extra'], ['Emissions', 'number extra']],
+  key: (/** @type {CallRow} */ row) => row.number,
+  cells({ call, stance }) {
+    const duty = typeof call.duty === 'string' ? DUTIES[call.duty] : call.duty.draft;
+    const { bill } = call;
+    const billed = bill ? [count(tokenCount(bill)), price(bill.cost_uftns), mass(bill.carbon_ug).join(' ')] : ['–', '–', '–'];
+    const time = call.state === 'running' ? '–' : delay(1000 * call.wall_ms);
+    return [{ text: call.model, note: bill ? `${duty}, on ${nodeName(bill.host)}` : duty }, resultOf(call), stance, time, ...billed];
+  },
+});
+
+/** @param {Api['ModelBill']} bill */
+const tokenCount = (bill) => bill.usage.prompt_tokens + bill.usage.completion_tokens;
+
+/** @param {Api['CouncilSources']} sources */
+function outcomeOf({ outcome, model, calls }) {
+  switch (outcome) {
+    case 'agreed': return calls.some((call) => call.duty === 'sample') ? `The samples of ${model} agree.` : 'The models agree.';
+    case 'escalated': return `Too few voters agreed, so this is the answer of ${model}.`;
+    case 'merged': return `${model} merged the drafts.`;
+    case 'unconfirmed': return `This answer of ${model} is unconfirmed: too few agree, and no stronger model answered.`;
+    default: return 'There is no winner.';
+  }
+}
+
+/** @param {Api['CouncilSources']} sources */
+function verdictOf(sources) {
+  const sentences = [outcomeOf(sources)];
+  const votes = sources.votes.map((vote) => `${vote.calls.length} for ${shortened(vote.answer)}`);
+  if (votes.length) sentences.push(`Votes: ${votes.join('; ')}.`);
+  return [...sentences, ...sources.warnings.map((warning) => `Warning: ${warning}.`)].join(' ');
+}
+
+function tell(text, severity = 'wait') {
+  at('ask-said').dataset.severity = severity;
+  say(at('ask-said'), text);
+}
+
+function showText(text) {
+  const shown = text.replace(/^\n+/, '').trimEnd();
+  draw(at('ask-answer'), shown, () => shown && block(shown));
+}
+
+/** @param {Api['ModelBill']} bill */
+function showBill(bill, wallMs, more = []) {
+  const waiver = bill.waived_premium_uftns ? `(a premium of ${tokens(bill.waived_premium_uftns)} was waived)` : '';
+  tiles(at('ask-bill'), [
+    ...more,
+    ['Time', delay(1000 * wallMs), ''],
+    ['Tokens', count(tokenCount(bill)), ''],
+    bill.cost_uftns ? ['Cost', amount(bill.cost_uftns), `FTNS ${waiver}`] : ['Cost', 'free', waiver],
+    ['Emissions', ...mass(bill.carbon_ug)],
+  ]);
+  at('ask-totals').hidden = false;
+}
+
+/** @param {Call[]} calls */
+function showReplies(calls) {
+  const replies = calls.flatMap((call) => (call.state === 'answered' ? [element('h3', {}, call.model), block(call.text)] : []));
+  at('ask-replies').lastElementChild.replaceChildren(...replies);
+  at('ask-replies').hidden = !replies.length;
+}
+
+/** Returns the text in a reply or in a piece of one. The model server has written it, so it can have any type. */
+const textOf = (message) => (typeof message?.content === 'string' ? message.content : '');
+const cutOffWarning = (choice) => (choice?.finish_reason === 'length' ? ' Warning: the answer was cut off by the model’s context size or by a token limit.' : '');
+
+/** Parses an event, and throws if it reports the failure of the stream. */
+function parse(data) {
+  const event = JSON.parse(data);
+  if (event?.error) throw new Error(String(event.error.message || 'the model has failed'));
+  return event;
+}
+
+/** @param {Posted<'/v1/ask'>} question */
+async function askCouncil(question, signal) {
+  /** @type {Call[]} */
+  const calls = [];
+  /** @type {any} */
+  let reply;
+  function onProgress(/** @type {Call} */ call) {
+    const started = calls.findIndex((it) => it.state === 'running' && it.model === call.model && JSON.stringify(it.duty) === JSON.stringify(call.duty));
+    if (call.state === 'running' || started < 0) calls.push(call);
+    else calls[started] = call;
+    if (call.state === 'running' && call.duty === 'escalation') tell(`No agreement yet; asking ${call.model}…`);
+    if (call.state === 'running' && call.duty === 'merge') tell(`Asking ${call.model} to merge the drafts…`);
+    showCalls(calls.map((it, number) => ({ number, call: it, stance: '–' })), ['']);
+    at('ask-calls').hidden = false;
+  }
+
+  tell('Asking the council…');
+  try {
+    await postForEvents('/v1/ask', question, signal, (name, data) => {
+      const event = parse(data);
+      if (name === 'progress') onProgress(event);
+      if (name === 'reply') reply = event;
+    });
+  } finally {
+    // The end of the stream cancels the calls that still run.
+    for (const call of calls.filter((it) => it.state === 'running')) Object.assign(call, { state: 'cancelled' });
+    showCalls(calls.map((call, number) => ({ number, call, stance: '–' })), ['']);
+  }
+  if (!reply) throw new Error('the connection closed before the answer');
+
+  /** @type {Api['CouncilSources']} */
+  const sources = reply.mesh30k.council;
+  const choice = reply.choices?.[0];
+  const isConfirmed = ['agreed', 'escalated', 'merged'].includes(sources.outcome);
+  tell(verdictOf(sources) + cutOffWarning(choice), isConfirmed ? 'none' : 'warn');
+  showText(textOf(choice?.message));
+  showCalls(sources.calls.map((call, number) => ({ number, call, stance: stanceOf(sources, number) })), [''], 'decided');
+  showReplies(sources.calls);
+  const strongest = sources.calls.find((call) => call.duty === 'escalation' || call.duty === 'merge');
+  showBill(reply.mesh30k, sources.wall_ms, [['Stronger model', strongest ? 'asked' : 'not asked', strongest?.model ?? '']]);
+}
+
+/** @param {Posted<'/v1/ask'>} question */
+async function askModel(question, signal) {
+  const started = performance.now();
+  let text = '';
+  let warning = '';
+  /** @type {Api['ModelBill'] | undefined} */
+  let bill;
+  function onEvent(_name, data) {
+    if (data === '[DONE]') return;
+    const choice = parse(data)?.choices?.[0];
+    text += textOf(choice?.delta);
+    warning ||= cutOffWarning(choice);
+    showText(text);
+  }
+  function onComment(comment) {
+    if (comment.startsWith(BILL_COMMENT)) bill = JSON.parse(comment.slice(BILL_COMMENT.length));
+  }
+
+  tell(`Asking ${question.model}…`);
+  await postForEvents('/v1/ask', question, signal, onEvent, onComment);
+  if (!bill) throw new Error('the connection closed before the end of the answer');
+  if (!text.trim()) warning += ' The model returned no text.';
+  tell(`From ${question.model} on ${nodeName(bill.host)}.${warning}`, warning ? 'warn' : 'none');
+  showBill(bill, performance.now() - started);
+}
+
+form.addEventListener('submit', async (event) => {
+  event.preventDefault();
+  if (running) return;
+  const fields = form.elements;
+  const question = {
+    question: fields.question.value,
+    model: fields.model.value,
+    max_cost_uftns: fields.limit.disabled ? 0 : Math.round(fields.limit.valueAsNumber * 1e6),
+  };
+  showText('');
+  for (const id of ['ask-calls', 'ask-replies', 'ask-totals']) at(id).hidden = true;
+  running = new AbortController();
+  at('ask-stop').hidden = false;
+  // A disabled button would lose the keyboard's focus.
+  at('ask-go').ariaDisabled = 'true';
+  const ask = question.model.split('@')[0] === COUNCIL ? askCouncil : askModel;
+  try {
+    await ask(question, running.signal);
+  } catch (error) {
+    if (running.signal.aborted) tell(question.max_cost_uftns ? 'Stopped. The node pays for the tokens up to now.' : 'Stopped.');
+    else tell(sentence(`the request failed: ${withNames(error.message)}`), 'fail');
+  }
+  running = null;
+  at('ask-go').ariaDisabled = null;
+  if (document.activeElement === at('ask-stop')) at('ask-go').focus();
+  at('ask-stop').hidden = true;
+});
+at('ask-stop').addEventListener('click', () => running?.abort());

@@ -1,0 +1,145 @@
+// node ledger.test.js PROGRAM FOLDER: needs a new network of three validators with a long voting period.
+// The expected figures are sums of the tasks' bills, and the accounts' records on the ledger.
+
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import { eventually, isAccessible, launch, newWindow, shows } from './browser.js';
+import { network } from './network.js';
+import { runPaidWork } from './paid-work.js';
+
+const [program, folder] = process.argv.slice(2);
+const net = network(program, folder);
+const [browser, url, tasks] = await Promise.all([launch(), net.dashboard('bob', 'alice'), runPaidWork(net)]);
+const screen = await newWindow(browser);
+const page = await screen.open(url);
+after(() => browser.close().finally(net.end));
+
+/** The size of each unit in micrograms or millijoules. A number without one of these units is in FTNS. */
+const UNITS = { µg: 1, mg: 1e3, g: 1e6, mJ: 1, J: 1e3, kJ: 1e6, Wh: 3.6e6 };
+
+/** Asserts that the first number in `text` is `expected`, rounded to three digits, or to cents from 1 FTNS on. */
+function assertFigure(text, expected, what) {
+  const [, digits, unit] = text.replaceAll('\u202f', '').match(/(-?[\d.]+) ?(µg|mg|g|mJ|J|kJ|Wh)?/) ?? assert.fail(`${what}: ${text}`);
+  const shown = Number(digits) * (UNITS[unit] ?? 1e6);
+  const tolerance = !unit && expected >= 1e6 ? 5000 : Math.abs(expected) * 0.005;
+  assert.ok(Math.abs(shown - expected) <= tolerance, `${what}: the page shows ${text}, but the ledger has ${expected}`);
+}
+
+const sum = (some, field) => some.reduce((total, { bill }) => total + bill[field], 0);
+const saved = (some) => sum(some, 'baseline_ug') - sum(some, 'carbon_ug');
+const parts = (some) => `${some.length} part${some.length === 1 ? '' : 's'}`;
+
+/** Returns a table's rows. Each cell is the list of its lines. */
+const rowsOf = (id) => page.$$eval(`${id} tbody tr`, (rows) => rows.map((row) => [...row.cells].map((cell) => [...cell.children].map((line) => line.textContent))));
+const factsOf = async (id) => Object.fromEntries(await page.$$eval(`${id} dt`, (names) => names.map((name) => [name.textContent, name.nextElementSibling.textContent])));
+
+async function pressByKeyboard(name) {
+  for (let stops = 0; stops < 40; stops += 1) {
+    await page.keyboard.press('Tab');
+    if ((await page.evaluate(() => document.activeElement.textContent)) === name) return page.keyboard.press('Enter');
+  }
+  assert.fail(`Tab does not lead to ${name}`);
+}
+
+async function assertTotals() {
+  const tiles = await factsOf('#footprint-tiles');
+  assertFigure(tiles.Cost, sum(tasks, 'cost_uftns'), 'cost');
+  assertFigure(tiles['Emitted (estimate)'], sum(tasks, 'carbon_ug'), 'emitted');
+  assertFigure(tiles['Saved by clean placement'], saved(tasks), 'saved');
+  assertFigure(tiles['Waived for vulnerable countries'], sum(tasks, 'waived_premium_uftns'), 'waived');
+}
+
+test('the keyboard reaches the page and each period, and the totals are those of the bills', async () => {
+  assert.ok(saved(tasks) > 0 && sum(tasks, 'waived_premium_uftns') > 0 && sum(tasks, 'extra_carbon_ug') > 0, JSON.stringify(tasks));
+  await pressByKeyboard('Ledger');
+  await shows(page, '#ledger-sum', /^4 parts in the last 24 hours/);
+  await assertTotals();
+  for (const [button, words] of [['7 d', /^4 parts in the last 7 days/], ['All', /^4 parts since the genesis$/]]) {
+    await pressByKeyboard(button);
+    await shows(page, '#ledger-sum', words);
+    await assertTotals();
+  }
+});
+
+test('each country, purpose and grid has the sum of its bills', async () => {
+  for (const grouping of ['country', 'purpose', 'grid']) {
+    const rows = await rowsOf(`#${grouping}-list`);
+    assert.deepEqual(new Set(rows.map(([[name]]) => name)), new Set(tasks.map((task) => task[grouping])));
+    for (const [[name, note], [emitted], [savedText], [cost], [waived]] of rows) {
+      const own = tasks.filter((task) => task[grouping] === name);
+      assert.equal(note, parts(own));
+      assertFigure(emitted, sum(own, 'carbon_ug'), `${name} emitted`);
+      assertFigure(savedText, saved(own), `${name} saved`);
+      assertFigure(cost, sum(own, 'cost_uftns'), `${name} cost`);
+      assertFigure(waived, sum(own, 'waived_premium_uftns'), `${name} waived`);
+    }
+  }
+});
+
+test('the sources agree with the bills', async () => {
+  const sources = await factsOf('#footprint-facts');
+  assertFigure(sources.Energy, sum(tasks, 'energy_mj') - sum(tasks, 'extra_energy_mj'), 'energy');
+  assertFigure(sources.Baseline, sum(tasks, 'baseline_ug'), 'baseline');
+  assertFigure(sources['Extra runs'], sum(tasks, 'extra_carbon_ug'), 'extra runs');
+  assertFigure(sources.Credits, sum(tasks, 'credits_ug'), 'credits');
+  const kenya = await net.get(`/v1/accounts/${(await net.get('/v1/stakes/node:3')).account}`);
+  assertFigure(sources.Vulnerable, kenya.locked_earnings_uftns, 'earned in Kenya');
+  assert.equal(sources.Intensity, '0 % live, 100 % annual average, 0 % fallback');
+});
+
+test('the signer comes first, and each account has its funds on the ledger', async () => {
+  const payerOf = (key) => tasks.find((task) => task.key === key).payer;
+  const carol = `${payerOf('carol').slice(0, 10)}…${payerOf('carol').slice(-5)}`;
+  const owners = { bob: payerOf('bob'), alice: payerOf('alice'), [carol]: payerOf('carol'), 'node 1': 'node:1', 'node 2': 'node:2', 'node 3': 'node:3' };
+  // The nodes' balances change with their fees, so the page may lag.
+  await eventually(async () => {
+    const rows = await rowsOf('#account-list');
+    const names = rows.map(([[name]]) => name);
+    assert.deepEqual(new Set(names.slice(0, 2)), new Set(['alice', 'bob']));
+    assert.deepEqual(names.toSorted(), Object.keys(owners).sort());
+    for (const [[name], [available], [locked], [staked], [spent], [earned], requestedCell, hostedCell] of rows) {
+      const { account, node, record } = await net.get(`/v1/stakes/${owners[name]}`);
+      const funds = await net.get(`/v1/accounts/${account}`);
+      const requested = tasks.filter((task) => task.payer === account);
+      assertFigure(available, funds.balance_uftns, `${name} available`);
+      assertFigure(locked, funds.locked_earnings_uftns, `${name} locked`);
+      assertFigure(staked, Object.values(record.bonded).reduce((total, uftns) => total + uftns, 0), `${name} staked`);
+      assertFigure(spent, sum(requested, 'cost_uftns'), `${name} spent`);
+      // The ledger locks earnings for an hour, so it still holds all of them.
+      assertFigure(earned, funds.locked_earnings_uftns, `${name} earned`);
+      for (const [[emitted, note], work] of [[requestedCell, requested], [hostedCell, tasks.filter((task) => task.host === node)]]) {
+        if (work.length) assertFigure(emitted, sum(work, 'carbon_ug'), `${name} emitted`);
+        assert.equal(note ?? emitted, work.length ? parts(work) : '–');
+      }
+    }
+  });
+
+  const name = await page.textContent('#account-sum');
+  const own = await factsOf('#account');
+  const requested = tasks.filter((task) => task.key === name);
+  assertFigure(own.Available, (await net.get(`/v1/accounts/${owners[name]}`)).balance_uftns, 'own balance');
+  assertFigure(own.Spent, sum(requested, 'cost_uftns'), 'own cost');
+  assertFigure(own['Emitted by your tasks'], sum(requested, 'carbon_ug'), 'own emissions');
+  assertFigure(own['Saved by your tasks'], saved(requested), 'own savings');
+  assert.equal(own['Your tasks'], parts(requested));
+});
+
+test('the page passes axe and fits a phone', async () => {
+  await shows(page, '.countries', /Kenya/);
+  await isAccessible(page);
+  await page.setViewportSize({ width: 360, height: 740 });
+  await eventually(async () => assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 360));
+});
+
+test('the Governance page says which of the keys have voted, and until when', async () => {
+  await net.run('gov', 'propose', 'text', 'Meet monthly', '--description', 'Online', '--key', 'carol');
+  await net.run('gov', 'vote', '1', 'yes', '--key', 'bob');
+  await page.getByRole('navigation').getByRole('link', { name: 'Governance' }).click();
+  await shows(page, '#governance-sum', /^1 proposal needs your vote/);
+  await shows(page, '#votes', /Ends in (\d+ min|1 h), on .*Your vote: (?=.*bob: yes)(?=.*alice: not voted)/);
+  assert.ok(await page.getByText('needs your vote', { exact: true }).isVisible());
+  await net.run('gov', 'vote', '1', 'no', '--key', 'alice');
+  await shows(page, '#governance-sum', /^No proposal needs your vote/);
+  await page.getByText('needs your vote', { exact: true }).waitFor({ state: 'hidden' });
+  assert.deepEqual(screen.complaints, []);
+});
