@@ -149,6 +149,12 @@ docs: build ## regenerate docs/openapi.json and the generated pages in docs/refe
 	@$(MESH30K) openapi >docs/openapi.json
 	@$(MESH30K) manual --markdown --out docs/reference
 
+.PHONY: pictures
+pictures: build ## retake the screenshots in docs/figures on busy local meshes (needs Chromium, pngquant, tmux and the font Inter)
+	@.tools/browser.sh
+	@node tests/page/pictures.js $(abspath $(MESH30K))
+	@.tools/terminal-pictures.py $(MESH30K)
+
 .PHONY: book
 book: ## build the documentation into target/book with mdbook
 	@command -v mdbook >/dev/null || { echo "mdbook is not installed; run: cargo install mdbook --locked"; exit 1; }

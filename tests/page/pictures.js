@@ -1,29 +1,38 @@
-// node tests/page/pictures.js PROGRAM [private|testnet]: saves docs/figures/page-*.png.
-// `private` shows every page of a private mesh in light, dark and phone width. `testnet` shows a local testnet with faults.
-// The default is both. FIGURES sets another folder. Needs .tools/browser.sh, pngquant and the font Inter.
+// node tests/page/pictures.js PROGRAM [private|testnet]: saves docs/figures/page-*.png. `make pictures` runs it.
+// `private` shows a busy private mesh, and `testnet` a local test network with paid work and faults. The default is both.
+// FIGURES sets another folder. Needs .tools/browser.sh, pngquant and the font Inter.
 
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { ROOT, eventually, launch, newWindow, shows } from './browser.js';
-import { openCrowd } from './crowd.js';
-import { machine } from './machine.js';
+import { checkModels, serveModels } from './models.js';
 import { network } from './network.js';
+import { runPaidWork } from './paid-work.js';
+import { startPool } from './pool.js';
 
 const [program, which] = process.argv.slice(2);
+const DESKTOP = { width: 1280, height: 900 };
+const PHONE = { width: 390, height: 844 };
 const browser = await launch();
-const screen = await newWindow(browser, { viewport: { width: 1440, height: 900 } });
+const screen = await newWindow(browser, { viewport: DESKTOP });
 
-async function take(name, page, colorScheme, part = page) {
+async function take(name, page, { colorScheme = 'light', size = DESKTOP, part = page } = {}) {
   await page.emulateMedia({ colorScheme });
+  await page.setViewportSize(size);
   await page.mouse.move(0, 0);
   await page.evaluate(() => scrollTo(0, 0));
+  // Charts adapt to the new width in the next frames.
+  await page.waitForTimeout(200);
   const input = await part.screenshot();
   writeFileSync(`${process.env.FIGURES ?? `${ROOT}docs/figures`}/page-${name}.png`, execFileSync('pngquant', ['--nofs', '--strip', '96', '-'], { input }));
+  await page.setViewportSize(DESKTOP);
 }
 
-/** Runs `scene` with a new mesh and a function that returns the dashboard's URL once the demo has finished. */
+const visit = (page, name) => page.getByRole('navigation').getByRole('link', { name }).click();
+
+/** Runs `scene` with a new test network and its dashboard, once the demo has finished. */
 async function withTestnet(scene) {
   const home = mkdtempSync(`${tmpdir()}/mesh30k-pictures-`);
   const up = spawn(program, ['testnet', 'up', '--dir', `${home}/net`], { env: { HOME: home }, stdio: ['ignore', 'pipe', 'inherit'] });
@@ -31,8 +40,8 @@ async function withTestnet(scene) {
   let said = '';
   up.stdout.on('data', (text) => { said += text; });
   try {
-    const net = await eventually(() => network(program, `${home}/net`));
-    await scene(net, () => eventually(() => said.match(/http\S+#token=\S+/)?.[0] ?? assert.fail(said), 600_000));
+    const url = await eventually(() => said.match(/http\S+#token=\S+/)?.[0] ?? assert.fail(said), 600_000);
+    await scene(network(program, `${home}/net`), await screen.open(url));
   } finally {
     await Promise.all(screen.context.pages().map((page) => page.close()));
     up.kill('SIGINT');
@@ -41,38 +50,27 @@ async function withTestnet(scene) {
   }
 }
 
-async function usual(net, dashboard) {
-  const page = await screen.open(await dashboard());
-  const visit = (name) => page.getByRole('navigation').getByRole('link', { name }).click();
+async function testnet(net, page) {
   await net.run('event', 'cascade');
   await shows(page, '#events-tile', /%within 10 ms, 1?\d\ss/);
   await page.locator('#countdown').waitFor({ state: 'hidden' });
-  await shows(page, '#trends', /\d/);
-  await visit('Events');
+  await visit(page, 'Events');
   await shows(page, '#event-body', /of \d{3} .*acted within/);
-  await take('histogram', page, 'light');
   // The README has room only for the top of the page.
-  const viewport = page.viewportSize();
   const event = await page.locator('#event-body').boundingBox();
-  await page.setViewportSize({ ...viewport, height: Math.ceil(event.y + event.height) + 28 });
-  await take('demo', page, 'light');
-  await page.setViewportSize(viewport);
-  await visit('Overview');
-  const crowd = await openCrowd(await newWindow(browser), net.api);
-  await take('30000', crowd, 'dark');
-  await crowd.context().close();
+  await take('demo', page, { size: { ...DESKTOP, height: Math.ceil(event.y + event.height) + 28 } });
+
+  await runPaidWork(net);
+  await visit(page, 'Ledger');
+  await shows(page, '#ledger-body', /Bangladesh/);
+  await take('ledger', page, { size: { ...DESKTOP, height: 1100 } });
+
   await page.click('#freeze');
   await page.selectOption('[name=scope]', 'sector:1');
   await page.getByLabel('Reason').fill('A model returns invalid answers');
   await shows(page, '#order-said', /as soon as you sign/);
-  await take('order', page, 'light', page.locator('#order'));
-  await page.click('#order-go');
-  await shows(page, '#legend', /frozen/);
-  await page.locator('#order').waitFor({ state: 'hidden' });
-  await shows(page, '#notice', /^$/);
-  await take('frozen', page, 'dark');
-  await net.run('thaw', '--scope', 'sector:1', '--reason', 'fixed');
-  await shows(page, '#mesh-sum', /^600 of 600/);
+  await take('order', page, { part: page.locator('#order') });
+  await page.keyboard.press('Escape');
 
   // Avoid voters, because stopping two in the same sector would take down the whole sector.
   const voters = (await net.get('/v1/mesh/tree')).sectors.flatMap((sector) => sector.voters);
@@ -81,65 +79,74 @@ async function usual(net, dashboard) {
   // Use SIGSTOP, because the test network restarts nodes that exit.
   const pids = victims.map((node) => parseInt(readFileSync(`${node.data_dir}/lock`, 'utf8'), 10));
   pids.forEach((pid) => process.kill(pid, 'SIGSTOP'));
-  await shows(page, '#legend', /offline 150/);
-  await take('broken', page, 'light');
-  pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
+  try {
+    await visit(page, 'Map');
+    await shows(page, '#legend', /offline 150/);
+    await take('map', page, { colorScheme: 'dark' });
+  } finally {
+    pids.forEach((pid) => process.kill(pid, 'SIGCONT'));
+  }
 }
 
-/** Takes every page of a private mesh of three machines. */
-async function lab() {
-  const ana = await machine(program, 'ana', ['init', 'lab']);
-  const machines = [ana];
-  for (const name of ['ben', 'gpu-box']) machines.push(await machine(program, name, ['join', await ana.run('invite')]));
-  ana.start('agent', 'attach', 'count-words', '--', 'wc', '-w');
-  ana.start('agent', 'attach', '--person', 'editor', '--no-trial');
-  machines[1].start('agent', 'attach', 'shout', '--', 'tr', 'a-z', 'A-Z');
-  machines[2].start('agent', 'attach', 'sort-lines', '--', 'sort');
-  for (const member of machines) member.start('agent', 'attach', 'camera', '--on-event', '--', 'true');
-  for (const name of ['count-words', 'shout', 'sort-lines']) {
-    await eventually(() => ana.run('run', name, '--text', 'Nairobi\nLisbon\nOsaka\nBogota'));
-  }
-  await ana.run('gov', 'propose', 'parameters', 'More time to get ready', 'hold_margin_ms=250');
-  await machines[1].run('gov', 'vote', '1', 'yes');
-  // On a busy machine an event can be late, and its alert would then appear in every picture.
-  await eventually(async () => {
-    await ana.run('event', 'cascade');
-    assert.doesNotMatch(await (await fetch(`${ana.api}/v1/status`)).text(), /doctor late/);
-  });
-  ana.start('run', 'editor', '--text', 'May we publish this summary?\n\nThe three machines finished all tasks overnight.');
+/** A stand-in for training. Its time depends on the seed, and one seed fails. */
+const TRAIN = `import random, sys, time
+seed = int(sys.argv[2])
+random.seed(seed)
+weights = [random.random() for _ in range(1_000_000)]
+for epoch in range(1, random.randint(7, 14)):
+    time.sleep(0.4)
+    print(f"epoch {epoch}: loss {2 / epoch + random.random() / 10:.3f}")
+    if seed == 7 and epoch == 4:
+        sys.exit("ValueError: the loss is NaN; lower the learning rate")
+`;
 
+/** Takes the pages of a private mesh with two people, a failing part, a queue and four models. */
+async function lab() {
+  const { ana, ben } = await startPool(program);
   const page = await screen.open(await ana.login());
-  const task = await page.locator('#recent a', { hasText: 'sort-lines' }).getAttribute('href');
-  const views = [
-    ['overview', '#/', '#trends', /\d/], ['nodes', '#/nodes', '#carbon', /Kenya/], ['node', '#/nodes/2', '#node-agents', /shout/],
-    ['agents', '#/agents', '#agent-list', /sort-lines/], ['agent', '#/agents/count-words', '#log', /\w/], ['tasks', '#/tasks', '#reviews', /publish/],
-    ['task', task, '#result', /Lisbon/], ['events', '#/events', '#event-body', /acted within/], ['governance', '#/governance', '#parameter-list', /_/],
-  ];
-  for (const [name, hash, selector, words] of views) {
-    await page.goto(`${ana.api}/${hash}`);
-    await shows(page, selector, words);
-    for (const [look, width, height] of [['light', 1200, 760], ['dark', 1200, 760], ['phone', 390, 844]]) {
-      await page.setViewportSize({ width, height });
-      // Charts adapt to the new width in the next frames.
-      await page.waitForTimeout(200);
-      await take(`${name}-${look}`, page, look === 'dark' ? 'dark' : 'light');
-    }
-  }
+  await serveModels(ana, ben);
+  await checkModels(ana, 'times-tables', 30);
+  await visit(page, 'Models');
+  await shows(page, '#model-list', /30 of 30/);
+  await page.locator('#ask-form textarea').fill('What is 15 * 7?');
+  await page.click('#ask-go');
+  await shows(page, '#ask-result', /105/);
+  await take('models', page, { size: { ...DESKTOP, height: 1100 } });
+
+  ben.start('agent', 'attach', 'shout', '--', 'tr', 'a-z', 'A-Z');
+  await eventually(() => ana.run('run', 'shout', '--text', 'Nairobi'));
   writeFileSync(`${ana.home}/cities.txt`, 'Nairobi\nLisbon\n');
   writeFileSync(`${ana.home}/shout.plan`, `loud = agent.ask(agent="shout", input=file("cities.txt"));
-    words = agent.ask(agent="count-words", input=file("cities.txt"));
-    ok = human.confirm(question="Publish \${words} words?", show=loud);
+    ok = human.confirm(question="Publish this?", show=loud);
     publish = file.write(from=loud, path="loud.txt", when=ok);`);
-  await ana.run('plan', 'simulate', `${ana.home}/shout.plan`);
-  await page.setViewportSize({ width: 1100, height: 680 });
-  await page.goto(`${ana.api}/#/plans`);
+  await ana.run('plan', 'simulate', 'shout.plan');
+
+  const train = (member, ...options) => {
+    writeFileSync(`${member.home}/train.py`, TRAIN);
+    return member.run('run', '--detach', '--memory', '1GiB', '--mount', 'train.py', ...options);
+  };
+  const sweep = await train(ana, '--name', 'seed-sweep', '--array', '1-60', '--', 'python3', 'train.py', '--seed', '{index}');
+  await page.goto(`${ana.api}/#/tasks/${sweep}`);
+  await eventually(async () => assert.match(await page.textContent('#task-counts'), /2\d done/), 120_000);
+  await page.reload();
+  await shows(page, '#result', /NaN/);
+  await take('task', page, { size: { ...DESKTOP, height: 1100 } });
+  await take('task-phone', page, { colorScheme: 'dark', size: PHONE });
+  await train(ben, '--name', 'baseline', '--array', '11-30', '--', 'python3', 'train.py', '--seed', '{index}');
+  await train(ana, '--name', 'final-model', '--after', sweep, '--', 'python3', 'train.py', '--seed', '1');
+  await visit(page, 'Overview');
+  await shows(page, '#pool-people', /ben/);
+  await shows(page, '#recent-list', /waiting/);
+  await take('overview', page, { size: { ...DESKTOP, height: 1100 } });
+
+  await visit(page, 'Plans');
   await page.locator('#proposal-list a').click();
   await page.getByRole('option', { name: /^publish/ }).waitFor();
-  await take('plan', page, 'light');
+  await take('plan', page, { size: { width: 1100, height: 680 } });
   await page.close();
-  machines.forEach(({ end }) => end());
+  [ana, ben].forEach(({ end }) => end());
 }
 
 if (!which || which === 'private') await lab();
-if (!which || which === 'testnet') await withTestnet(usual);
+if (!which || which === 'testnet') await withTestnet(testnet);
 await browser.close();
