@@ -24,7 +24,7 @@ fn agent_state_survives_crash_corruption_and_disk_loss() {
     let here = shell_at(&mesh, HOST);
     let _counter = attach_counter(&here);
     assert_eq!(ask(&mesh, HOST, "counter"), "1");
-    paste(&here, block("node backup"));
+    paste(&here, block("node backup --config"));
     signal(only_counter(&here), Signal::KILL);
     assert_eq!(ask(&mesh, HOST, "counter"), "2");
     program_keeps_state_and_exits_on_hangup(&mesh, &here);

@@ -2,7 +2,7 @@
 
 use mesh30k_tests::guide::{Commands, blocks};
 
-use super::{CONNECT, FIRST_TASK, GOVERN, INSTALL, README, TEST_NETWORK, TUTORIAL, section};
+use super::{ASK, CONNECT, FIRST_TASK, GOVERN, INSTALL, README, TEST_NETWORK, TUTORIAL, section};
 
 /// The command that no test can run, because it runs the tests.
 const TEST_RUNNER: &str = "make test";
@@ -30,7 +30,7 @@ fn untested(page: &str, tested: &[&str]) -> Vec<String> {
 
 #[test]
 fn every_command_is_run_by_a_test() {
-    let mut found = untested(README, &[INSTALL, CONNECT, FIRST_TASK, TEST_NETWORK, GOVERN].map(section));
+    let mut found = untested(README, &[INSTALL, CONNECT, FIRST_TASK, ASK, TEST_NETWORK, GOVERN].map(section));
     found.extend(untested(TUTORIAL, &[TUTORIAL]));
     assert!(found.is_empty(), "put these into an `sh` block of a tested section: {found:#?}");
 }

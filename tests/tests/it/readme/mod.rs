@@ -25,6 +25,7 @@ const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const INSTALL: &str = "Install";
 const CONNECT: &str = "Run a node";
 const FIRST_TASK: &str = "Run a task";
+const ASK: &str = "Ask several models";
 /// The sections that `test_network` runs.
 pub(crate) const TEST_NETWORK: &str = "Launch or join a public test network";
 pub(crate) const GOVERN: &str = "Vote or freeze";
@@ -84,6 +85,14 @@ fn start_node(name: &'static str, command: &str, tools: &Path) -> Member {
     member
 }
 
+/// Runs the README's question. Programs stand in for the models, as in the tutorial.
+fn ask_several_models(shell: &Shell) {
+    for model in ["terse", "wordy", "large"] {
+        succeeds(shell, &format!("mesh30k agent attach {model} --skill infer --save --no-trial -- echo 11:15"));
+    }
+    assert_eq!(succeeds(shell, &Commands::of(section(ASK)).script()).trim(), "11:15");
+}
+
 /// A script stands in for ffmpeg. `native::real_programs` runs the real one.
 #[test]
 fn two_machines_connect_and_run_the_first_jobs() {
@@ -92,7 +101,7 @@ fn two_machines_connect_and_run_the_first_jobs() {
     let mut commands = Commands::of(section(CONNECT));
     let ana = start_node("ana", commands.take("init"), tools.path());
     let token = succeeds(&ana.shell, commands.take("invite"));
-    let _ben = start_node("ben", &commands.take("join").replace("TOKEN", token.trim()), tools.path());
+    let mut ben = start_node("ben", &commands.take("join").replace("TOKEN", token.trim()), tools.path());
     commands.finish();
 
     let home = ana.shell.home();
@@ -110,4 +119,11 @@ fn two_machines_connect_and_run_the_first_jobs() {
     }
     assert_eq!(fs::read_to_string(home.join("converted/first clip.mp4")).unwrap(), "frames");
     assert_eq!(fs::read_to_string(home.join("my-project/results/rate")).unwrap(), "0.01");
+
+    ask_several_models(&ana.shell);
+
+    // The README says that a plain `mesh30k join` restarts a stopped node.
+    ben.node = None;
+    ben.resume();
+    ben.wait_ready();
 }
