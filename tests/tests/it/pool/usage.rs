@@ -57,7 +57,9 @@ fn jobs_are_counted_once(lab: &Lab) -> String {
     for words in ["pool 3 machines", "1 job running, 5 queued", "no native jobs", "ana 1 0 5"] {
         cleo.prints("status", words);
     }
-    cleo.prints("mesh member list", &format!("ben {cores} / 0"));
+    let full = pool.machines[1].usage.as_ref().unwrap();
+    assert_eq!(full.free.cpus, 0);
+    cleo.prints("mesh member list", &format!("ben {cores} of {}", full.total.cpus));
     for command in ["mesh member list", "status"] {
         cleo.prints(command, concat!("all connected nodes run version ", env!("CARGO_PKG_VERSION")));
     }
