@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { json } from 'node:stream/consumers';
 import { after, test } from 'node:test';
-import { eventually, isAccessible, launch, newWindow, shows } from './browser.js';
+import { eventually, isAccessible, launch, newWindow, shows, tableRows } from './browser.js';
 import { machine } from './machine.js';
 import { ANSWER_MS, attach, checkModels, modelServer, serveModels } from './models.js';
 
@@ -21,9 +21,7 @@ let small;
 let medium;
 let large;
 
-/** Returns a table's visible cells, with one space between the lines of each. */
-const rows = (selector) => page.$$eval(`${selector} tbody tr`, (lines) => lines.map((line) =>
-  [...line.cells].filter((cell) => cell.checkVisibility()).map((cell) => cell.innerText.replace(/\s+/g, ' ').trim())));
+const rows = (selector) => tableRows(page, selector);
 const hasRows = (selector, columns, expected) => eventually(async () => assert.deepEqual((await rows(selector)).map((row) => row.slice(0, columns)), expected));
 const tile = async (name) => (await page.locator('#ask-bill div', { hasText: name }).locator('dd').textContent()).trim();
 const tokensOf = ({ usage }) => usage.prompt_tokens + usage.completion_tokens;
