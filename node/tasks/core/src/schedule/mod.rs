@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use mesh30k_ledger::types::{AgentId, NodeId, SpanMs, TimeMs, Uftns};
+use mesh30k_ledger::types::{AgentId, NodeId, TimeMs, Uftns};
 use serde::{Deserialize, Serialize};
 
 use crate::order::IN_PROGRESS_MAX;
@@ -345,7 +345,7 @@ impl fmt::Display for Placement {
         let Candidate { id, is_local, rate, mg_per_kwh, .. } = self.candidate;
         write!(formatter, "on node {}", id.host)?;
         id.agent.map_or(Ok(()), |agent| write!(formatter, ", agent {agent}"))?;
-        write!(formatter, ", best of {}: predicted finish in {}, ", self.compared, SpanMs(self.finish_ms))?;
+        write!(formatter, ", best of {}: ", self.compared)?;
         if is_local || rate.is_zero() { formatter.write_str("free") } else { write!(formatter, "rate {rate}") }?;
         write!(formatter, ", {} g/kWh", mg_per_kwh / 1_000)
     }
